@@ -118,7 +118,7 @@ def on_real_nodes(rounds: int) -> list[Figure]:
 
             return [
                 Figure("dfs-tui --help", statistics.median(timed_help() for _ in range(rounds)), target=120),
-                Figure("spawn to first paint", start("Cluster"), target=350),
+                Figure("spawn to first paint", start("Home"), target=350),
                 Figure("spawn to first complete screen", start("Events")),
                 Figure("spawn to first cluster data, 3 local nodes", start("HEALTHY"), target=800),
                 *steady("idle, 3 local nodes", 0.5, home=home, after_s=QUIET_S + 5),
@@ -173,7 +173,7 @@ def in_a_terminal(rounds: int, recording: str, home: str) -> list[Figure]:
     child.delaybeforesend = None  # by default pexpect waits 50 ms before it sends a key
     times: dict[str, list[float]] = {"4": [], "1": [], ":": []}
     for _ in range(rounds):
-        for key, wanted in (("4", b"[4 Keys]"), ("1", b"[1 Cluster]"), (":", b"enter runs it")):
+        for key, wanted in (("4", b"[4 Files]"), ("1", b"[1 Home]"), (":", b"enter runs it")):
             started = time.perf_counter()
             child.send(key)
             child.expect_exact(wanted)

@@ -1,7 +1,7 @@
 """One table of all the dashboard's actions and their key bindings, from which the footer and the help are built.
 
-Keys that change the cluster are upper-case or use ctrl. The exceptions are `z`, `a` in the Cluster and Nodes views, and
-`c` in the Keys view. Escape goes back one step and never quits. An action that is currently unavailable stays in the
+Keys that change the cluster are upper-case or use ctrl. The exceptions are `z`, `a` in the Home and Nodes views, and
+`c` in the Files view. Escape goes back one step and never quits. An action that is currently unavailable stays in the
 help, and pressing its key shows why. A view may give a key its own meaning (`s` follows the log in Logs and stores
 files elsewhere), but within a view every key does one thing.
 """
@@ -14,31 +14,33 @@ from dataclasses import dataclass, replace
 from functools import cache, partial
 from unicodedata import name as name_of
 
+# The name, key and title of each tab. Settings, saved state and commands contain the names, so these never change.
 VIEWS = (
-    ("cluster", "1", "Cluster"),
+    ("cluster", "1", "Home"),
     ("nodes", "2", "Nodes"),
     ("peers", "3", "Peers"),
-    ("keys", "4", "Keys"),
+    ("keys", "4", "Files"),
     ("transfers", "5", "Transfers"),
     ("logs", "6", "Logs"),
     ("repair", "7", "Repair"),
+    ("folders", "8", "Sync"),
+    ("gateways", "9", "Sharing"),
 )
 BOARD = "recovery board"
-PAST = "past"  # mode of the Keys view: it shows an earlier point in time, or deleted keys
-TWO_PANES = "beside"  # mode of the Keys view: the local file pane is open next to the cluster's files
+PAST = "past"  # mode of the Files view: it shows an earlier point in time, or deleted files
+TWO_PANES = "beside"  # mode of the Files view: the local file pane is open next to the cluster's files
 MACHINE = "machine"  # the local file pane has the focus, so only its own bindings work
 USER_COMMANDS = "Your commands"  # help group of the commands from the user's settings
 RECONNECTING, UNCONNECTED = "reconnecting", "not connected"  # modes that any view can be in; see `overlay`
 _LOST = (RECONNECTING, UNCONNECTED)
 BASE_VIEW = {BOARD: "cluster", PAST: "keys", TWO_PANES: "keys"}  # the view to whose bindings each mode adds its own
 SIDE_VIEWS = (  # tabs that appear only while open
-    ("folders", "8", "Folders"),
     ("timeline", "t", "Timeline"),
     ("activity", "at", "Activity"),
-    ("gateways", "b", "Gateways"),
     ("clusters", "w", "Clusters"),
 )
 VIEW_NAMES = tuple(name for name, _, _ in (*VIEWS, *SIDE_VIEWS))
+VIEW_TITLES = {name: title for name, _, title in (*VIEWS, *SIDE_VIEWS)}
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,19 +74,19 @@ def _group(name: str, *actions: Action) -> tuple[Action, ...]:
 
 
 def describe_scope(action: Action, joint: str = ", ") -> str:
-    """Return a phrase that describes where an action works, such as "in Keys" or "while no node answers".
+    """Return a phrase that describes where an action works, such as "in Files" or "while no node answers".
 
     `joint` separates the last two views.
     """
     if BOARD in action.views:
-        return "in Cluster while a node is offline"
+        return "in Home while a node is offline"
     if PAST in action.views:
-        return "in Keys with past (a) or deleted (d) keys"
+        return "in Files with past (a) or deleted (d) files"
     if set(_LOST) & set(action.views):
         return "while no node answers"
-    views = [view.capitalize() for view in action.views if view not in (TWO_PANES, MACHINE)]
+    views = [VIEW_TITLES[view] for view in action.views if view not in (TWO_PANES, MACHINE)]
     if action.views and not views:
-        return "in Keys with the local pane (m)"
+        return "in Files with the local pane (m)"
     if len(views) > 1:
         return f"in {', '.join(views[:-1])}{joint}{views[-1]}"
     return f"in {views[0]}" if views else "everywhere"
@@ -110,13 +112,13 @@ ACTIONS: tuple[Action, ...] = (
     *_group(
         "Files",
         Action("store", "s", "Store", "store files or a folder; or drop them on the window", hint=10),
-        ReadAction("retrieve", "r", "Retrieve", "download the marked keys, or the selected one", hint=12),
-        ReadAction("look", "i", "Look", "preview the file: text, an image, an archive's contents", _KEYS, 11),
+        ReadAction("retrieve", "r", "Retrieve", "download the marked files, or the selected one", hint=12),
+        ReadAction("look", "i", "Preview", "show the file: text, an image, an archive's contents", _KEYS, 11),
         ReadAction("open_key", "l", "Open", "open the file in its default app; offer to upload edits", _KEYS, 36),
-        Action("rename", "M", "Move", "rename or move the marked keys, or the selected one", _KEYS, 37),
-        Action("duplicate", "C", "Copy to", "copy the marked keys, or the selected one, to a new name", _KEYS, 38),
+        Action("rename", "M", "Move", "rename or move the marked files, or the selected one", _KEYS, 37),
+        Action("duplicate", "C", "Duplicate", "copy the marked files, or the selected one, to a new name", _KEYS, 38),
         ReadAction("history", "h", "History", "list versions to compare, restore or retrieve", _KEYS, 16),
-        ReadAction("trash", "d", "Deleted", "show or hide the keys deleted in the last 30 days", _KEYS, 34),
+        ReadAction("trash", "d", "Deleted", "show or hide the files deleted in the last 30 days", _KEYS, 34),
         Action(
             "restore",
             "R",
@@ -125,8 +127,8 @@ ACTIONS: tuple[Action, ...] = (
             (PAST,),
             5,
         ),
-        Action("share", "L", "Link", "copy a URL that lets anyone download this file for 7 days", _KEYS, 17),
-        Action("remove", "ctrl+d", "Delete", "remove the marked keys, or the selected one", _KEYS, 40),
+        Action("share", "L", "Share", "copy a URL that lets anyone download this file for 7 days", _KEYS, 17),
+        Action("remove", "ctrl+d", "Delete", "remove the marked files, or the selected one", _KEYS, 40),
         Action("copies", "N", "Copies", "set the number of copies of a folder or file", _KEYS, 39),
         Action("verify", "V", "Verify", "check every copy and replace damaged ones", _KEYS, 9),
         Action("again", "r", "Again", "repeat this action, with the same confirmations", ("activity",), 12),
@@ -138,7 +140,7 @@ ACTIONS: tuple[Action, ...] = (
         ReadAction(
             "machine",
             "m",
-            "Machine",
+            "Local files",
             "show or hide local files next to those in the cluster",
             (*_KEYS, MACHINE),
             18,
@@ -167,8 +169,8 @@ ACTIONS: tuple[Action, ...] = (
             _BOTH_PANES,
             7,
         ),
-        Action("store_these", "s", "Store", "upload local files, choosing their keys and exclusions", (MACHINE,), 10),
-        ReadAction("look_here", "i", "Look", "preview the file", (MACHINE,), 11),
+        Action("store_these", "s", "Store", "upload local files, choosing their names and exclusions", (MACHINE,), 10),
+        ReadAction("look_here", "i", "Preview", "preview the file", (MACHINE,), 11),
         ReadAction("open_here", "l", "Open", "open the directory, or the file in its default app", (MACHINE,), 36),
         ReadAction("leave_here", "backspace h", "Leave", "go to the parent directory", (MACHINE,)),
     ),
@@ -225,9 +227,9 @@ ACTIONS: tuple[Action, ...] = (
         ReadAction("range", "v", "Range", "start marking a range of rows, or end it here", _MARKED, 44),
         ReadAction("mark_to", "ctrl+@", "Mark to", "mark from the last marked row to here", _MARKED),
         ReadAction("invert", "asterisk", "Invert", "invert the marks", _MARKED),
-        ReadAction("folders", "e", "Folders", "switch between folders and a flat list of all keys", _KEYS, 32),
+        ReadAction("folders", "e", "Flat list", "switch between folders and a flat list of all files", _KEYS, 32),
         ReadAction("leave", "backspace", "Leave", "go to the parent folder (or ←); enter or → opens one", _KEYS),
-        ReadAction("moment", "a", "Past", "show the keys as they were earlier; esc returns to now", _KEYS, 33),
+        ReadAction("moment", "a", "As of", "show the files as they were earlier; esc returns to now", _KEYS, 33),
         ReadAction("sort", "o", "Sort", "choose the column to sort by; or click a heading", _SORTED, 30),
         ReadAction("reverse", "O", "Reverse", "reverse the order", _SORTED),
         ReadAction("record", "x", "Record", "show the whole line (or press enter)", _LOGS),
@@ -239,7 +241,7 @@ ACTIONS: tuple[Action, ...] = (
         ReadAction("place_mark", "m", "Mark", "add a separator line to the log", _LOGS, 34),
         ReadAction("save_log", "ctrl+s", "Save", "save the visible log lines to a file", _LOGS, 35),
         ReadAction("level", "L", "Level", "show all lines, warnings and up, or only errors", _LOGS, 30),
-        ReadAction("copy", "y", "Copy", "copy the key, hash, path, id or command of this row", hint=50),
+        ReadAction("copy", "y", "Yank", "copy this row's name, hash or command to the clipboard", hint=50),
         ReadAction("freeze", "f", "Freeze", "freeze the screen, or resume", hint=66),
     ),
     *_group(
@@ -275,11 +277,17 @@ ACTIONS: tuple[Action, ...] = (
     ),
     *_group(
         "Views",
-        *(ReadAction(f"view_{name}", key, title, f"show the {title} view") for name, key, title in VIEWS),
-        ReadAction("view_folders", "8", "Folders", "list the synced folders of this machine"),
+        ReadAction("view_cluster", "1", "Home", "show the nodes, files and transfers at a glance"),
+        ReadAction("view_nodes", "2", "Nodes", "list the nodes with their space and load"),
+        ReadAction("view_peers", "3", "Peers", "list the connections between the nodes"),
+        ReadAction("view_keys", "4", "Files", "browse the stored files"),
+        ReadAction("view_transfers", "5", "Transfers", "list the uploads and downloads"),
+        ReadAction("view_logs", "6", "Logs", "show the log of all nodes"),
+        ReadAction("view_repair", "7", "Repair", "show missing copies and the background workers"),
+        ReadAction("view_folders", "8", "Sync", "list the synced folders of this machine"),
+        ReadAction("view_gateways", "9 b", "Sharing", "list the S3 gateways and their access keys"),
         ReadAction("view_timeline", "t", "Timeline", "show what has happened since a node went offline", hint=62),
         ReadAction("view_activity", "at", "Activity", "list your actions in this dashboard, as commands", hint=64),
-        ReadAction("view_gateways", "b", "Gateways", "list the S3 gateways and their access keys"),
         ReadAction(
             "view_clusters", "w", "Clusters", "list all clusters with health and space; enter opens one", hint=65
         ),
@@ -499,7 +507,7 @@ def markdown() -> str:
     lines = [
         "# Key bindings of the dashboard",
         "",
-        "Keys that change the cluster are upper-case or use ctrl, except `z`, `a` (Cluster, Nodes) and `c` (Keys).",
+        "Keys that change the cluster are upper-case or use ctrl, except `z`, `a` (Home, Nodes) and `c` (Files).",
         "Esc goes back one step.",
     ]
     for group in dict.fromkeys(action.group for action in ACTIONS):

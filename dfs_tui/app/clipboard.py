@@ -35,10 +35,10 @@ def _texts_of(row: Copyable, local_path: str) -> list[tuple[str, str, str]]:
             return [("k", "Folder", key), ("l", "Command", f"dfs-core retrieve -r {shell_word(key)}")]
         case KeyEntry(key=key):
             return [
-                ("k", "Key", key),
+                ("k", "Name", key),
                 ("h", "Hash", row.hash),
                 ("v", "Version", str(row.version)),
-                ("l", "Command", f"dfs-core retrieve {shell_word(key)} ."),
+                ("l", "Command", f"dfs-core retrieve {shell_word(key)}"),
                 ("s", "Metadata", f"dfs-core stat {shell_word(key)}"),
                 ("p", "Path", local_path),
             ]

@@ -108,7 +108,7 @@ def _statistics(view_model: ViewModel) -> list[Cell]:
     figure: Tone = "" if view.connection is Connection.LIVE else "dim"
     number = fmt.count(len(keys.entries)) if keys.entries or not keys.loading else ""
     number += glyphs.ellipsis if keys.loading else ""
-    cells.append((("keys ", "dim"), (number, figure)))
+    cells.append((("files ", "dim"), (number, figure)))
     copies = "" if view.copies_chosen else f" x{newest.report.copies}"
     cells.append(((fmt.size(keys.size_bytes), figure), (copies, "dim")))
     moving = summarise(view_model.transfers.values(), now)
@@ -177,7 +177,7 @@ GUIDE_STEPS = (
     "Press S: the dead node comes back with its copies.",
     "Nothing was lost. Next: 4 lists your files, ? all shortcuts.",
 )
-_NODE_STEPS = range(2, 6)  # steps whose shortcuts work only in the Cluster and Nodes views
+_NODE_STEPS = range(2, 6)  # steps whose shortcuts work only in the Home and Nodes views
 _REPAIR_STEP = 4
 
 
@@ -323,9 +323,9 @@ def _copies_summary(view_model: ViewModel, report: NodeStatus, quiet: Tone) -> C
     fewer = sum(number for copies, number in counts.items() if 0 <= copies < wanted)
     if fewer:
         verb = "has" if fewer == 1 else "have"
-        return cell(f"{fmt.plural(fewer, 'key')} {verb} fewer than {wanted} copies.", quiet or "warn")
+        return cell(f"{fmt.plural(fewer, 'file')} {verb} fewer than {wanted} copies.", quiet or "warn")
     if not counts:
-        return cell("Loading keys ..." if view_model.keys.loading else "Nothing is stored yet.", quiet)
+        return cell("Loading files ..." if view_model.keys.loading else "Nothing is stored yet.", quiet)
     if counts.get(-1) and not report.copies_found:
         return cell("Copies are being counted.", quiet)
     if counts.get(-1):
@@ -333,7 +333,7 @@ def _copies_summary(view_model: ViewModel, report: NodeStatus, quiet: Tone) -> C
         verb = "has" if fewer == 1 else "have"
         text = f"{fmt.plural(fewer, 'chunk')} {verb} fewer than" if fewer else "Every chunk has"
         return cell(f"{text} {wanted} copies.", (quiet or "warn") if fewer else quiet)
-    return cell(f"Every key has {wanted} copies.", quiet)
+    return cell(f"Every file has {wanted} copies.", quiet)
 
 
 def _histogram(view_model: ViewModel, wanted: int, quiet: Tone) -> list[Cell]:
@@ -343,7 +343,7 @@ def _histogram(view_model: ViewModel, wanted: int, quiet: Tone) -> list[Cell]:
     counts[wanted] = sum(count for copies, count in known.items() if copies >= wanted)
     glyphs, unknown = view_model.glyphs, view_model.keys.by_copies.get(-1, 0)
     lines = bars(
-        counts, wanted, "key", glyphs, quiet, lambda number: view_model.direction(("keys", number)), unknown=unknown
+        counts, wanted, "file", glyphs, quiet, lambda number: view_model.direction(("keys", number)), unknown=unknown
     )
     dots = f"{glyphs.dot:<{BAR}}"
     return [*lines, (("unknown   ", "dim"), (dots, "dim"), (f" {fmt.count(unknown)}", "dim"))] if unknown else lines

@@ -228,7 +228,7 @@ class Clusters(Controller):
             text += ["", f"{fmt.plural(running_transfers, 'transfer')} will be cancelled.{again}"]
         if self.bridge.steps.busy_message:
             half = "the change may stay half done. To undo it later, you will need each key's history (h)."
-            text += ["", f"Keys are still being changed. If you quit now, {half}"]
+            text += ["", f"Files are still being changed. If you quit now, {half}"]
         stop = partial(self._leave, stop_nodes=True)
         answers: list[Answer] = [("q", "Quit", stop if nodes and self.nodes_on_exit == "stop" else self._leave)]
         if nodes and not self.nodes_on_exit:

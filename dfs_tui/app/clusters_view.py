@@ -16,7 +16,7 @@ CLUSTER_COLUMNS = (
     Column("name", "CLUSTER", 16, flex=1),
     Column("health", "HEALTH", 12),
     Column("nodes", "NODES", 6, align="right"),
-    Column("keys", "KEYS", 8, align="right", priority=3),
+    Column("keys", "FILES", 8, align="right", priority=3),
     Column("space", "SPACE USED", 24, priority=1),
     Column("alarms", "ALARMS", 6, align="right"),
     Column("said", "FIRST ALARM", 20, flex=4, priority=2),

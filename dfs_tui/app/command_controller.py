@@ -197,7 +197,7 @@ class Commands(Controller):
                 self.app.perform(_ACTIONS.get(name, name))
 
     def _choose_keys(self, wanted: str, words: Sequence[str]) -> bool:
-        """Open the Keys view and select the key `wanted`, or mark all keys that match it as a pattern.
+        """Open the Files view and select the key `wanted`, or mark all keys that match it as a pattern.
 
         The selection is left unchanged if `words` is empty. Shows a warning and returns False if nothing matches.
         """
@@ -211,7 +211,7 @@ class Commands(Controller):
         if wanted.endswith("/") and found:
             found = [wanted]  # the folder itself
         if not found:
-            what = "No key matches" if is_pattern(wanted) else "There is no key"
+            what = "No file matches" if is_pattern(wanted) else "There is no file"
             self.show_message(f"{what} {wanted}", Level.WARNING)
             return False
         self.bridge.marks.reset()
@@ -280,7 +280,7 @@ class Commands(Controller):
 
     def _sort_by(self, column: str) -> None:
         if column not in COLUMNS:
-            self.show_message(f"Keys can be sorted by {', '.join(COLUMNS)}.", Level.WARNING)
+            self.show_message(f"Files can be sorted by {', '.join(COLUMNS)}.", Level.WARNING)
             return
         self.app.lists.sort_keys(Order(column))
 

@@ -229,7 +229,7 @@ class DfsApp(App[None]):
 
     @property
     def list_name(self) -> str:
-        """The name of the view on screen, or MACHINE if the local file pane of the Keys view has the focus."""
+        """The name of the view on screen, or MACHINE if the local file pane of the Files view has the focus."""
         view = self.view_name
         on_machine = view == "keys" and self.pane.main_table() is self.local_pane.table
         return MACHINE if on_machine else view
@@ -238,7 +238,7 @@ class DfsApp(App[None]):
     def key_context(self) -> str:
         """The name of the key bindings that are active: those of the view on screen, or of a special mode.
 
-        Examples of modes are BOARD (a node outage), PAST (past or deleted keys) and RECONNECTING.
+        Examples of modes are BOARD (a node outage), PAST (past or deleted files) and RECONNECTING.
         """
         view = self.list_name
         if view == BASE_VIEW[PAST] and self.bridge.past is not None:

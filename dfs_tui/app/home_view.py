@@ -1,4 +1,4 @@
-"""The Cluster view (shortcut 1), the home screen: nodes, health, transfers and events.
+"""The Home view (shortcut 1), the home screen: nodes, health, transfers and events.
 
 While the cluster recovers from the loss of a node, the view becomes the recovery board, which shows the incident's
 timeline and the under-replicated keys.
@@ -37,7 +37,7 @@ _MARGIN = 3  # margin, in cells, on each side of the load lines below the node t
 
 
 class ClusterPane(Pane):
-    """The pane of the Cluster view, which is the dashboard's home screen."""
+    """The pane of the Home view, which is the dashboard's home screen."""
 
     view = "cluster"
     lists_nodes = True
@@ -50,7 +50,7 @@ class ClusterPane(Pane):
         self.brief_load = Lines("load-brief")  # used when the screen is too small for the load panel
         self.graph = Lines("graph", classes="panel")
         self.transfers = VirtualTable("home-transfers", TRANSFER_COLUMNS, follow="start", sorts="rows", noun="transfer")
-        self.weak = VirtualTable("home-weak", UNDER_REPLICATED_COLUMNS, sorts="rows", noun="key")
+        self.weak = VirtualTable("home-weak", UNDER_REPLICATED_COLUMNS, sorts="rows", noun="file")
         self.events = VirtualTable("home-log", HOME_LOG_COLUMNS, follow="start", noun="line")
         self._weakest = UnderReplicatedKeys()
 

@@ -198,14 +198,14 @@ class ListActions(Controller):
 
     @property
     def _key_columns(self) -> Sequence[str]:
-        """The sortable columns of the active pane of the Keys view, which lists keys or local files."""
+        """The sortable columns of the active pane of the Files view, which lists keys or local files."""
         if self.app.list_name == MACHINE:
             return SORTS
         return FOLDER_SORTS if self.bridge.folders.is_shown(self.bridge.listed) else COLUMNS
 
     @property
     def _order(self) -> Ordering:
-        """The sort order of the current view's main table. In the Keys view it is an `Order`."""
+        """The sort order of the current view's main table. In the Files view it is an `Order`."""
         folders, index = self.bridge.folders, self.bridge.listed
         if self.app.view_name != "keys":
             return self.app.pane.main_table().ordering
@@ -214,7 +214,7 @@ class ListActions(Controller):
         return folders.order_of(index)
 
     def sort_keys(self, order: Order) -> None:
-        """Sort the active list of the Keys view: local files, the open folder or all keys. Each keeps its own order."""
+        """Sort the active list of the Files view: local files, the open folder or all keys. Each has its own order."""
         folders, index = self.bridge.folders, self.bridge.listed
         if self.app.list_name == MACHINE:
             self.app.local_pane.sort(order)
@@ -251,8 +251,8 @@ class ListActions(Controller):
             self.bridge.log.show_node("")
             self.bridge.log.show_since(0.0, self.bridge.wall())
             self.app.draw()
-        elif self.app.view_name == "keys":  # stay, because the same shortcuts do other things in the Cluster view
-            self.show_message("This is the top folder; press 1 for the Cluster view.")
+        elif self.app.view_name == "keys":  # stay, because the same shortcuts do other things in the Home view
+            self.show_message("This is the top folder; press 1 for the Home view.")
         elif self.app.view_name != "cluster":
             self.app.enter("cluster")
 

@@ -22,7 +22,7 @@ _KNOWN = {"sort": set(COLUMNS), "folder_sort": set(FOLDER_SORTS), "drop": set(DR
 class SavedState:
     """The dashboard state that is kept between runs. The field names are the keys of the JSON file.
 
-    - `flat` is true if the Keys view lists all keys instead of one folder. `sort` is the sort column of that list, and
+    - `flat` is true if the Files view lists all keys instead of one folder. `sort` is the sort column of that list, and
       `folder_sort` the sort column inside a folder.
     - `room` is the size of the detail box: -1 hidden, 0 next to the table, 1 larger than the table.
     - `commands` is the command history, newest last.

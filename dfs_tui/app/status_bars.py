@@ -94,7 +94,7 @@ class Status(Controller):
             return ""
         if self.app.view_name == "keys" and self.bridge.past is not None:
             restores = "" if self.app.read_only else "R restores the marked files and folders, or the selected one; "
-            return f"{restores}esc shows the current keys."
+            return f"{restores}esc shows the current files."
         action = self.app.settings.table.action_for("s", self.app.view_name)
         storing = action is not None and action.id == "store"
         return idle_text(self.bridge.view.connection, storing=storing, read_only=self.app.read_only)

@@ -36,7 +36,9 @@ class UserCommands(Controller):
             here = self.app.view_name == "keys"
             keys = [entry.key for entry in self.app.keys.selected_entries()] if here else []
         if not keys or (command.needs("node") and not node):
-            self.show_message(f"{command.name} acts on a {'node' if keys else 'key'}: select one first.", Level.WARNING)
+            self.show_message(
+                f"{command.name} acts on a {'node' if keys else 'file'}: select one first.", Level.WARNING
+            )
             return
         each = [{"key": key, "node": node, "cluster": self.app.clusters.shown, "answer": ""} for key in keys]
         if command.prompt:

@@ -51,10 +51,10 @@ class ClusterData:
     activity: Activity = field(default_factory=Activity)
     folders: FolderList = field(default_factory=FolderList)
     past: PastListing | None = (
-        None  # earlier or deleted keys, which the Keys view then shows instead of the current ones
+        None  # earlier or deleted files, which the Files view then shows instead of the current ones
     )
     marks: Marks = field(default_factory=Marks)
-    # By view name; includes `marks`, those of the Keys view
+    # By view name; includes `marks`, those of the Files view
     row_marks: Mapping[str, Marks] = field(default_factory=dict)
     key_detail: KeyDetail | str | None = None  # details of the key under the cursor, or an error message
     preview: FilePreview | str | None = None  # preview of that key, or an error message
@@ -64,7 +64,7 @@ class ClusterData:
 
     @property
     def listed(self) -> KeyIndex:
-        """The keys that the Keys view lists: those of an earlier point in time if one is open, else the current
+        """The keys that the Files view lists: those of an earlier point in time if one is open, else the current
         ones.
         """
         return self.past.keys if self.past is not None else self.keys

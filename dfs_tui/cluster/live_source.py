@@ -317,7 +317,7 @@ class LiveSource(Source):
                     self._listed_with = None
             except SourceError as error:
                 self._listed_with = None
-                self._emit(events.Noted(Level.WARNING, f"Keys could not be listed: {error}"))
+                self._emit(events.Noted(Level.WARNING, f"Files could not be listed: {error}"))
                 await self._clock.sleep(COUNT_PAUSE_S)
                 self._list_keys.set()
 

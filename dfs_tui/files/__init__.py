@@ -1,1 +1,1 @@
-"""The dashboard's Keys view: browse the cluster's files and folders, preview them, and manage their versions."""
+"""The dashboard's Files view: browse the cluster's files and folders, preview them, and manage their versions."""

@@ -1,4 +1,4 @@
-"""Actions of the Keys view: inspect, preview, share, rename, delete and restore files, and undo these changes.
+"""Actions of the Files view: inspect, preview, share, rename, delete and restore files, and undo these changes.
 
 While the detail box is on screen, the key under the cursor is inspected as soon as the cursor stops moving, and again
 every few seconds. While the list is filtered by node (`node:n3`), the nodes are queried to find out which of them hold
@@ -43,9 +43,9 @@ LOOKUP_CONCURRENCY = 4  # concurrent requests for the locations of keys
 
 
 class KeyActions(Controller):
-    """The controller for actions on files in the Keys view.
+    """The controller for actions on files in the Files view.
 
-    Actions apply to the marked keys, or to the key under the cursor if none is marked. They refer to keys by name, not
+    Actions apply to the marked files, or to the key under the cursor if none is marked. They refer to keys by name, not
     by position, so the list may change while an action runs.
     """
 
@@ -67,11 +67,11 @@ class KeyActions(Controller):
         return sorted(self.bridge.marks.marked - {PARENT}) or ([row] if row not in ("", PARENT) else [])
 
     def selected(self) -> list[str]:
-        """Return the selected keys, including all keys below selected folders."""
+        """Return the selected files, including all keys below selected folders."""
         return self.pane.keys_of(self._selected_rows(), self.bridge.listed)
 
     def selected_entries(self) -> list[KeyEntry]:
-        """Return an entry for each selected key and folder. A folder's entry has its total size and no version."""
+        """Return an entry for each selected file and folder. A folder's entry has its total size and no version."""
         index, found = self.bridge.listed, []
         for row in self._selected_rows():
             if row in index.entries:
@@ -84,16 +84,16 @@ class KeyActions(Controller):
     def do_remove(self) -> None:
         keys = self.selected()
         if self.bridge.past is not None:
-            self.show_message("Past and deleted keys are read-only: esc shows the current keys.", Level.WARNING)
+            self.show_message("Past and deleted files are read-only: esc shows the current files.", Level.WARNING)
         elif keys:
             self.ask_remove(keys, [entry.key for entry in self.selected_entries() if entry.key.endswith("/")])
         else:
-            self.show_message("There is no key to delete.", Level.WARNING)
+            self.show_message("There is no file to delete.", Level.WARNING)
 
     def do_verify(self) -> None:
         keys = self.selected()
         if not keys:
-            self.show_message("There is no key to verify.", Level.WARNING)
+            self.show_message("There is no file to verify.", Level.WARNING)
             return
         self.run(self.bridge.files.verify(keys), "verify")
         self.app.lists.unmark()
@@ -109,7 +109,9 @@ class KeyActions(Controller):
         size_bytes = sum(entry.size for entry in entries)
         its = "All of its versions stay in its history" if len(keys) == 1 else "Their versions stay in their histories"
         text = [*self.key_lines(named), "", f"{its}; z restores {'it' if len(keys) == 1 else 'them'}."]
-        title = "Delete this key?" if len(keys) == 1 else f"Delete {len(keys)} keys ({fmt.size(size_bytes)})?"
+        title = (
+            "Delete this file?" if len(keys) == 1 else f"Delete {fmt.count(len(keys))} files ({fmt.size(size_bytes)})?"
+        )
 
         def remove() -> None:
             bridge = self.bridge
@@ -317,10 +319,10 @@ class KeyActions(Controller):
         elif rows:
             self.app.commands.begin(f"{command} to {shell_word(parent_of(rows[0]) or '/')}")
         else:
-            self.show_message("There is no key to move or copy.", Level.WARNING)
+            self.show_message("There is no file to move or copy.", Level.WARNING)
 
     def move_or_copy(self, target: str, *, moves: bool) -> None:
-        """Move the selected keys and folders to `target`, or copy them if `moves` is false.
+        """Move the selected files and folders to `target`, or copy them if `moves` is false.
 
         `target` is the new name, or the destination folder if it ends in a slash.
         """
@@ -332,11 +334,13 @@ class KeyActions(Controller):
             )
             named[(f"{target}{leaf_of(row)}" if into_folder else target.rstrip("/")).lstrip("/")] = row
         if self.bridge.past is not None:
-            self.show_message("Past and deleted keys are read-only: esc shows the current keys.", Level.WARNING)
+            self.show_message("Past and deleted files are read-only: esc shows the current files.", Level.WARNING)
         elif len(rows) > 1 and not target.endswith("/"):
-            self.show_message("For several keys, the destination must be a folder: end it with a slash.", Level.WARNING)
+            self.show_message(
+                "For several files, the destination must be a folder: end it with a slash.", Level.WARNING
+            )
         elif len(named) < len(rows):
-            self.show_message("Some selected keys have the same name and would overwrite each other.", Level.WARNING)
+            self.show_message("Some selected files have the same name and would overwrite each other.", Level.WARNING)
         else:
             of_rows = {new: (row, self.pane.keys_of([row], self.bridge.listed)) for new, row in named.items()}
             targets = [
@@ -371,7 +375,7 @@ class KeyActions(Controller):
         """Open the command line, prefilled with a `copies` command for the folder or file under the cursor."""
         row = self.pane.table.cursor_id
         if self.bridge.past is not None:
-            self.show_message("Past and deleted keys are read-only: esc shows the current keys.", Level.WARNING)
+            self.show_message("Past and deleted files are read-only: esc shows the current files.", Level.WARNING)
         elif row in ("", PARENT):
             self.show_message("No folder or file is selected.", Level.WARNING)
         else:
@@ -395,7 +399,7 @@ class KeyActions(Controller):
     # -- restoring
 
     def do_restore(self) -> None:
-        """Restore the selected files and folders while the Keys view lists deleted keys or an earlier point in time."""
+        """Restore the selected rows while the Files view lists deleted files or an earlier point in time."""
         past, keys = self.bridge.past, self.selected()
         if past is None or not keys:
             self.show_message("There is no file to restore.", Level.WARNING)

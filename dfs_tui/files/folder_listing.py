@@ -1,4 +1,4 @@
-"""The folder listing of the Keys view: the files and subfolders of one folder, with totals for each subfolder."""
+"""The folder listing of the Files view: the files and subfolders of one folder, with totals for each subfolder."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def folders_first(rows: Iterable[str]) -> list[str]:
 
 
 class FolderList:
-    """The rows and totals that the Keys view shows for the open folder.
+    """The rows and totals that the Files view shows for the open folder.
 
     If `flat` is set, the view shows all keys in one list instead. The row id of a subfolder is its path with a trailing
     slash, which no key has. `rows` recomputes the totals only after a change. In a large folder that keeps changing, it
@@ -126,7 +126,7 @@ FOLDER_COLUMNS = (
     Column("key", "NAME", 20, flex=1),
     Column("size", "SIZE", 9, align="right"),
     Column("share", "", _BAR_CELLS, priority=4),
-    Column("keys", "KEYS", 7, align="right", priority=3),
+    Column("keys", "FILES", 7, align="right", priority=3),
     Column("copies", "COPIES", 7, priority=1),
     Column("age", "AGE", 6, align="right", priority=2),
 )
@@ -168,7 +168,7 @@ def folder_detail(
     return [
         cell(fmt.clip_middle(fmt.printable(row), width, glyphs.ellipsis), "strong"),
         (),
-        (("keys    ", "dim"), (fmt.count(totals.keys), "")),
+        (("files   ", "dim"), (fmt.count(totals.keys), "")),
         (("size    ", "dim"), (fmt.size(totals.size_bytes), ""), (f"  {share} {where}", "dim")),
         (("newest  ", "dim"), (fmt.when(totals.stored_s), "")),
         *([copies] if totals.copies >= 0 else []),

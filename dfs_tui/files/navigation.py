@@ -1,4 +1,4 @@
-"""Navigation in the Keys view: between folders, to an earlier point in time, and to the list of deleted keys."""
+"""Navigation in the Files view: between folders, to an earlier point in time, and to the list of deleted files."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from dfs_tui.widgets.confirm_dialogs import ask_point_in_time
 
 
 class FolderNavigation(Controller):
-    """The controller that opens and leaves folders in the Keys view, and switches to flat, past or deleted listings."""
+    """The controller that changes folders in the Files view, and switches to flat, past or deleted listings."""
 
     def _select(self, row: str) -> None:
         """Redraw the key list and put the cursor on `row`."""
@@ -50,18 +50,18 @@ class FolderNavigation(Controller):
             self.bridge.folders.path = parent_of(key)
         self._select(key)
 
-    # -- past and deleted keys
+    # -- past and deleted files
 
     def do_moment(self) -> None:
         dialog = ask_point_in_time(local_fs.parse_point_in_time, self.bridge.wall(), self.glyphs)
         self.ask(dialog, self.show_as_of)
 
     def show_as_of(self, at_s: float) -> None:
-        """Show the keys as they were at the Unix time `at_s`."""
+        """Show the files as they were at the Unix time `at_s`."""
         self._show_past(PastListing(at_s, KeyIndex(), return_folder=self._return_folder))
 
     def do_trash(self) -> None:
-        """Toggle between the list of deleted keys and the current keys."""
+        """Toggle between the list of deleted files and the current files."""
         if self.bridge.past is not None and self.bridge.past.deleted:
             self.return_to_now()
         else:
@@ -71,7 +71,7 @@ class FolderNavigation(Controller):
 
     @property
     def _return_folder(self) -> str:
-        """The folder to reopen when the view returns from past or deleted keys to the current ones."""
+        """The folder to reopen when the view returns from past or deleted files to the current ones."""
         past = self.bridge.past
         return self.bridge.folders.path if past is None else past.return_folder
 
@@ -89,19 +89,19 @@ class FolderNavigation(Controller):
         error = await bridge.files.load_past(past)
         if bridge.past is past and error:
             bridge.past = None
-            what = "deleted keys" if past.deleted else "keys as of that time"
+            what = "deleted files" if past.deleted else "files as of that time"
             self.show_message(f"Cannot list the {what}: {error}", Level.ERROR)
         elif bridge.past is past:
             self._select(self.app.keys.pane.table.cursor_id)
 
     def return_to_now(self) -> bool:
-        """Return from past or deleted keys to the current ones. Returns False if they are already shown."""
+        """Return from past or deleted files to the current ones. Returns False if they are already shown."""
         if self.bridge.past is None:
             return False
         self.bridge.folders.path, self.bridge.past = self.bridge.past.return_folder, None
         self.app.lists.clear_marks()
         self._select(self.app.keys.pane.table.cursor_id)
-        self.show_message("The list shows the current keys again.")
+        self.show_message("The list shows the current files again.")
         return True
 
     def do_leave(self) -> None:
@@ -109,7 +109,9 @@ class FolderNavigation(Controller):
             return
         flat = not self.bridge.folders.is_shown(self.bridge.listed)
         self.show_message(
-            "There is no parent folder: this list shows the keys of all folders." if flat else "This is the top level.",
+            "There is no parent folder: this list shows the files of all folders."
+            if flat
+            else "This is the top level.",
             Level.WARNING,
         )
 

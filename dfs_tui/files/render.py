@@ -1,4 +1,4 @@
-"""Render the rows of the key list and the detail box of the selected key."""
+"""Render the rows of the key list and the detail box of the selected file."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from dfs_tui.app.view_model import ViewModel
 
 KEY_COLUMNS = (
-    Column("key", "KEY", 24, flex=1),
+    Column("key", "NAME", 24, flex=1),
     Column("size", "SIZE", 9, align="right"),
     Column("copies", "COPIES", 7, priority=1),
     Column("age", "AGE", 6, align="right", priority=2),
@@ -165,7 +165,7 @@ def keys_empty(view_model: ViewModel) -> list[Cell]:
     """Return the lines to show instead of an empty key list, which explain why it is empty."""
     if view_model.listed.filter and view_model.listed.entries:
         wanted = fmt.printable(view_model.listed.filter.text)
-        found: list[Cell] = [(("No key matches ", ""), (wanted, "strong"), (".", ""))]
+        found: list[Cell] = [(("No file matches ", ""), (wanted, "strong"), (".", ""))]
         if odd := next((word for word in view_model.listed.filter.words if set(word) & set("<>=:")), ""):
             found += [
                 (),
@@ -173,18 +173,18 @@ def keys_empty(view_model: ViewModel) -> list[Cell]:
                 cell(_COMPARISONS, "dim"),
             ]
         if unknown := len(view_model.listed.unlocated):  # locations are fetched one key at a time
-            where = f"The locations of {fmt.plural(unknown, 'key')} are not known"
+            where = f"The locations of {fmt.plural(unknown, 'file')} are not known"
             found.append(cell(f"{where}: only the first {LOOKUPS_MAX} are looked up.", "warn"))
         return [*found, (), cell("esc clears the filter", "dim")]
     if view_model.past is not None:
         none = "There are no deleted files." if view_model.past.deleted else "No files existed at that time."
-        status = "Loading keys ..." if view_model.listed.loading else none
-        return [cell(status, "strong"), (), cell("esc shows the current keys; press a for another time", "dim")]
-    absent = why_empty(view_model, "Keys")
+        status = "Loading files ..." if view_model.listed.loading else none
+        return [cell(status, "strong"), (), cell("esc shows the current files; press a for another time", "dim")]
+    absent = why_empty(view_model, "Files")
     if absent:
         return absent
     if view_model.keys.loading:
-        return [cell("Loading keys ...", "accent"), (), cell("You can work with keys as soon as they appear.", "dim")]
+        return [cell("Loading files ...", "accent"), (), cell("You can work with files as soon as they appear.", "dim")]
     if not view_model.changeable:
         return [
             cell("Nothing is stored yet.", "strong"),

@@ -1,4 +1,4 @@
-"""The state of the Keys view: all known keys, the nodes that hold them, and the current filter and sort order."""
+"""The state of the Files view: all known keys, the nodes that hold them, and the current filter and sort order."""
 
 from __future__ import annotations
 
@@ -284,9 +284,9 @@ class KeyIndex:
 
 
 class PastListing(msgspec.Struct, frozen=True):
-    """A listing of past keys: those that existed at the Unix time `at_s`, or the deleted keys if `deleted` is set.
+    """A listing of past keys: those that existed at the Unix time `at_s`, or the deleted files if `deleted` is set.
 
-    `return_folder` is the folder to reopen when the view returns to the current keys.
+    `return_folder` is the folder to reopen when the view returns to the current files.
     """
 
     at_s: float

@@ -36,7 +36,7 @@ PREVIEW_BYTES_MAX = 64 << 20  # the most that a preview reads of an image or arc
 PART_BYTES = 1 << 20  # nodes report a larger read, or the read of a whole file, as a transfer
 VERIFY_TIMEOUT_S = 86400.0  # timeout for verifying a key, which reads every byte of every copy
 REMOVE_BATCH_KEYS = 1000  # keys per removal request
-PAST_TIMEOUT_S = 120.0  # timeout per page of a past listing; an older node sends all deleted keys as one page
+PAST_TIMEOUT_S = 120.0  # timeout per page of a past listing; an older node sends all deleted files as one page
 
 
 async def _read_piece(client: Client, entry: KeyEntry, piece: PieceMissing) -> bytes:
@@ -99,7 +99,7 @@ class FileOperations:
         return await self.bridge.source.call(lambda client: client.stat(key, version, chunk_list=True))
 
     async def load_past(self, past: PastListing) -> str:
-        """Load the listing of past or deleted keys into `past.keys`. Return an error message, or "" on success."""
+        """Load the listing of past or deleted files into `past.keys`. Return an error message, or "" on success."""
         try:
             async for entries, is_last in self._deleted_pages() if past.deleted else self._pages_at(past.at_s):
                 past.keys.apply([KeysListed(tuple(entries), complete=is_last)], self.bridge.wall())
@@ -227,7 +227,7 @@ class FileOperations:
         these versions.
         """
         names, one, seen = fmt.names_or_count(keys), len(keys) == 1, {**(seen or {})}
-        again = f":rm {shell_word(keys[0])}" if one else "To repeat it, mark the keys in Keys (4), then press ctrl+d."
+        again = f":rm {shell_word(keys[0])}" if one else "To repeat it, mark the files in Files (4), then press ctrl+d."
         error_prefix = f"{names} {'was' if one else 'were'} not removed"
         with (
             self.bridge.steps.record_changes(f"deletion of {names}") as changes,
@@ -256,7 +256,7 @@ class FileOperations:
                     action.error_prefix = f"Only {len(changes):,} of {names} were removed; z restores them"
                 raise
             gone = sum(not is_folder_key(key) for group in changes for key in group)
-            action.outcome = f"{fmt.plural(gone, 'key')} removed"
+            action.outcome = f"{fmt.plural(gone, 'file')} removed"
             action.message = f"{names} {'was' if one else 'were'} already removed"
             if gone:
                 action.message = f"Removed {names}; z restores {'it' if one else 'them'}"
@@ -312,7 +312,7 @@ class FileOperations:
                 folders.remove((source, new))
                 gone = (path for path in before.keys() - after.keys() if f"{path}/".startswith(old))
                 folders += [(path, new + path.removeprefix(source)) for path in gone]
-            action.outcome = f"{fmt.plural(len(keys), 'key')} {did}"
+            action.outcome = f"{fmt.plural(len(keys), 'file')} {did}"
             action.message = f"{did.capitalize()} {old} to {new}{'/' * folder}; z undoes it"
             for notice in copies_notices(before, after, targets, move=moves):
                 action.message, action.level = f"{action.message}; {notice}", Level.WARNING
@@ -347,7 +347,7 @@ class FileOperations:
         """Return the folder entries below `folder`, as a mapping from key to version.
 
         A folder entry is a key that only records a folder's permissions, or that an empty folder exists. With `past`,
-        return the entries in that listing; for a listing of deleted keys, all versions are 0.
+        return the entries in that listing; for a listing of deleted files, all versions are 0.
         """
         found: dict[str, int] = {}
         after, deleted = folder, past is not None and past.deleted
@@ -364,7 +364,7 @@ class FileOperations:
     async def restore(self, key: str, version: int) -> bool:
         """Make an older version of `key` current again, or undelete it if `version` is 0. Return True on success."""
         line = f"dfs-core restore {shell_word(key)}" + (f" --version {version}" if version else "")
-        again = "z undoes, Z redoes. To restore another version, press h on a key in Keys (4)."
+        again = "z undoes, Z redoes. To restore another version, press h on a file in Files (4)."
         with (
             self.bridge.steps.record_changes(f"restore of {key}") as changes,
             self.bridge.track_action(line, f"{key} was not restored", again) as action,
@@ -388,7 +388,7 @@ class FileOperations:
         names = fmt.names_or_count(keys)
         wanted = {key: past.keys.entries[key].version for key in keys}  # version 0 means undelete
         line = _restore_commands(wanted, folders, past)
-        again = "z undoes, Z redoes. To restore more, press a (past) or d (deleted) in Keys (4)."
+        again = "z undoes, Z redoes. To restore more, press a (past) or d (deleted) in Files (4)."
         with (
             self.bridge.steps.record_changes(f"restore of {names}") as changes,
             self.bridge.track_action(line, f"The restore of {names} did not complete", again) as action,
@@ -419,7 +419,7 @@ class FileOperations:
                     past.keys.refresh(self.bridge.wall())
             restored = [key for group in changes for key in group if not is_folder_key(key)]
             left_out = [key for key in unsafe if not is_folder_key(key)]
-            action.outcome = f"{fmt.plural(len(restored), 'key')} restored"
+            action.outcome = f"{fmt.plural(len(restored), 'file')} restored"
             action.message = f"Nothing to restore: {names} did not change"
             if changes:
                 action.message = f"Restored {fmt.names_or_count(restored or folders)}; z undoes it"
@@ -455,7 +455,7 @@ async def _keys_after(client: Client, after: str, at_s: float) -> KeyPage:
 
 
 async def _deleted_before(client: Client, before: int) -> DeletedPage:
-    return await client.page_deleted(before=before, flat=True)  # the Keys view groups the files into folders
+    return await client.page_deleted(before=before, flat=True)  # the Files view groups the files into folders
 
 
 async def _folders_after(client: Client, folder: str, after: str, past: PastListing | None) -> KeyPage:

@@ -400,7 +400,7 @@ class UndoStack:
                 action.outcome += f", in part: {_skipped_message(reversal.skipped)}"
             action.message = action.outcome + hint * bool(done)
             if not done and not reversal.skipped:
-                action.message = f"The {step.description} is already {did}: no key had to be changed"
+                action.message = f"The {step.description} is already {did}: no file had to be changed"
 
 
 @asynccontextmanager

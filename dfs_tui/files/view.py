@@ -1,4 +1,4 @@
-"""The Keys view (tab 4): a folder listing or a flat list of all keys, and the details of the key under the cursor."""
+"""The Files view (tab 4): a folder listing or a flat list of all keys, and the details of the key under the cursor."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from dfs_tui.local_pane.view import LocalTable
 
 
-_NO_SELECTION = (cell("Details of the selected key appear here.", "dim"),)
+_NO_SELECTION = (cell("Details of the selected file appear here.", "dim"),)
 
 
 class KeysTable(VirtualTable):
@@ -55,7 +55,7 @@ class KeysTable(VirtualTable):
 
 
 class KeysPane(Pane):
-    """The pane of the Keys view. It shows the open folder, or the filtered and sorted list of all keys.
+    """The pane of the Files view. It shows the open folder, or the filtered and sorted list of all keys.
 
     The marks are stored in the view model, not here. `local_table` is the table of local files, or None until it is
     first shown.
@@ -148,7 +148,7 @@ class KeysPane(Pane):
         folder = fmt.clip_middle(fmt.printable(view_model.folders.path), 60, view_model.glyphs.ellipsis)
         past = view_model.past
         when = "" if past is None else "deleted" if past.deleted else f"as of {fmt.when(past.at_s)}"
-        parts = ["Keys", folder if one_folder else "", when]
+        parts = ["Files", folder if one_folder else "", when]
         return f" {view_model.glyphs.crumb} ".join(part for part in parts if part)
 
     def _subtitle(self, view_model: ViewModel, *, one_folder: bool) -> str:
@@ -171,10 +171,10 @@ class KeysPane(Pane):
         count, size_bytes = len(index.entries), index.size_bytes
         if one_folder:
             count, size_bytes = folders.all.keys, folders.all.size_bytes
-        return f"{fmt.plural(count, 'key')}{dot}{fmt.size(size_bytes)}{marked}"
+        return f"{fmt.plural(count, 'file')}{dot}{fmt.size(size_bytes)}{marked}"
 
     def _marked_size(self, index: KeyIndex, marks: Marks) -> int:
-        """Return the total size of the marked keys. The result is cached, because many keys may be marked."""
+        """Return the total size of the marked files. The result is cached, because many keys may be marked."""
         if self._marked_cache_key != (index.changes, marks.marked):
             marks.marked = frozenset(row for row in marks.marked if row in index.entries or row.endswith("/"))
             self._marked_cache_key = index.changes, marks.marked

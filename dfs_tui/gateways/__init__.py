@@ -1,1 +1,1 @@
-"""The Gateways view: S3 gateways and their access keys."""
+"""The Sharing view: S3 gateways and their access keys."""

@@ -1,4 +1,4 @@
-"""The Gateways view (shortcut `b`): the addresses of the S3 gateways, and the access keys for them."""
+"""The Sharing view (shortcut `b`): the addresses of the S3 gateways, and the access keys for them."""
 
 from __future__ import annotations
 
@@ -89,7 +89,7 @@ def access_empty(keys: tuple[AccessEntry, ...] | str | None) -> list[Cell]:
 
 
 class GatewaysPane(Pane):
-    """The Gateways view: S3 gateways and access keys. Secrets are not shown, because nodes do not include them in the
+    """The Sharing view: S3 gateways and access keys. Secrets are not shown, because nodes do not include them in the
     list.
     """
 

@@ -52,7 +52,7 @@ class LocalPaneActions(Controller):
 
     @property
     def shown(self) -> bool:
-        """Whether the local pane is open in the Keys view, even if another view is on screen."""
+        """Whether the local pane is open in the Files view, even if another view is on screen."""
         return self.table is not None and self.app.keys.pane.has_class("-beside")
 
     # -- showing and hiding
@@ -252,14 +252,14 @@ class LocalPaneActions(Controller):
     def why_no_folder(self) -> str:
         """Return why the cluster pane cannot be used for copying, comparing or syncing, or "" if it can.
 
-        The pane must show one folder of current keys, without a filter.
+        The pane must show one folder of current files, without a filter.
         """
         if self.bridge.past is not None:
-            return "The cluster pane shows past or deleted keys: press esc there first."
+            return "The cluster pane shows past or deleted files: press esc there first."
         if self.bridge.listed.filter:
             return "The cluster pane is filtered: press esc there to remove the filter."
         if self.bridge.folders.flat:
-            return "The cluster pane lists all keys: press e there to show one folder."
+            return "The cluster pane lists all files: press e there to show one folder."
         return ""
 
     # -- comparing

@@ -153,7 +153,7 @@ async def compare(bridge: Bridge, found: Comparison, summarise: Callable[[Compar
     shown = fmt.tilde(found.path)
     line, again = (
         f"dfs-core check {fmt.quote_path(shown)} {shell_word(found.key)}",
-        "To compare again, press = in Keys (4).",
+        "To compare again, press = in Files (4).",
     )
     with bridge.track_action(line, f"{shown} was not compared", again) as action:
         await nearest_directory(found.path)  # fails quickly if the disk does not respond
@@ -322,7 +322,7 @@ async def synchronise(
             questions.append(question)
 
     with bridge.track_action(
-        request.line(pair), f"{pair.shown} are not in sync yet", "To resume the sync, press ctrl+s in Keys (4)."
+        request.line(pair), f"{pair.shown} are not in sync yet", "To resume the sync, press ctrl+s in Files (4)."
     ) as action:
         try:
             with bridge.own_transfers.track_running(name) as gate:
@@ -336,7 +336,7 @@ async def synchronise(
             )
             raise
         except SourceError as error:
-            bridge.receive(TransferEnded(name, TransferState.FAILED, f"{error}. ctrl+s in Keys resumes the sync"))
+            bridge.receive(TransferEnded(name, TransferState.FAILED, f"{error}. ctrl+s in Files resumes the sync"))
             raise
         for text in (*watcher.notes, *watcher.problems)[:PROBLEMS_LOGGED_MAX]:
             bridge.note(Level.WARNING, text)

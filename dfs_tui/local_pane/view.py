@@ -1,4 +1,4 @@
-"""The table of the local pane, which is shown next to the cluster's files in the Keys view."""
+"""The table of the local pane, which is shown next to the cluster's files in the Files view."""
 
 from __future__ import annotations
 

@@ -194,7 +194,7 @@ class UnderReplicatedKeys:
 
 
 UNDER_REPLICATED_COLUMNS = (
-    Column("key", "KEY", 18, flex=1),
+    Column("key", "FILE", 18, flex=1),
     Column("copies", "COPIES", 7),
     Column("said", "", 9),
     Column("size", "SIZE", 9, align="right", priority=1),

@@ -36,8 +36,8 @@ def list_under_replicated(
 ) -> bool:
     """Fill `table` with the under-replicated keys, fewest copies first. Returns False if there are none."""
     rows, wanted, width = weak.rows(view_model), view_model.wanted, table.column_width("key")
-    title = "Keys with too few copies" if wanted.chosen else f"Keys with fewer than {wanted.usual} copies"
-    table.set_title(title, fmt.plural(weak.count, "key") if weak.count else "")
+    title = "Files with too few copies" if wanted.chosen else f"Files with fewer than {wanted.usual} copies"
+    table.set_title(title, fmt.plural(weak.count, "file") if weak.count else "")
     entries = view_model.keys.entries
     table.set_rows(
         rows,
@@ -55,7 +55,7 @@ class RepairPane(Pane):
     def __init__(self) -> None:
         super().__init__(VirtualTable("workers", WORKER_COLUMNS, sorts="rows", noun="worker"))
         self.reach = Lines("reach", classes="panel")
-        self.weak = VirtualTable("repair-weak", UNDER_REPLICATED_COLUMNS, sorts="rows", noun="key")
+        self.weak = VirtualTable("repair-weak", UNDER_REPLICATED_COLUMNS, sorts="rows", noun="file")
         self._under_replicated = UnderReplicatedKeys()
 
     def compose(self) -> ComposeResult:
@@ -99,7 +99,7 @@ class RepairPane(Pane):
         if not any(copies >= 0 for copies in view_model.keys.by_copies):
             return cell("Copies have not been counted yet." if view_model.view.reports else "", "dim")
         enough = "enough" if view_model.wanted.chosen else str(view_model.copies_wanted)
-        return cell(f"Every key counted so far has {enough} copies.", "good")
+        return cell(f"Every file counted so far has {enough} copies.", "good")
 
     @staticmethod
     def _copies(view_model: ViewModel) -> list[Cell]:

@@ -16,7 +16,8 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 from dfs_tui.keymap import VIEWS
-from dfs_tui.widgets.cells import Glyphs
+from dfs_tui.widgets.cells import Glyphs, clip_cell
+from dfs_tui.widgets.tab_layout import lay_out
 
 if TYPE_CHECKING:
     from textual.driver import Driver
@@ -36,16 +37,11 @@ def render_splash(width: int, height: int, label: str, glyphs: Glyphs, *, colour
         return f"\x1b[{style}m{text}\x1b[0m" if colour else text
 
     head = f" dfs {glyphs.crumb} {label}"[:width]
-    tabs, used = "", 1
-    for number, (_, key, title) in enumerate(VIEWS):
-        text = f"[{key} {title}]" if not number else f" {key} {title} "
-        if used + len(text) > width:
-            break
-        tabs += drawn(text, ACCENT if not number else DIM) + "  "
-        used += len(text) + 2
+    spans, _ = clip_cell(tuple(span for tab in lay_out(VIEWS, VIEWS[0][0], {}, width) for span in tab), width, "")
+    tabs = "".join(drawn(text, ACCENT if tone == "accent" else DIM) for text, tone in spans if text)
     message = f"Opening {glyphs.ellipsis}"[:width]
     middle, start = max(height // 2, 3), max((width - len(message)) // 2 + 1, 1)
-    return f"\x1b[H\x1b[2J{drawn(head, STRONG)}\x1b[2;1H {tabs}\x1b[{middle};{start}H{drawn(message, DIM)}"
+    return f"\x1b[H\x1b[2J{drawn(head, STRONG)}\x1b[2;1H{tabs}\x1b[{middle};{start}H{drawn(message, DIM)}"
 
 
 class SplashScreen:

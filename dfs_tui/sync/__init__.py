@@ -1,1 +1,1 @@
-"""The Folders view: the folders on this machine that are synced with a cluster."""
+"""The Sync view: the folders on this machine that are synced with a cluster."""

@@ -24,7 +24,7 @@ SHOWN_S, HIDDEN_S = 1.0, 30.0  # polling interval while the view is shown, and w
 
 
 class SyncedFolders(Controller):
-    """The controller of the Folders view. The list of folders belongs to this machine, whichever cluster is shown."""
+    """The controller of the Sync view. The list of folders belongs to this machine, whichever cluster is shown."""
 
     def prepare(self) -> None:
         self._polled_at = -HIDDEN_S
@@ -54,7 +54,7 @@ class SyncedFolders(Controller):
             self.app.draw_soon()
         waiting = {one.folder.path for one in known if one.state.state == "waits"} if not isinstance(known, str) else ()
         for path in sorted(set(waiting) - self._reported_waiting):
-            self.bridge.note(Level.WARNING, f"{tilde(path)} needs your confirmation to sync: press 8 (Folders)")
+            self.bridge.note(Level.WARNING, f"{tilde(path)} needs your confirmation to sync: press 8 (Sync)")
         self._reported_waiting = frozenset(waiting)
 
     def _chosen(self) -> FolderWithState | None:

@@ -1,4 +1,4 @@
-"""Render the tables of the Folders view, and the side-by-side comparison of a conflict's two versions."""
+"""Render the tables of the Sync view, and the side-by-side comparison of a conflict's two versions."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from dfs_tui.widgets.cells import EMPTY_CELL, Cell, Column, Glyphs, Row, Tone, c
 LINES_MAX = 5000  # lines compared per version
 FOLDER_COLUMNS = (
     Column("folder", "FOLDER", 16, flex=2),
-    Column("key", "KEY", 10, flex=1, priority=1),
+    Column("key", "IN CLUSTER", 10, flex=1, priority=1),
     Column("state", "STATE", 24, flex=2),
     Column("run", "LAST RUN", 16, priority=2),
     Column("files", "FILES", 7, "right", priority=3),

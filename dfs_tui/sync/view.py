@@ -1,4 +1,4 @@
-"""The Folders view (tab 8): this machine's synced folders, and below them the issues of the selected folder."""
+"""The Sync view (tab 8): this machine's synced folders, and below them the issues of the selected folder."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 
 class SyncedPane(Pane):
-    """The Folders view. It lists this machine's synced folders, whichever cluster the dashboard is showing."""
+    """The Sync view. It lists this machine's synced folders, whichever cluster the dashboard is showing."""
 
     view = "folders"
     reported = False
@@ -57,7 +57,7 @@ class SyncedPane(Pane):
         folders = {} if known is None or isinstance(known, str) else {one.folder.id: one for one in known}
         stopped = any(one.state.state == "stopped" for one in folders.values())
         about = "on this machine, synced with the cluster"
-        self.table.set_title("Folders", stopped_text(changeable=view_model.changeable) if stopped else about)
+        self.table.set_title("Synced folders", stopped_text(changeable=view_model.changeable) if stopped else about)
         self.table.set_rows(
             list(folders),
             lambda row: folder_cells(folders[row], view_model.glyphs),

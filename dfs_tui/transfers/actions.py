@@ -72,7 +72,7 @@ class TransferActions(Controller):
         """Open the upload dialog with the local `paths`.
 
         `folder` and `excluded` are the initial values of its fields. `folder` defaults to the folder that is open in
-        the Keys view.
+        the Files view.
         """
         from dfs_tui.transfers.store_dialog import StoreDialog  # imported on first use, for a faster start
 
@@ -143,7 +143,7 @@ class TransferActions(Controller):
         return copies, sum(max(peer.free, 0) for peer in newest.report.peers) or -1  # an older node reports no total
 
     def retrieve_to(self, place: str, if_exists: IfExists) -> None:
-        """Download the selected keys to the local path `place`.
+        """Download the selected files to the local path `place`.
 
         A single key starts immediately. For several keys, or if `place` is empty, a dialog first shows their size.
         """
@@ -156,11 +156,11 @@ class TransferActions(Controller):
     def do_retrieve(self) -> None:
         if self.app.view_name != "keys":
             self.app.enter("keys")
-            self.show_message("Choose a key, then press r.")
+            self.show_message("Choose a file, then press r.")
             return
         entries = self.app.keys.selected_entries()
         if not entries:
-            self.show_message("There is no key to retrieve.", Level.WARNING)
+            self.show_message("There is no file to retrieve.", Level.WARNING)
         elif self.bridge.past is not None and self.bridge.past.deleted and any(e.key.endswith("/") for e in entries):
             self.show_message("First restore this folder (R), then retrieve it.", Level.WARNING)
         elif self.app.is_web:
@@ -195,7 +195,7 @@ class TransferActions(Controller):
         return workers
 
     def _as_listed(self, request: DownloadRequest) -> DownloadRequest:
-        """Return `request` adjusted to download the version that the Keys view lists, which may be a past one."""
+        """Return `request` adjusted to download the version that the Files view lists, which may be a past one."""
         past, listed = self.bridge.past, self.bridge.listed
         if request.is_folder:
             return replace(request, keys=frozenset(listed.below(request.key)), at_s=past.at_s if past else 0.0)

@@ -239,7 +239,7 @@ class DropHandler(Controller):
         if wanted:
             self.app.preferences.change(drop=wanted)
         instant = self.app.preferences.saved_state.drop == "instant"
-        small = f"A file of less than {fmt.size(INSTANT_BYTES_MAX)} with a new key"
+        small = f"A file of less than {fmt.size(INSTANT_BYTES_MAX)} with a new name"
         self.show_message(
             f"{small} is stored as soon as it is dropped; z undoes it."
             if instant

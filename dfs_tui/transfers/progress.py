@@ -37,11 +37,11 @@ UPLOAD_ADVICE: Advice = (
     (FileUnusable, "The file was not stored; fix the cause, then press R to retry"),
     (NotEnoughCopies, f"Uploaded data is kept; free up space on those nodes or start them (S), then {_RETRY_HINT}"),
     ((NoMajority, StoreFull, PeerError), _RETRY_HINT),
-    (OutcomeUnknown, "Check in Keys (4) whether the file was stored before you retry with R"),
+    (OutcomeUnknown, "Check in Files (4) whether the file was stored before you retry with R"),
 )
 DOWNLOAD_ADVICE: Advice = (
-    (KeyNotFound, "The key has been removed. Nothing was written"),
-    (VersionNotFound, "Nothing was written; h on the key lists its versions"),
+    (KeyNotFound, "The file has been removed. Nothing was written"),
+    (VersionNotFound, "Nothing was written; h on the file lists its versions"),
     (
         (ChunkCorrupt, ChunkNotFound),
         "Nothing was written; start the missing nodes and retry (R), or get an older version (h)",

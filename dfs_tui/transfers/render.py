@@ -378,5 +378,5 @@ def transfers_empty(view_model: ViewModel) -> list[Cell]:
     return [
         cell("No transfer is running.", "dim"),
         (),
-        (*stores, ("r", "accent"), (" retrieves the selected key", "dim")),
+        (*stores, ("r", "accent"), (" retrieves the selected file", "dim")),
     ]

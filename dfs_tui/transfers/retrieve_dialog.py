@@ -56,7 +56,7 @@ class RetrieveDialog(PathDialog[tuple[DownloadRequest, ...]]):
         self._shared = shared_folder([entry.key for entry in entries])
         self._if_exists = if_exists
         self._many, self._flat = len(entries) > 1, False
-        noun = "folders" if all(entry.key.endswith("/") for entry in entries) else "keys"
+        noun = "folders" if all(entry.key.endswith("/") for entry in entries) else "files"
         title = f"Retrieve {f'{len(entries)} {noun}' if self._many else entries[0].key}"
         above = self._header_lines(glyphs.ellipsis)
         super().__init__(
@@ -75,7 +75,7 @@ class RetrieveDialog(PathDialog[tuple[DownloadRequest, ...]]):
         lines: list[Cell] = []
         for entry in self._entries[:KEYS_SHOWN]:
             key = fmt.clip_middle(fmt.printable(entry.key), 54, ellipsis)
-            label = "        " if lines else "folder  " if entry.key.endswith("/") else "key     "
+            label = "        " if lines else "folder  " if entry.key.endswith("/") else "file    "
             lines.append(((label, "dim"), (key, "strong"), (f"  {fmt.size(entry.size)}", "dim")))
         if len(self._entries) > KEYS_SHOWN:
             lines.append(cell(f"        and {fmt.count(len(self._entries) - KEYS_SHOWN)} more", "dim"))
@@ -118,7 +118,7 @@ class RetrieveDialog(PathDialog[tuple[DownloadRequest, ...]]):
         leaf = fmt.printable(self._file_name or leaf_of(self._entries[0].key))
         leaf += "/ with everything in it" if self._entries[0].key.endswith("/") else ""
         if self._many:
-            where = f"{typed.rstrip('/')}/ ..., one file for each key"
+            where = f"{typed.rstrip('/')}/ ..., each under its own name"
             destination = f"{where}, {'all in this directory' if self._flat else 'in subdirectories'}"
         elif typed.endswith("/"):
             destination = f"{typed}{leaf}"

@@ -383,7 +383,7 @@ class StoreDialog(Dialog[UploadRequest]):
         tab = [("tab", "complete")] if self._existing else []
         choices = choice_lines(self._choices, self.size.width - MARGIN, self.glyphs)
         folder = self._scan is not None and not self._scan.single
-        except_ = [("ctrl+x", "Except")] if folder and not self._patterns_row.display else []
+        except_ = [("ctrl+x", "Exclude")] if folder and not self._patterns_row.display else []
         buttons = self.buttons([*enter, *tab, *edit, *except_, ("esc", "Cancel")])
         self._below.set_lines([*choices, *self._effect(made), (), buttons])
 

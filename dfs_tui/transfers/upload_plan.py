@@ -238,12 +238,12 @@ def conflict_line(made: Plan, ellipsis: str) -> Cell:
     tone: Tone = "" if made.renamed else "warn"
     if made.existing > 1:
         what = "renamed" if made.renamed else "new versions if changed" if made.compare else "new versions"
-        return (("        ", ""), (f"{fmt.count(made.existing)} keys exist: {what}", tone))
+        return (("        ", ""), (f"{fmt.count(made.existing)} files exist: {what}", tone))
     name = _short(made.first_existing, ellipsis)
     what = "new version if changed" if made.compare else "gets a new version"
     if made.renamed:
         what = f"becomes {_short(made.renamed[0].key, ellipsis)}"
-    return (("        ", ""), (f"1 key exists: {name} ({what})", tone))
+    return (("        ", ""), (f"1 file exists: {name} ({what})", tone))
 
 
 def _short(key: str, ellipsis: str) -> str:

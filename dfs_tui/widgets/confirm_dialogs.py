@@ -162,7 +162,7 @@ def ask_point_in_time(parse: Callable[[str], float | str], now_s: float, glyphs:
         return at if isinstance(at := parsed(text), float) else None
 
     field = Field(id="answer", compact=True, select_on_focus=False, placeholder="2d")
-    return AskDialog("Show the keys as they were", "when", result, preview, glyphs, field=field)
+    return AskDialog("Show the files as they were", "when", result, preview, glyphs, field=field)
 
 
 LABEL_WIDTH, LABEL_WIDTH_MAX = 14, 50

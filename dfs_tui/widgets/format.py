@@ -167,7 +167,7 @@ def quote_path(path: str) -> str:
     return f"~/{shell_word(path[2:]) if path[2:] else ''}" if path.startswith("~/") else shell_word(path)
 
 
-def names_or_count(names: Sequence[str], many: str = "keys") -> str:
+def names_or_count(names: Sequence[str], many: str = "files") -> str:
     """Return up to two names in full ("a and b"), or only their count if there are more ("12 keys")."""
     if len(names) <= 2:
         return " and ".join(names)

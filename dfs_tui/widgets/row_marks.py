@@ -12,7 +12,7 @@ NOUNS = {
     "cluster": "nodes",
     "nodes": "nodes",
     "peers": "connections",
-    "keys": "keys",
+    "keys": "files",
     "machine": "files",
     "transfers": "transfers",
     "repair": "workers",

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import lru_cache
 from typing import Any, cast
 
@@ -17,8 +17,9 @@ from textual.strip import Strip
 from textual.widget import Widget
 
 from dfs_tui.keymap import Action, fit_hints, key_name
-from dfs_tui.widgets.cells import UNICODE, Cell, Glyphs, Span, SpanStyle, Tone, clip_cell
+from dfs_tui.widgets.cells import UNICODE, Cell, Glyphs, Span, SpanStyle, clip_cell, text_of
 from dfs_tui.widgets.input_events import ActionRequested
+from dfs_tui.widgets.tab_layout import Tab, lay_out
 
 
 class LazyStyles:
@@ -232,37 +233,34 @@ class Hints(Clickable):
 
 
 class Tabs(Clickable):
-    """The tab bar. `set_view` highlights the current tab. In a narrow window, the other tabs show only their
-    shortcut.
-    """
+    """The tab bar. `set_view` highlights the current tab, and `set_marks` flags tabs that need attention."""
 
-    def __init__(self, views: Sequence[tuple[str, str, str]], side: Sequence[tuple[str, str, str]] = ()) -> None:
-        """Create the tab bar, with one tab for each (name, shortcut, title) tuple in `views`.
-
-        `side` lists further views in the same form. Each of those has a tab only while it is on screen.
-        """
+    def __init__(self, views: Sequence[Tab], side: Sequence[Tab] = ()) -> None:
+        """Create the tab bar, with one tab for each of `views`. A view in `side` has a tab only while it is open."""
         super().__init__(id="tabs")
         self._side = tuple(side)
         self._views = tuple(views)
         self._current = ""
+        self._marks: Mapping[str, str] = {}
 
     def set_view(self, view: str) -> None:
         self._current = view
         self.draw()
 
+    def set_marks(self, marks: Mapping[str, str]) -> None:
+        """Show a mark after the title of each view in `marks`, and remove all other marks."""
+        if marks != self._marks:
+            self._marks = marks
+            self.draw()
+
     def draw(self) -> None:
         views = [*self._views, *(view for view in self._side if view[0] == self._current)]
-        wide = sum(len(title) + len(key_name(key)) + 4 for _, key, title in views) + 1 <= self.size.width
-        spans: list[Span] = [(" ", "")]
+        spans: list[Span] = []
         self._click_regions = []
-        at = 1
-        for name, key, title in views:
-            current = name == self._current
-            label = f"{key_name(key)} {title}" if wide or current else key_name(key)
-            text = f"[{label}]" if current else f" {label} "
-            tone: Tone = "accent" if current else "dim"
-            self._click_regions.append((at, at + len(text), f"view_{name}"))
-            spans += [(text, tone), (" ", "")]
-            at += len(text) + 1
-        line: Cell = tuple(spans)
-        self.set_lines([line])
+        at = 0
+        for (name, _, _), tab in zip(views, lay_out(views, self._current, self._marks, self.size.width), strict=True):
+            end = at + len(text_of(tab))
+            self._click_regions.append((at, end, f"view_{name}"))
+            spans += tab
+            at = end
+        self.set_lines([tuple(spans)])

@@ -70,9 +70,9 @@ def test_a_session_stores_and_retrieves_a_file_kills_a_node_and_leaves_a_cluster
     # Some terminals type a dropped path instead of pasting it. It must count as a drop, and no letter may trigger a
     # command.
     terminal.press("1")
-    terminal.sees("[1 Cluster]")  # on a busy machine the 1 may arrive together with the following keys
+    terminal.sees("[1 Home]")  # on a busy machine the 1 may arrive together with the following keys
     terminal.child.send(f"{dropped} ")
-    terminal.sees("1 key exists: my holiday kill.raw")
+    terminal.sees("1 file exists: my holiday kill.raw")
     assert "nodes 3/3" in terminal.text
     terminal.press("\x1b")
     terminal.until(lambda: "new version" not in terminal.text, "the closed dialog")
@@ -127,7 +127,7 @@ def test_no_color_is_respected(tmp_path):
     terminal = Terminal([], {"DFS_HOME": str(tmp_path), "NO_COLOR": "1"}, module="tests.tui.generated")
     terminal.sees("HEALTHY")
     terminal.press("4")
-    terminal.sees("[4 Keys]")
+    terminal.sees("[4 Files]")
     terminal.press("D")
     terminal.sees("Disconnect works only in")
     assert not re.search(rb"\x1b\[(?:\d+;)*(?:3[0-8]|4[0-8]|9[0-7]|10[0-7])(?:;\d+)*m", bytes(terminal.raw))

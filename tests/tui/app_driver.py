@@ -210,7 +210,7 @@ async def dashboard(
 ):
     """Run a dashboard on a generated cluster, and yield its `Drive` once the first screen is drawn.
 
-    Set `paints` in tests that check the output to the terminal. With `folders`, the Keys view shows one folder at a
+    Set `paints` in tests that check the output to the terminal. With `folders`, the Files view shows one folder at a
     time, as it does for a new user; by default it shows the flat list of all keys, which most tests check.
 
     The app processes cluster events only when the test drives it, never on its own timer.

@@ -278,7 +278,7 @@ async def _conflicts(drive, tree, keep):
     (tree / "new.raw").write_bytes(b"new" * 1000)
     drive.app.pump()
     await drive.paste(str(tree))
-    await _settle(drive, lambda: "2 keys exist: new versions if changed" in drive.text)
+    await _settle(drive, lambda: "2 files exist: new versions if changed" in drive.text)
     await keep("dialog-store-conflicts", drive)
     await drive.press("escape")
     (tree / "new.raw").unlink()

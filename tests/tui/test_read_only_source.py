@@ -33,7 +33,7 @@ def test_the_test_finds_hints_that_name_a_disabled_key():
     assert named("  S starts the selected one", "nodes")
     assert named("Drop a file here, or press s.", "keys")
     assert named("ctrl+d forgets it", "nodes")
-    assert not named("12 s ago; r retrieves the selected key; h lists all 9; n2 stops", "keys")
+    assert not named("12 s ago; r retrieves the selected file; h lists all 9; n2 stops", "keys")
 
 
 async def test_no_hint_names_a_disabled_key_in_any_view_and_state():

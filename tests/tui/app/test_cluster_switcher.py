@@ -27,7 +27,7 @@ async def test_w_switches_to_the_other_cluster(drive):
     await drive.press("enter")
     await drive.sees("nodes 2/2")
     await drive.press("4")
-    await drive.sees("3 keys")
+    await drive.sees("3 files")
 
 
 async def test_the_dashboard_quits_when_the_transfers_are_done(tmp_path, drive):
@@ -68,7 +68,7 @@ async def test_quitting_warns_about_a_running_change_of_keys(monkeypatch):
         assert "is still running; press z when it is done. Wait for it" in drive.message
         assert "nodes 5/5" in drive.text
         await drive.press("q")
-        assert "Keys are still being changed." in drive.text
+        assert "Files are still being changed." in drive.text
         await drive.press("escape")
         go_on.set()
         await drive.until(lambda: not drive.app.bridge.steps.busy_message)
@@ -197,7 +197,7 @@ async def test_after_giving_up_r_or_the_same_address_tries_to_connect_again(keys
         await drive.sees("NOT CONNECTED")
         assert hints(drive) == "r Try now  e Edit address  q Quit  ? Help"
         await drive.press("5", "escape")
-        assert "[1 Cluster]" in drive.text, "escape backs out again"
+        assert "[1 Home]" in drive.text, "escape backs out again"
         (tmp_path / "s").symlink_to(world.control)
         await drive.pass_time(60.0)
         assert "NOT CONNECTED" in drive.text
@@ -242,7 +242,7 @@ async def test_a_local_cluster_offers_to_start_and_no_other_address():
         await drive.look()
         assert "RECONNECTING" in drive.text
         await drive.press("e")
-        assert "Folders works only in Keys" in drive.message
+        assert "Flat list works only in Files" in drive.message
         await drive.press("escape")
         assert "NOT CONNECTED" not in drive.text
 

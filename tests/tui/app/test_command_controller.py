@@ -43,7 +43,7 @@ async def test_an_invalid_command_is_reported_and_can_be_corrected(drive):
     await drive.command("sort size")
     assert drive.app.bridge.keys.order.column == "size"
     await drive.command("sort weight")
-    await drive.sees("Keys can be sorted by")
+    await drive.sees("Files can be sorted by")
     await drive.command("cluster moon")
     await drive.sees("There is no cluster moon")
 
@@ -87,7 +87,7 @@ async def test_a_command_accepts_a_pattern_of_keys_and_a_target(tmp_path, drive)
     assert drive.app.screen.input_field.value == f"{tmp_path}/"
     await drive.press("escape")
     await drive.command("rm nothing/*")
-    await drive.sees("No key matches nothing/*")
+    await drive.sees("No file matches nothing/*")
     small = min(drive.cluster.keys, key=lambda key: drive.cluster.keys[key].entry.size)
     await drive.command(f"retrieve {small} to {tmp_path / 'here.bin'}")
     await drive.sees("Retrieved")

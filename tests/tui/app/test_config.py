@@ -137,8 +137,8 @@ async def test_settings_change_the_view_the_columns_and_the_keys(tmp_path):
     async with dashboard(size=(200, 40)) as drive:
         await _with(drive, tmp_path / "dashboard.toml")
         assert drive.app.view_name == "keys"
-        assert re.search(r"SIZE +\W* ?KEY", drive.text)
-        assert "COPIES" not in drive.text.partition("KEY")[2].splitlines()[0]
+        assert re.search(r"SIZE +\W* ?NAME", drive.text)
+        assert "COPIES" not in drive.text.partition("NAME")[2].splitlines()[0]
         assert "& Echo" in drive.text.splitlines()[-1]
         notes = [line.text for line in drive.app.bridge.log.lines.values()]
         assert any("line 18: there is no setting of a command 'nam'; did you mean 'name'?" in text for text in notes)

@@ -57,15 +57,15 @@ async def test_ascii_mode_draws_only_ascii():
 
 async def test_an_action_of_another_view_names_that_view(drive):
     await drive.press("3", "K")
-    assert "Kill works only in Cluster and Nodes." in drive.message
+    assert "Kill works only in Home and Nodes." in drive.message
     await drive.press("4", "x")
-    assert "Actions works only in Cluster, Nodes and Repair." in drive.message
+    assert "Actions works only in Home, Nodes and Repair." in drive.message
     await drive.press("3")
     await drive.press("ctrl+p")
     await drive.type("halve repair limit")
-    await drive.sees("in Cluster while a node is offline: halve the repair limit")
+    await drive.sees("in Home while a node is offline: halve the repair limit")
     await drive.press("enter")
-    assert "Slower works only in Cluster while a node is offline." in drive.message
+    assert "Slower works only in Home while a node is offline." in drive.message
     await drive.press("r")
     assert "Choose a key" in drive.message
     assert drive.app.view_name == "keys"

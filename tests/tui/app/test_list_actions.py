@@ -25,7 +25,7 @@ async def test_keys_are_filtered_while_typing_and_letters_trigger_no_command(dri
     await drive.type("qKtaS")
     assert drive.app.is_running
     assert len(drive.app.screen_stack) == 1
-    assert "No key matches qKtaS" in drive.text
+    assert "No file matches qKtaS" in drive.text
 
 
 async def test_keys_are_sorted_by_a_menu_or_a_heading_which_shows_it(drive):
@@ -128,7 +128,7 @@ async def test_marked_keys_show_number_and_size_and_share_an_action(drive):
     assert "▸ ✔" not in drive.text
     assert drive.app.keys.selected() == [first, second]
     await drive.press("ctrl+d")
-    assert "Delete 2 keys" in drive.text
+    assert "Delete 2 files" in drive.text
     await drive.press("d")
     await drive.sees(f"Removed {first} and {second}")
     assert first not in drive.cluster.keys
@@ -387,6 +387,6 @@ async def test_after_a_click_in_the_list_messages_are_visible_beside_a_filter(dr
     await drive.pilot.click("#keys-table", offset=(10, 3))
     await drive.look()
     await drive.press("1", "L")
-    assert "Link works only in Keys." in drive.message
+    assert "Share works only in Files." in drive.message
     await drive.press("4")
     assert drive.app.bridge.keys.filter.text == "alps"

@@ -155,7 +155,7 @@ async def test_sample_pictures_do_not_count_as_unstored_changes(tmp_path, monkey
         await drive.press("enter")
         await drive.sees("Stored practice/ (2 files)")
         await drive.press("s", "enter")
-        await drive.sees("2 keys exist")
+        await drive.sees("2 files exist")
         await drive.press("escape", "q")
         assert "not stored" not in drive.text
 

@@ -63,7 +63,7 @@ async def test_an_action_with_a_key_is_repeated_by_its_command(act, verb, words)
     ("act", "why"),
     [
         (lambda bridge: bridge.files.remove([KEY, "other"]), "mark the keys"),
-        (lambda bridge: bridge.files.restore(KEY, 3), "h on a key"),
+        (lambda bridge: bridge.files.restore(KEY, 3), "h on a file"),
         (lambda bridge: nodes.bring_up(bridge, [], 1), ":up 3"),
         (lambda bridge: bridge.files.share(KEY), "cannot repeat this action"),
     ],

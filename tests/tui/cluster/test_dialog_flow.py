@@ -32,7 +32,7 @@ async def test_the_lists_and_the_clock_go_on_behind_a_question(drive):
 async def test_an_answer_changes_nothing_in_a_cluster_that_was_attached_meanwhile(drive):
     copy = drive.offer(seed=7, nodes=5, keys=40)
     await drive.press("4", "ctrl+d")
-    await drive.sees("Delete this key?")
+    await drive.sees("Delete this file?")
     await drive.app.clusters.switch("second")
     await drive.press("d")
     await drive.sees("Nothing was done, because the dashboard has switched to another cluster.")

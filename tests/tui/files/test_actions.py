@@ -1,4 +1,4 @@
-"""Actions of the Keys view: versions, the detail box, key locations, folders, renaming and opening files."""
+"""Actions of the Files view: versions, the detail box, key locations, folders, renaming and opening files."""
 
 import asyncio
 import tempfile
@@ -44,7 +44,7 @@ async def test_undo_and_redo_include_versions_stored_while_the_delete_dialog_was
     await drive.sees(f"Undid the deletion of {key}")
     assert drive.cluster.keys[key].entry.size == 7
     await drive.press("Z")
-    assert "Delete this key?" in drive.text
+    assert "Delete this file?" in drive.text
     await drive.press("d")
     await drive.until(lambda: key not in drive.cluster.keys)
 
@@ -203,8 +203,8 @@ async def test_a_filter_by_node_asks_which_keys_it_holds_and_counts_those_that_a
         drive.app.lists.filter_by("node:n9 photos")
         await drive.look()
     unknown = sum("photos" in key for key in drive.cluster.keys)
-    assert "No key matches node:n9 photos." in drive.text
-    assert f"The locations of {unknown} keys are not known" in drive.text
+    assert "No file matches node:n9 photos." in drive.text
+    assert f"The locations of {unknown} files are not known" in drive.text
     wanted = {key for key, found in drive.cluster.keys.items() if "n3" in found.holders}
     assert 0 < len(wanted) < 40
     drive.app.lists.filter_by("node:n3")
@@ -225,7 +225,7 @@ async def test_folders_are_opened_and_left_and_the_flat_list_is_a_key_away():
         assert folder == min(f"{key.partition('/')[0]}/" for key in keys)
         assert fmt.size(size_of(folder)) in drive.text
         await drive.press("enter")
-        assert f"Keys ▸ {folder}" in drive.text
+        assert f"Files ▸ {folder}" in drive.text
         assert table.cursor_id.startswith(folder)
         await drive.press("left")
         assert table.cursor_id == folder
@@ -239,15 +239,15 @@ async def test_folders_are_opened_and_left_and_the_flat_list_is_a_key_away():
         assert table.cursor_id == key
         assert list(table.ids) == sorted(keys)
         await drive.press("backspace")
-        assert "shows the keys of all folders" in drive.message
+        assert "shows the files of all folders" in drive.message
         await drive.press("e", "backspace", "backspace")
         assert "This is the top" in drive.message
         await drive.press("escape", "escape")
-        assert drive.app.view_name == "keys", "in Cluster, ctrl+d removes a node"
-        assert "press 1 for the Cluster view" in drive.message
+        assert drive.app.view_name == "keys", "in Home, ctrl+d removes a node"
+        assert "press 1 for the Home view" in drive.message
         table.select(folder)
         await drive.press("l")
-        assert f"Keys ▸ {folder}" in drive.text
+        assert f"Files ▸ {folder}" in drive.text
         await drive.press("g", "h")
         assert table.cursor_id == folder
         await drive.press("l", "g", "l")
@@ -308,7 +308,7 @@ async def test_the_keys_of_an_earlier_point_in_time_are_listed_and_retrieved(tmp
         drive.app.folders.show(key)
         assert drive.app.bridge.listed.entries[key].version == old.version
         await drive.press("ctrl+d")
-        assert "Past and deleted keys are read-only" in drive.message
+        assert "Past and deleted files are read-only" in drive.message
         await drive.press("r")
         await drive.enter(f"{tmp_path}/", instead=True)
         await drive.sees("Retrieved")
@@ -316,7 +316,7 @@ async def test_the_keys_of_an_earlier_point_in_time_are_listed_and_retrieved(tmp
         assert written.read_text() == content(key, old.version)
         while drive.app.bridge.past is not None:
             await drive.press("escape")
-        assert "shows the current keys again" in drive.message
+        assert "shows the current files again" in drive.message
         assert (drive.app.view_name, "as of" in drive.text) == ("keys", False)
         for line, said in (("at nonsense", "invalid time"), ("at 1999-01-01", "No files existed at that time")):
             await drive.command(line)
@@ -400,12 +400,12 @@ async def test_keys_with_the_same_name_are_not_moved_over_each_other():
         await drive.until(lambda: "b/same" in drive.app.bridge.keys.entries)
         drive.app.bridge.marks.mark(["a/same", "b/same"])
         drive.app.keys.move_or_copy("c/", moves=True)
-        assert "Some selected keys have the same name" in drive.message
+        assert "Some selected files have the same name" in drive.message
         drive.app.folders.open("a/")
         drive.app.bridge.marks.reset()
         drive.app.keys.pane.table.select("..")
         await drive.press("M")
-        assert "There is no key to move or copy" in drive.message
+        assert "There is no file to move or copy" in drive.message
 
 
 @pytest.fixture

@@ -1,4 +1,4 @@
-"""The Keys view follows the conventions of common file managers."""
+"""The Files view follows the conventions of common file managers."""
 
 import pytest
 import pytest_asyncio
@@ -57,7 +57,7 @@ async def test_deleted_files_and_folders_are_brought_back_from_the_trash_which_s
         await drive.press("ctrl+d", "d")
         await drive.until(lambda: list(drive.cluster.keys) == ["stays.txt"])
         await drive.press("d")
-        await drive.sees("Keys ▸ deleted")
+        await drive.sees("Files ▸ deleted")
         assert "R Restore" in drive.text
         await drive.until(lambda: len(drive.app.bridge.listed.entries) == 3)
         assert "stays.txt" not in drive.text

@@ -125,7 +125,7 @@ async def test_an_upload_is_not_undone_if_another_client_has_changed_the_file_si
     stored(bridge, source, "gone")
     source.cluster.remove("gone")
     await bridge.steps.undo()
-    assert said(bridge) == "The upload of gone is already undone: no key had to be changed"
+    assert said(bridge) == "The upload of gone is already undone: no file had to be changed"
     assert (now(source), bridge.steps.next_undo()) == ({"a": 2}, ())
 
 
@@ -160,7 +160,7 @@ async def test_a_move_is_not_undone_over_newer_files(bridge, source):
     await bridge.files.move_or_copy({f"new {key}": (key, [key]) for key in now(source)}, moves=True)
     put(source, **{"taken": 7, "new changed": 7})
     await bridge.steps.undo()
-    assert "Undid the move of 3 keys, in part: new changed and taken have changed in the meantime" in said(bridge)
+    assert "Undid the move of 3 files, in part: new changed and taken have changed in the meantime" in said(bridge)
     assert now(source) == {"moved": 1, "new changed": 7, "new taken": 2, "taken": 7}
 
 
@@ -383,7 +383,7 @@ async def test_many_keys_are_removed_and_restored_in_groups_also_if_one_fails(br
         assert progress[-2:] == ["100 of 250 keys removed", "200 of 250 keys removed"]
         assert said(bridge) == text
         await bridge.steps.undo()
-        assert progress[-1].endswith("keys undone")
+        assert progress[-1].endswith("files undone")
         assert source.cluster.keys.keys() == set(keys)
 
 

@@ -1,4 +1,4 @@
-"""The Folders view: synced folders, confirmation of mass deletions, and the two versions of a conflict."""
+"""The Sync view: synced folders, confirmation of mass deletions, and the two versions of a conflict."""
 
 from collections.abc import Iterator
 from pathlib import Path

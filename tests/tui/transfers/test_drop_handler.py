@@ -93,7 +93,7 @@ async def test_a_quickly_typed_command_or_filter_triggers_no_other_key(drive):
     await drive.press("question_mark")
     await drive.burst("/repair limit")
     await drive.sees("halve the repair limit")
-    assert "the keys as they were" not in drive.text
+    assert "the files as they were" not in drive.text
 
 
 async def test_keys_for_views_and_the_command_line_are_not_delayed(monkeypatch, drive):
@@ -121,7 +121,7 @@ async def test_a_small_dropped_file_is_stored_immediately_unless_its_key_exists_
     await drive.sees("note.md is stored; z undoes it")
     await drive.until(lambda: "note.md" in drive.app.bridge.keys.entries)
     await drive.paste(str(path))
-    await drive.sees("1 key exists")
+    await drive.sees("1 file exists")
     await drive.press("escape", "z")
     await drive.sees("Undid the upload of note.md; Z redoes it")
     assert "note.md" not in drive.cluster.keys

@@ -55,7 +55,7 @@ MANY = [entry_of("photos/2024/a.raw", 1, 5 << 20, 0.0, 3), entry_of("photos/2025
 
 async def test_several_keys_are_written_below_one_folder_with_their_subfolders():
     async with shown(lambda: RetrieveDialog(MANY, "/home/me/", listed, UNICODE)) as dialog:
-        for text in ("Retrieve 2 keys", "12.0 MiB", "/home/me/ ..., one file for each key, in subdirectories"):
+        for text in ("Retrieve 2 files", "12.0 MiB", "/home/me/ ..., each under its own name, in subdirectories"):
             assert text in dialog.text
         await dialog.press("enter")
         (requests,) = dialog.app.answers
@@ -95,7 +95,7 @@ TWINS = [entry_of("a/x.raw", 1, 5, 0.0, 3), entry_of("b/x.raw", 1, 5, 0.0, 3), e
 async def test_keys_written_without_folders_get_unique_names(keys, names):
     async with shown(lambda: RetrieveDialog(TWINS, "/home/me/", listed, UNICODE)) as dialog:
         await dialog.press(*keys)
-        assert "one file for each key, all in this directory" in dialog.text
+        assert "each under its own name, all in this directory" in dialog.text
         assert "ctrl+n  keep folders [names only]" in dialog.text
         await dialog.press("enter")
         (requests,) = dialog.app.answers

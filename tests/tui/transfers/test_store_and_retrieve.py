@@ -36,7 +36,7 @@ async def test_files_with_unchanged_content_are_skipped(tmp_path, drive):
     await drive.sees("Stored pics/ (2 files)")
     (folder / "new.raw").write_bytes(b"new")
     await drive.paste(str(folder))
-    await drive.sees("2 keys exist: new versions if changed")
+    await drive.sees("2 files exist: new versions if changed")
     await drive.press("enter")
     await drive.sees("Stored pics/ (3 files); 2 already had the same content")
 

@@ -92,10 +92,10 @@ async def test_an_unreadable_path_is_reported_and_can_be_replaced_by_typing_or_i
 async def test_ctrl_t_selects_what_happens_to_existing_keys():
     existing = {name: entry_of(name, 1, 5, 0.0) for name in ("pics/00.raw", "pics/00-2.raw", "pics/01.raw")}
     async with shown(lambda: dialog_of("/d/pics", existing=existing), (80, 34)) as dialog:
-        await dialog.sees("2 keys exist: new versions if changed")
+        await dialog.sees("2 files exist: new versions if changed")
         assert "ctrl+t [skip same] new version  rename" in dialog.text
         await dialog.press("ctrl+t", "ctrl+t")
-        assert "2 keys exist: renamed" in dialog.text
+        assert "2 files exist: renamed" in dialog.text
         await dialog.press("enter")
         (answer,) = dialog.app.answers
         assert [file.key for file in answer.plan.files[:3]] == ["pics/00-3.raw", "pics/01-2.raw", "pics/02.raw"]

@@ -100,7 +100,7 @@ async def test_a_file_that_cannot_be_retrieved_says_why_and_what_to_do(world, tm
     bridge.pump()
     (failed,) = bridge.transfers.values()
     assert failed.text.startswith("no such key: 'nothing'")
-    assert failed.text.endswith("The key has been removed. Nothing was written")
+    assert failed.text.endswith("The file has been removed. Nothing was written")
 
 
 FILES = [PlannedFile(f"/d/{name}", name, 10) for name in "abcd"]
@@ -249,10 +249,10 @@ ID, CHUNK = "ab" * 32, "cd" * 32
         (UPLOAD_ADVICE, StoreFull("/data is full"), ("/data is full", "R retries and sends")),
         (UPLOAD_ADVICE, PeerUnreachable(ID, "the link broke"), ("n2: the link broke", "R retries and sends")),
         (UPLOAD_ADVICE, FileUnusable("/a.raw", "Permission denied"), ("/a.raw: Permission denied", "fix the cause")),
-        (UPLOAD_ADVICE, OutcomeUnknown("00ff"), ("not known", "Check in Keys")),
+        (UPLOAD_ADVICE, OutcomeUnknown("00ff"), ("not known", "Check in Files")),
         (UPLOAD_ADVICE, Cancelled("somebody else cancelled it"), ("somebody else cancelled it",)),
         (DOWNLOAD_ADVICE, KeyNotFound("a"), ("'a'", "has been removed", "Nothing was written")),
-        (DOWNLOAD_ADVICE, VersionNotFound("a", 3), ("no version 3", "h on the key lists")),
+        (DOWNLOAD_ADVICE, VersionNotFound("a", 3), ("no version 3", "h on the file lists")),
         (
             DOWNLOAD_ADVICE,
             ChunkCorrupt(CHUNK, f"every node ({ID[:12]})"),

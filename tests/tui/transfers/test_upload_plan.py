@@ -139,12 +139,12 @@ ALL = {"d/a", "d/b", "d/c"}
     ("existing", "conflict", "text"),
     [
         (set(), Conflict.SAME, ""),
-        ({"d/a"}, Conflict.SAME, "1 key exists: a (new version if changed)"),
-        ({"d/c"}, Conflict.VERSION, "1 key exists: c (gets a new version)"),
-        ({"d/c"}, Conflict.RENAME, "1 key exists: c (becomes c-2)"),
-        (ALL, Conflict.SAME, "3 keys exist: new versions if changed"),
-        (ALL, Conflict.VERSION, "3 keys exist: new versions"),
-        (ALL, Conflict.RENAME, "3 keys exist: renamed"),
+        ({"d/a"}, Conflict.SAME, "1 file exists: a (new version if changed)"),
+        ({"d/c"}, Conflict.VERSION, "1 file exists: c (gets a new version)"),
+        ({"d/c"}, Conflict.RENAME, "1 file exists: c (becomes c-2)"),
+        (ALL, Conflict.SAME, "3 files exist: new versions if changed"),
+        (ALL, Conflict.VERSION, "3 files exist: new versions"),
+        (ALL, Conflict.RENAME, "3 files exist: renamed"),
     ],
 )
 def test_effects_on_existing_keys_are_counted(existing, conflict, text):

@@ -63,5 +63,5 @@ async def test_a_narrow_line_of_tabs_keeps_the_numbers_and_the_current_name():
         tabs.set_view("transfers")
         await host.pilot.pause()
         assert "[5 Transfers]" in host.lines[0]
-        assert "Cluster" not in host.lines[0]
+        assert "Home" not in host.lines[0]
         assert len(host.lines[0]) <= 50
