@@ -81,6 +81,33 @@ class MakeRoom(Message, frozen=True, tag="make_room"):
     protocol = 9
 
 
+class CompactPacks(Message, frozen=True, tag="compact_packs"):
+    """A request to carry out the deletions up to the log index `as_of`, and to free the space of all deleted chunks.
+
+    The receiver sends a fresh report, and responds when it is done or after a few seconds. It then continues.
+    """
+
+    as_of: int
+    reply = Done
+    senders = FULL
+    protocol = 12
+
+
+class RunningUploads(Message, frozen=True, tag="running_uploads"):
+    """The response to ListRunningUploads: the version ids of the uploads."""
+
+    uploads: list[bytes]
+    protocol = 12
+
+
+class ListRunningUploads(Message, frozen=True, tag="list_running_uploads"):
+    """A request for the receiver's uploads and copies in progress that have recorded manifest pages in the log."""
+
+    reply = RunningUploads
+    senders = FULL
+    protocol = 12
+
+
 class Freeable(msgspec.Struct, frozen=True):
     """One category of data that can be deleted to free space. `bytes` is the space gained, for one copy of each chunk.
 

@@ -50,6 +50,8 @@ from dfs_core.server.maintenance.audit import AuditService
 from dfs_core.server.maintenance.catalog_check import CatalogComparison, own_digests
 from dfs_core.server.maintenance.chunk_worker_setup import ChunkService
 from dfs_core.server.maintenance.gc import GcService
+from dfs_core.server.maintenance.pack_compaction import PackCompaction
+from dfs_core.server.maintenance.space_reclaimer import SpaceReclaimer
 from dfs_core.server.members.apply_listener import ApplyListener
 from dfs_core.server.members.membership import RemovalCheck, current_addresses
 from dfs_core.server.members.surplus_copy_grace import ReturnGrace
@@ -75,6 +77,7 @@ class FullParts:
     levels: FeatureLevels
     bucket_guard: BucketGuard
     aborted_uploads: AbortedUploads
+    reclaimer: SpaceReclaimer
     reservations: SpaceReservations
     apply_listener: ApplyListener
     admission: Admission
@@ -113,6 +116,7 @@ class FullParts:
         return [
             self.consensus.run(),
             self.catalog_check.run(),
+            self.reclaimer.run(),
             self.replica.number_skip.run(),
             replace_lost_member_lists(self.context),
             self.apply_listener.run(),
@@ -161,6 +165,7 @@ def build_full_parts(
     *,
     local: LocalState,
     chunk_service: ChunkService,
+    compaction: PackCompaction,
     pointers: PointerRegistry,
     transfers: Transfers,
     send_report: Callable[[NodeId], Awaitable[None]],
@@ -195,14 +200,6 @@ def build_full_parts(
         fetch_many=chunks.fetch_many,
     )
     lookup = Lookup(context.consensus, reader)
-    reservations = SpaceReservations(
-        context,
-        info.all_reports,
-        writer.is_stored,
-        aborted_uploads.free_up_space,
-        partial(_aborted_upload_bytes, aborted_uploads, writer),
-    )
-    added_copies = AddedCopies(context.catalog, writer, reservations.reserve)
     describer = KeyDescriber(
         catalog=context.catalog, chunks=chunks, members=context.members, full_nodes_up=partial(_full_nodes_up, context)
     )
@@ -250,6 +247,23 @@ def build_full_parts(
         list_orphans=audit.audit.orphans,
         forbidden=lambda: local.info.names.in_text(recovery.gc_pause_reason),
     )
+    reclaimer = SpaceReclaimer(
+        context,
+        chunks,
+        audit=audit.audit,
+        aborted_uploads=aborted_uploads,
+        compaction=compaction,
+        forbidden=lambda: recovery.gc_pause_reason,
+        in_background=writer.finish_in_background,
+    )
+    reservations = SpaceReservations(
+        context,
+        info.all_reports,
+        writer.is_stored,
+        reclaimer.make_room,
+        partial(_aborted_upload_bytes, aborted_uploads, writer),
+    )
+    added_copies = AddedCopies(context.catalog, writer, reservations.reserve)
     expiry = ExpiryWorker(context, reader, lambda: recovery.gc_pause_reason)
     workers: list[Worker] = [audit.audit, expiry, MarkOutWorker(context), level_worker, gc.worker]
     for worker in (*workers, recovery.snapshot_worker, *([drill] if drill else [])):
@@ -267,6 +281,7 @@ def build_full_parts(
         levels=levels,
         bucket_guard=BucketGuard(context.consensus, context.catalog, lookup),
         aborted_uploads=aborted_uploads,
+        reclaimer=reclaimer,
         reservations=reservations,
         apply_listener=apply_listener,
         admission=Admission(

@@ -33,6 +33,7 @@ from dfs_core.server.db_repair import CatalogMissing, CatalogRenewal
 from dfs_core.server.full_node_parts import FullParts, build_full_parts
 from dfs_core.server.log_replica import LogReplica
 from dfs_core.server.maintenance.chunk_worker_setup import ChunkService
+from dfs_core.server.maintenance.pack_compaction import PackCompaction
 from dfs_core.server.maintenance.vault_hold import VaultHold
 from dfs_core.server.members.abandoned_log import RejoinRenewal, is_rejoining, record_start
 from dfs_core.server.members.addresses import AddressAnnouncer, AddressBook
@@ -61,6 +62,7 @@ class NodeParts:
     pointers: PointerRegistry
     rollback_check: RollbackCheck
     chunk_service: ChunkService
+    compaction: PackCompaction
     hold: VaultHold | None  # None if this node deletes chunks immediately
     status: StatusSource
     heartbeat: Heartbeat
@@ -135,6 +137,7 @@ async def build_node_parts(
         replica=replica,
     )
     stack.push_async_callback(chunk_service.close)
+    compaction = PackCompaction(chunk_service.chunks, lambda node: later.get().heartbeat.send_report(node))
     hold = None
     if isinstance(local.backend, DeletionHoldStore):
         hold = VaultHold(context, local.backend, info)
@@ -148,6 +151,7 @@ async def build_node_parts(
             replica,
             local=local,
             chunk_service=chunk_service,
+            compaction=compaction,
             pointers=pointers,
             transfers=transfers,
             send_report=lambda node: later.get().heartbeat.send_report(node),
@@ -223,6 +227,7 @@ async def build_node_parts(
         pointers=pointers,
         rollback_check=rollback_check,
         chunk_service=chunk_service,
+        compaction=compaction,
         hold=hold,
         status=status,
         heartbeat=heartbeat,

@@ -207,6 +207,14 @@ class ChunkStore(Protocol):
         """Return the number of stored chunks, their total size, and the free space."""
         ...
 
+    async def reclaim(self) -> None:
+        """Free all disk space that deleted chunks still occupy, and wait until that is done.
+
+        If the call is cancelled, the work continues in the background. A backend that frees the space when it deletes a
+        chunk does nothing, as this default does.
+        """
+        return
+
     async def recount(self) -> None:
         """Recount the chunks on disk for `usage`, in case another program changed the files.
 

@@ -237,6 +237,9 @@ class DeletionHoldStore(ChunkStore):
             held_bytes=held.size_bytes,
         )
 
+    async def reclaim(self) -> None:
+        await self._store.reclaim()
+
     async def recount(self) -> None:
         await self._store.recount()
 

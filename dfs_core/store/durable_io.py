@@ -8,7 +8,10 @@ fsync the directory that contains the name. Tests subclass it to record the step
 from __future__ import annotations
 
 import contextlib
+import mmap
 import os
+import sys
+from collections.abc import Iterable
 import secrets
 from pathlib import Path
 
@@ -51,6 +54,16 @@ class Disk:
 
     def truncate(self, path: str, size: int) -> None:
         os.truncate(path, size)
+
+    def punch_holes(self, path: str, ranges: Iterable[tuple[int, int]]) -> None:
+        """Free the whole pages within each (start, end) range of a file; they then read as zeros. Only on Linux."""
+        if sys.platform != "linux":
+            return
+        with open(path, "r+b") as file, mmap.mmap(file.fileno(), 0) as mapped:  # `os` has no fallocate(2)
+            for start, end in ranges:
+                first, last = start + -start % mmap.PAGESIZE, min(end, len(mapped)) // mmap.PAGESIZE * mmap.PAGESIZE
+                if first < last:
+                    mapped.madvise(mmap.MADV_REMOVE, first, last - first)
 
     def fsync(self, file: int) -> None:
         """Flush the file's content and size to disk."""

@@ -32,6 +32,7 @@ _HERE = "this node"
 _BATCH_BYTES = 8 * MIB  # the size of a batch that shares one fsync; exceeded only by a single larger call
 _PAUSE_FACTOR = 2.0  # each compaction step is followed by a pause of this multiple of its duration
 _LOW_SPACE_FACTOR = 4  # compact more aggressively if free space is below this multiple of the reclaimable space
+_HURRY_S = 60.0  # after `reclaim`, compaction runs without pauses for this long
 RETRY_S = 10.0  # after a failed compaction step
 
 
@@ -56,6 +57,8 @@ class FileChunkStore(ChunkStore):
         self._waiting: list[_PutRequest] = []
         self._writer: asyncio.Task[None] | None = None
         self._compacting: asyncio.Task[None] | None = None
+        self._compact_again = False  # chunks were deleted, or `reclaim` was called, during the last compaction step
+        self._hurry_until = 0.0  # compaction does not pause before this time
 
     @classmethod
     async def open(
@@ -194,8 +197,15 @@ class FileChunkStore(ChunkStore):
     async def recount(self) -> None:
         await finish_in_thread(self._chunks.recount)
 
+    async def reclaim(self) -> None:
+        self._chunks.packs.request_compaction()
+        self._hurry_until = asyncio.get_running_loop().time() + _HURRY_S
+        self.compact_soon()
+        if self._compacting is not None:
+            await asyncio.wait([self._compacting])
+
     async def compact(self) -> None:
-        """Reclaim the space of deleted chunks now, without pauses. Raises StoreError if a step fails."""
+        """Compact the packs that are due now, without pauses. Raises StoreError if a step fails."""
         while await self.compact_step():
             pass
 
@@ -211,6 +221,7 @@ class FileChunkStore(ChunkStore):
 
     def compact_soon(self) -> None:
         """Start reclaiming the space of deleted chunks in the background, unless compaction is already running."""
+        self._compact_again = True
         if self._compacting is None or self._compacting.done():
             self._compacting = asyncio.create_task(self._compact(), name="compact-packs")
 
@@ -219,11 +230,11 @@ class FileChunkStore(ChunkStore):
         loop, last_error = asyncio.get_running_loop(), ""
         while True:
             try:
-                begun = loop.time()
-                while await self.compact_step():
+                begun, self._compact_again = loop.time(), False
+                if not await self.compact_step() and not self._compact_again:
+                    return
+                if begun > self._hurry_until:
                     await asyncio.sleep(_PAUSE_FACTOR * (loop.time() - begun))
-                    begun = loop.time()
-                return
             except StoreError as error:
                 level, last_error = logging.DEBUG if str(error) == last_error else logging.WARNING, str(error)
                 _log.log(level, "cannot reclaim the space of deleted chunks yet; will retry: %s", error)
@@ -421,9 +432,11 @@ class BlockingChunkStore:
 
     def compact(self) -> bool:
         """Run one compaction step. Return False if there is nothing to compact."""
-        low_space = self.is_low_on_space(self.files.usage())
+        usage = self.files.usage()
+        if usage.disk_free_bytes < _BATCH_BYTES and self.packs.wasted_bytes >= MIB:  # the disk is full
+            self.packs.request_compaction()
         with translate_os_errors(self._data_dir):
-            return self.packs.compact(low_space=low_space)
+            return self.packs.compact(low_space=self.is_low_on_space(usage))
 
     def is_low_on_space(self, usage: Usage) -> bool:
         """Return whether free space is low compared to the space that compaction could reclaim."""

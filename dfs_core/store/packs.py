@@ -6,7 +6,8 @@ new pack.
 
 Deleting a chunk writes a tombstone (`PackDeletions`) and leaves the pack unchanged. `compact` reclaims the space later:
 it moves the last chunks of a pack to the current pack and truncates the old one, repeating until nothing is left. It
-therefore needs little free space at any time, however large the pack is.
+therefore needs little free space at any time, however large the pack is. If the disk lacks even that, the blocks of
+deleted chunks are first released in place.
 
 Reads are not verified here. When a pack is opened, only records that a crash may have left incomplete are verified.
 """
@@ -31,7 +32,7 @@ from blake3 import blake3
 
 from dfs_core.disk.damage_tolerant_open import data_end, open_file, size_of_file
 from dfs_core.disk.fsync import drop_cached
-from dfs_core.disk.io_error_classification import is_damage, read_or_empty, skip_damaged_file
+from dfs_core.disk.io_error_classification import NO_ROOM, is_damage, read_or_empty, skip_damaged_file
 from dfs_core.limits import MIB, SEALED_BYTES_MAX
 from dfs_core.model.ids import Address
 from dfs_core.store.base import Buffer, Count
@@ -77,6 +78,8 @@ class _Pack:
     path: str
     size: int = 0
     live_bytes: int = 0  # the size of the records whose chunks are not deleted
+    requested: bool = False  # compact it however few of its bytes are deleted
+    released: bool = False  # the blocks of its deleted chunks have been released in place
     damaged: bool = False  # a chunk could not be moved; the pack stays until scrub has found that chunk
     unreadable: bool = False  # the pack cannot be opened; it is left alone until the next start
 
@@ -93,7 +96,7 @@ class Packs:
         self._directory, self._tmp, self._read_only = f"{data_dir}/{PACKS_NAME}", f"{data_dir}/tmp", read_only
         self._disk, self._durable = disk, durable
         self.pack_bytes = PACK_BYTES
-        self._write_lock = threading.Lock()  # held while files change; guards the next six attributes
+        self._write_lock = threading.Lock()  # held while files change; guards the next seven attributes
         self._deletions = PackDeletions(self._directory, self._tmp, disk, durable=durable)
         self._current: _Pack | None = None
         self._file = -1  # the current pack
@@ -102,6 +105,7 @@ class Packs:
         self._compacting: tuple[_Pack, list[_Record]] | None = (
             None  # the pack being compacted, and its remaining chunks
         )
+        self._step_bytes = MOVED_BYTES  # smaller while the disk is full
         self._index_lock = threading.Lock()  # held only briefly; guards all attributes below
         self._index = PackIndex()
         self._packs: dict[int, _Pack] = {}
@@ -147,6 +151,13 @@ class Packs:
                     self._index.remove(digest)
             else:
                 self._drop(duplicates)
+        if self._packs and not self._read_only:
+            self._preallocate_deletions()
+
+    def _preallocate_deletions(self) -> None:
+        """Create `packs/deleted` while there is space, because the first deletion may happen on a full disk."""
+        with contextlib.suppress(OSError):  # the next deletion tries again
+            self._deletions.prepare(0)
 
     def _prefer_intact(self, digest: bytes) -> None:
         """Choose which copy survives of a chunk that is in several packs, preferring an intact one.
@@ -282,6 +293,7 @@ class Packs:
                 Path(self._directory).parent, FORMAT_PACKED, self._disk
             )  # older releases would not find these chunks
             self._disk.ensure_directory(self._directory)
+        self._preallocate_deletions()
         identity = secrets.token_bytes(ID_BYTES)
         pack = _Pack(self._next, identity, f"{self._directory}/{identity.hex()}")
         self._file = self._disk.create(pack.path)
@@ -459,6 +471,7 @@ class Packs:
                 pack = self._packs[location.pack]
                 self._add_to_count(pack, -1, -location.size)
                 pack.damaged = False  # this may have been the damaged chunk
+                pack.released = False
                 locations.append((pack.id, location.at))
         self._deletions.add(locations)
 
@@ -518,6 +531,12 @@ class Packs:
 
     # -- compaction
 
+    def request_compaction(self) -> None:
+        """Make `compact` reclaim all chunks that have been deleted so far, however small their share of a pack is."""
+        with self._index_lock:
+            for pack in self._packs.values():
+                pack.requested = pack.size > pack.live_bytes
+
     def compact(self, *, low_space: bool = False) -> bool:
         """Run one compaction step, which moves about MOVED_BYTES of chunks. Return False if there is nothing to
         compact.
@@ -531,35 +550,71 @@ class Packs:
                     return False
                 if pack is self._current:
                     self._finish_pack()
-                self._compacting = pack, self._records_of(pack)
-            elif not self._move(*self._compacting):
-                self._compacting = None
-                return True
-            pack, records = self._compacting
-            try:
-                if records:
-                    self._truncate(pack, records[-1].at + records[-1].size)
-                else:
-                    self._compacting = None
-                    self._remove(pack)
-            except OSError as error:
-                skip_damaged_file(pack.path, error, deleting=True)
-                self._compacting, pack.damaged = None, True  # the other packs can still be compacted
+                self._compacting, self._step_bytes = (pack, self._records_of(pack)), MOVED_BYTES
+            else:
+                try:
+                    if not self._move(*self._compacting):
+                        self._compacting = None
+                        return True
+                except OSError as error:
+                    if error.errno not in NO_ROOM or not self._adapt_to_full_disk():
+                        raise
+                    return True
+            self._shrink(*self._compacting)
         return True
+
+    def _shrink(self, pack: _Pack, records: Sequence[_Record]) -> None:
+        """Truncate a pack after the last of its remaining `records`, or delete it if there are none."""
+        try:
+            if records:
+                self._truncate(pack, records[-1].at + records[-1].size)
+                return
+            self._remove(pack)
+        except OSError as error:
+            skip_damaged_file(pack.path, error, deleting=True)
+            pack.damaged = True  # the other packs can still be compacted
+        if self._compacting and self._compacting[0] is pack:
+            self._compacting = None
+
+    def _adapt_to_full_disk(self) -> bool:
+        """Release space without moving a chunk, or else take smaller steps. Return False if neither is possible."""
+        wasteful = [pack for pack in self._usable_packs() if pack.size > pack.live_bytes and not pack.released]
+        if wasteful:
+            self._release_in_place(max(wasteful, key=lambda pack: pack.size - pack.live_bytes))
+            return True
+        self._step_bytes //= 8
+        if self._step_bytes:
+            return True
+        self._compacting = None  # by the next attempt, another pack may be easier to compact
+        return False
+
+    def _release_in_place(self, pack: _Pack) -> None:
+        """Free the disk blocks of a pack's deleted chunks, as far as the file system can do that."""
+        if pack is self._current:
+            self._finish_pack()
+        pack.released = pack.requested = True  # its size counts as wasted until it is compacted
+        records, end = self._records_of(pack), 0
+        self._shrink(pack, records)
+        gaps = []
+        for record in records:
+            gaps.append((end, record.at - RECORD_BYTES))
+            end = record.at + record.size
+        with contextlib.suppress(OSError):  # not every file system supports holes
+            self._disk.punch_holes(pack.path, gaps)
+
+    def _usable_packs(self) -> list[_Pack]:
+        with self._index_lock:
+            return [pack for pack in self._packs.values() if pack.size and not pack.damaged and not pack.unreadable]
 
     def _next_to_compact(self, share: float) -> _Pack | None:
         """Choose the next pack to compact, or return None if there is none.
 
-        The pack with the largest share of deleted bytes is chosen if its share exceeds `share`. Otherwise, if there are
-        too many small packs, the smallest is chosen.
+        Of the packs that were requested or whose share of deleted bytes exceeds `share`, the one with the largest share
+        is chosen. Otherwise, if there are too many small packs, the smallest is chosen.
         """
-        with self._index_lock:
-            packs = [pack for pack in self._packs.values() if pack.size and not pack.damaged and not pack.unreadable]
-        if not packs:
-            return None
-        worst = max(packs, key=self._garbage_share)
-        if self._garbage_share(worst) > share:
-            return worst
+        packs = self._usable_packs()
+        if due := [pack for pack in packs if pack.requested or self._garbage_share(pack) > share]:
+            return max(due, key=self._garbage_share)
         small = [pack for pack in packs if pack.size < self.pack_bytes // 4 and pack is not self._current]
         return min(small, key=lambda pack: pack.size) if len(small) > _SMALL_MAX else None
 
@@ -590,7 +645,7 @@ class Packs:
         """
         moved: list[tuple[Address, Buffer]] = []
         left, size_bytes = len(records), 0
-        while left and size_bytes < MOVED_BYTES:
+        while left and size_bytes < self._step_bytes:
             left -= 1
             digest, at, size = records[left]
             with self._index_lock:

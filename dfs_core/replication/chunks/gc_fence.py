@@ -141,6 +141,11 @@ class GcFence:
         """
         return max(self._up_to, self._source.newest)
 
+    @property
+    def slowest(self) -> int:
+        """The log index up to which all reachable holders have carried out the deletions."""
+        return self._slowest()
+
     async def as_of(self, addresses: Iterable[Address]) -> int:
         """Return the log index up to which a holder must have finished its deletions before it reports on these chunks.
 

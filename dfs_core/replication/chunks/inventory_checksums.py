@@ -396,6 +396,9 @@ class InventoriedStore(ChunkStore):
     async def usage(self) -> Usage:
         return await self._store.usage()
 
+    async def reclaim(self) -> None:
+        await self._store.reclaim()
+
     async def recount(self) -> None:
         await self._store.recount()
 

@@ -2,7 +2,7 @@
 
 Two kinds of deletion check the pins on all full nodes first:
 
-- Deleting the chunks of a failed upload (`server/maintenance/aborted_uploads.py`).
+- Deleting the chunks of a failed upload (`aborted_uploads.py` and `space_reclaimer.py` in `server/maintenance/`).
 - Deleting surplus copies, if any folder has its own number of copies (`workers/resync.py`).
 """
 
@@ -35,13 +35,21 @@ class ChunkPins:
 
     def __init__(self) -> None:
         self._pinned: dict[object, set[Address]] = {}
-        self._deleting_until: dict[
-            Address, float
-        ] = {}  # chunks approved for deletion, and until when uploads must wait
+        self._uploads: dict[object, bytes] = {}  # version ids, by owner
+        # The chunks approved for deletion, and until when uploads must wait.
+        self._deleting_until: dict[Address, float] = {}
 
     def pin(self, owner: object, addresses: Iterable[Address]) -> None:
         """Pin `addresses` on behalf of `owner`, an upload or one of its batches, until `unpin(owner)` is called."""
         self._pinned.setdefault(owner, set()).update(addresses)
+
+    def pin_upload(self, owner: object, version_id: bytes) -> None:
+        """Protect the manifest pages that the upload `version_id` records in the log, until `unpin(owner)`."""
+        self._uploads[owner] = version_id
+
+    def pinned_uploads(self) -> list[bytes]:
+        """Return the version ids that were passed to `pin_upload` and are still pinned."""
+        return list(self._uploads.values())
 
     async def wait_for_deletion(self, addresses: Collection[Address]) -> None:
         """Wait until recently approved deletions of these chunks have had time to finish.
@@ -55,6 +63,7 @@ class ChunkPins:
     def unpin(self, owner: object) -> None:
         """Remove all pins of `owner`, because the log now references its chunks or the upload has ended."""
         self._pinned.pop(owner, None)
+        self._uploads.pop(owner, None)
 
     def approve_deletion(self, addresses: Sequence[Address]) -> list[bool]:
         """Approve the deletion of the chunks that no upload has pinned, and return one flag for each of `addresses`.
@@ -87,6 +96,17 @@ async def approve_locally(chunks: ChunkManager, request: AskRelied) -> list[bool
     return [is_free and is_enough for is_free, is_enough in zip(free, enough, strict=True)]
 
 
+def uploading_nodes(chunks: ChunkManager, *, only_reachable: bool) -> list[NodeId]:
+    """Return the full nodes that may have an upload in progress.
+
+    With `only_reachable`, unreachable nodes are left out unless they are expected to reconnect soon.
+    """
+    reachable = chunks.reachable() | chunks.peers.returning()
+    members = chunks.layout().members
+    full = [each for each in members if each.holds_secrets and each.listed]
+    return [each.node for each in full if each.node in reachable or not (only_reachable or each.state == "out")]
+
+
 async def approve_on_all_nodes(
     chunks: ChunkManager, request: AskRelied, *, ignore_errors: bool = False, only_reachable: bool = False
 ) -> list[bool]:
@@ -96,10 +116,7 @@ async def approve_on_all_nodes(
     whose release does not know the query. Raises DfsError if any other node cannot be queried, unless `ignore_errors`
     is set, in which case that node counts as approving.
     """
-    reachable = chunks.reachable() | chunks.peers.returning()
-    members = chunks.layout().members
-    full = [each.node for each in members if each.holds_secrets and each.listed and each.state != "out"]
-    full = [node for node in full if node in reachable or not only_reachable]
+    full = uploading_nodes(chunks, only_reachable=only_reachable)
     ignored = (DfsError,) if ignore_errors else (PeerTooOld,) if only_reachable else ()
     answers = await asyncio.gather(*(_query_node(chunks, node, request, ignored) for node in full))
     return [all(flags) for flags in zip(*answers, strict=True)]

@@ -125,11 +125,12 @@ class FileCopier:
         if raised:
             await self._added_copies.check_space([(source.version, raised) for source in sources], request.key)
         pin_owner = object()
+        self._writer.chunks.pins.pin_upload(pin_owner, request.version_id.digest)
         last: _PendingPage | None = None  # the last page is part of the commit command
         waiting: list[_PendingPage] = []
         try:
             if head.inline is None:
-                async for pending in self._pending_pages(request, sources, epoch):
+                async for pending in self._pending_pages(request, sources, epoch, pin_owner):
                     chunks += len(pending.page.addresses) // Address.size
                     waiting += [last] if last else []
                     last = await self._with_quorum(pending, pin_owner, raised) if raised else pending
@@ -187,7 +188,7 @@ class FileCopier:
                 raise outcome
 
     async def _pending_pages(
-        self, request: UploadRequest, sources: Sequence[OpenVersion], epoch: int
+        self, request: UploadRequest, sources: Sequence[OpenVersion], epoch: int, pin_owner: object
     ) -> AsyncIterator[_PendingPage]:
         """Yield the manifest pages of all `sources` in order, renumbered and encrypted for the new version."""
         number = 0
@@ -195,7 +196,7 @@ class FileCopier:
             if source.head.inline is not None:
                 if source.head.size:
                     number += 1
-                    yield await self._store_inline_part(request, source.head.inline, number, epoch)
+                    yield await self._store_inline_part(request, source.head.inline, number, epoch, pin_owner)
                 continue
             confirm_source = partial(self._as_of, source)
             as_of = await confirm_source()
@@ -220,7 +221,7 @@ class FileCopier:
             raise Refused("source", f"{version.key!r} has no version {version.number} any more") from error
         return as_of
 
-    async def _store_inline_part(self, request: UploadRequest, content: bytes, number: int, epoch: int) -> _PendingPage:
+    async def _store_inline_part(self, request: UploadRequest, content: bytes, number: int, epoch: int, pin_owner: object) -> _PendingPage:
         """Store the `content` of an inline source as a new chunk, and return manifest page `number` with just that
         chunk.
         """
@@ -228,6 +229,8 @@ class FileCopier:
         copies = await chunks.target_copies.for_keys([request.key])
         needed = self._writer.write_quorum(request, copies)
         sealed = await asyncio.to_thread(self._writer.seal_chunk, memoryview(content), len(content), epoch)
+        chunks.pins.pin(pin_owner, [sealed.address])
+        await chunks.pins.wait_for_deletion([sealed.address])
         placed = await chunks.replicate_one(sealed.address, sealed.data, needed, chunks.fence.newest, copies=copies)
         ref = ChunkRef(sealed.address.digest, sealed.secret, len(content))
         recount = partial(

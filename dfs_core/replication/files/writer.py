@@ -275,6 +275,7 @@ class Upload:
         self._preexisting |= await asyncio.to_thread(self._writer.known_chunks, split_addresses(page.addresses))
         self._referred = True
         id_ = self._request.version_id.digest
+        self._writer.chunks.pins.pin_upload(self, id_)
         command = Refer(self._writer.command_id(), id_, page, _as_of(batches), self._copies)
         await self._writer.commit_references(command, lambda: self._recount(batches))
         self._unpin(batches)
@@ -287,6 +288,7 @@ class Upload:
     def finish(self) -> None:
         """Unpin the remaining chunks. Call this after the version has been committed."""
         self._unpin(self._unreferenced)
+        self._writer.chunks.pins.unpin(self)
 
     async def last_page(self) -> ManifestPage:
         """Wait until every chunk has reached its write quorum, and return the last manifest page for the commit.
@@ -338,7 +340,7 @@ class Upload:
         if self._open_batch is not None:
             self._open_batch.release()
         chunks = {address: size for batch in self._unreferenced for address, size in batch.sizes().items()}
-        self._unpin(self._unreferenced)
+        self.finish()
         self._writer.discard(self._request, chunks, error, self._preexisting if self._referred else None)
 
 

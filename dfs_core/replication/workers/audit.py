@@ -548,6 +548,11 @@ class Audit:
 
     # -- results
 
+    @property
+    def has_results(self) -> bool:
+        """Whether this node is the leader, and has checked every partition since it was elected."""
+        return self._consensus.leads and self._term == self._consensus.term and not self._unchecked
+
     def totals(self) -> Totals:
         """Return the results of all partitions added up."""
         totals = Totals(

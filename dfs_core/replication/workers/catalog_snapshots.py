@@ -159,6 +159,7 @@ class SnapshotMaker:
                 with await asyncio.to_thread(temp_path.open, "rb") as file:
                     number = await self._store(info, file, used)
             finally:
+                self._writer.chunks.pins.unpin(self)
                 await asyncio.to_thread(temp_path.unlink, missing_ok=True)
         kept = await asyncio.to_thread(self._catalog.snapshots)
         return next(each for each in kept if each.number == number)
@@ -259,6 +260,8 @@ class SnapshotMaker:
     async def _put(self, address: Address, data: bytes | memoryview, needed: int) -> int:
         """Store one chunk on `needed` nodes, and return the log index as of which these copies were confirmed."""
         chunks = self._writer.chunks
+        chunks.pins.pin(self, [address])
+        await chunks.pins.wait_for_deletion([address])
         as_of = await chunks.fence.as_of([address])
         await chunks.replicate_one(address, data, needed, as_of)
         return as_of

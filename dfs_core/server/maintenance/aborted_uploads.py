@@ -3,7 +3,7 @@
 These chunks were never part of a file, so the grace period of garbage collection (`replication/workers/gc.py`) does not
 apply. If the upload ran out of space, they are deleted immediately. Otherwise they are kept for an hour, so that a
 retry need not send them again. During that hour they count as free space, and are deleted as soon as another upload
-needs the space.
+needs the space. This module remembers them only in memory; after a restart, `space_reclaimer.py` finds them again.
 
 Another upload of the same content may rely on these chunks, because it found them already stored and did not send them.
 Before deleting, every full node is therefore asked whether one of its uploads has pinned them. A node that agrees to
@@ -87,12 +87,8 @@ class AbortedUploads:
             )
         await exchange.respond(ReliedTold(bytes(await approve_locally(self._chunks, request))))
 
-    async def discard(self, chunks: Mapping[bytes, int], *, immediately: bool, insists: bool = False) -> None:
-        """Delete chunks that no file needs, either immediately or after a delay. `chunks` maps addresses to sizes.
-
-        If `insists` is set, they are deleted even while a full node is unreachable. An upload of the same content on
-        that node may then fail, and can be retried.
-        """
+    async def discard(self, chunks: Mapping[bytes, int], *, immediately: bool) -> None:
+        """Delete chunks that no file needs, either immediately or after a delay. `chunks` maps addresses to sizes."""
         delete_now = asyncio.Event()
         if immediately or sum(not other.is_set() for other in self._leftover_bytes) >= KEPT_MAX:
             delete_now.set()
@@ -102,12 +98,12 @@ class AbortedUploads:
                 async with awake_timeout(KEPT_S):
                     await delete_now.wait()
             await self._delete(
-                {Address(each): size for each, size in sorted(chunks.items())}, delete_now, insists=insists
+                {Address(each): size for each, size in sorted(chunks.items())}, delete_now
             )
         finally:
             del self._leftover_bytes[delete_now]
 
-    async def _delete(self, chunks: Mapping[Address, int], upload: asyncio.Event, *, insists: bool) -> None:
+    async def _delete(self, chunks: Mapping[Address, int], upload: asyncio.Event) -> None:
         """Delete `chunks` on all nodes, and check again later for copies that were still in transit.
 
         `upload` identifies the aborted upload in `_leftover_bytes`.
@@ -116,7 +112,7 @@ class AbortedUploads:
         left = chunks
         for attempt, late_s in enumerate(LATE_COPY_DELAYS_S):
             if left:
-                await self._condemn(left, upload, insists=insists)
+                await self._condemn(left, upload)
                 # A holder responds only after it has carried out the deletions up to this fence.
                 await self._chunks.held_by([next(iter(left))], self._chunks.reachable(), self._chunks.fence.newest)
                 self._leftover_bytes[upload] = 0
@@ -126,26 +122,38 @@ class AbortedUploads:
             left = {address: size for address, size in chunks.items() if any(address in of for of in held.values())}
             if attempt and not left:
                 return
-        await self._condemn(left, upload, insists=insists)
+        await self._condemn(left, upload)
 
-    async def _condemn(self, chunks: Mapping[Address, int], upload: asyncio.Event, *, insists: bool) -> None:
+    async def _condemn(self, chunks: Mapping[Address, int], upload: asyncio.Event) -> None:
         rest = iter(chunks.items())
         while part := dict(islice(rest, CONDEMN_BATCH_CHUNKS)):
             for attempt in range(ATTEMPTS_MAX):
                 try:
-                    request = AskRelied(b"".join(address.digest for address in part))
-                    if free := [
-                        *compress(
-                            part,
-                            await approve_on_all_nodes(
-                                self._chunks, request, ignore_errors=insists, only_reachable=True
-                            ),
-                        )
-                    ]:
-                        packed = b"".join(address.digest for address in free)
-                        command = Condemn(self._context.token(ID_BYTES), packed, [part[address] for address in free])
-                        await self._context.consensus.propose(command)
+                    await condemn_unpinned(self._context, self._chunks, part)
                     break
                 except DfsError:
                     self._leftover_bytes[upload] = 0  # the deletion is delayed indefinitely, so this is not free space
                     await self._context.clock.sleep(min(RETRY_S_MAX, 0.5 * 2**attempt))
+
+
+async def condemn_unpinned(
+    context: FullContext,
+    chunks: ChunkManager,
+    sizes: Mapping[Address, int],
+    *,
+    ignore_errors: bool = False,
+    only_reachable: bool = True,
+) -> int:
+    """Mark those of the chunks in `sizes` for deletion that no upload has pinned, and return their number.
+
+    `sizes` has at most `CONDEMN_BATCH_CHUNKS` items. The options and errors are those of `approve_on_all_nodes`. Also
+    raises DfsError if the proposal fails.
+    """
+    addresses = sorted(sizes)
+    request = AskRelied(b"".join(address.digest for address in addresses))
+    approved = await approve_on_all_nodes(chunks, request, ignore_errors=ignore_errors, only_reachable=only_reachable)
+    if not (free := [*compress(addresses, approved)]):
+        return 0
+    packed = b"".join(address.digest for address in free)
+    outcome = await context.consensus.propose(Condemn(context.token(ID_BYTES), packed, [sizes[each] for each in free]))
+    return 0 if outcome.reason else len(free)
