@@ -13,7 +13,7 @@ from typing import Any
 
 from dfs_core.catalog.schema import VERSION
 from dfs_core.db.connection import Connection
-from dfs_core.model.ids import UPLOADS
+from dfs_core.model.ids import HIDDEN_STATE, UPLOADS
 
 _COLUMNS = ", ".join(f"version.{name}" for name in VERSION.names)
 _SURROGATES = range(0xD800, 0xE000)
@@ -85,12 +85,17 @@ def prefix_upper_bound(prefix: str) -> str | None:
     return kept[:-1] + chr(_SURROGATES.stop if following in _SURROGATES else following)
 
 
-def stale_multipart_parts(connection: Connection, latest_ms: int, limit: int) -> list[str]:
-    """Return up to `limit` part keys of multipart uploads that got no new part after `latest_ms` (in log time)."""
+def stale_multipart_parts(connection: Connection, latest_ms: int, limit: int, *, with_state: bool) -> list[str]:
+    """Return up to `limit` part keys of multipart uploads that got no new part after `latest_ms` (in log time).
+
+    Gateways and synced folders keep their state in hidden keys too. `with_state` includes those that are as old.
+    """
     found: list[str] = []
     uploads = list(rows_with_delimiter(connection, select_versions(), UPLOADS, "", "/"))
     for upload in uploads:
         first = upload if isinstance(upload, str) else upload[0]
+        if first.startswith(HIDDEN_STATE) and not with_state:
+            continue
         below = (first, prefix_upper_bound(first))
         (newest_ms,) = connection.execute(
             "SELECT max(log_ms) FROM version WHERE key >= ? AND key < ?", below

@@ -706,10 +706,13 @@ class CatalogReader:
         with self._borrowed() as connection:
             return [Upload(*row) for row in connection.execute("SELECT * FROM upload ORDER BY version_id")]
 
-    def stale_multipart_parts(self, latest_ms: int, limit: int) -> list[str]:
-        """Return up to `limit` part keys of multipart uploads that got no new part after `latest_ms` (in log time)."""
+    def stale_multipart_parts(self, latest_ms: int, limit: int, *, with_state: bool = False) -> list[str]:
+        """Return up to `limit` part keys of multipart uploads that got no new part after `latest_ms` (in log time).
+
+        `with_state` includes the other hidden keys (`HIDDEN_STATE`) that are as old.
+        """
         with self._borrowed() as connection:
-            return stale_multipart_parts(connection, latest_ms, limit)
+            return stale_multipart_parts(connection, latest_ms, limit, with_state=with_state)
 
     # -- garbage collection
 

@@ -10,9 +10,9 @@ from __future__ import annotations
 import contextlib
 import mmap
 import os
+import secrets
 import sys
 from collections.abc import Iterable
-import secrets
 from pathlib import Path
 
 from dfs_core.disk.damage_tolerant_open import open_file

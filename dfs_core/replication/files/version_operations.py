@@ -221,7 +221,9 @@ class FileCopier:
             raise Refused("source", f"{version.key!r} has no version {version.number} any more") from error
         return as_of
 
-    async def _store_inline_part(self, request: UploadRequest, content: bytes, number: int, epoch: int, pin_owner: object) -> _PendingPage:
+    async def _store_inline_part(
+        self, request: UploadRequest, content: bytes, number: int, epoch: int, pin_owner: object
+    ) -> _PendingPage:
         """Store the `content` of an inline source as a new chunk, and return manifest page `number` with just that
         chunk.
         """

@@ -291,7 +291,7 @@ class ExpiryWorker:
         """
         if cluster.log_ms < self._parts_due_ms:
             return []
-        parts = self._catalog.stale_multipart_parts(cluster.log_ms - PARTS_KEPT_MS, STEP_COMMANDS)
+        parts = self._catalog.stale_multipart_parts(cluster.log_ms - PARTS_KEPT_MS, STEP_COMMANDS, with_state=True)
         if not parts:
             self._parts_due_ms = cluster.log_ms + PARTS_PERIOD_MS
         wall_ms = int(self._clock.wall() * 1000)

@@ -97,9 +97,7 @@ class AbortedUploads:
             with suppress(TimeoutError):
                 async with awake_timeout(KEPT_S):
                     await delete_now.wait()
-            await self._delete(
-                {Address(each): size for each, size in sorted(chunks.items())}, delete_now
-            )
+            await self._delete({Address(each): size for each, size in sorted(chunks.items())}, delete_now)
         finally:
             del self._leftover_bytes[delete_now]
 

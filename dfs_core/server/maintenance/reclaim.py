@@ -11,7 +11,7 @@ import asyncio
 from collections.abc import Callable, Collection, Sequence
 
 from dfs_core.encoding.commands import AnyCommand, EndVersion, Remove
-from dfs_core.encoding.space_messages import FreeSpace
+from dfs_core.encoding.space_messages import CompactPacks, FreeSpace
 from dfs_core.errors import InvalidInput, PeerTooOld, Refused
 from dfs_core.limits import ENTRY_COMMANDS_MAX
 from dfs_core.model.layout import LEVEL_S3
@@ -20,12 +20,11 @@ from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.workers.gc import ID_BYTES
 from dfs_core.server.api.dispatch import answers
-from dfs_core.server.maintenance.aborted_uploads import AbortedUploads
 from dfs_core.server.maintenance.reclaimable import COPIES, KINDS, REMOVED, UNFINISHED, VERSIONS, Reclaimable
+from dfs_core.server.maintenance.space_reclaimer import SpaceReclaimer
 from dfs_core.server.members.surplus_copy_grace import ReturnGrace
 from dfs_core.transport.exchange import Exchange
 
-DELETE_BATCH_CHUNKS = 65_536
 LEADER_TIMEOUT_S = 600.0
 
 
@@ -38,11 +37,10 @@ class ReclaimApi:
         *,
         reader: FileReader,
         levels: FeatureLevels,
-        aborted_uploads: AbortedUploads,
+        reclaimer: SpaceReclaimer,
         return_grace: ReturnGrace,
         surplus: Callable[[], int],
         forbidden: Callable[[], str],
-        in_background: Callable[[asyncio.Task[None]], None],
     ) -> None:
         """`surplus()` returns the leader's count of copies on nodes where they do not belong.
 
@@ -51,8 +49,7 @@ class ReclaimApi:
         self._forbidden = forbidden
         self._context, self._catalog, self._levels = context, context.catalog, levels
         self._reclaimable = Reclaimable(context, reader)
-        self._aborted_uploads, self._return_grace, self._surplus = aborted_uploads, return_grace, surplus
-        self._in_background = in_background
+        self._reclaimer, self._return_grace, self._surplus = reclaimer, return_grace, surplus
 
     @answers(FreeSpace)
     async def _free(self, exchange: Exchange, request: FreeSpace) -> None:
@@ -60,12 +57,14 @@ class ReclaimApi:
             raise InvalidInput(f"unknown kind of data to free: {unknown[0]!r} is not one of {', '.join(KINDS)}")
         consensus = self._context.consensus
         if not consensus.leads:
-            if consensus.leader is None:
+            if (leader := consensus.leader) is None:
                 raise consensus.no_majority()
             try:
-                answer = await self._context.peers.call(consensus.leader, request, timeout_s=LEADER_TIMEOUT_S)
+                answer = await self._context.peers.call(leader, request, timeout_s=LEADER_TIMEOUT_S)
             except PeerTooOld as error:
                 raise Refused(error.reason, f"only the leader can free space, but {error}") from error
+            if request.kinds and not self._context.peers.supports(leader, CompactPacks):
+                await self._reclaimer.free_now()  # an older leader leaves the deleted chunks in the packs
             await exchange.respond(answer)
             return
         if request.kinds and (why := self._forbidden()):
@@ -91,19 +90,10 @@ class ReclaimApi:
             await self._propose([EndVersion(self._context.token(ID_BYTES), key, number) for key, number in numbers])
         if COPIES in kinds:
             self._return_grace.end_grace_period()
-        self._in_background(asyncio.create_task(self._delete_unreferenced(), name="free"))
+        await self._reclaimer.free_now()
 
     async def _propose(self, commands: Sequence[AnyCommand]) -> None:
         for start in range(0, len(commands), ENTRY_COMMANDS_MAX):
             for outcome in await self._context.consensus.propose_all(commands[start : start + ENTRY_COMMANDS_MAX]):
                 if outcome.reason not in ("", "missing", "locked"):
                     raise Refused(outcome.reason, outcome.text)
-
-    async def _delete_unreferenced(self) -> None:
-        """Delete all unreferenced chunks without waiting for the grace period."""
-        self._aborted_uploads.hurry()
-        while rows := await asyncio.to_thread(self._catalog.unreferenced, DELETE_BATCH_CHUNKS):
-            chunks = {address: size for address, size, _ in rows}
-            await self._aborted_uploads.discard(chunks, immediately=True, insists=True)
-            if set(chunks) <= await asyncio.to_thread(self._catalog.known_chunks, list(chunks)):
-                return  # no progress: GC is paused, or uploads have pinned all of these chunks

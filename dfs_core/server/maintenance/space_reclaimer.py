@@ -74,7 +74,7 @@ class SpaceReclaimer:
         """
         await self._aborted_uploads.free_up_space(node)
         if self._round is None or self._round.done():
-            self._round = self._start(self._reclaim(unreferenced=False))
+            self._round = self._start(self._reclaim())
         await asyncio.wait([self._round], timeout=ROUND_WAIT_S)
 
     async def free_now(self) -> None:
@@ -83,8 +83,10 @@ class SpaceReclaimer:
         Waits a few seconds for the first round, so that its deletions are in the log even if this node then crashes.
         """
         self._aborted_uploads.hurry()
-        first = self._start(self._reclaim(unreferenced=True))
-        self._start(self._follow_up(first))
+        cluster = await asyncio.to_thread(self._catalog.cluster)
+        latest_ms = cluster.log_ms if cluster else 0  # files that are deleted later keep their grace period
+        first = self._start(self._reclaim(latest_ms))
+        self._start(self._follow_up(first, latest_ms))
         await asyncio.wait([first], timeout=ROUND_WAIT_S)
 
     def _start(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
@@ -92,17 +94,16 @@ class SpaceReclaimer:
         self._in_background(task)
         return task
 
-    async def _follow_up(self, first: Awaitable[None]) -> None:
-        cluster = await asyncio.to_thread(self._catalog.cluster)
+    async def _follow_up(self, first: Awaitable[None], latest_ms: int) -> None:
         await first
         for pause_s in FOLLOW_UP_PAUSES_S:
             await self._context.clock.sleep(pause_s)
-            await self._reclaim(unreferenced=True, latest_ms=cluster.log_ms if cluster else 0)
+            await self._reclaim(latest_ms)
 
-    async def _reclaim(self, *, unreferenced: bool, latest_ms: int | None = None) -> None:
-        """Run one round. With `unreferenced`, also delete the chunks that lost their last reference by `latest_ms`."""
+    async def _reclaim(self, latest_ms: int | None = None) -> None:
+        """Run one round. With `latest_ms`, also delete the chunks that had lost their last reference by then."""
         if not self._forbidden():
-            if unreferenced:
+            if latest_ms is not None:
                 await _attempt(self._delete_unreferenced(latest_ms))
             await _attempt(self._delete_uploads(await self._recorded_uploads(), only_reachable=True))
             for _ in range(AUDIT_POLLS):
@@ -123,7 +124,8 @@ class SpaceReclaimer:
             seen_at = {each: seen_at.get(each, now) for each in (*orphans, *uploads)}
             old = {each for each, at in seen_at.items() if now - at >= KEPT_S}
             await _attempt(self._delete_uploads([each for each in uploads if each in old], only_reachable=False))
-            await _attempt(self._delete_orphans({each: orphans[each] for each in orphans.keys() & old}, False))
+            old_orphans = {each: size for each, size in orphans.items() if each in old}
+            await _attempt(self._delete_orphans(old_orphans, only_reachable=False))
 
     # -- orphans
 
@@ -133,18 +135,15 @@ class SpaceReclaimer:
         # A chunk with an impossible size is left to its holder's scrub.
         return {address.digest: size for address, size in found if 0 < size <= SEALED_BYTES_MAX}
 
-    async def _delete_orphans(self, orphans: Mapping[bytes, int], only_reachable: bool) -> None:
-        peers = self._context.peers
-        if not orphans or not all(peers.supports(node, AskRelied) for node in peers.alive() & self._full_nodes()):
+    async def _delete_orphans(self, orphans: Mapping[bytes, int], *, only_reachable: bool) -> None:
+        peers, full = self._context.peers, uploading_nodes(self._chunks, only_reachable=True)
+        if not orphans or not all(peers.supports(node, AskRelied) for node in peers.alive().intersection(full)):
             return  # a node that cannot name its pins would lose all its uploads
         known = await asyncio.to_thread(self._catalog.known_chunks, list(orphans))
         recorded = await asyncio.to_thread(self._catalog.condemned, list(orphans))
         slowest = self._chunks.fence.slowest
         skipped = known | {address for address, index in recorded.items() if index > slowest}
         await self._condemn({each: orphans[each] for each in orphans.keys() - skipped}, only_reachable=only_reachable)
-
-    def _full_nodes(self) -> set[NodeId]:
-        return {*uploading_nodes(self._chunks, only_reachable=True)}
 
     # -- manifest pages
 
@@ -181,10 +180,10 @@ class SpaceReclaimer:
 
     # -- deleting
 
-    async def _delete_unreferenced(self, latest_ms: int | None) -> None:
+    async def _delete_unreferenced(self, latest_ms: int) -> None:
         while True:
             rows = await asyncio.to_thread(self._catalog.unreferenced, ITEMS_MAX)
-            sizes = {address: size for address, size, since_ms in rows if latest_ms is None or since_ms <= latest_ms}
+            sizes = {address: size for address, size, since_ms in rows if since_ms <= latest_ms}
             # An upload rarely relies on these chunks, so a node that hangs must not prevent their deletion.
             if not await self._condemn(sizes, ignore_errors=True) or len(sizes) < ITEMS_MAX:
                 return

@@ -61,12 +61,13 @@ async def intact(folder):
 async def test_many_chunks_are_stored_and_deleted_with_one_sync_each(tmp_path):
     disk = RecordingDisk()
     store = await FileChunkStore.open(tmp_path, disk=disk)
+    await store.put(TEA, CHUNKS[TEA])  # creates the pack and the list of deletions
+    disk.steps.clear()
     chunks = {Address.of(chunk): chunk for chunk in (b"%d" % number for number in range(200))}
     assert await store.put_many(list(chunks.items())) == [True] * 200
     assert [step.kind for step in disk.steps].count("sync") == 1
-    await store.delete_many(list(chunks)[:1])  # this makes the list of deletions
     disk.steps.clear()
-    assert await store.delete_many(list(chunks)[1:]) == [True] * 199
+    assert await store.delete_many(list(chunks)) == [True] * 200
     assert [step.kind for step in disk.steps].count("sync") == 1
     await store.close()
 

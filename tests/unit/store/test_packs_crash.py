@@ -233,6 +233,6 @@ async def test_chunks_found_after_a_crash_are_synced_before_they_count(tmp_path)
     restarted = RecordingDisk()
     again = await FileChunkStore.open(root, disk=restarted)
     assert await again.has(TEA)
-    (pack,) = (path for path in (root / "packs").iterdir() if not path.suffix)
+    (pack,) = (path for path in (root / "packs").iterdir() if not path.suffix and path.name != "deleted")
     for tree in states_after(root, {}, [*killed.steps[:-1], *restarted.steps]):
         assert tree[str(pack)] == pack.read_bytes()
