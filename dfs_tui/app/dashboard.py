@@ -316,6 +316,7 @@ class DfsApp(App[None]):
             self.draw_soon()
             return
         self.pane.show(view_model)
+        self.bridge.counter.show(self.pane.shown_files())
         self.status.draw_message()
 
     def _dim_stale(self) -> None:

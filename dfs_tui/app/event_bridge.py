@@ -8,7 +8,7 @@ one reports its result as an event and never touches a widget.
 
 from __future__ import annotations
 
-from asyncio import CancelledError
+from asyncio import CancelledError, create_task
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
@@ -20,6 +20,7 @@ from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import Clock, Source, SourceError
 from dfs_tui.cluster.state import reduce
 from dfs_tui.cluster.trends import copy_counts, key_counts
+from dfs_tui.files.copy_counter import CopyCounter
 from dfs_tui.files.tasks import FileOperations
 from dfs_tui.files.undo import UndoStack
 from dfs_tui.keymap import MACHINE
@@ -78,6 +79,7 @@ class Bridge(ClusterData):
         self.refresh_now: Callable[[], None] = lambda: None  # draw now instead of at the next pump
         self.tap: Callable[[events.SourceEvent], None] | None = None  # receives every event as well (the recorder)
         self.files = FileOperations(self)
+        self.counter = CopyCounter(self)
         self.steps = UndoStack(self)
         self.own_transfers = OwnTransfers(self)
         nodes = Marks()  # shared with the home screen
@@ -170,8 +172,6 @@ class Bridge(ClusterData):
     def _needs_redraw(self, event: events.SourceEvent) -> bool:
         if isinstance(event, events.WorkersReported):
             return False
-        if isinstance(event, events.KeysListed):
-            return event.complete  # pages from the periodic copy count can wait
         if not isinstance(event, events.NodeReported) or self.timeline.current is not None:
             return True
         known = self.view.reports.get(event.link)
@@ -232,11 +232,7 @@ class Bridge(ClusterData):
                 activity += self.activity.add_result(f":node kill {incident.title}", incident.outcome)
             self.changes.observe(node_counts(view), now)
             self.changes.observe(copy_counts(view), now)
-        loading = self.keys.loading
-        if self.keys.apply(keys, wall_s):
-            self.keys.refresh(wall_s)
-            self.changes.observe(key_counts(self.keys.by_copies), now, quiet=self.keys.loading or loading)
-            changed = True
+        changed |= self._apply_keys(keys, now, wall_s)
         self.timeline.load_history(notes, self._opened_s)
         if self.log.add(notes, wall_s):
             changed = True
@@ -244,6 +240,20 @@ class Bridge(ClusterData):
         if self.activity.add(activity, wall_s):
             changed = True
         self._sample(now)
+        return changed
+
+    def _apply_keys(self, pending: list[events.KeyEvent], now: float, wall_s: float) -> bool:
+        """Apply the events about keys, and discard old counts of copies in the frame that outdates them."""
+        loading = self.keys.loading
+        changed = self.keys.apply(pending, wall_s)
+        if self.source.counts_on_request and (reset := self.counter.observe(now)) is not None:
+            if self.tap is not None:
+                self.tap(reset)
+            changed = self.keys.apply([reset], wall_s)
+        if changed:
+            self.keys.refresh(wall_s)
+            if (reference := self.view.reference) is not None and not reference.copies_found:  # shown only then
+                self.changes.observe(key_counts(self.keys.by_copies), now, quiet=self.keys.loading or loading)
         return changed
 
     def take_notices(self) -> list[events.Noted]:
@@ -269,10 +279,13 @@ class Bridge(ClusterData):
 
     async def watch(self) -> None:
         """Receive events from the source until cancelled. A SourceError is turned into a SourceFailed event."""
+        counting = create_task(self.counter.run(), name="copies")
         try:
             await self.source.watch(self.receive)
         except SourceError as error:
             self.receive(events.SourceFailed(str(error)))
+        finally:
+            counting.cancel()
 
     async def close(self, *, stop_nodes: bool) -> None:
         """Close the source. A failure to stop a node is reported, not raised."""

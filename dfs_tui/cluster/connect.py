@@ -54,6 +54,10 @@ class LazySource(Source):
         return await self._source.manage(operation)
 
     @property
+    def counts_on_request(self) -> bool:
+        return self._source.counts_on_request
+
+    @property
     def started_here(self) -> tuple[str, ...]:
         return self._source.started_here
 

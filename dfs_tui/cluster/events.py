@@ -217,6 +217,25 @@ class KeyRemoved(msgspec.Struct, frozen=True):
     version: int = 0
 
 
+class CopiesCounted(msgspec.Struct, frozen=True):
+    """A node has counted the copies of these versions. The event never adds a key to the list."""
+
+    entries: tuple[KeyEntry, ...]
+
+
+class CopiesReset(msgspec.Struct, frozen=True):
+    """All earlier counts of copies are out of date.
+
+    A file that is stored in the catalog has `inline` copies, or an unknown number if that is -1. If `usual` is set, the
+    leader has found that every other file has its target number: `usual`, or an override in `chosen`. Otherwise their
+    numbers are unknown.
+    """
+
+    inline: int
+    usual: int = 0
+    chosen: dict[str, int] = {}
+
+
 class Noted(msgspec.Struct, frozen=True):
     """A line for the log. `node` is empty if it comes from the dashboard itself. A `wall_s` of 0 means now."""
 
@@ -253,6 +272,6 @@ class ActivityEnded(msgspec.Struct, frozen=True):
     failed: bool = False
 
 
-KeyEvent = KeysRestarted | KeysListed | KeyStored | KeyRemoved
+KeyEvent = KeysRestarted | KeysListed | KeyStored | KeyRemoved | CopiesCounted | CopiesReset
 ActivityEvent = ActivityBegun | ActivityAdvanced | ActivityEnded
 SourceEvent = ClusterEvent | TransferEvent | KeyEvent | ActivityEvent | Noted

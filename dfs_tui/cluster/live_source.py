@@ -3,9 +3,7 @@
 For the local cluster, the dashboard can start and stop processes and connects to every running node. For any other
 cluster, it connects to a single node.
 
-Any connection can list the keys, because all nodes have the same catalog. If events were missed, the keys are listed
-again. Nodes count the copies of keys only on request, so the dashboard requests the counts after changes, and in small
-clusters also periodically.
+`KeyFeed` keeps the list of keys current through one of these connections.
 """
 
 from __future__ import annotations
@@ -13,6 +11,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import TypeVar
 
 from msgspec.structs import replace
@@ -20,16 +19,15 @@ from msgspec.structs import replace
 from dfs_core.client import (
     Client,
     DfsError,
-    KeyPage,
     LayoutFound,
     PeerUnreachable,
 )
 from dfs_core.client.change_preview_text import drain_targets
 from dfs_core.client.connection import THE_NODE, with_reconnect
-from dfs_core.client.read_scope import track_reads
 from dfs_core.local import LocalCluster
 from dfs_core.util.format import short_id
 from dfs_tui.cluster import events
+from dfs_tui.cluster.key_feed import KeyFeed
 from dfs_tui.cluster.node_link import NodeLink
 from dfs_tui.cluster.node_processes import Supervisor
 from dfs_tui.cluster.shared_value_types import DrainReport, Level, LocalNode, ProcessState
@@ -105,10 +103,7 @@ class DrainMonitor:
 
 POLL_S = 0.5  # interval for polling the local node processes
 QUIET_POLL_S = 2.0  # the same while all nodes run and a connection reports changes
-PAGE = 1000
-COUNT_PAUSE_S = 1.0  # delay between a change and counting copies, because changes come in bursts
-COUNT_AGAIN_S = 20.0
-COUNTED_KEYS_MAX = 5000  # with more keys, copies are only counted on request
+TARGETS_PAUSE_S = 1.0  # minimum time between two requests for the folders' numbers of copies
 ATTACHED = "node"  # name of the only connection to a cluster whose nodes this dashboard does not manage
 
 
@@ -144,10 +139,9 @@ class LiveSource(Source):
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._attached_name = ""
         self._names: dict[str, str] = {}  # node names by id
-        self._list_keys = asyncio.Event()
-        self._listed_with: Client | None = None  # has reported every change since the keys were listed
-        self._count_copies = asyncio.Event()
-        self._copies_found: Sequence[int] = ()  # the leader's latest count of chunks by number of copies
+        self._keys = KeyFeed(self._links, clock, self.call, lambda event: self._emit(event))  # noqa: PLW0108
+        self._targets_due = asyncio.Event()
+        self._applied_index = 0  # the highest position in the log that a node has reported
         self._folder_copies: dict[str, int] = {}
         self._drains = DrainMonitor(lambda: self.call(lambda client: client.layout()), clock, self._resolve_names)
 
@@ -158,8 +152,8 @@ class LiveSource(Source):
         attached = self._label if self._supervisor is None else ""
         emit(events.SourceOpened(self._label, self._supervisor is not None and self._start, attached=attached))
         async with asyncio.TaskGroup() as group:
-            group.create_task(self._keep_listing(), name="keys")
-            group.create_task(self._keep_counting(), name="copies")
+            group.create_task(self._keys.run(), name="keys")
+            group.create_task(self._keep_targets(), name="copies")
             group.create_task(self._drains.run(emit), name="drains")
             if self._supervisor is None:
                 self._open_link(group, ATTACHED, "")
@@ -225,9 +219,9 @@ class LiveSource(Source):
         link = NodeLink(
             name,
             control,
-            emit=self._handle_event,
+            emit=partial(self._handle_event, name),
             clock=self._clock,
-            keys_changed=self._count_copies.set,
+            events_dropped=partial(self._keys.events_dropped, name),
             nodes_changed=self._nodes_changed,
             resolve_names=self._resolve_names,
             dial=self._dial,
@@ -235,11 +229,13 @@ class LiveSource(Source):
         self._links[name] = link
         self._tasks[name] = group.create_task(link.run(), name=f"link {name}")
 
-    def _handle_event(self, event: events.SourceEvent) -> None:
+    def _handle_event(self, name: str, event: events.SourceEvent) -> None:
+        if isinstance(event, (events.KeyStored, events.KeyRemoved)) and not self._keys.follows(name):
+            return
         self._drains.observe(event)
-        if isinstance(event, events.NodeReported) and event.report.copies_found != self._copies_found:
-            self._copies_found = event.report.copies_found
-            self._count_copies.set()
+        if isinstance(event, events.NodeReported) and event.report.applied_index > self._applied_index:
+            self._applied_index = event.report.applied_index
+            self._targets_due.set()
         match event:
             case events.NodeReported(link=link, report=report) if link == ATTACHED:
                 self._attached_name = report.name
@@ -252,16 +248,17 @@ class LiveSource(Source):
         if name in self._links:
             del self._links[name]
             self._tasks.pop(name).cancel()
+            self._keys.links_changed()
 
     def _nodes_changed(self) -> None:
-        self._count_copies.set()
-        self._list_keys.set()
+        self._applied_index = 0
+        self._keys.links_changed()
         self._poll_now.set()
 
     def _resolve_names(self, text: str) -> str:
         return with_names(text, self._names)
 
-    # -- keys
+    # -- requests
 
     def _clients(self) -> list[Client]:
         """Return the connected clients. Those whose node has a leader come first: the others return stale results."""
@@ -293,81 +290,21 @@ class LiveSource(Source):
         except SourceError as error:
             raise PeerUnreachable(THE_NODE, str(error)) from error
 
-    async def _keep_listing(self) -> None:
-        """Keep the list of keys complete, by listing all keys again when changes may have been missed.
-
-        This is checked whenever a connection opens or closes. No listing is needed while the connection that delivered
-        the last one stays open, because it reports every change. A stale listing is repeated when a node
-        gains a leader.
-        """
+    async def _keep_targets(self) -> None:
+        """Fetch the folders' own numbers of copies whenever the catalog has changed, until cancelled."""
         while True:
-            await self._list_keys.wait()
-            self._list_keys.clear()
-            clients = self._clients()
-            if not clients:
-                self._listed_with = None
-                continue
-            if self._listed_with in clients:
-                continue
-            self._listed_with = clients[0]
-            try:
-                with track_reads() as reads:
-                    await self._list(clients[0])
-                if reads.stale:
-                    self._listed_with = None
-            except SourceError as error:
-                self._listed_with = None
-                self._emit(events.Noted(Level.WARNING, f"Files could not be listed: {error}"))
-                await self._clock.sleep(COUNT_PAUSE_S)
-                self._list_keys.set()
-
-    async def _list(self, client: Client) -> None:
-        self._emit(events.KeysRestarted())
-        after = ""
-        while True:
-            page = await self._page(client, after)
-            self._emit(events.KeysListed(tuple(page.entries), complete=not page.after))
-            after = page.after
-            if not after:
-                self._count_copies.set()
-                return
-
-    async def _keep_counting(self) -> None:
-        """Refresh the copy counts of keys shortly after each change and periodically, until cancelled."""
-        while True:
-            try:
-                async with asyncio.timeout(COUNT_AGAIN_S):
-                    await self._count_copies.wait()
-            except TimeoutError:
-                pass
-            await self._clock.sleep(COUNT_PAUSE_S)
-            self._count_copies.clear()
-            clients = self._clients()
-            if not clients:
-                continue
+            await self._targets_due.wait()
+            self._targets_due.clear()
             with suppress(SourceError):  # older nodes do not support per-folder numbers of copies
                 chosen = await self.call(fetch_folder_copies)
                 if chosen != self._folder_copies:
                     self._folder_copies = chosen
                     self._emit(events.CopiesChosen(chosen))
-            try:
-                await self._count(clients[0])
-            except SourceError:
-                self._count_copies.set()  # try again; the connection reports the cause
-                await self._clock.sleep(COUNT_AGAIN_S)
+            await self._clock.sleep(TARGETS_PAUSE_S)
 
-    async def _count(self, client: Client) -> None:
-        after, counted = "", 0
-        while counted < COUNTED_KEYS_MAX:
-            page = await self._page(client, after, copies=True)
-            self._emit(events.KeysListed(tuple(page.entries), complete=False))
-            counted += len(page.entries)
-            after = page.after
-            if not after:
-                return
-
-    async def _page(self, client: Client, after: str, *, copies: bool = False) -> KeyPage:
-        return await self.call(lambda _: client.page_keys(after=after, limit=PAGE, copies=copies))
+    @property
+    def counts_on_request(self) -> bool:
+        return True
 
     # -- actions
 
@@ -376,9 +313,9 @@ class LiveSource(Source):
             for link in self._links.values():
                 link.stop_retrying()
             return
-        self._listed_with = None
-        for event in (self._list_keys, self._count_copies, self._poll_now):
-            event.set()
+        self._keys.list_again()
+        self._targets_due.set()
+        self._poll_now.set()
         self._drains.poll_now()
         for link in self._links.values():
             link.retry_now()

@@ -67,24 +67,24 @@ class NodeLink:
         *,
         emit: Emit,
         clock: Clock,
-        keys_changed: Callable[[], None],
+        events_dropped: Callable[[], None],
         nodes_changed: Callable[[], None],
         resolve_names: Callable[[str], str],
         dial: Callable[[], Awaitable[Client]] | None = None,
     ) -> None:
         """Prepare a connection through `dial`, or through the control socket `control` if `dial` is None.
 
-        `keys_changed` is called when copy counts may have changed or events were missed, and `nodes_changed` when a
-        node connects, disconnects, or gains or loses its leader. `resolve_names` replaces the node ids in a text with
-        names.
+        `events_dropped` is called when events were missed, and `nodes_changed` when a node connects, disconnects, or
+        gains or loses its leader. `resolve_names` replaces the node ids in a text with names.
         """
         self.name = name
         self.control = control
         self.client: Client | None = None
         self.has_leader = True  # until a report of the node says otherwise
+        self.has_catalog, self.leads = True, False
         self._emit = emit
         self._clock = clock
-        self._keys_changed = keys_changed
+        self._events_dropped = events_dropped
         self._nodes_changed = nodes_changed
         self._resolve_names = resolve_names
         self._retry_requested = asyncio.Event()
@@ -199,6 +199,7 @@ class NodeLink:
         match event:
             case StatusReported(status=status):
                 self._emit(NodeReported(self.name, with_names(status, self._resolve_names)))
+                self.has_catalog, self.leads = status.role != "vault", status.leader == status.node
                 if self.has_leader != bool(status.leader):
                     self.has_leader = bool(status.leader)
                     self._nodes_changed()
@@ -214,12 +215,11 @@ class NodeLink:
                 self._emit(KeyRemoved(entry.key, entry.version))
             case KeyChanged(entry=entry):
                 self._emit(KeyStored(entry))
-                self._keys_changed()
             case EventRecorded():
                 text = self._resolve_names(event.text)
                 self._emit(Noted(_LEVELS.get(event.level, Level.WARNING), text, self.name, event.wall_ms / 1000))
             case EventsDropped():
-                self._keys_changed()
+                self._events_dropped()
             case PeerConnected() | PeerLost():
                 self._nodes_changed()
             case _:

@@ -46,6 +46,10 @@ class Pane(Container):
         """Update the pane's widgets from `view_model`."""
         raise NotImplementedError
 
+    def shown_files(self) -> Sequence[str]:
+        """Return the keys and folders (with a trailing slash) on screen, whose copies are counted first."""
+        return ()
+
     def boxes_with_node_data(self) -> tuple[Sequence[BoxTitles], Sequence[BoxTitles]]:
         """Return the boxes whose titles must warn if the nodes' data is stale, as a pair: (lists, detail boxes)."""
         return ((self.table,), self.boxes[1:]) if self.reported else ((), ())

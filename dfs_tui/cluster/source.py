@@ -91,6 +91,11 @@ class Source:
         raise SourceError(self.refusal)
 
     @property
+    def counts_on_request(self) -> bool:
+        """Whether the copies of files must be requested. A recording already contains them."""
+        return False
+
+    @property
     def started_here(self) -> tuple[str, ...]:
         """The names of the running nodes that this dashboard started. They outlive it unless it stops them."""
         return ()

@@ -137,6 +137,26 @@ class ClusterView(msgspec.Struct, frozen=True):
         return max(self.live or self.reports.values(), key=lambda found: found.at, default=None)
 
     @property
+    def reference_link(self) -> str:
+        """The connection whose reports are the source of cluster-wide figures, or "" if there are no reports.
+
+        It is the leader's if possible. The newest report would not do: a vault knows no files, and a node that has just
+        joined knows only some.
+        """
+
+        def rank(link: str) -> tuple[bool, bool, bool, int, int]:
+            report = self.reports[link].report
+            leads = report.leader == report.node
+            return self.is_up(link), report.role != "vault", bool(report.leader), report.term, leads
+
+        return max(self.reports, key=rank, default="")
+
+    @property
+    def reference(self) -> NodeStatus | None:
+        """The latest report of `reference_link`. Its `keys` and `logical_bytes` are the cluster's totals."""
+        return self.reports[link].report if (link := self.reference_link) else None
+
+    @property
     def leader(self) -> str:
         """The leader's id according to the newest report. Empty if there is no leader or no node responds."""
         newest = self.freshest

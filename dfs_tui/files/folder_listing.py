@@ -104,10 +104,10 @@ class FolderList:
             row = name[: name.find("/", len(self.path)) + 1] or name
             found = entries.below(row) if row.endswith("/") else range(at, at + 1)
             parts = self.target_copies.parts(entries, found, borders)
-            least = ((min(entries.column("copies", part)), wanted) for part, wanted in parts)
+            least = ((entries.aggregate(min, "copies", part), wanted) for part, wanted in parts)
             copies, wanted = min(least, key=lambda each: (each[0] >= 0, each[0] - each[1]))
-            sizes, times = entries.column("size", found), entries.column("stored_ms", found)
-            self.totals[row] = Totals(len(found), sum(sizes), copies, max(times) / 1000, wanted)
+            size, newest_ms = entries.aggregate(sum, "size", found), entries.aggregate(max, "stored_ms", found)
+            self.totals[row] = Totals(len(found), size, copies, newest_ms / 1000, wanted)
             at = found.stop
         every = [totals.size_bytes for totals in self.totals.values()]
         self.all, self.largest = Totals(len(positions), sum(every)), max(every, default=0)

@@ -1,8 +1,9 @@
 """A memory-efficient table of all keys of a cluster, sorted by name.
 
 As Python objects, a hundred thousand entries take 50 MB, although the screen shows only a few dozen. Here each key
-takes about 70 bytes: keys are grouped into pages, the names of a page share one string, and the numbers are stored in
-arrays. A `KeyEntry` is created only on access.
+takes about 80 bytes: keys are grouped into pages, the names of a page share one string, and the numbers are stored in
+arrays. A `KeyEntry` is created only on access. Each page caches the extremes and the sum of its columns, so that the
+totals of a million keys take a millisecond.
 """
 
 from __future__ import annotations
@@ -10,7 +11,9 @@ from __future__ import annotations
 import sys
 from array import array
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterator, MutableMapping, Sequence
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, MutableMapping, Sequence
+from heapq import heappush, heappushpop
 from itertools import accumulate, chain
 from operator import attrgetter
 from typing import overload
@@ -19,21 +22,34 @@ from dfs_core.client import KeyEntry
 from dfs_tui.widgets.filter import search_form
 
 PAGE_KEYS = 256  # kept small: changing a name rebuilds the page's string, and a lookup splits it into names
-NUMBERS = ("version", "size", "stored_ms", "copies", "mode")  # the numeric fields of an entry that lists show
+NUMBERS = ("version", "size", "stored_ms", "copies", "mode", "chunks")  # the numeric fields that are kept
 _INT64_MAX = (1 << 63) - 1  # the largest value that fits an array; only a malicious node reports larger ones
+Aggregate = Callable[[Iterable[int]], int]  # sum, min or max
 _NAME, _WRITER = attrgetter("key"), attrgetter("stored_by")
 
 
 class _Page:
     """Up to 2 * PAGE_KEYS consecutive keys: their names joined by NUL characters, and an array per numeric field."""
 
-    __slots__ = ("numbers", "text", "writers")
+    __slots__ = ("aggregates", "numbers", "text", "writers")
 
     def __init__(self, text: str, numbers: dict[str, array[int]], writers: list[str]) -> None:
         self.text, self.numbers, self.writers = text, numbers, writers
+        self.aggregates: dict[tuple[Aggregate, str], int] = {}  # a cache, which every change must clear
 
     def __len__(self) -> int:
         return len(self.writers)
+
+    def aggregate(self, function: Aggregate, name: str) -> int:
+        """Return the sum, minimum or maximum of the column `name`."""
+        if (found := self.aggregates.get((function, name))) is None:
+            found = self.aggregates[function, name] = function(self.numbers[name])
+        return found
+
+    def forget_copies(self) -> None:
+        """Clear the cached values of the column "copies", which changes more often than the others."""
+        self.aggregates.pop((min, "copies"), None)
+        self.aggregates.pop((max, "copies"), None)
 
     def part(self, names: Sequence[str], start: int, end: int) -> _Page:
         """Return a new page with the keys from `start` to `end`. `names` is the list of all names in this page."""
@@ -88,6 +104,7 @@ class KeyTable(MutableMapping[str, KeyEntry]):
             self.add([entry])
             return
         page, names = self._pages[number], self._names(number)
+        page.aggregates.clear()
         if at >= 0:
             for name, column in page.numbers.items():
                 column[at] = min(getattr(entry, name), _INT64_MAX)
@@ -111,6 +128,7 @@ class KeyTable(MutableMapping[str, KeyEntry]):
         if at < 0:
             raise KeyError(key)
         page, names = self._pages[number], self._names(number)
+        page.aggregates.clear()
         del names[at], page.writers[at]
         for column in page.numbers.values():
             del column[at]
@@ -155,6 +173,24 @@ class KeyTable(MutableMapping[str, KeyEntry]):
 
     # -- by position
 
+    def remove(self, positions: range) -> None:
+        """Remove the keys in a range of positions."""
+        if not positions:
+            return
+        first = bisect_right(self._page_starts, positions.start) - 1
+        parts, kept = list(self._parts(positions)), []
+        for page, start, end in parts:
+            if start or end < len(page):
+                names = page.text.split("\0")
+                kept += [page.part(names, *part) for part in ((0, start), (end, len(page))) if part[0] < part[1]]
+        self._pages[first : first + len(parts)] = kept
+        self._firsts[first : first + len(parts)] = [page.text.partition("\0")[0] for page in kept]
+        self._starts = []
+
+    def position_after(self, name: str) -> int:
+        """Return the position of the first key that is greater than `name`."""
+        return self.position(f"{name}\0")
+
     def position(self, name: str) -> int:
         """Return the position of the first key that is greater than or equal to `name`."""
         number = max(bisect_right(self._firsts, name) - 1, 0)
@@ -180,6 +216,76 @@ class KeyTable(MutableMapping[str, KeyEntry]):
             return chain.from_iterable(page.numbers[name] for page in self._pages)
         return chain.from_iterable(page.numbers[name][start:end] for page, start, end in self._parts(positions))
 
+    def aggregate(self, function: Aggregate, name: str, positions: range) -> int:
+        """Return the `sum`, `min` or `max` of the field `name` in a range of positions, which must not be empty."""
+        return function(
+            page.aggregate(function, name) if end - start == len(page) else function(page.numbers[name][start:end])
+            for page, start, end in self._parts(positions)
+        )
+
+    def newest(self, count: int) -> list[str]:
+        """Return the `count` keys that were stored last, newest first."""
+        found: list[tuple[int, int, int]] = []  # a heap of (time, version, position)
+        latest = [
+            (page.aggregate(max, "stored_ms"), page.aggregate(max, "version"), number)
+            for number, page in enumerate(self._pages)
+        ]
+        for *bound, number in sorted(latest, reverse=True):
+            if len(found) >= count and (not found or tuple(bound) < found[0][:2]):
+                break
+            columns, start = self._pages[number].numbers, self._page_starts[number]
+            for at, when in enumerate(zip(columns["stored_ms"], columns["version"], strict=True), start):
+                (heappush if len(found) < count else heappushpop)(found, (*when, at))
+        return [self.name(at) for *_, at in sorted(found, reverse=True)]
+
+    # -- copies
+
+    def set_copies(self, counted: KeyEntry) -> bool:
+        """Take over the number of copies of `counted` if the table has that version. Return whether it has changed."""
+        number, at = self._find(counted.key)
+        if at < 0:
+            return False
+        page, copies = self._pages[number], min(counted.copies, _INT64_MAX)
+        if page.numbers["version"][at] != counted.version or page.numbers["copies"][at] == copies:
+            return False
+        page.numbers["copies"][at] = copies
+        page.forget_copies()
+        return True
+
+    def fill_copies(self, positions: range, *, inline: int, chunked: int) -> None:
+        """Set the number of copies of all keys in a range: to `chunked`, or to `inline` for files without chunks."""
+        for page, start, end in self._parts(positions):
+            if page.aggregate(min, "chunks") or not page.aggregate(max, "chunks"):
+                values = array("q", [chunked if page.numbers["chunks"][0] else inline]) * (end - start)
+            else:
+                values = array("q", [chunked if chunks else inline for chunks in page.numbers["chunks"][start:end]])
+            page.numbers["copies"][start:end] = values
+            page.forget_copies()
+
+    def count_by_copies(self, positions: range) -> Counter[int]:
+        """Return how many keys in a range of positions have each number of copies."""
+        found = Counter[int]()
+        for page, start, end in self._parts(positions):
+            if (least := page.aggregate(min, "copies")) == page.aggregate(max, "copies"):
+                found[least] += end - start
+            else:
+                found.update(page.numbers["copies"][start:end])
+        return found
+
+    def with_copies(self, wanted: range, positions: range, *, chunked: bool = False) -> Iterator[int]:
+        """Iterate over those `positions` whose number of copies is in `wanted`. `chunked` skips inline files."""
+        base = positions.start
+        for page, start, end in self._parts(positions):
+            may_match = page.aggregate(min, "copies") < wanted.stop and page.aggregate(max, "copies") >= wanted.start
+            if may_match and (not chunked or page.aggregate(max, "chunks")):
+                copies, chunks = page.numbers["copies"], page.numbers["chunks"]
+                for at in range(start, end):
+                    if copies[at] in wanted and (not chunked or chunks[at]):
+                        yield base + at - start
+            base += end - start
+
+    # -- searching
+
     def search(self, words: Sequence[str]) -> Sequence[int]:
         """Return the positions of the keys that contain all of `words`, which must be normalised with `plain`."""
         found = array("I")
@@ -204,8 +310,9 @@ class KeyTable(MutableMapping[str, KeyEntry]):
     def _parts(self, positions: range) -> Iterator[tuple[_Page, int, int]]:
         """Yield each page that overlaps `positions`, with the start and end of the range relative to that page."""
         number = bisect_right(self._page_starts, positions.start) - 1
-        while number < len(self._pages) and (start := self._page_starts[number]) < positions.stop:
-            yield self._pages[number], max(positions.start - start, 0), positions.stop - start
+        starts, first, stop = self._page_starts, positions.start, positions.stop
+        while positions and number < len(self._pages) and (start := starts[number]) < stop:
+            yield self._pages[number], max(first - start, 0), min(stop, starts[number + 1]) - start
             number += 1
 
     def _names(self, number: int) -> list[str]:
@@ -234,9 +341,9 @@ class KeyTable(MutableMapping[str, KeyEntry]):
 
     def _entry(self, number: int, at: int) -> KeyEntry:
         page = self._pages[number]
-        version, size, stored_ms, copies, mode = (column[at] for column in page.numbers.values())
+        version, size, stored_ms, copies, mode, chunks = (column[at] for column in page.numbers.values())
         name, writer = self._names(number)[at], page.writers[at]
-        return KeyEntry(name, version, size, 0, mode, stored_ms, 0, stored_by=writer, copies=copies)
+        return KeyEntry(name, version, size, 0, mode, stored_ms, chunks, stored_by=writer, copies=copies)
 
 
 class KeySequence(Sequence[str]):

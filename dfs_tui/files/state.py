@@ -3,14 +3,23 @@
 from __future__ import annotations
 
 from array import array
-from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 
 import msgspec
+from msgspec.structs import replace
 
 from dfs_core.client import KeyEntry
-from dfs_tui.cluster.events import KeyEvent, KeyRemoved, KeysListed, KeysRestarted, KeyStored
+from dfs_tui.cluster.events import (
+    CopiesCounted,
+    CopiesReset,
+    KeyEvent,
+    KeyRemoved,
+    KeysListed,
+    KeysRestarted,
+    KeyStored,
+)
 from dfs_tui.files.key_index import KeySequence, KeyTable
+from dfs_tui.files.target_copies_lookup import TargetCopies
 from dfs_tui.widgets.filter import Filter, Ordering
 
 COLUMNS = ("key", "size", "copies", "age")
@@ -114,13 +123,14 @@ def _is_among(wanted: str, nodes: frozenset[str]) -> bool:
     return wanted in nodes or (len(wanted) >= ID_PREFIX_MIN and any(node.startswith(wanted) for node in nodes))
 
 
-TOMBSTONES_MAX = 10_000  # removals to remember, so that a late report from a lagging node does not bring a key back
+TOMBSTONES_MAX = 10_000  # removals to remember, so that a page that was read earlier does not bring a key back
 
 
 class KeyIndex:
     """All known keys, and the filtered, sorted subset that the list shows (`visible`).
 
-    `loading` is true while the listing is being fetched from a node.
+    `loading` is true while the listing is being fetched from a node. The `copies` of an entry are -1 while they are
+    unknown; `CopyCounter` keeps them current.
     """
 
     def __init__(self) -> None:
@@ -133,13 +143,37 @@ class KeyIndex:
         self.locations = KeyLocations()
         self.unlocated: list[str] = []  # keys hidden by a node filter because their location is unknown
         self.changes = 0  # counts changes to the entries, including their size or copies
-        self.size_bytes = 0
-        self.by_copies: dict[int, int] = {}  # number of copies -> number of keys that have so many
+        self.stores = 0  # counts the changes that add a key or a version
+        self.listings = 0  # counts the listings that were completed
+        self._inline_copies = -1  # of every file that is stored in the catalog
+        self._by_copies: tuple[int, dict[int, int]] = (-1, {})  # a cache, with the value of `changes`
+        self._newest: tuple[tuple[int, int], list[str]] = ((-1, 0), [])  # a cache, with `changes` and the count
         self._all: Sequence[int] = ()  # the positions of all keys in the current order
         self._needs_sort = False  # `_all` must be sorted again before it is used
         self._needs_filter = False  # `visible` must be filtered again
-        self._unseen: set[str] | None = None  # during a reload: known keys that the new listing has not reached
+        self._listed_to: str | None = None  # during a listing: the last key that it has reached
+        self._stored_meanwhile: set[str] = set()  # during a listing: keys that may be newer than its next page
         self._tombstones: dict[str, int] = {}  # the tombstone version of each recently removed key
+
+    # -- totals
+
+    @property
+    def size_bytes(self) -> int:
+        """The total size of the listed keys."""
+        return self.entries.aggregate(sum, "size", range(len(self.entries)))
+
+    @property
+    def by_copies(self) -> dict[int, int]:
+        """The number of keys by their number of copies. -1 stands for the keys that have not been counted."""
+        if self._by_copies[0] != self.changes:
+            self._by_copies = self.changes, dict(self.entries.count_by_copies(range(len(self.entries))))
+        return self._by_copies[1]
+
+    def newest(self, count: int) -> list[str]:
+        """Return the `count` keys that were stored last, newest first. While `loading`, newer ones may be missing."""
+        if self._newest[0] != (self.changes, count):
+            self._newest = (self.changes, count), self.entries.newest(count)
+        return self._newest[1]
 
     # -- changes
 
@@ -150,64 +184,110 @@ class KeyIndex:
             changed = True
             match event:
                 case KeysRestarted():
-                    self.loading = True
-                    self._unseen = set(self.entries)
+                    self.loading, self._listed_to = True, ""
+                    # Version numbers start again at a lower value after a restore from the vaults.
+                    self._stored_meanwhile, self._tombstones = set(), {}
                 case KeysListed():
                     self._add_page(event.entries)
                     if event.complete:
                         self._finish_list()
                 case KeyStored():
-                    self._put(event.entry)
+                    self._store(event.entry)
                 case KeyRemoved():
                     self._apply_removal(event)
+                case CopiesCounted():
+                    self._record_copies(event.entries)
+                case CopiesReset():
+                    self._reset_copies(event)
         return changed
 
     def _add_page(self, entries: Sequence[KeyEntry]) -> None:
-        """Add one page of a listing. If all its keys are new, as during the first load, insert them in bulk."""
-        has_removed_keys = not self._tombstones.keys().isdisjoint(entry.key for entry in entries)
-        if has_removed_keys or not self.entries.add(entries):
+        """Add one page of a listing, and remove the known keys that the listing has passed without naming them."""
+        if not entries:
+            return
+        names, table = [entry.key for entry in entries], self.entries
+        if self._listed_to is not None and self._listed_to < names[0] and names == sorted(names):
+            known = range(table.position_after(self._listed_to), table.position_after(names[-1]))
+            self._listed_to = names[-1]
+            if len(known) == len(names) and self._is_unchanged(known, names, entries):
+                return
+            self._drop_unlisted(known, {entry.key: entry.version for entry in entries})
+        if not self._tombstones.keys().isdisjoint(names) or not table.add(entries):
             for entry in entries:
                 self._put(entry)
             return
-        self.changes += 1
-        begin = self.entries.position(entries[0].key) if entries else 0
-        added = range(begin, begin + len(entries))  # read the numbers back from the table, which clamps them
-        self.size_bytes += sum(self.entries.column("size", added))
-        for copies, count in Counter(self.entries.column("copies", added)).items():
-            self.by_copies[copies] = self.by_copies.get(copies, 0) + count
-        self._needs_sort = True
+        if self._inline_copies >= 0 and all(entry.copies < 0 for entry in entries):
+            begin = table.position(names[0])
+            table.fill_copies(range(begin, begin + len(names)), inline=self._inline_copies, chunked=-1)
+        self.stores += 1
+        self._note_keys_changed()
+
+    def _is_unchanged(self, known: range, names: list[str], entries: Sequence[KeyEntry]) -> bool:
+        versions = [entry.version for entry in entries if entry.copies < 0]
+        return self.entries.names(known) == names and list(self.entries.column("version", known)) == versions
+
+    def _drop_unlisted(self, known: range, listed: Mapping[str, int]) -> None:
+        """Remove the keys at `known` that are not `listed` with their version, unless they were stored meanwhile."""
+        table, end = self.entries, known.stop
+        present = zip(known, table.names(known), table.column("version", known), strict=True)
+        kept = [at for at, key, version in present if listed.get(key) == version or key in self._stored_meanwhile]
+        if len(kept) == len(known):
+            return
+        for at in reversed([known.start - 1, *kept]):  # from the end, because a removal shifts later positions
+            table.remove(range(at + 1, end))
+            end = at
+        self._note_keys_changed()
 
     def _finish_list(self) -> None:
-        for key in self._unseen or ():
-            self._drop(key)
-        self._unseen = None
+        if self._listed_to is not None:
+            self._drop_unlisted(range(self.entries.position_after(self._listed_to), len(self.entries)), {})
+        self._listed_to, self._stored_meanwhile = None, set()
         self.loading = False
+        self.listings += 1
+
+    def _store(self, entry: KeyEntry) -> None:
+        if self._listed_to is not None and entry.key > self._listed_to:
+            self._stored_meanwhile.add(entry.key)
+        self._put(entry)
 
     def _put(self, entry: KeyEntry) -> None:
-        if self._unseen is not None:
-            self._unseen.discard(entry.key)
         if "\0" in entry.key or entry.version <= self._tombstones.get(entry.key, -1):
-            return  # an invalid name, or a lagging node reports a key that has since been removed
+            return  # an invalid name, or a late report of a key that has since been removed
         before = self.entries.get(entry.key)
         if before is not None:
             if before.version > entry.version:
                 return
             if before.version == entry.version and entry.copies in (-1, before.copies):
                 return  # a duplicate report, or one without a number of copies
-            self._uncount(before)
+        if entry.copies < 0 and not entry.chunks:
+            entry = replace(entry, copies=self._inline_copies)
         self.entries[entry.key] = entry
-        entry = self.entries[entry.key]  # read it back, because the table clamps the numbers
         self.changes += 1
-        self.size_bytes += entry.size
-        self.by_copies[entry.copies] = self.by_copies.get(entry.copies, 0) + 1
+        self.stores += before is None or before.version != entry.version
         self._needs_sort = self._needs_sort or before is None or self.order.may_reorder(before, entry)
         self._needs_filter = self._needs_filter or self.filter.depends_on_values
 
-    def _uncount(self, entry: KeyEntry) -> None:
-        self.size_bytes -= entry.size
-        self.by_copies[entry.copies] -= 1
-        if not self.by_copies[entry.copies]:
-            del self.by_copies[entry.copies]
+    def _record_copies(self, counted: Sequence[KeyEntry]) -> None:
+        # The copies of inline files follow the status reports, which may be newer than this count.
+        if sum(self.entries.set_copies(entry) for entry in counted if entry.chunks):
+            self._note_copies_changed()
+
+    def _reset_copies(self, event: CopiesReset) -> None:
+        table, targets = self.entries, TargetCopies(event.usual, event.chosen)
+        self._inline_copies = event.inline
+        for part, target in targets.parts(table, range(len(table)), targets.borders(table)):
+            table.fill_copies(part, inline=event.inline, chunked=target if event.usual else -1)
+        self.locations = KeyLocations()
+        self._note_copies_changed()
+
+    def _note_copies_changed(self) -> None:
+        self.changes += 1
+        self._needs_sort = self._needs_sort or self.order.column == "copies"
+        self._needs_filter = self._needs_filter or self.filter.depends_on_values
+
+    def _note_keys_changed(self) -> None:
+        self.changes += 1
+        self._needs_sort = True
 
     def _apply_removal(self, event: KeyRemoved) -> None:
         before = self.entries.get(event.key)
@@ -220,12 +300,8 @@ class KeyIndex:
         self._drop(event.key)
 
     def _drop(self, key: str) -> None:
-        before = self.entries.pop(key, None)
-        if before is None:
-            return
-        self._uncount(before)
-        self.changes += 1
-        self._needs_sort = True
+        if self.entries.pop(key, None) is not None:
+            self._note_keys_changed()
 
     # -- filtering and sorting
 

@@ -81,6 +81,9 @@ class KeysPane(Pane):
             else self.table
         )
 
+    def shown_files(self) -> Sequence[str]:
+        return self.table.ids_on_screen
+
     def show(self, view_model: ViewModel) -> None:
         index, folders = view_model.listed, view_model.folders
         wanted = folders.target_copies = view_model.wanted

@@ -67,6 +67,9 @@ class RepairPane(Pane):
     def boxes_with_node_data(self) -> tuple[Sequence[BoxTitles], Sequence[BoxTitles]]:
         return (self.table, self.reach, self.weak), ()
 
+    def shown_files(self) -> Sequence[str]:
+        return self.weak.ids_on_screen
+
     def show(self, view_model: ViewModel) -> None:
         rows = worker_rows(view_model.view)
         self.nodes_by_row = {row: (row_id(view_model.view, row.rpartition("/")[0]),) for row in rows}

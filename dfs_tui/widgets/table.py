@@ -170,6 +170,12 @@ class VirtualTable(LazyStyles, CachedScrollView, BoxTitles):  # type: ignore[mis
         return self._row >= self._count - 1
 
     @property
+    def ids_on_screen(self) -> Sequence[str]:
+        """The ids of the rows that are scrolled into view."""
+        top = self.scroll_offset.y
+        return [self.ids[row] for row in range(top, min(top + self.size.height - 1, len(self.ids)))]
+
+    @property
     def full_height(self) -> int:
         """The height needed to show everything: the header and all rows, or the placeholder text of an empty table."""
         rows = len(self._unfiltered[0])  # unfiltered, so that typing a filter does not move other boxes

@@ -5,10 +5,12 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import sys
+from bisect import bisect_right
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import replace
 from functools import partial
+from itertools import accumulate
 from typing import Protocol, TypeVar
 
 import msgspec
@@ -77,7 +79,7 @@ from dfs_core.store.blocking_io import InlineRunner
 from dfs_core.transport.exchange import Exchange
 from dfs_core.util.batcher import Batcher
 
-COUNTED_CHUNKS_MAX = 20_000  # per listing; beyond this, copies are shown as unknown (-1) to keep listings fast
+COUNTED_CHUNKS_MAX = 20_000  # a page of a listing with copies ends after this many chunks, so that it stays fast
 
 CHUNKS_LISTED_MAX = 4096  # the most chunks of one file that are listed with their holders; fits in one message
 
@@ -152,26 +154,22 @@ class KeyDescriber:
 
         A version counts as having as many copies as its least replicated chunk.
         """
-        addresses: dict[bytes, list[Address]] = {}
-        chunks_left = COUNTED_CHUNKS_MAX
-        for version in versions:
-            if version.chunks <= chunks_left:
-                addresses[version.version_id] = await self.addresses(version)
-                chunks_left -= version.chunks
-        counts = await self._count({address for part in addresses.values() for address in part})
+        addresses = await asyncio.to_thread(lambda: [self._read_addresses(version) for version in versions])
+        counts = await self._count({address for part in addresses for address in part})
         inline = self._full_nodes_up()
-        counted = []
-        for version, entry in zip(versions, entries, strict=True):
-            mine = addresses.get(version.version_id)
-            copies = UNKNOWN if mine is None else min((counts[address] for address in mine), default=inline)
-            counted.append(msgspec.structs.replace(entry, copies=copies))
-        return counted
+        return [
+            msgspec.structs.replace(entry, copies=min((counts[address] for address in mine), default=inline))
+            for mine, entry in zip(addresses, entries, strict=True)
+        ]
 
     async def addresses(self, version: Version) -> list[Address]:
         """Return the addresses of a version's chunks, in file order and including duplicates."""
+        return await asyncio.to_thread(self._read_addresses, version) if version.page_count else []
+
+    def _read_addresses(self, version: Version) -> list[Address]:
         found: list[Address] = []
         for first in range(1, version.page_count + 1, PAGES_PER_READ):
-            pages = await asyncio.to_thread(self._catalog.pages, version.version_id, first, PAGES_PER_READ)
+            pages = self._catalog.pages(version.version_id, first, PAGES_PER_READ)
             found.extend(Address(raw) for page in pages for raw in split_addresses(page.addresses))
         return found
 
@@ -383,6 +381,8 @@ class KeyListings:
         if request.removed:
             found = await asyncio.to_thread(self._catalog.with_new_keys, found)
         versions, more = _page_of(found, request.limit, heads)
+        if request.copies and (countable := _countable(versions)) < len(versions):
+            versions, more = versions[:countable], True
         entries = (
             await asyncio.to_thread(self._with_hashes, versions, heads)
             if hashes
@@ -735,6 +735,11 @@ def _name(listed: Version | str) -> str:
 def _head_bytes(version: Version, heads: HeadCache) -> int:
     """Estimate how many bytes a version's attributes add to its listing entry, from its stored metadata."""
     return heads[version.version_id][1] if version.version_id in heads else len(version.head)
+
+
+def _countable(versions: Sequence[Version]) -> int:
+    """Return how many of the leading versions have at most COUNTED_CHUNKS_MAX chunks together, but at least 1."""
+    return max(bisect_right(list(accumulate(version.chunks for version in versions)), COUNTED_CHUNKS_MAX), 1)
 
 
 def _page_of(found: Sequence[Version], limit: int, heads: HeadCache) -> tuple[Sequence[Version], bool]:

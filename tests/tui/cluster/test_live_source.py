@@ -10,7 +10,7 @@ import pytest
 
 from dfs_core.client import Client, LayoutFound, LayoutNode, NoMajority
 from dfs_core.encoding.admin_messages import GetLayout
-from dfs_core.encoding.control_messages import ListKeys, SmallFile, StoreFile, StoreFiles
+from dfs_core.encoding.control_messages import EventsDropped, SmallFile, StoreFile, StoreFiles
 from dfs_core.limits import MIB
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster import events
@@ -53,18 +53,11 @@ async def test_all_keys_are_listed_when_the_link_comes_up(world):
         assert heard[0] == events.SourceOpened(str(world.control), can_run_nodes=False, attached=str(world.control))
 
 
-async def test_copies_are_counted_a_moment_after_a_change(world):
-    def counted():
-        return sum(request.copies for request in world.asked(ListKeys))
-
-    async with watched(world) as (_, heard, clock):
-        await clock.advance(5.0)
-        before = counted()
-        await world.put("new")
-        await heard.has(events.KeyStored)
-        while counted() == before:
-            await clock.advance(0.5)
-            await asyncio.sleep(0.01)
+async def test_the_keys_are_listed_again_after_lost_events(world):
+    async with watched(world) as (_, heard, _):
+        await heard.until(lambda: heard.of(events.KeysListed)[-1].complete and heard.of(events.NodeReported))
+        world.node.events.publish(EventsDropped(3))
+        await heard.has(events.KeysRestarted, 2)
 
 
 async def test_folders_with_their_own_number_of_copies_are_reported(world):

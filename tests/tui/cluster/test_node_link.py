@@ -32,7 +32,7 @@ async def linked(control, dial=None):
         str(control),
         emit=heard.append,
         clock=clock,
-        keys_changed=lambda: moves.update(["keys"]),
+        events_dropped=lambda: moves.update(["dropped"]),
         nodes_changed=lambda: moves.update(["nodes"]),
         resolve_names=lambda text: text.replace("abababababab", "n7"),
         dial=dial,
@@ -75,7 +75,7 @@ async def test_a_node_is_connected_and_its_events_are_reported(world):
         assert heard.of(events.KeyRemoved) == [events.KeyRemoved("a", 2)]
         assert events.Noted(Level.WARNING, "lost n7: reset", "n1", 1.0) in heard
         assert len(heard.of(events.TransferReported)) == 1
-        assert moves["keys"] == 2
+        assert moves["dropped"] == 1
     assert heard[-1] == events.LinkDropped("n1"), "it is no longer needed"
     assert not heard.of(events.LinkLost)
 

@@ -56,9 +56,22 @@ def test_a_change_without_a_count_keeps_the_known_copies():
 def test_reading_the_list_again_removes_missing_keys():
     index = index_of(entry("a"), entry("b"), entry("c"))
     apply(index, KeysRestarted(), KeysListed((entry("a"),), complete=False))
-    assert ([*index.visible], index.loading) == (["a", "b", "c"], True), "nothing may vanish before the list is whole"
+    assert ([*index.visible], index.loading) == (["a", "b", "c"], True), "the listing has not reached b and c"
     apply(index, KeyStored(entry("b", 2)), KeysListed((), complete=True))
     assert ([*index.visible], index.loading) == (["a", "b"], False)
+
+
+def test_a_new_listing_replaces_all_but_the_changes_that_came_after_its_start():
+    index = index_of(*(entry(f"{number:04}", 9) for number in range(1000)))
+    apply(index, KeyRemoved("0700", 12), KeysRestarted(), KeyStored(entry("0300", 13)), KeyRemoved("0600", 14))
+    apply(index, KeysListed((entry("0001", 9), entry("0600", 9), entry("0700", 2), entry("0800", 3)), complete=True))
+    assert {key: one.version for key, one in index.entries.items()} == {"0001": 9, "0300": 13, "0700": 2, "0800": 3}
+
+
+def test_the_newest_keys_are_found_in_all_pages():
+    entries = [entry(f"{number:04}", number + 1, age_s=number * 7919 % 500) for number in range(1000)]
+    newest = sorted(entries, key=lambda one: (one.stored_ms, one.version), reverse=True)
+    assert index_of(*entries).newest(9) == [one.key for one in newest[:9]]
 
 
 operation = st.one_of(

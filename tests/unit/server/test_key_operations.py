@@ -83,13 +83,14 @@ async def test_every_place_of_a_chunk_in_a_file_counts(world):
     assert detail.entry.chunks == sum(detail.holders.values()) == PAGE_CHUNKS_MAX // 40 * 41 > PAGE_CHUNKS_MAX
 
 
-async def test_copies_and_chunks_of_very_large_files_are_not_listed(world, monkeypatch):
-    monkeypatch.setattr(keys_api, "COUNTED_CHUNKS_MAX", 3)
+async def test_large_files_end_a_page_with_copies_early_and_their_chunks_are_not_listed(world, monkeypatch):
+    monkeypatch.setattr(keys_api, "COUNTED_CHUNKS_MAX", 1)
     monkeypatch.setattr(keys_api, "CHUNKS_LISTED_MAX", 1)
     await world.put("a", "b", data=os.urandom(2 * CHUNK))
     await world.put("c", data=os.urandom(CHUNK))
     page = await world.client.page_keys(world.key(), copies=True)
-    assert [entry.copies for entry in page.entries] == [1, UNKNOWN, 1]
+    assert [entry.key for entry in page.entries] == [page.after] == [world.key("a")]
+    assert [entry.copies async for entry in world.client.keys(world.key(), copies=True)] == [1, 1, 1]
     with pytest.raises(InvalidInput, match="2 chunks"):
         await world.client.stat(world.key("a"), chunk_list=True)
     assert len((await world.client.stat(world.key("c"), chunk_list=True)).chunks) == 1
