@@ -373,6 +373,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "error": "why there is no connection to it",
         "unheard_by": "ids of the running nodes that receive nothing from this member",
         "banned_s": "seconds until its ban on the responding node ends; 0 if it is not banned",
+        "full": "whether it has no room for another chunk",
         "name": "its name, which is unique in the cluster; the start of its id if it has none",
         "gateways": "addresses of the S3 gateways that are attached to it (`dfs-core serve s3`)",
         "via": "id of the node that relays the connection, if neither side can connect to the other directly",

@@ -594,6 +594,7 @@ class PeerStatus(msgspec.Struct, frozen=True):
     invited_by: str = ""  # the node or operator that requested its invitation; empty if unknown
     via: str = ""  # the node that relays the connection if neither side can dial the other; empty if direct
     load: Load = Load()
+    full: bool = False  # it stores chunks, and has no room for the largest one (`model/fullness.py`)
 
 
 class Transfer(msgspec.Struct, frozen=True):

@@ -545,6 +545,7 @@ class NodeReport(msgspec.Struct, frozen=True):
     dead: int = 0  # bytes of deleted chunks that are still inside its packs; not included in `bytes`
     metadata: int = 0  # disk space of its log and catalog
     reserve: int = 0  # disk space that its chunks must leave free; 0 if unknown, or if they are in object storage
+    chunk_bytes: int = 0  # the cluster setting, like `scrub_ms`; 0 from an older node
 
 
 class ReportNode(Message, frozen=True, tag="report_node"):

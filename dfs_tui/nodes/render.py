@@ -92,7 +92,9 @@ def node_cells(
         "chunks": ((chunks, row_tone), (glyphs.trend(trend), "accent")),
         "=chunks": cell(chunks),
         "bytes": cell(fmt.size(row.size_bytes) if row.size_bytes >= 0 else glyphs.dash, row_tone),
-        "free": cell(fmt.size(row.free_bytes) if row.free_bytes > 0 else glyphs.dash, row_tone or "dim"),
+        "free": cell("full", row_tone or "warn")
+        if row.full
+        else cell(fmt.size(row.free_bytes) if row.free_bytes > 0 else glyphs.dash, row_tone or "dim"),
         "peers": cell(f"{row.peers_up}/{row.peers}" if row.peers >= 0 else glyphs.dash, peers_tone),
         "role": cell("leader" if row.leader else row.role, row_tone or "dim"),
         **_speed(row, rates, glyphs, row_tone),

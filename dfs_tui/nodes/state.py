@@ -49,6 +49,7 @@ class NodeRow(msgspec.Struct, frozen=True):
     size_bytes: int = -1
     capacity_bytes: int = 0
     free_bytes: int = -1
+    full: bool = False
     peers_up: int = -1
     peers: int = -1
     rtt_ms: float = -1.0
@@ -261,6 +262,7 @@ def _with_numbers(
         size_bytes=source.bytes,
         capacity_bytes=source.capacity,
         free_bytes=source.free,
+        full=any(p.full for p in live.report.peers if p.liveness == "self") if live else peer is not None and peer.full,
         up_s=source.up_s if live is not None or peer is not None else 0.0,
         version=source.version,
         peers=len(others) if others is not None else -1,

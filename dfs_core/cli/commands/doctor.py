@@ -6,6 +6,7 @@ import shutil
 import statistics
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Literal
 
@@ -47,6 +48,7 @@ from dfs_core.cli.run import OK, PARTIAL, NodeSelector, with_client
 from dfs_core.cli.terminal import out, printable
 from dfs_core.errors import ConfigError, DfsError, NodeNotRunning
 from dfs_core.limits import RESERVE_BYTES_MIN
+from dfs_core.model.fullness import is_full
 from dfs_core.model.incarnation import reworded, will_not_return
 from dfs_core.paths import local_cluster_of, meant_node
 from dfs_core.rejection_mark import why_rejected
@@ -322,7 +324,7 @@ def _check_synced_folders() -> Iterator[Finding]:
 def _check_machine(data_dir: Path, status: NodeStatus | None) -> list[Finding]:
     checks: list[Callable[[Path], Iterator[Finding]]] = [
         _check_file_system,
-        _check_free_space,
+        partial(_check_free_space, status=status),
         _check_fsync,
         _check_checksums,
     ]
@@ -351,10 +353,13 @@ def _check_file_system(data_dir: Path) -> Iterator[Finding]:
     yield Finding("file system", _wrong_if(bool(trouble)), f"{text}: {trouble}" if trouble else text, advice)
 
 
-def _check_free_space(data_dir: Path) -> Iterator[Finding]:
+def _check_free_space(data_dir: Path, status: NodeStatus | None) -> Iterator[Finding]:
     total, _, free = shutil.disk_usage(data_dir)
     text = f"{format_size(free)} of {format_size(total)} free on the node's disk"
-    if free < RESERVE_BYTES_MIN:
+    if status is not None and any(peer.full for peer in status.peers if peer.node == status.node):
+        left = f"{format_size(status.free)} of its capacity of {format_size(status.capacity)} left"
+        yield Finding("room", "wrong", f"the node is full, with {left}; {text}", FREE_SPACE())
+    elif is_full(free - RESERVE_BYTES_MIN, total) and (status is None or free < RESERVE_BYTES_MIN):
         yield Finding("room", "wrong", f"{text}: the node accepts no more chunks", FREE_SPACE())
     elif free < LOW_SPACE_FRACTION * total:
         yield Finding("room", "note", text, FREE_SPACE())

@@ -116,6 +116,10 @@ METRICS: dict[str, MetricDefinition] = {
     "dfs_node_bytes": MetricDefinition("bytes of chunks stored on this node", _unlabelled(lambda now: now.bytes)),
     "dfs_node_capacity_bytes": MetricDefinition("space that this node offers", _unlabelled(lambda now: now.capacity)),
     "dfs_node_free_bytes": MetricDefinition("free space on this node", _unlabelled(lambda now: now.free)),
+    "dfs_node_full": MetricDefinition(
+        "1 if this node has no room for another chunk, otherwise 0",
+        _unlabelled(lambda now: sum(peer.full for peer in now.peers if peer.node == now.node)),
+    ),
     "dfs_node_held_chunks": MetricDefinition(
         "deleted chunks that this vault keeps under its deletion hold", _unlabelled(lambda now: now.held.chunks)
     ),

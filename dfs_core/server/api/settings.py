@@ -54,11 +54,11 @@ class SettingsApi:
         self._events.record("info", f"the cluster setting {request.name} was set to {request.value:,}")
 
 
-REPAIR, SCRUB = "repair_bytes_s", "scrub_ms"
+REPAIR, SCRUB, CHUNK = "repair_bytes_s", "scrub_ms", "chunk_bytes"
 
 
 class SharedSettings:
-    """The cluster settings that every node needs, including vaults: the repair rate limit and the scrub period.
+    """The cluster settings that every node needs, including vaults: repair rate limit, scrub period and chunk size.
 
     A full node reads them from its catalog. A vault takes them from the latest report of the full node that is furthest
     ahead in the log, so a change reaches all nodes within two heartbeats.
@@ -82,6 +82,11 @@ class SharedSettings:
     def scrub_ms(self) -> int:
         """The period in milliseconds within which each node verifies all its chunks once."""
         return self._value(SCRUB, lambda report: report.scrub_ms)
+
+    @property
+    def chunk_bytes(self) -> int:
+        """The chunk size of new files."""
+        return self._value(CHUNK, lambda report: report.chunk_bytes) or SETTINGS[CHUNK].default
 
     def _value(self, name: str, from_report: Callable[[NodeReport], int]) -> int:
         default = SETTINGS[name].default

@@ -40,6 +40,7 @@ from dfs_core.encoding.peer_messages import CatalogDigest, Met, NodeReport, Oper
 from dfs_core.encoding.space_messages import HeldHere, Room
 from dfs_core.errors import InvalidInput, NotFound, Refused
 from dfs_core.limits import BAN_S_MAX
+from dfs_core.model.fullness import is_full
 from dfs_core.model.ids import ClusterId, NodeId
 from dfs_core.model.layout import FEATURE_LEVEL
 from dfs_core.model.liveness import BrokenLink, broken_links
@@ -249,6 +250,7 @@ class StatusSource:
             held=usage.held_bytes,
             abandoned_files=self._abandoned_files().get(info.node, 0),
             moving=info.moving[-MOVES_MAX:],
+            chunk_bytes=self._agreed.chunk_bytes,
             waiting=sorted({folder.waits_on[:ADDRESS_LENGTH_MAX] for folder in info.folders if folder.waits_on})[
                 :FOLDERS_MAX
             ],
@@ -354,6 +356,7 @@ class StatusSource:
         info, consensus = self._info, self._consensus
         own = member.node == info.node
         link = self._mesh.status(member.node)
+        free = usage.free_bytes if own else report.free if report else -1
         return PeerStatus(
             node=str(member.node),
             role=member.role,
@@ -368,7 +371,8 @@ class StatusSource:
             chunks=usage.chunks if own else report.chunks if report else -1,
             bytes=usage.stored_bytes if own else report.bytes if report else -1,
             capacity=member.capacity,
-            free=usage.free_bytes if own else report.free if report else -1,
+            free=free,
+            full=member.stores_chunks and free >= 0 and is_full(free, member.capacity, self._agreed.chunk_bytes),
             applied=self.applied_index if own else report.applied if report else 0,
             version=__version__ if own else report.version if report else "",
             up_s=self._clock.now() - info.ready_at if own else report.started_s if report else 0.0,

@@ -41,6 +41,7 @@ from dfs_core.encoding.control_messages import EventRecorded
 from dfs_core.errors import DfsError, InvalidInput, NotFound
 from dfs_core.limits import DOWN_AFTER_S
 from dfs_core.model.alerts import AlertEvaluator, Problem, ReportedProblem
+from dfs_core.model.fullness import is_full
 from dfs_core.model.health import STATES, rejected_node_text
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.log.node_context import FullContext
@@ -188,8 +189,10 @@ class Alerts:
         for report in reports:
             node = NodeId(report.node)
             problem, threshold = f"full {node}", RESOLVED_FRACTION if f"full {node}" in reported else FULL_FRACTION
-            if self._is_listed(node) and report.free < threshold * report.capacity:
-                text = f"{label(node)} is nearly full: {report.free >> 20:,} of {report.capacity >> 20:,} MiB are free"
+            full = report.capacity > 0 and is_full(report.free, report.capacity, report.chunk_bytes)
+            if self._is_listed(node) and (full or report.free < threshold * report.capacity):
+                how = "full" if full else "nearly full"
+                text = f"{label(node)} is {how}: {report.free >> 20:,} of {report.capacity >> 20:,} MiB are free"
                 found[problem] = Problem(with_advice(text, FREE_SPACE()), out_s, f"{label(node)} has free space again")
         for name, known in reported.items():  # without a report, assume that the node is still full
             if name.startswith("full ") and NodeId.parse(name[5:]).digest not in with_report:

@@ -14,7 +14,7 @@ from dfs_core.catalog.apply_context import ApplyResult
 from dfs_core.encoding.control_messages import ChunkDamaged
 from dfs_core.encoding.peer_messages import MembersKnown, NodeReport
 from dfs_core.errors import StoreError
-from dfs_core.limits import SEALED_BYTES_MAX
+from dfs_core.model.fullness import is_full
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.placement import holders
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager
@@ -57,17 +57,20 @@ class DiskSpaceMonitor:
         context: NodeContext,
         reserve: DiskReserve,
         store: ChunkStore,
+        agreed: SharedSettings,
         on_space_freed: Callable[[], Awaitable[None]],
     ) -> None:
         """`on_space_freed` is called when a full disk has free space again."""
         self._events, self._clock, self._context = context.events, context.clock, context
-        self._reserve, self._store, self._on_space_freed = reserve, store, on_space_freed
+        self._reserve, self._store, self._agreed, self._on_space_freed = reserve, store, agreed, on_space_freed
         self._full = self._reserve_released = False
 
-    def _stores_chunks(self) -> bool:
-        """Return whether this node is meant to store chunks. If it is not, a lack of space is no problem."""
-        own = self._context.members.member(self._context.node)
-        return own is None or own.stores_chunks
+    async def _is_full(self) -> bool:
+        """Return whether this node is full. A node that is not meant to store chunks never is."""
+        own, usage = self._context.members.member(self._context.node), await self._store.usage()
+        if own is None:
+            return is_full(usage.free_bytes, usage.capacity_bytes, self._agreed.chunk_bytes)
+        return own.stores_chunks and is_full(usage.free_bytes, own.capacity, self._agreed.chunk_bytes)
 
     def alarm(self) -> list[str]:
         """Return a warning if the disk is full, otherwise an empty list."""
@@ -99,9 +102,7 @@ class DiskSpaceMonitor:
         Raises StoreError if the free space cannot be read.
         """
         self._reserve_released = not await asyncio.to_thread(self._reserve.adjust)
-        # Hysteresis: a full disk needs space for two chunks, so that deleting a single one does not clear the alarm.
-        margin_bytes = 2 * SEALED_BYTES_MAX if self._full else 0
-        full = self._stores_chunks() and (await self._store.usage()).free_bytes <= margin_bytes
+        full = await self._is_full()
         if full == self._full:
             return
         self._full = full
@@ -184,7 +185,7 @@ class ChunkService:
         repair = self._repair_api()
         self.receive_notice = repair.handle_notice  # receives the repair notices that the leader addresses to itself
         self.handlers = (self.health_board, self._workers_api(), repair)
-        self.disk_space = DiskSpaceMonitor(context, reserve, store, self.hurry) if reserve else None
+        self.disk_space = DiskSpaceMonitor(context, reserve, store, self.agreed, self.hurry) if reserve else None
         if replica is not None:
             self.chunks.target_copies.use_catalog(replica.applier, replica.catalog)
             self.scrub.add_database_check(replica.catalog.check)
@@ -370,10 +371,12 @@ class ChunkService:
         return min([self.fence.up_to, *others])
 
     def without_space(self) -> list[NodeId]:
-        """Return the reachable nodes that have reported no free space for chunks."""
-        reports = self.reachable_reports()
+        """Return the reachable nodes that are full, according to their reports."""
+        reports, chunk_bytes = self.reachable_reports(), self.agreed.chunk_bytes
         return [
-            each.node for each in self._members.layout.storing() if each.node in reports and not reports[each.node].free
+            each.node
+            for each in self._members.layout.storing()
+            if each.node in reports and is_full(reports[each.node].free, each.capacity, chunk_bytes)
         ]
 
     def reachable_reports(self) -> dict[NodeId, NodeReport]:

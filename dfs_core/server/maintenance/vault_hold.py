@@ -16,6 +16,7 @@ from dfs_core.encoding.admin_messages import FindHeld, HeldDay, HeldFound
 from dfs_core.encoding.peer_messages import Arrival, ArrivalsTold, AskArrivals
 from dfs_core.errors import ConfigError, DfsError, NotAllowed, StoreError
 from dfs_core.limits import ARRIVALS_MAX
+from dfs_core.model.fullness import is_full
 from dfs_core.model.ids import Address
 from dfs_core.replication.event_bus import EventBus
 from dfs_core.replication.log.node_context import NodeContext
@@ -165,7 +166,7 @@ class VaultHold:
             if up_s - index.snapshot_s > NO_SNAPSHOT_S
             else "",
             "full": with_advice("this vault is full, partly with deleted chunks under its deletion hold", SEE_HELD())
-            if usage.held_bytes and not usage.free_bytes
+            if usage.held_bytes and is_full(usage.free_bytes, usage.capacity_bytes)
             else "",
             "alone": "no full node has connected to this vault for an hour"
             if now - self._full_node_seen_at > ISOLATED_S

@@ -23,6 +23,7 @@ from dfs_core.encoding.control_messages import Load
 from dfs_core.encoding.peer_messages import AskMembers, MembersKnown, NodeReport, ReportNode, ShareAddresses, Silence
 from dfs_core.errors import DfsError
 from dfs_core.limits import COPIES_DEFAULT, DOWN_AFTER_S, PING_INTERVAL_S
+from dfs_core.model.fullness import is_full
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.server.api.node_names import NAMES_NAME, NameRegistry
@@ -121,7 +122,7 @@ def _relevant(report: NodeReport) -> NodeReport:
         digests=[],
         chunks=0,
         bytes=0,
-        free=min(report.free, 1),
+        free=int(not is_full(report.free, report.capacity, report.chunk_bytes)),
         disk_free=0,
         coming=0,
         left_over=0,

@@ -127,8 +127,9 @@ class Cluster:
                     other: SimpleNamespace(
                         alerts=self.facts[other].alerts,
                         node=other.digest,
-                        free=self.free,
-                        capacity=100,
+                        free=self.free << 30,
+                        capacity=100 << 30,
+                        chunk_bytes=0,
                         waiting=self.waiting,
                     )
                     for other in self.alive(node)
@@ -235,7 +236,7 @@ async def test_the_nearly_full_alert_fires_and_resolves(monkeypatch):
     cluster = Cluster(2, monkeypatch)
     first, second = cluster.up
     await cluster.ask(first, AddAlert("mail", "mail -s dfs me"))
-    for cluster.free, said in ((1, "is nearly full"), (100, "has free space again")):
+    for cluster.free, said in ((1, "is nearly full"), (100, "has free space again"), (0, "is full")):
         await cluster.let_pass(1000)
         assert f"{second.short} {said}" in cluster.sent.pop()[1]
     assert cluster.sent == []

@@ -1,0 +1,30 @@
+"""The definition of "full", for chunks and for the log.
+
+A node's disk fills in three stages:
+
+1. Chunks may use everything except the reserve (`limits.RESERVE_BYTES_MIN`). A node is *full* once the largest chunk no
+   longer fits. Smaller chunks may still fill the rest.
+2. Commands that add to the log and the catalog, such as the commit of an upload, may use the first half of the reserve.
+3. The second half, and the reserve file, are left for deletions.
+
+Every part of a node that reports or acts on a lack of space uses these functions.
+"""
+
+from __future__ import annotations
+
+from dfs_core.limits import CHUNK_BYTES_DEFAULT, CHUNK_BYTES_MAX, SEAL_OVERHEAD_BYTES
+
+
+def has_room(free_bytes: int, size_bytes: int) -> bool:
+    """Return whether a node with `free_bytes` of space for chunks can take `size_bytes` more."""
+    return size_bytes <= free_bytes
+
+
+def is_full(free_bytes: int, capacity_bytes: int, chunk_bytes: int = 0) -> bool:
+    """Return whether a node cannot take the largest chunk of a cluster whose setting is `chunk_bytes` (0 if unknown).
+
+    A node that is too small for two such chunks is not full until half of its capacity is used.
+    """
+    # With the default chunk size or more, a file of up to CHUNK_BYTES_MAX is stored as one chunk.
+    largest_bytes = (chunk_bytes if 0 < chunk_bytes < CHUNK_BYTES_DEFAULT else CHUNK_BYTES_MAX) + SEAL_OVERHEAD_BYTES
+    return not has_room(free_bytes, max(1, min(largest_bytes, capacity_bytes // 2)))
