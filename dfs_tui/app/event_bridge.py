@@ -21,6 +21,7 @@ from dfs_tui.cluster.source import Clock, Source, SourceError
 from dfs_tui.cluster.state import reduce
 from dfs_tui.cluster.trends import copy_counts, key_counts
 from dfs_tui.files.copy_counter import CopyCounter
+from dfs_tui.files.key_backlog import KeyBacklog
 from dfs_tui.files.tasks import FileOperations
 from dfs_tui.files.undo import UndoStack
 from dfs_tui.keymap import MACHINE
@@ -80,6 +81,7 @@ class Bridge(ClusterData):
         self.tap: Callable[[events.SourceEvent], None] | None = None  # receives every event as well (the recorder)
         self.files = FileOperations(self)
         self.counter = CopyCounter(self)
+        self._backlog = KeyBacklog(self.keys)
         self.steps = UndoStack(self)
         self.own_transfers = OwnTransfers(self)
         nodes = Marks()  # shared with the home screen
@@ -167,7 +169,7 @@ class Bridge(ClusterData):
     @property
     def has_urgent_events(self) -> bool:
         """True if any queued event should be applied at the next tick. Routine reports can wait while all is well."""
-        return any(self._needs_redraw(event) for _, event in self._pending)
+        return bool(self._backlog) or any(self._needs_redraw(event) for _, event in self._pending)
 
     def _needs_redraw(self, event: events.SourceEvent) -> bool:
         if isinstance(event, events.WorkersReported):
@@ -244,9 +246,10 @@ class Bridge(ClusterData):
 
     def _apply_keys(self, pending: list[events.KeyEvent], now: float, wall_s: float) -> bool:
         """Apply the events about keys, and discard old counts of copies in the frame that outdates them."""
-        loading = self.keys.loading
-        changed = self.keys.apply(pending, wall_s)
+        loading, behind = self.keys.loading, self.keys.behind
+        changed = self.keys.apply(self._backlog.take_due(pending, now), wall_s) or behind != self.keys.behind
         if self.source.counts_on_request and (reset := self.counter.observe(now)) is not None:
+            self._backlog.discard_counts()
             if self.tap is not None:
                 self.tap(reset)
             changed = self.keys.apply([reset], wall_s)

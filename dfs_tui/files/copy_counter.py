@@ -103,7 +103,7 @@ class CopyCounter:
     def _observe_activity(self, report: NodeStatus, now: float) -> None:
         keys = self._bridge.keys
         exact = keys.order.column == "copies" or any(column == "copies" for column, _ in keys.filter.tests)
-        activity = (report.copies_found, [peer.chunks for peer in report.peers], keys.stores)
+        activity = (report.copies_found, [peer.chunks for peer in report.peers], keys.key_changes)
         if activity != self._activity:
             self._activity = activity
             self._shown_due_at = min(self._shown_due_at, now + SHOWN_S)

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-import time
+from array import array
 from collections.abc import Callable, Iterable, Sequence
-from typing import NamedTuple
 
+from dfs_tui.files.folder_rows import PARENT as PARENT
+from dfs_tui.files.folder_rows import Level, LevelRows, RowTotals, Totals
 from dfs_tui.files.key_index import KeyTable
 from dfs_tui.files.natural_order import sorted_naturally
 from dfs_tui.files.state import KeyIndex, Order, leaf_of, parent_of
@@ -14,32 +15,13 @@ from dfs_tui.widgets import charts
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, Tone, cell
 
-PARENT = ".."  # row id of the link to the parent folder; no key has this name
 FOLDER_SORTS = ("key", "size", "keys", "copies", "age")
-
-
-class Totals(NamedTuple):
-    """Aggregate figures for all keys below a folder, or for a single key.
-
-    `copies` and `wanted` are the actual and the target number of copies of the most under-replicated key. `stored_s` is
-    the time at which the newest key was stored.
-    """
-
-    keys: int = 0
-    size_bytes: int = 0
-    copies: int = -1
-    stored_s: float = 0.0
-    wanted: int = 3
-
-
-# After totalling more than THROTTLE_KEYS keys, wait THROTTLE_FACTOR times as long as that took before doing it again.
-THROTTLE_KEYS, THROTTLE_FACTOR = 1_000, 9.0
-# For each column: whether it sorts in descending order by default, and its sort key.
-_VALUES: dict[str, tuple[bool, Callable[[Totals], float]]] = {
-    "size": (True, lambda totals: totals.size_bytes),
-    "keys": (True, lambda totals: totals.keys),
-    "copies": (False, lambda totals: totals.copies),
-    "age": (True, lambda totals: totals.stored_s),
+NATURAL_ROWS_MAX = 50_000  # in a folder with more rows, names are in byte order: natural order would block the screen
+# For each column: whether it sorts in descending order by default, and how a folder's value follows from its files.
+_VALUES: dict[str, tuple[bool, Callable[[Iterable[int]], int], str]] = {
+    "size": (True, sum, "size"),
+    "copies": (False, min, "copies"),
+    "age": (True, max, "stored_ms"),
 }
 
 
@@ -52,8 +34,7 @@ class FolderList:
     """The rows and totals that the Files view shows for the open folder.
 
     If `flat` is set, the view shows all keys in one list instead. The row id of a subfolder is its path with a trailing
-    slash, which no key has. `rows` recomputes the totals only after a change. In a large folder that keeps changing, it
-    throttles the recomputation and returns the previous rows in the meantime.
+    slash, which no key has. `rows` recomputes them only after a change.
     """
 
     def __init__(self) -> None:
@@ -61,13 +42,12 @@ class FolderList:
         self.path = ""  # the open folder, with a trailing slash; "" for the top level
         self.order = Order()
         self.target_copies = TargetCopies()
-        self.totals: dict[str, Totals] = {}  # by row id
+        self.totals = RowTotals(KeyTable(), self.target_copies)  # by row id
         self.all = Totals()  # totals of the whole open folder
         self.largest = 0  # size of the largest row
-        self._rows: list[str] = []
-        self._cache_key: tuple[object, ...] = ()
-        self._changes = -1  # `KeyIndex.changes` when the totals were last computed
-        self._throttled_until = 0.0
+        self._rows: Sequence[str] = ()
+        self._rows_basis: tuple[object, ...] = ()  # the arguments of the last computation of the rows
+        self._totals_basis: tuple[object, ...] = ()
 
     def is_shown(self, index: KeyIndex) -> bool:
         """Return whether the view shows a single folder. It does not in flat mode or while a filter is active."""
@@ -83,42 +63,40 @@ class FolderList:
         If the folder no longer has any keys, its nearest non-empty ancestor is opened instead.
         """
         order = index.order if index.sorts_folders else self.order
-        same = (id(index), index.loading, self.path, order, self.target_copies) == self._cache_key
-        began = time.monotonic()
-        if same and (index.changes == self._changes or began < self._throttled_until):
-            return self._rows
-        while not (positions := index.entries.below(self.path)) and self.path and not index.loading:
+        while self.path and not index.loading and not index.entries.below(self.path):
             self.path = parent_of(self.path)
-        self._compute_totals(positions, index.entries, order)
-        self._cache_key = (id(index), index.loading, self.path, order, self.target_copies)
-        self._changes = index.changes
-        ended = time.monotonic()
-        self._throttled_until = ended + THROTTLE_FACTOR * (ended - began) if len(positions) > THROTTLE_KEYS else 0.0
+        if self._totals_basis != (basis := (index, index.changes, self.target_copies)):
+            self._totals_basis, self.totals = basis, RowTotals(index.entries, self.target_copies)
+        changes = index.changes if order.column == "copies" else index.key_changes
+        if self._rows_basis != (index, changes, self.path, order):
+            self._rows_basis = (index, changes, self.path, order)
+            with index.computing():
+                level = Level(index.entries, self.path)
+                self.all = Totals(len(level.keys), index.entries.aggregate(sum, "size", level.keys))
+                self.largest, self._rows = level.largest(), _sorted(level, order)
         return self._rows
 
-    def _compute_totals(self, positions: range, entries: KeyTable, order: Order) -> None:
-        self.totals = {}
-        at, borders = positions.start, self.target_copies.borders(entries)
-        while at < positions.stop:
-            name = entries.name(at)
-            row = name[: name.find("/", len(self.path)) + 1] or name
-            found = entries.below(row) if row.endswith("/") else range(at, at + 1)
-            parts = self.target_copies.parts(entries, found, borders)
-            least = ((entries.aggregate(min, "copies", part), wanted) for part, wanted in parts)
-            copies, wanted = min(least, key=lambda each: (each[0] >= 0, each[0] - each[1]))
-            size, newest_ms = entries.aggregate(sum, "size", found), entries.aggregate(max, "stored_ms", found)
-            self.totals[row] = Totals(len(found), size, copies, newest_ms / 1000, wanted)
-            at = found.stop
-        every = [totals.size_bytes for totals in self.totals.values()]
-        self.all, self.largest = Totals(len(positions), sum(every)), max(every, default=0)
-        self._rows = [*([PARENT] if self.path else []), *self._sorted(order)]
 
-    def _sorted(self, order: Order) -> list[str]:
-        rows = sorted_naturally(self.totals, reverse=order.reverse)
-        if order.column not in _VALUES:
-            return folders_first(rows)
-        descending, value = _VALUES[order.column]
-        return sorted(rows, key=lambda row: value(self.totals[row]), reverse=descending != order.reverse)
+def _sorted(level: Level, order: Order) -> Sequence[str]:
+    """Return the ids of the rows of `level` in `order`. Rows with equal values are in the order of their names."""
+    if order.column == "keys":
+        descending, values = True, [*map(len, level.subfolders), *[1] * sum(map(len, level.files))]
+    elif order.column in _VALUES:
+        descending, values = _VALUES[order.column][0], level.values(*_VALUES[order.column][1:])
+    else:
+        descending, values = False, []
+    reverse = descending != order.reverse
+    if len(level) > NATURAL_ROWS_MAX:
+        positions = level.positions(reverse=order.reverse and not values)
+        if values:
+            ranked = sorted(range(len(values)), key=values.__getitem__, reverse=reverse)
+            positions = array("I", map(positions.__getitem__, ranked))
+        return LevelRows(level, positions)
+    names = level.names()
+    rows = sorted_naturally(names, reverse=order.reverse)
+    if values:
+        rows.sort(key=dict(zip(names, values, strict=True)).__getitem__, reverse=reverse)
+    return [*([PARENT] if level.folder else []), *(rows if values else folders_first(rows))]
 
 
 _BAR_CELLS = 10
@@ -143,7 +121,7 @@ def folder_cells(row: str, folders: FolderList, wall_s: float, glyphs: Glyphs, *
     is_folder = row.endswith("/")
     shown = fmt.clip_middle(name, width - is_folder, glyphs.ellipsis) if width else name
     quiet: Tone = "dim" if stale else ""
-    copies: Cell = cell(fmt.printable(str(totals.copies)), "dim")
+    copies: Cell = charts.old_copies(totals.copies)
     return {
         "key": cell(f"{shown}/", quiet or "strong") if is_folder else cell(shown, quiet),
         "=key": cell(fmt.printable(row)),

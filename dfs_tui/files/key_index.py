@@ -206,6 +206,21 @@ class KeyTable(MutableMapping[str, KeyEntry]):
         number = bisect_right(self._page_starts, position) - 1
         return self._names(number)[position - self._page_starts[number]]
 
+    def first_deeper(self, positions: range, slashes: int) -> int:
+        """Return the first of `positions` whose key has more than `slashes` slashes, or the end of the range.
+
+        All keys in the range must have at least that many.
+        """
+        base = positions.start
+        for page, start, end in self._parts(positions):
+            if end - start < len(page) or page.text.count("/") > slashes * len(page):
+                names = self._names(bisect_right(self._page_starts, base) - 1)
+                for at in range(start, end):
+                    if names[at].count("/") > slashes:
+                        return base + at - start
+            base += end - start
+        return positions.stop
+
     def names(self, positions: range) -> list[str]:
         """Return the keys in a range of positions."""
         return [name for page, start, end in self._parts(positions) for name in page.text.split("\0")[start:end]]

@@ -38,9 +38,7 @@ def key_cells(entry: KeyEntry, wanted: int, wall_s: float, glyphs: Glyphs, *, st
     return {
         "key": ((folder + slash, "dim"), (leaf, quiet)),
         "size": cell("link", "dim") if is_symlink(entry) else cell(fmt.size(entry.size), quiet),
-        "copies": cell(fmt.printable(str(entry.copies)), "dim")
-        if stale
-        else charts.copies(entry.copies, wanted, glyphs),
+        "copies": charts.old_copies(entry.copies) if stale else charts.copies(entry.copies, wanted, glyphs),
         "age": cell(fmt.age(wall_s - entry.stored_ms / 1000), "dim"),
     }
 

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import time
 from array import array
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 
 import msgspec
 from msgspec.structs import replace
@@ -73,7 +75,7 @@ class Order(Ordering, frozen=True):
 
 
 LOOKUPS_MAX = 200  # locations fetched per filter expression; each lookup is a request to all nodes
-LOCATIONS_MAX = 20_000  # cached key locations; the oldest are evicted first
+LOCATIONS_MAX = 10_000  # cached key locations; the oldest are evicted first
 ID_PREFIX_MIN = 6  # the shortest prefix of a node id that a filter accepts
 
 
@@ -143,11 +145,13 @@ class KeyIndex:
         self.locations = KeyLocations()
         self.unlocated: list[str] = []  # keys hidden by a node filter because their location is unknown
         self.changes = 0  # counts changes to the entries, including their size or copies
-        self.stores = 0  # counts the changes that add a key or a version
+        self.key_changes = 0  # counts the changes other than those of copies
+        self.computing_s = 0.0  # time spent on sorting and filtering since `KeyBacklog` last applied changes
+        self.behind = False  # changes have been waiting there for a noticeable time
         self.listings = 0  # counts the listings that were completed
         self._inline_copies = -1  # of every file that is stored in the catalog
         self._by_copies: tuple[int, dict[int, int]] = (-1, {})  # a cache, with the value of `changes`
-        self._newest: tuple[tuple[int, int], list[str]] = ((-1, 0), [])  # a cache, with `changes` and the count
+        self._newest: tuple[tuple[int, int], list[str]] = ((-1, 0), [])  # a cache, with `key_changes` and the count
         self._all: Sequence[int] = ()  # the positions of all keys in the current order
         self._needs_sort = False  # `_all` must be sorted again before it is used
         self._needs_filter = False  # `visible` must be filtered again
@@ -171,8 +175,8 @@ class KeyIndex:
 
     def newest(self, count: int) -> list[str]:
         """Return the `count` keys that were stored last, newest first. While `loading`, newer ones may be missing."""
-        if self._newest[0] != (self.changes, count):
-            self._newest = (self.changes, count), self.entries.newest(count)
+        if self._newest[0] != (self.key_changes, count):
+            self._newest = (self.key_changes, count), self.entries.newest(count)
         return self._newest[1]
 
     # -- changes
@@ -219,7 +223,6 @@ class KeyIndex:
         if self._inline_copies >= 0 and all(entry.copies < 0 for entry in entries):
             begin = table.position(names[0])
             table.fill_copies(range(begin, begin + len(names)), inline=self._inline_copies, chunked=-1)
-        self.stores += 1
         self._note_keys_changed()
 
     def _is_unchanged(self, known: range, names: list[str], entries: Sequence[KeyEntry]) -> bool:
@@ -263,7 +266,7 @@ class KeyIndex:
             entry = replace(entry, copies=self._inline_copies)
         self.entries[entry.key] = entry
         self.changes += 1
-        self.stores += before is None or before.version != entry.version
+        self.key_changes += before is None or before.version != entry.version
         self._needs_sort = self._needs_sort or before is None or self.order.may_reorder(before, entry)
         self._needs_filter = self._needs_filter or self.filter.depends_on_values
 
@@ -287,6 +290,7 @@ class KeyIndex:
 
     def _note_keys_changed(self) -> None:
         self.changes += 1
+        self.key_changes += 1
         self._needs_sort = True
 
     def _apply_removal(self, event: KeyRemoved) -> None:
@@ -323,6 +327,18 @@ class KeyIndex:
         """Recompute `visible` if the keys, the filter or the order have changed. Return whether it was recomputed."""
         if not self._needs_sort and not self._needs_filter:
             return False
+        with self.computing():
+            self._compute_visible(wall_s)
+        return True
+
+    @contextmanager
+    def computing(self) -> Iterator[None]:
+        """Add the time that the block takes to `computing_s`."""
+        began = time.thread_time()
+        yield
+        self.computing_s += time.thread_time() - began
+
+    def _compute_visible(self, wall_s: float) -> None:
         if self._needs_sort:
             self._all = self.order.positions(self.entries)
         self._needs_sort = self._needs_filter = False
@@ -336,7 +352,6 @@ class KeyIndex:
             self.visible, self.unlocated = self.locations.split_by_location(
                 self.visible, self.entries, self.filter.nodes
             )
-        return True
 
     def record_location(self, key: str, version: int, nodes: Sequence[str]) -> bool:
         """Record that `nodes` hold copies of this version of `key`.

@@ -54,6 +54,11 @@ def copies(found: int, wanted: int, glyphs: Glyphs) -> Cell:
     return tuple(spans)
 
 
+def old_copies(found: int) -> Cell:
+    """Return the last known number of copies, for display while no node responds. `found` is -1 if there is none."""
+    return ((str(found) if found >= 0 else "?", "dim"),)
+
+
 def sparks(values: Sequence[float], width: int, glyphs: Glyphs, min_scale: float = 0.0) -> str:
     """Return a right-aligned sparkline of the last `width` values.
 

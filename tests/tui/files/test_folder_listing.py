@@ -1,10 +1,12 @@
 """The listing of one folder, with totals for its subfolders."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from dfs_core.client import KeyEntry
 from dfs_tui.cluster.events import KeyRemoved, KeyStored
+from dfs_tui.files import folder_listing
 from dfs_tui.files.folder_listing import FOLDER_SORTS, PARENT, FolderList, folder_cells, folder_detail
 from dfs_tui.files.state import KeyIndex, Order
 from dfs_tui.files.target_copies_lookup import TargetCopies
@@ -106,6 +108,23 @@ def test_copies_are_compared_with_the_target_of_the_nearest_folder():
     folders.path = "a/"
     folders.rows(index)
     assert "target  2  from a/" in "".join(map(text_of, folder_detail("a/y/", folders, WALL_S, 40, ASCII)))
+
+
+@pytest.mark.parametrize("order", [Order(), Order("key", reverse=True), Order("size"), Order("age", reverse=True)])
+def test_a_folder_too_large_for_natural_order_has_the_same_rows(order, monkeypatch):
+    keys = [f"top/{number:04}{'/inner' * (number % 400 == 7)}" for number in range(1000)]
+    index = index_of(entry("a"), *(entry(key, at * 7 % 1000, age_s=at) for at, key in enumerate(keys)), entry("z"))
+
+    def rows():
+        folders = FolderList()
+        folders.path, folders.order = "top/", order
+        return folders.rows(index)
+
+    expected = rows()
+    monkeypatch.setattr(folder_listing, "NATURAL_ROWS_MAX", 10)
+    assert list(lazy := rows()) == expected
+    assert [lazy.index(row) for row in expected] == list(range(1001))
+    assert not any(row in lazy for row in ("a", "top/0007", "top/0007/inner"))
 
 
 names = st.lists(st.sampled_from("ab"), min_size=1, max_size=4).map("/".join)

@@ -1,0 +1,136 @@
+"""The rows of one folder and their totals, computed so that a folder with a million files opens without delay."""
+
+from __future__ import annotations
+
+import sys
+from array import array
+from collections.abc import Callable, Iterable, Sequence
+from itertools import chain
+from typing import NamedTuple, overload
+
+from dfs_tui.files.key_index import KeyTable
+from dfs_tui.files.target_copies_lookup import TargetCopies
+
+PARENT = ".."  # row id of the link to the parent folder; no key has this name
+
+
+class Totals(NamedTuple):
+    """Aggregate figures for all keys below a folder, or for a single key.
+
+    `copies` and `wanted` are the actual and the target number of copies of the most under-replicated key; `copies` is
+    -1 while any key is uncounted. `stored_s` is the time at which the newest key was stored.
+    """
+
+    keys: int = 0
+    size_bytes: int = 0
+    copies: int = -1
+    stored_s: float = 0.0
+    wanted: int = 3
+
+
+class RowTotals:
+    """The totals of any file, or folder with a trailing slash, computed on first use. Valid until `table` changes."""
+
+    def __init__(self, table: KeyTable, targets: TargetCopies) -> None:
+        self._table, self._targets, self._borders = table, targets, targets.borders(table)
+        self._known: dict[str, Totals] = {}
+
+    def __contains__(self, row: str) -> bool:
+        return bool(self[row].keys)
+
+    def __getitem__(self, row: str) -> Totals:
+        if row not in self._known:
+            self._known[row] = self._compute(row)
+        return self._known[row]
+
+    def _compute(self, row: str) -> Totals:
+        table = self._table
+        found = table.below(row) if row.endswith("/") else range(table.position(row), table.position_after(row))
+        if not found:
+            return Totals()
+        parts = self._targets.parts(table, found, self._borders)
+        least = ((table.aggregate(min, "copies", part), wanted) for part, wanted in parts)
+        copies, wanted = min(least, key=lambda each: (each[0] >= 0, each[0] - each[1]))
+        size, newest_ms = table.aggregate(sum, "size", found), table.aggregate(max, "stored_ms", found)
+        return Totals(len(found), size, copies, newest_ms / 1000, wanted)
+
+
+class Level:
+    """The subfolders and files directly in `folder`, as ranges of positions. Valid until a key is added or removed."""
+
+    def __init__(self, table: KeyTable, folder: str) -> None:
+        self.table, self.folder = table, folder
+        self.subfolders: list[range] = []
+        self.files: list[range] = []  # runs of consecutive files
+        self.keys = table.below(folder)
+        at = self.keys.start
+        while at < self.keys.stop:
+            deeper = table.first_deeper(range(at, self.keys.stop), folder.count("/"))
+            if deeper > at:
+                self.files.append(range(at, deeper))
+            at = deeper
+            if at < self.keys.stop:
+                self.subfolders.append(range(at, table.position(f"{self.row_at(at)[:-1]}0")))  # "0" follows "/"
+                at = self.subfolders[-1].stop
+
+    def __len__(self) -> int:
+        return len(self.subfolders) + sum(map(len, self.files))
+
+    def row_at(self, position: int) -> str:
+        """Return the id of the row that contains the key at `position`."""
+        name = self.table.name(position)
+        return name[: name.find("/", len(self.folder)) + 1] or name
+
+    def names(self) -> list[str]:
+        """Return the ids of all rows, subfolders first."""
+        return [*(self.row_at(each.start) for each in self.subfolders), *chain(*map(self.table.names, self.files))]
+
+    def positions(self, *, reverse: bool = False) -> Sequence[int]:
+        """Return the position of the first key of each row, subfolders first. `reverse` reverses both groups."""
+        step = -1 if reverse else 1
+        found = array("I", [each.start for each in self.subfolders[::step]])
+        for run in self.files[::step]:
+            found.extend(run[::step])
+        return found
+
+    def values(self, function: Callable[[Iterable[int]], int], column: str) -> list[int]:
+        """Return the `sum`, `min` or `max` of `column` for each row, in the order of `names`."""
+        folders = (self.table.aggregate(function, column, each) for each in self.subfolders)
+        return [*folders, *chain(*(self.table.column(column, run) for run in self.files))]
+
+    def largest(self) -> int:
+        """Return the size of the largest row."""
+        folders = (self.table.aggregate(sum, "size", each) for each in self.subfolders)
+        return max(chain(folders, (self.table.aggregate(max, "size", run) for run in self.files)), default=0)
+
+
+class LevelRows(Sequence[str]):
+    """A lazy sequence of the row ids of `level` at `positions`, after the link to the parent folder if there is one."""
+
+    def __init__(self, level: Level, positions: Sequence[int]) -> None:
+        self._level, self._positions, self._first = level, positions, int(bool(level.folder))
+
+    def __len__(self) -> int:
+        return self._first + len(self._positions)
+
+    @overload
+    def __getitem__(self, at: int) -> str: ...
+    @overload
+    def __getitem__(self, at: slice) -> Sequence[str]: ...
+    def __getitem__(self, at: int | slice) -> str | Sequence[str]:
+        if isinstance(at, slice):
+            return [self[each] for each in range(len(self))[at]]
+        at = range(len(self))[at]
+        return self._level.row_at(self._positions[at - self._first]) if at >= self._first else PARENT
+
+    def __contains__(self, row: object) -> bool:
+        if row == PARENT:
+            return bool(self._first)
+        level = self._level
+        return isinstance(row, str) and (at := level.table.position(row)) in level.keys and level.row_at(at) == row
+
+    def index(self, row: str, start: int = 0, stop: int = sys.maxsize) -> int:
+        """Return the index of `row`. Raises ValueError if it is not in this sequence."""
+        if row not in self:
+            raise ValueError(row)
+        return 0 if row == PARENT else self._first + self._positions.index(self._level.table.position(row))
