@@ -53,9 +53,10 @@ from dfs_core.encoding.control_messages import (
     SettingEntry,
     Transfer,
 )
-from dfs_core.encoding.space_messages import FolderCopies
+from dfs_core.encoding.space_messages import FolderCopies, FreeableFound
 from dfs_core.encoding.trash_messages import DeletedEntry
 from dfs_core.local import LocalNode
+from dfs_core.model.space_account import CATEGORIES, SpaceAccount
 
 PLACE = Path(__file__).with_name("cli.md")
 JSON_PLACE = PLACE.with_name("json.md")
@@ -304,6 +305,9 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
             "deleted chunks under this vault's deletion hold: `hold_s` (length of the hold in seconds; -1 if this node"
             " deletes immediately), `chunks`, `bytes`"
         ),
+        "dead": "bytes of deleted chunks that are still inside this node's packs; -1 from an older node",
+        "metadata": "disk space of this node's log and catalog; -1 from an older node",
+        "reserve": "disk space that this node's chunks must leave free; -1 from an older node",
         "abandoned_files": (
             "by node id, the number of files that the cluster lost in a forced recovery or a rollback, but that an old"
             " catalog of that node lists; `recovery lift` empties it"
@@ -322,6 +326,31 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
             " space of the nodes), `full` (ids of the nodes that will fill up before the others), `left_bytes` (space"
             " that is then left on the others)"
         ),
+    },
+    FreeableFound: {
+        "kinds": (
+            "what can be deleted: `kind`, `count`, `bytes` (for one copy), `disk_bytes` (on all nodes; -1 if unknown)"
+            " and `expiry` (when it is deleted automatically)"
+        ),
+        "held": "the vaults that hold deleted chunks: `node`, `bytes`",
+        "accounts": "the space account of each node; empty if the responding node is older than 0.10.0",
+        "stale": "true if no majority has confirmed the figures",
+    },
+    SpaceAccount: {
+        "node": "id of the node",
+        "name": "name of the node",
+        "role": "`full`, `vault` or `witness`",
+        "used": (
+            "bytes by [category](operating.md#what-uses-the-space), without empty and unknown ones: "
+            + ", ".join(f"`{category}`" for category in CATEGORIES)
+        ),
+        "capacity": "bytes that the node offers for chunks",
+        "free": "bytes that are free for chunks; -1 if the node has not reported",
+        "reserve": "disk space that chunks must leave free; -1 if unknown",
+        "reservations": "bytes that uploads through this node have reserved and not yet written",
+        "reachable": "false if the figures come from the node's last report",
+        "complete": "true if its directory was measured; false if it is unreachable or older than 0.10.0",
+        "object_storage": "true if its chunks are not in its data directory",
     },
     HeldFound: {
         "hold_s": "length of the deletion hold in seconds",
@@ -665,6 +694,8 @@ PRINTED: list[tuple[str, type[msgspec.Struct], dict[str, str]]] = [
     ("`verify --json`: one object per key", KeyVerified, {}),
     ("`workers --json`: one object per worker", WorkerStatus, {}),
     ("`rotate --json`: one object", SecretRotated, {}),
+    ("`free --json`: one object", FreeableFound, {}),
+    ("An item of `accounts` in `free --json`", SpaceAccount, {}),
     ("`collect --json`: one object", CollectReported, {}),
     (
         "`recovery snapshot --json`: one object per snapshot",

@@ -43,7 +43,7 @@ from dfs_core.errors import InvalidInput, StoreError
 from dfs_core.limits import COPIES_DEFAULT
 from dfs_core.model.file_history import FileHistory
 from dfs_core.model.file_version import Version, VersionsLost
-from dfs_core.model.ids import NodeId, split_addresses
+from dfs_core.model.ids import UPLOADS, NodeId, is_hidden, split_addresses
 from dfs_core.model.layout import (
     LEVEL_FOLDER_MOVES,
     LEVEL_IMPORTED_SECRETS,
@@ -62,6 +62,7 @@ _NUMBER_MAX = 2**63 - 1  # the largest version number that a column can hold
 _LOST = re.compile(f"({LOST_BEFORE}|{GIVEN_UP_BEFORE})([0-9]{{1,18}})")
 _AHEAD = 10**6  # no node lags this many versions behind the others
 VERSION_MAX = 2**53 - 1  # the largest integer that all JSON parsers read exactly
+_PARTS_PER_READ = 1024
 _PAGES_PER_READ = 16  # manifest pages per read: at most 3 MB
 _FORGET_BATCH = 4096  # roughly how many deletion records one log entry drops
 
@@ -705,6 +706,15 @@ class CatalogReader:
         """Return the unfinished uploads, ordered by version id."""
         with self._borrowed() as connection:
             return [Upload(*row) for row in connection.execute("SELECT * FROM upload ORDER BY version_id")]
+
+    def multipart_parts(self) -> Iterator[ChunkedVersion]:
+        """Yield the parts of unfinished multipart uploads that are stored in chunks, including replaced parts."""
+        key, number = UPLOADS, 0
+        while page := self.chunked_versions(key, number, _PARTS_PER_READ):
+            yield from (each for each in page if is_hidden(each.key))
+            key, number = page[-1].key, page[-1].number
+            if not is_hidden(key):
+                return
 
     def stale_multipart_parts(self, latest_ms: int, limit: int, *, with_state: bool = False) -> list[str]:
         """Return up to `limit` part keys of multipart uploads that got no new part after `latest_ms` (in log time).

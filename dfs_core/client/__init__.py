@@ -120,6 +120,7 @@ if TYPE_CHECKING:  # `as` exports a name for type checkers
         Freeable as Freeable,
         FreeableFound as FreeableFound,
     )
+    from dfs_core.model.space_account import SpaceAccount as SpaceAccount
     from dfs_core.encoding.trash_messages import DeletedEntry as DeletedEntry, DeletedPage as DeletedPage
     from dfs_core.errors import (
         Cancelled as Cancelled,
@@ -186,6 +187,7 @@ _EXPORTS = {  # module → the public names that it defines
     ),
     "dfs_core.encoding.message_base": "Message",
     "dfs_core.encoding.space_messages": "CopiesListed FolderCopies Freeable FreeableFound",
+    "dfs_core.model.space_account": "SpaceAccount",
     "dfs_core.encoding.trash_messages": "DeletedEntry DeletedPage",
     "dfs_core.errors": (
         "Cancelled ChunkCorrupt ChunkNotFound ChunksCondemned ConfigError DfsError FileChanged FileThere FileUnusable "

@@ -15,7 +15,15 @@ from dfs_core.encoding import admin_messages as messages
 from dfs_core.encoding import alert_messages
 from dfs_core.encoding.control_messages import ConfirmRecovery, KeyDetail, KeyEntry, KeyPage, ListKeys, StatKey
 from dfs_core.encoding.message_base import Done
-from dfs_core.encoding.space_messages import ChooseCopies, CopiesListed, FreeableFound, FreeSpace, ListCopies
+from dfs_core.encoding.space_messages import (
+    ChooseCopies,
+    CopiesListed,
+    FreeableFound,
+    FreeSpace,
+    ListCopies,
+    MeasureSpace,
+)
+from dfs_core.errors import PeerTooOld
 from dfs_core.limits import BAN_S_DEFAULT, CLIENT_REPLY_TIMEOUT_S, REQUEST_TIMEOUT_S
 from dfs_core.model.ids import as_list
 
@@ -81,6 +89,16 @@ class AdministrationCalls(Calls):
         """
         request = messages.FindHeld(deleted_after_ms, arrived_after_ms, release)
         return await self._call(request, messages.HeldFound)
+
+    async def space(self) -> FreeableFound:
+        """Return the space account of each node, and what `free` could delete. Takes a while for millions of chunks.
+
+        A node older than release 0.10.0 returns no accounts.
+        """
+        try:
+            return await self._call(MeasureSpace(), FreeableFound, timeout_s=FREE_TIMEOUT_S)
+        except PeerTooOld:
+            return await self.free()
 
     async def free(self, kinds: str | Iterable[str] = ()) -> FreeableFound:
         """Report what could be deleted to free up space, and delete the given `kinds` in the background.

@@ -160,7 +160,7 @@ def effect_of_copies(now: FolderCopies, copies: int, possible: int) -> str:
 
 # For each `Freeable.kind`: the noun to count it in, and what the user loses by deleting it.
 FREEABLE = {
-    "deleted": ("chunk", "nothing, since their files were permanently deleted"),
+    "deleted": ("chunk", "nothing, since no file or version uses this data"),
     "unfinished": ("part", "uploads that have been idle for an hour must start again"),
     "copies": ("copy", "copies must be made again if a node goes offline again"),
     "removed": ("file", "removed files can no longer be restored"),

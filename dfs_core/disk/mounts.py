@@ -15,6 +15,7 @@ TABLE = Path("/proc/self/mountinfo")
 UUIDS = Path("/dev/disk/by-uuid")  # symlinks to block devices, named by file system UUID
 _OCTAL = re.compile(rb"\\([0-7]{3})")
 _POOLED = frozenset(("btrfs", "zfs"))  # several file systems share one pool of space
+_QUOTA_UNIT_BYTES = 1 << 28
 _AUTOMOUNT = "autofs"  # a placeholder that mounts the real file system on first access
 # These do not store the ctime. Once a file has left the cache, its ctime equals its mtime, which programs can set.
 _WITHOUT_CTIME = frozenset(("vfat", "msdos", "exfat", "lifs", "macfuse", "osxfuse"))
@@ -95,13 +96,28 @@ def disk_id(directory: Path) -> str:
     """
     _, kind, source, *_ = next(iter(mounts_of(directory)), Mount(directory, ""))
     machine = boot_id() or os.uname().nodename
-    if ":" in source or source.startswith("//"):  # a network share; the size tells apart equal names at two sites
-        disk = f"{source} {os.statvfs(directory).f_blocks}"
-    elif kind in _POOLED:  # the pool, such as "tank" for "tank/home", or "/dev/sdb1"
+    # mergerfs and bcachefs also have a colon in their source, and a virtual machine's 9p share has none.
+    if is_network(kind) and (":" in source or source.startswith("//")):
+        disk = f"{source} {os.statvfs(directory).f_blocks}"  # the size tells apart equal names at two sites
+    elif kind in _POOLED and not (kind == "zfs" and _has_quota(directory)):  # "tank" for "tank/home", or "/dev/sdb1"
         disk = f"{machine} {source.partition('/')[0] or os.path.realpath(source)}"
     else:
         disk = f"{machine} {directory.stat().st_dev}"
     return blake3(os.fsencode(disk)).hexdigest(8)
+
+
+def _has_quota(dataset: Path) -> bool:
+    """Return whether a quota seems to limit a ZFS dataset, which then reports its own free space and not the pool's.
+
+    The size of such a dataset is its quota, which is a round number. That of any other is its used plus free space.
+    """
+    disk = os.statvfs(dataset)
+    return disk.f_blocks * disk.f_frsize % _QUOTA_UNIT_BYTES == 0
+
+
+def is_in_pool(directory: Path) -> bool:
+    """Return whether `directory` is on ZFS, where it may see less free space than its pool has. Does blocking I/O."""
+    return any(mount.kind == "zfs" for mount in mounts_of(directory)[:1])
 
 
 def devices_without_ctime(path: Path) -> frozenset[int]:

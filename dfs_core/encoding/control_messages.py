@@ -696,6 +696,10 @@ class NodeStatus(Message, frozen=True, tag="node_status"):
     unfinished_moves: list[UnfinishedMove] = msgspec.field(default_factory=list)  # the newest first
     # By node id: the number of files that the cluster has lost, but that an old catalog of that node lists.
     abandoned_files: dict[str, int] = msgspec.field(default_factory=dict)
+    # More figures of this node's space account, in bytes; -1 from an older node.
+    dead: int = -1  # deleted chunks that are still inside packs; not included in `bytes`
+    metadata: int = -1  # log and catalog
+    reserve: int = -1  # disk space that chunks must leave free
 
 
 class GetStatus(ClientRequest, frozen=True, tag="get_status"):

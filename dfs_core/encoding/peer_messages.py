@@ -546,6 +546,7 @@ class NodeReport(msgspec.Struct, frozen=True):
     metadata: int = 0  # disk space of its log and catalog
     reserve: int = 0  # disk space that its chunks must leave free; 0 if unknown, or if they are in object storage
     chunk_bytes: int = 0  # the cluster setting, like `scrub_ms`; 0 from an older node
+    disk_is_pool: bool = False  # `disk` is a ZFS pool, which may have more free space than `disk_free`
 
 
 class ReportNode(Message, frozen=True, tag="report_node"):

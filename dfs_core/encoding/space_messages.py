@@ -5,6 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from dfs_core.encoding.message_base import CLIENTS, FULL, NODES, ClientRequest, Done, Message
+from dfs_core.model.space_account import SpaceAccount
 
 
 class HeldHere(msgspec.Struct, frozen=True):
@@ -111,13 +112,15 @@ class ListRunningUploads(Message, frozen=True, tag="list_running_uploads"):
 class Freeable(msgspec.Struct, frozen=True):
     """One category of data that can be deleted to free space. `bytes` is the space gained, for one copy of each chunk.
 
-    `kind` is `deleted` (chunks of deleted files in their grace period), `unfinished` (multipart uploads), `copies`
+    `kind` is `deleted` (orphans, and dead bytes in packs), `unfinished` (multipart uploads), `copies`
     (surplus copies), `removed` (files that can still be restored) or `versions` (old versions).
     """
 
     kind: str
     count: int
     bytes: int
+    disk_bytes: int = -1  # the space gained on all nodes, except vaults with a deletion hold; -1 from an older node
+    expiry: str = ""  # when such data is deleted automatically, such as "within 1 d"; empty from an older node
 
 
 class HeldOn(msgspec.Struct, frozen=True):
@@ -131,11 +134,61 @@ class HeldOn(msgspec.Struct, frozen=True):
 
 
 class FreeableFound(Message, frozen=True, tag="freeable_found"):
-    """The data that could be deleted to free space, as of the time of the request."""
+    """The data that could be deleted to free space, and the account of each node, as of the time of the request."""
 
     kinds: list[Freeable]
     held: list[HeldOn]
+    accounts: list[SpaceAccount] = msgspec.field(default_factory=list)  # empty from a node older than release 0.10.0
+    stale: bool = False
     protocol = 9
+
+
+class MeasureSpace(Message, frozen=True, tag="measure_space"):
+    """A request for the space account of each node, and for the data that could be deleted.
+
+    A full node forwards it to the leader if it can, and then sets `forwarded`.
+    """
+
+    forwarded: bool = False
+    reply = FreeableFound
+    senders = CLIENTS | FULL
+    right = "read"
+    protocol = 12
+
+
+class NodeSpaceKnown(Message, frozen=True, tag="node_space_known"):
+    """The response to AskNodeSpace. In `account`, all stored chunks are `unlisted`."""
+
+    account: SpaceAccount
+    holds_deleted: bool  # it has a deletion hold, so deleting its chunks frees no space yet
+    protocol = 12
+
+
+class AskNodeSpace(Message, frozen=True, tag="ask_node_space"):
+    """A request that the receiver measure its data directory."""
+
+    reply = NodeSpaceKnown
+    senders = FULL
+    protocol = 12
+
+
+class PinnedKnown(Message, frozen=True, tag="pinned_known"):
+    """The response to AskPinned: one byte per chunk, in order, which is 1 if an upload has pinned the chunk."""
+
+    pinned: bytes
+    protocol = 12
+
+
+class AskPinned(Message, frozen=True, tag="ask_pinned"):
+    """A query which of these chunks the receiver's uploads are using. `addresses` are 32 bytes each.
+
+    Unlike AskRelied, it does not announce a deletion, so it delays no upload.
+    """
+
+    addresses: bytes
+    reply = PinnedKnown
+    senders = FULL
+    protocol = 12
 
 
 class FreeSpace(Message, frozen=True, tag="free_space"):

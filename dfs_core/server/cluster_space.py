@@ -20,8 +20,12 @@ def free_spaces(layout: Layout, reports: Reports, current: Layout | None = None)
     If `layout` is a proposed layout, which may change the capacities of nodes, pass the current one as `current`.
     """
     current = current or layout
+    pools: dict[str, int] = {}  # a quota lowers the free space that a node sees, so the largest is that of the pool
+    for report in reports.values():
+        if report.disk_is_pool:
+            pools[report.disk] = max(pools.get(report.disk, 0), report.disk_free)
     return {
-        each.node: _space(each, current.member(each.node) or each, reports.get(each.node))
+        each.node: _space(each, current.member(each.node) or each, reports.get(each.node), pools)
         for each in layout.members
         if each.stores_chunks
     }
@@ -55,11 +59,13 @@ def cluster_capacity(layout: Layout, reports: Reports) -> Room:
     )
 
 
-def _space(member: Member, current: Member, report: NodeReport | None) -> NodeSpace:
+def _space(member: Member, current: Member, report: NodeReport | None, pools: Mapping[str, int]) -> NodeSpace:
     if report is None:
         return NodeSpace(member.capacity)
     # A report may predate a layout change. A vault limits its own capacity, whatever the layout says.
     previous_capacity = current.capacity if member.role == "vault" else report.capacity
     more_bytes = max(0, member.capacity - previous_capacity)
     own_bytes = max(0, min(member.capacity - report.bytes, report.free + more_bytes))
+    if report.disk in pools:
+        return NodeSpace(min(own_bytes, report.disk_free), report.disk, pools[report.disk])
     return NodeSpace(own_bytes, report.disk, report.disk_free) if report.disk else NodeSpace(own_bytes)

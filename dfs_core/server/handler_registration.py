@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Callable
 from functools import partial
 
+from dfs_core.replication.chunks.inventory_checksums import InventoryReports
 from dfs_core.replication.files.version_operations import FileRepairer, KeyRemover
 from dfs_core.server.api.dispatch import Dispatcher
 from dfs_core.server.api.file_transfers import FilesApi
@@ -20,8 +21,10 @@ from dfs_core.server.api.sync_checkpoints import SyncCheckpointsApi
 from dfs_core.server.api.target_copies import FolderCopiesApi
 from dfs_core.server.db_repair import CatalogRenewal
 from dfs_core.server.full_node_parts import FullParts
+from dfs_core.server.maintenance.node_space import NodeSpaceMeter
 from dfs_core.server.maintenance.reclaim import ReclaimApi
 from dfs_core.server.maintenance.repair_api import VersionRepairApi
+from dfs_core.server.maintenance.space_survey import SpaceSurvey
 from dfs_core.server.maintenance.vault_hold import HoldApi
 from dfs_core.server.members.connectivity_check import ConnectivityApi
 from dfs_core.server.members.layout import LayoutApi
@@ -51,7 +54,9 @@ async def build_dispatcher(parts: NodeParts, forwarded: Callable[[], tuple[str, 
         with_names=info.names.in_text,
         authorize=operators.check,
     )
+    meter = NodeSpaceMeter(info, local.chunk_store)
     for handler in (
+        meter,
         parts.links,
         parts.peer_api,
         PointersApi(context, parts.pointers, arrivals=parts.hold is not None),
@@ -76,7 +81,7 @@ async def build_dispatcher(parts: NodeParts, forwarded: Callable[[], tuple[str, 
         HoldApi(local.backend, local.data_dir, context.events),
         parts.compaction,
         *parts.chunk_service.handlers,
-        *(_file_handlers(parts, full) + _cluster_handlers(parts, full) if full else ()),
+        *(_file_handlers(parts, full) + _cluster_handlers(parts, full, meter) if full else ()),
     ):
         dispatcher.add(handler)
     return dispatcher
@@ -133,10 +138,24 @@ def _file_handlers(parts: NodeParts, full: FullParts) -> list[object]:
     ]
 
 
-def _cluster_handlers(parts: NodeParts, full: FullParts) -> list[object]:
+def _cluster_handlers(parts: NodeParts, full: FullParts, meter: NodeSpaceMeter) -> list[object]:
     """Return a full node's handlers for members, settings, space and recovery."""
     context, levels = full.context, full.levels
+    survey = SpaceSurvey(
+        context,
+        info=parts.local.info,
+        meter=meter,
+        reader=full.reader,
+        interrupted_uploads=full.reclaimer.interrupted_uploads,
+        inventories=InventoryReports(
+            node=context.node, inventory=parts.local.inventory, store=parts.local.chunk_store, peers=context.peers
+        ),
+        pins=parts.chunk_service.chunks.pins,
+        surplus_kept_s=full.returns.left_s,
+        forbidden=lambda: full.recovery.gc_pause_reason,
+    )
     return [
+        survey,
         AccessApi(context, writer=full.writer, secrets=lambda: full.replica.keyring.secrets, levels=levels),
         SettingsApi(context, full.writer, full.apply_listener.reload),
         ClusterApi(context, admission=full.admission, removal=full.removal, levels=levels),
@@ -147,7 +166,7 @@ def _cluster_handlers(parts: NodeParts, full: FullParts) -> list[object]:
             levels=levels,
             reclaimer=full.reclaimer,
             return_grace=full.returns,
-            surplus=lambda: parts.chunk_service.health_board.current().report.surplus_copies,
+            survey=survey,
             forbidden=lambda: full.recovery.gc_pause_reason,
         ),
         full.reclaimer,

@@ -41,7 +41,9 @@ class Usage:
     held_bytes: int = 0
     disk: str = ""  # identifies the disk (`mounts.disk_id`); empty if the space is not shared
     disk_free_bytes: int = 0  # space for chunks on that disk, ignoring the capacity
+    disk_is_pool: bool = False  # a quota may hide a part of that disk's free space (`mounts.is_in_pool`)
     dead_bytes: int = 0  # deleted chunks that are still inside packs, until compaction; not included in `stored_bytes`
+    header_bytes: int = 0  # the record headers of the chunks in packs; not included in `stored_bytes`
     reserve_bytes: int = 0  # disk space that chunks must leave free; 0 if the chunks are not on the node's disk
 
 

@@ -40,7 +40,7 @@ from dfs_core.disk.io_error_classification import (
     store_error,
     translate_os_errors,
 )
-from dfs_core.disk.mounts import disk_id
+from dfs_core.disk.mounts import disk_id, is_in_pool
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, StoreError, StoreFull
 from dfs_core.limits import SEALED_BYTES_MAX
 from dfs_core.model.ids import Address
@@ -97,7 +97,7 @@ class ChunkFiles:
         self._partitions: set[str] = set()  # partition directories whose names are durable
         self._count = Count(0, 0)
         self._others = others
-        self._disk_id = ""
+        self._disk_id, self._is_in_pool = "", False
         self._changes = 0  # how often the count has changed
         self._writing_bytes = 0  # space reserved for chunks that are being written
         self._unsynced: dict[Address, tuple[str, int]] = {}  # path in tmp/ and size, until `settle`
@@ -114,7 +114,7 @@ class ChunkFiles:
                     self._disk.unlink(f"{self._tmp}/{name}")
                 except OSError as error:
                     self._skip_damaged(f"{self._tmp}/{name}", error, deleting=True)
-            self._disk_id = disk_id(Path(self._chunks))
+            self._disk_id, self._is_in_pool = disk_id(Path(self._chunks)), is_in_pool(Path(self._chunks))
             count = take_count(self._data_dir, self._disk)
             if count is None:
                 count = count_files(self._chunks, self._skip_damaged)
@@ -515,6 +515,7 @@ class ChunkFiles:
             free_bytes,
             disk=self._disk_id,
             disk_free_bytes=on_disk,
+            disk_is_pool=self._is_in_pool,
             reserve_bytes=reserve_bytes(capacity_bytes),
         )
 

@@ -1,13 +1,28 @@
-"""Measure the disk space that the files of a data directory use, for the space account (`model/space_account.py`)."""
+"""Measure the disk space that the files of a data directory use, for the space account (`model/space_account.py`).
+
+The chunk store counts the content of chunk files and packs. This module measures everything else.
+"""
 
 from __future__ import annotations
 
 import os
+import re
+import stat
+from collections import Counter
 from contextlib import suppress
 from pathlib import Path
 
+from dfs_core.model.space_account import METADATA, OTHER, RESERVE_FILE
+from dfs_core.store.data_dir import PACKS_NAME
+from dfs_core.store.durable_io import RESERVE_NAME
+from dfs_core.store.pack_format import ID_BYTES
+
 _STAT_BLOCK_BYTES = 512  # the unit of `st_blocks`
 _METADATA = tuple(f"{name}.sqlite{suffix}" for name in ("log", "catalog", "witness") for suffix in ("", "-wal", "-shm"))
+_CATEGORIES = dict.fromkeys(_METADATA, METADATA) | {RESERVE_NAME: RESERVE_FILE}
+_CHUNK_DIRECTORIES = ("chunks", PACKS_NAME)  # these may be symlinks to another disk
+_CHUNK_FILE = re.compile(rf"chunks/([0-9a-f]{{3}})/\1[0-9a-f]{{61}}|{PACKS_NAME}/[0-9a-f]{{{2 * ID_BYTES}}}")
+_STEP_ENTRIES = 4096
 
 
 def metadata_bytes(data_dir: Path) -> int:
@@ -17,3 +32,33 @@ def metadata_bytes(data_dir: Path) -> int:
         with suppress(OSError):  # a node has only some of these files
             total += os.lstat(f"{data_dir}/{name}").st_blocks * _STAT_BLOCK_BYTES
     return total
+
+
+class DirectoryWalk:
+    """Adds up the files of a data directory in short steps, so that the walk can be cancelled.
+
+    Files that vanish meanwhile or cannot be examined are skipped.
+    """
+
+    def __init__(self, data_dir: Path) -> None:
+        self.used: Counter[str] = Counter()  # bytes by category
+        self._data_dir, self._waiting = data_dir, ["."]
+
+    def step(self) -> bool:
+        """Examine the next few thousand entries, and return whether any are left. Does blocking I/O."""
+        for _ in range(_STEP_ENTRIES):
+            if not self._waiting:
+                return False
+            with suppress(OSError):
+                self._examine(self._waiting.pop())
+        return True
+
+    def _examine(self, name: str) -> None:
+        path = self._data_dir / name
+        info = path.stat(follow_symlinks=name in _CHUNK_DIRECTORIES)
+        size = info.st_blocks * _STAT_BLOCK_BYTES
+        if _CHUNK_FILE.fullmatch(name):
+            size = max(0, size - info.st_size)  # only the unused part of its last block
+        self.used[_CATEGORIES.get(name, OTHER)] += size
+        if stat.S_ISDIR(info.st_mode):
+            self._waiting += (f"{name}/{each.name}".removeprefix("./") for each in path.iterdir())

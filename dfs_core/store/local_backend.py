@@ -24,6 +24,7 @@ from dfs_core.store.base import Buffer, ChunkStore, Durability, Usage, check_con
 from dfs_core.store.blocking_io import AddressLocks, finish_future, finish_in_thread
 from dfs_core.store.chunk_files import ChunkFiles
 from dfs_core.store.durable_io import Disk
+from dfs_core.store.pack_format import RECORD_BYTES
 from dfs_core.store.packs import Packs
 
 _log = logging.getLogger(__name__)
@@ -192,7 +193,8 @@ class FileChunkStore(ChunkStore):
         # Other nodes see this usage and send no chunks, so no write would trigger compaction.
         if self._chunks.is_low_on_space(found):
             self.compact_soon()
-        return replace(found, dead_bytes=self._chunks.packs.wasted_bytes)
+        packs = self._chunks.packs
+        return replace(found, dead_bytes=packs.wasted_bytes, header_bytes=packs.totals.chunks * RECORD_BYTES)
 
     async def recount(self) -> None:
         await finish_in_thread(self._chunks.recount)

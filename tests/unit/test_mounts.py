@@ -89,3 +89,28 @@ def test_shares_that_other_machines_can_change_are_recognised():
     shares = "nfs4 cifs lustre virtiofs fuse.gvfsd-fuse fuse.ceph-fuse fuse.juicefs fuse.mergerfs fuse"
     assert all(map(misses_inotify_events, shares.split()))
     assert not any(map(misses_inotify_events, ("ext4", "btrfs", "vfat", "fuseblk", "tmpfs", "")))
+
+
+@pytest.mark.parametrize(
+    ("kind", "source", "is_shared"),
+    [
+        ("nfs4", "server:/photos", True),
+        ("cifs", "//server/photos", True),
+        ("fuse.mergerfs", "/mnt/a:/mnt/b", False),
+        ("bcachefs", "/dev/sda:/dev/sdb", False),
+    ],
+)
+def test_two_equal_machines_share_only_a_network_disk(tmp_path, monkeypatch, kind, source, is_shared):
+    monkeypatch.setattr(mounts, "mounts_of", lambda path: [mounts.Mount(path, kind, source)])
+    ids = set()
+    for machine in ("one", "two"):
+        monkeypatch.setattr(mounts, "boot_id", lambda machine=machine: machine)
+        ids.add(mounts.disk_id(tmp_path))
+    assert (len(ids) == 1) == is_shared
+
+
+@pytest.mark.parametrize(("size", "is_shared"), [(100 << 30, False), ((100 << 30) + (3 << 17), True)])
+def test_zfs_datasets_share_their_pool_unless_they_have_a_quota(monkeypatch, size, is_shared):
+    monkeypatch.setattr(mounts, "mounts_of", lambda path: [mounts.Mount(path, "zfs", f"tank{path}")])
+    monkeypatch.setattr(os, "statvfs", lambda _: SimpleNamespace(f_blocks=size >> 17, f_frsize=1 << 17))
+    assert (mounts.disk_id(Path("/")) == mounts.disk_id(Path("/dev"))) == is_shared

@@ -1,7 +1,8 @@
-"""`dfs-core free`: reclaim disk space now instead of waiting for data to expire."""
+"""`dfs-core free`: show the space accounts, and reclaim space now instead of waiting for data to expire."""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 import click
@@ -11,10 +12,13 @@ from dfs_core.cli.output import out_json, out_table
 from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.terminal import confirm_with_yes, out, say
 from dfs_core.client.change_preview_text import FREEABLE, HARMLESS
-from dfs_core.util.format import counted, format_size, short_id
+from dfs_core.client.space_text import available, categories_in, count_text, freed_text, notes, size_text, total_text
+from dfs_core.util.format import format_size
 
 if TYPE_CHECKING:
-    from dfs_core.client import Client, FreeableFound
+    from dfs_core.client import Client, FreeableFound, SpaceAccount
+
+NODES_PER_TABLE = 5
 
 
 @click.command()
@@ -23,29 +27,29 @@ if TYPE_CHECKING:
 @json_option
 @with_node
 async def free(client: Client, kinds: tuple[str, ...], yes: bool, as_json: bool) -> int:
-    """Reclaim disk space now.
+    """Show what uses the disk space, and reclaim some now.
 
-    Shows what can be deleted, how much space that frees and what you lose by it, and then deletes it after
-    confirmation. Sizes are for one copy.
+    Shows how each node uses its space. Then shows what can be deleted, how much space that frees and what you lose by
+    it, and deletes it after confirmation. SIZE is for one copy, and ON DISK for all nodes together.
 
-    WHAT is 'deleted' (chunks of permanently deleted files), 'unfinished' (abandoned uploads), 'copies' (surplus
-    copies), 'removed' (removed files), 'versions' (older versions) or 'all'. The default is deleted, unfinished and
-    copies, which loses no file and no version. All of this is also freed automatically when it expires (see 'dfs-core
-    settings').
+    WHAT is 'deleted' (orphans of permanently deleted files and failed uploads, and dead bytes in packs), 'unfinished'
+    (abandoned uploads), 'copies' (surplus copies), 'removed' (removed files), 'versions' (older versions) or 'all'. The
+    default is deleted, unfinished and copies, which loses no file and no version. All of this is also freed
+    automatically when it expires (see 'dfs-core settings').
     """
-    found = await with_wait_notice(client, client.free())
+    found = await with_wait_notice(client, client.space())
     chosen = HARMLESS if not kinds else tuple(FREEABLE) if "all" in kinds else kinds
-    to_free = [each for each in found.kinds if each.kind in chosen and each.count]
+    to_free = [each for each in available(found) if each.kind in chosen]
     if as_json and not yes:
         out_json(found)
         return 0
     if not as_json:
         _show(found, chosen)
     if not to_free:
-        if not as_json and not any(each.count for each in found.kinds):
+        if not as_json and not available(found):
             out("nothing can be deleted now")
         return 0
-    size = format_size(sum(each.bytes for each in to_free))
+    size = freed_text(to_free)
     described = [f"{' and '.join(each.kind for each in to_free)}: {size} will be freed"]
     if not confirm_with_yes(described, yes=yes):
         say("not confirmed: nothing was deleted")
@@ -58,16 +62,34 @@ async def free(client: Client, kinds: tuple[str, ...], yes: bool, as_json: bool)
     return 0
 
 
-def _show(found: FreeableFound, chosen: tuple[str, ...]) -> None:
-    available = [each for each in found.kinds if each.count]
-    if available:
-        rows = [
-            (each.kind, counted(each.count, FREEABLE[each.kind][0]), format_size(each.bytes), FREEABLE[each.kind][1])
-            for each in available
+def _show_accounts(accounts: Sequence[SpaceAccount]) -> None:
+    """Print one column for each node, in as many tables as needed."""
+    for start in range(0, len(accounts), NODES_PER_TABLE):
+        some = accounts[start : start + NODES_PER_TABLE]
+        rows = [(label, *(size_text(each, category) for each in some)) for category, label in categories_in(accounts)]
+        rows += [
+            ("total", *(total_text(each) for each in some)),
+            ("free for chunks", *(_size(each.free) for each in some)),
+            ("reserved by uploads", *(_size(each.reservations) for each in some)),
+            ("reserve for deleting", *(_size(each.reserve) for each in some)),
         ]
-        out_table(("WHAT", "NUMBER", "SIZE", "WHAT YOU LOSE"), rows, right=frozenset((1, 2)))
-    for vault in found.held:
-        size, node = format_size(vault.bytes), short_id(vault.node)
-        out(f"vault {node} holds {size} of deleted chunks; to free them, run 'dfs-core held --release' on its machine")
-    if others := [each.kind for each in available if each.kind not in chosen]:
+        out_table(("SPACE", *(each.name for each in some)), rows, right=frozenset(range(1, len(some) + 1)))
+        out("")
+
+
+def _size(size: int) -> str:
+    return format_size(size) if size >= 0 else "?"
+
+
+def _show(found: FreeableFound, chosen: tuple[str, ...]) -> None:
+    _show_accounts(found.accounts)
+    for note in notes(found):
+        out(note)
+    rows = [
+        (each.kind, count_text(each), format_size(each.bytes), _size(each.disk_bytes), FREEABLE[each.kind][1])
+        for each in available(found)
+    ]
+    if rows:
+        out_table(("WHAT", "NUMBER", "SIZE", "ON DISK", "WHAT YOU LOSE"), rows, right=frozenset((1, 2, 3)))
+    if others := [each.kind for each in available(found) if each.kind not in chosen]:
         out(f"not selected: {' and '.join(others)}; to delete these, run 'dfs-core free {' '.join(others)}'")

@@ -71,12 +71,13 @@ class ChunkPins:
         A new upload of an approved chunk then waits for `DELETION_WAIT_S`, to let the deletion finish.
         """
         now = asyncio.get_running_loop().time()
-        free = [not self._is_pinned(address) for address in addresses]
+        free = [not self.is_pinned(address) for address in addresses]
         self._deleting_until = {address: until for address, until in self._deleting_until.items() if until > now}
         self._deleting_until |= dict.fromkeys(compress(addresses, free), now + DELETION_WAIT_S)
         return free
 
-    def _is_pinned(self, address: Address) -> bool:
+    def is_pinned(self, address: Address) -> bool:
+        """Return whether an upload on this node is using the chunk."""
         return any(address in pinned for pinned in self._pinned.values())
 
 

@@ -120,6 +120,15 @@ METRICS: dict[str, MetricDefinition] = {
         "1 if this node has no room for another chunk, otherwise 0",
         _unlabelled(lambda now: sum(peer.full for peer in now.peers if peer.node == now.node)),
     ),
+    "dfs_node_dead_bytes": MetricDefinition(
+        "bytes of deleted chunks that are still inside this node's packs", _unlabelled(lambda now: now.dead)
+    ),
+    "dfs_node_metadata_bytes": MetricDefinition(
+        "disk space of this node's log and catalog", _unlabelled(lambda now: now.metadata)
+    ),
+    "dfs_node_reserve_bytes": MetricDefinition(
+        "disk space that this node's chunks must leave free", _unlabelled(lambda now: now.reserve)
+    ),
     "dfs_node_held_chunks": MetricDefinition(
         "deleted chunks that this vault keeps under its deletion hold", _unlabelled(lambda now: now.held.chunks)
     ),

@@ -244,6 +244,7 @@ class StatusSource:
             detours=[node.digest for node in self._mesh.relayed_peers()],
             load=info.load,
             disk=usage.disk,
+            disk_is_pool=usage.disk_is_pool,
             disk_free=usage.disk_free_bytes,
             coming=coming,
             left_over=self._left_over(),
@@ -336,6 +337,9 @@ class StatusSource:
             room=room,
             unfinished_moves=self._unfinished(moves),
             abandoned_files={str(node): files for node, files in self._abandoned_files().items()},
+            dead=usage.dead_bytes,
+            metadata=info.own_report.metadata if info.own_report else 0,
+            reserve=usage.reserve_bytes,
         )
 
     def _unfinished(self, moves: Sequence[RecordedMove]) -> list[UnfinishedMove]:

@@ -1,6 +1,6 @@
-"""Delete data on request, to free up space. `reclaimable.py` finds that data and measures it.
+"""Delete data on request, to free up space. `reclaimable.py` finds that data, and `space_survey.py` measures it.
 
-The leader handles these requests, because only it counts surplus copies. Versions are deleted individually by number,
+The leader handles these requests, because only it releases surplus copies. Versions are deleted individually by number,
 so a file stored in the meantime is never affected. Locked versions stay, and so do those that are visible through an S3
 bucket.
 """
@@ -15,13 +15,15 @@ from dfs_core.encoding.space_messages import CompactPacks, FreeSpace
 from dfs_core.errors import InvalidInput, PeerTooOld, Refused
 from dfs_core.limits import ENTRY_COMMANDS_MAX
 from dfs_core.model.layout import LEVEL_S3
+from dfs_core.model.space_account import COPIES, KINDS, REMOVED, UNFINISHED, VERSIONS
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.workers.gc import ID_BYTES
 from dfs_core.server.api.dispatch import answers
-from dfs_core.server.maintenance.reclaimable import COPIES, KINDS, REMOVED, UNFINISHED, VERSIONS, Reclaimable
+from dfs_core.server.maintenance.reclaimable import Reclaimable
 from dfs_core.server.maintenance.space_reclaimer import SpaceReclaimer
+from dfs_core.server.maintenance.space_survey import SpaceSurvey
 from dfs_core.server.members.surplus_copy_grace import ReturnGrace
 from dfs_core.transport.exchange import Exchange
 
@@ -39,17 +41,14 @@ class ReclaimApi:
         levels: FeatureLevels,
         reclaimer: SpaceReclaimer,
         return_grace: ReturnGrace,
-        surplus: Callable[[], int],
+        survey: SpaceSurvey,
         forbidden: Callable[[], str],
     ) -> None:
-        """`surplus()` returns the leader's count of copies on nodes where they do not belong.
-
-        `forbidden()` returns why garbage collection is paused, or "" if it is not.
-        """
+        """`forbidden()` returns why garbage collection is paused, or "" if it is not."""
         self._forbidden = forbidden
         self._context, self._catalog, self._levels = context, context.catalog, levels
-        self._reclaimable = Reclaimable(context, reader)
-        self._reclaimer, self._return_grace, self._surplus = reclaimer, return_grace, surplus
+        self._reclaimable = Reclaimable(reader)
+        self._reclaimer, self._return_grace, self._survey = reclaimer, return_grace, survey
 
     @answers(FreeSpace)
     async def _free(self, exchange: Exchange, request: FreeSpace) -> None:
@@ -71,7 +70,7 @@ class ReclaimApi:
             raise Refused("held", why)
         if not await consensus.catch_up() and request.kinds:  # a deposed leader may take a current version for old
             raise consensus.no_majority()
-        found = await asyncio.to_thread(self._reclaimable.estimate, self._surplus())
+        found = await self._survey.measure(directories=not request.kinds)
         if request.kinds:
             await self._delete(request.kinds)
         await exchange.respond(found)

@@ -1,86 +1,56 @@
-"""Find the versions that `dfs-core free` may delete, and measure the space that this frees."""
+"""Find the versions that `dfs-core free` may delete, and the chunks that no current file uses."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections import Counter
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from dfs_core.encoding.space_messages import Freeable, FreeableFound, HeldOn
 from dfs_core.model.file_history import moved_copies
-from dfs_core.model.ids import is_hidden
+from dfs_core.model.ids import PARTITION_COUNT, is_hidden, partition_of
+from dfs_core.model.space_account import ORPHAN, REMOVED, SNAPSHOTS, UNFINISHED, VERSIONS, ChunkUse
 from dfs_core.replication.files.reader import FileReader
-from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.workers.s3_expiry_exemptions import BucketVersions
 
-DELETED, UNFINISHED, COPIES, REMOVED, VERSIONS = "deleted", "unfinished", "copies", "removed", "versions"
-KINDS = (DELETED, UNFINISHED, COPIES, REMOVED, VERSIONS)  # the least valuable first
 ABANDONED_AFTER_MS = 3_600_000  # a multipart upload without a new part for this long counts as abandoned
 PAGE_ROWS = 1024  # versions per catalog query
 PARTS_MAX = 1_000_000
+CHUNKS_MAX = 200_000  # in memory at a time: about 40 MB
 
 
 class OldVersions(NamedTuple):
-    """Deletable versions of one file: its noncurrent versions, or the history of a removed file."""
+    """The noncurrent versions of one file, or the history of a removed file."""
 
     kind: str
-    keys: Mapping[int, str]  # by version number
-    versions: int  # how many they are without the rows that only record a rename
+    keys: Mapping[int, str]  # of the versions that may be deleted, by version number
+    versions: int  # how many these are without the rows that only record a rename
+    kept: Mapping[int, str]  # the same for those that a lock or an S3 bucket keeps
+
+
+@dataclass
+class NoncurrentChunks:
+    """The chunks in the partitions before `end` that no current file uses."""
+
+    end: int = PARTITION_COUNT
+    uses: dict[bytes, ChunkUse] = field(default_factory=dict)
+    counts: Counter[str] = field(default_factory=Counter)  # deletable parts, files and versions of the whole catalog
 
 
 class Reclaimable:
     """Finds the data that can be deleted to free space. All methods do blocking I/O."""
 
-    def __init__(self, context: FullContext, reader: FileReader) -> None:
-        self._context, self._catalog, self._reader = context, context.catalog, reader
+    def __init__(self, reader: FileReader, interrupted: Collection[bytes] = ()) -> None:
+        """`interrupted` has the version ids of the uploads that have manifest pages, but that no node is running."""
+        self._catalog, self._reader, self._interrupted = reader.catalog, reader, frozenset(interrupted)
 
     def abandoned_parts(self) -> list[str]:
         """Return the keys of the parts of abandoned multipart uploads."""
         cluster = self._catalog.cluster()
-        assert cluster is not None, "the leader has applied the first entry"
-        return self._catalog.stale_multipart_parts(cluster.log_ms - ABANDONED_AFTER_MS, PARTS_MAX)
-
-    def estimate(self, surplus: int) -> FreeableFound:
-        """Estimate how much space each kind of deletion would free.
-
-        Does blocking I/O, and reads the manifests of all old versions.
-        """
-        catalog, cluster = self._catalog, self._catalog.cluster()
-        assert cluster is not None, "the leader has applied the first entry"
-        counts = catalog.counts()
-        average = counts.chunk_bytes // max(1, counts.chunks)
-        parts = self.abandoned_parts()
-        of_parts = ((part, version.number) for part in parts if (version := catalog.current(part)) is not None)
-        kinds = [
-            Freeable(DELETED, counts.unreferenced, counts.unreferenced_bytes),
-            Freeable(UNFINISHED, len(parts), self._exclusive_bytes(of_parts)),
-            Freeable(COPIES, surplus, surplus * average // max(1, cluster.copies)),
-        ]
-        all_old = [*self.old_versions()]
-        for kind in (REMOVED, VERSIONS):
-            old = [each for each in all_old if each.kind == kind]
-            numbers = ((key, number) for each in old for number, key in each.keys.items())
-            count = len(old) if kind == REMOVED else sum(each.versions for each in old)
-            kinds.append(Freeable(kind, count, self._exclusive_bytes(numbers)))
-        held = [
-            HeldOn(str(node), report.held)
-            for node, report in sorted(self._context.reports.items())
-            if report.held and self._context.members.member(node) is not None
-        ]
-        return FreeableFound(kinds, held)
-
-    def _exclusive_bytes(self, versions: Iterator[tuple[str, int]]) -> int:
-        """Return the total size of the chunks that only `versions` reference."""
-        counted: dict[bytes, list[int]] = {}
-        for key, number in versions:
-            version = self._catalog.version(key, number)
-            if version is None or version.removed:
-                continue
-            for address, size in self._catalog.chunks_of(version.version_id):
-                counted.setdefault(address, [0, size])[0] += 1
-        references = self._catalog.references(counted)
-        return sum(size for address, (count, size) in counted.items() if references[address] == count)
+        return self._catalog.stale_multipart_parts(cluster.log_ms - ABANDONED_AFTER_MS, PARTS_MAX) if cluster else []
 
     def old_versions(self) -> Iterator[OldVersions]:
+        """Yield the noncurrent versions of each file that has any."""
         locked, buckets, after = self._catalog.locked(), BucketVersions(self._reader), ""
         while True:
             histories, after = self._catalog.histories(after, PAGE_ROWS)
@@ -88,9 +58,49 @@ class Reclaimable:
                 if is_hidden(file[0].key):
                     continue
                 newest = file[0].rows[-1]
-                numbers = {row.number for each in file for row in each.rows if row != newest or newest.removed}
-                if keys := buckets.without_kept(file, numbers, locked):
-                    renames = {*moved_copies(file), *(each.move.number for each in file if each.move)}
-                    yield OldVersions(REMOVED if newest.removed else VERSIONS, keys, len(keys.keys() - renames))
+                old = {row.number: each.key for each in file for row in each.rows if row != newest or newest.removed}
+                keys = buckets.without_kept(file, old, locked)
+                renames = {*moved_copies(file), *(each.move.number for each in file if each.move)}
+                kept = {number: key for number, key in old.items() if number not in keys}
+                yield OldVersions(REMOVED if newest.removed else VERSIONS, keys, len(keys.keys() - renames), kept)
             if not after:
                 return
+
+    def noncurrent_chunks(self, first: int) -> NoncurrentChunks:
+        """Return the chunks that no current file uses, for as many partitions from `first` on as fit in memory.
+
+        Reads the manifests of all old versions, but none of a current file: a chunk is in a current file if it has more
+        references than were found here.
+        """
+        found, references = NoncurrentChunks(), Counter[bytes]()
+        for version_id, use in self._manifests(found.counts):
+            for address, _ in self._catalog.chunks_of(version_id):
+                if first <= partition_of(address) < found.end:
+                    found.uses[address] = found.uses.get(address, use).shared_with(use)
+                    references[address] += 1
+                    if len(references) > CHUNKS_MAX and found.end > first + 1:
+                        found.end = (first + found.end) // 2
+                        for dropped in [each for each in references if partition_of(each) >= found.end]:
+                            del references[dropped], found.uses[dropped]
+        for address, count in self._catalog.references(references).items():
+            if count > references[address]:
+                del found.uses[address]
+        return found
+
+    def _manifests(self, counts: Counter[str]) -> Iterator[tuple[bytes, ChunkUse]]:
+        """Yield the id and the use of each manifest that is not that of a current file.
+
+        Adds the number of deletable parts, removed files and old versions to `counts`.
+        """
+        catalog, abandoned = self._catalog, set(self.abandoned_parts())
+        counts[UNFINISHED] = len(abandoned)
+        yield from ((each.snapshot_id, ChunkUse(SNAPSHOTS)) for each in catalog.snapshots())
+        for upload in catalog.uploads():
+            yield upload.version_id, ORPHAN if upload.version_id in self._interrupted else ChunkUse(UNFINISHED)
+        for part in catalog.multipart_parts():
+            yield part.version_id, ChunkUse(UNFINISHED, UNFINISHED if part.key in abandoned else "")
+        for old in self.old_versions():
+            counts[old.kind] += bool(old.keys) if old.kind == REMOVED else old.versions
+            for keys, use in ((old.keys, ChunkUse(old.kind, old.kind)), (old.kept, ChunkUse(old.kind))):
+                versions = catalog.versions((key, number) for number, key in keys.items()) if keys else ()
+                yield from ((each.version_id, use) for each in versions if each and each.chunks and not each.removed)

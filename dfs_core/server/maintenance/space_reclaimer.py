@@ -157,6 +157,22 @@ class SpaceReclaimer:
             return [upload.version_id for upload in await asyncio.to_thread(self._catalog.uploads)]
         return []
 
+    async def interrupted_uploads(self) -> Collection[bytes]:
+        """Return the version ids of the uploads whose chunks `free_now` would delete."""
+        with suppress(DfsError):
+            if uploads := await self._recorded_uploads():
+                return await self._not_running(uploads, only_reachable=True)
+        return ()
+
+    async def _not_running(self, uploads: Collection[bytes], *, only_reachable: bool) -> list[bytes]:
+        running = set(self._chunks.pins.pinned_uploads())
+        for node in uploading_nodes(self._chunks, only_reachable=only_reachable):
+            if node != self._context.node:
+                reply = await self._context.peers.call(node, ListRunningUploads(), timeout_s=PIN_QUERY_TIMEOUT_S)
+                assert isinstance(reply, RunningUploads)
+                running.update(reply.uploads)
+        return [upload for upload in uploads if upload not in running]
+
     async def _delete_uploads(self, uploads: Collection[bytes], *, only_reachable: bool) -> None:
         """Abandon those of `uploads` that no node is running, and delete their chunks.
 
@@ -165,13 +181,7 @@ class SpaceReclaimer:
         """
         if not uploads:
             return
-        running = set(self._chunks.pins.pinned_uploads())
-        for node in uploading_nodes(self._chunks, only_reachable=only_reachable):
-            if node != self._context.node:
-                reply = await self._context.peers.call(node, ListRunningUploads(), timeout_s=PIN_QUERY_TIMEOUT_S)
-                assert isinstance(reply, RunningUploads)
-                running.update(reply.uploads)
-        ended = [upload for upload in uploads if upload not in running]
+        ended = await self._not_running(uploads, only_reachable=only_reachable)
         sizes = await asyncio.to_thread(lambda: dict(one for each in ended for one in self._catalog.chunks_of(each)))
         commands = (Abandon(self._context.token(ID_BYTES), upload) for upload in ended)
         await asyncio.gather(*map(self._context.consensus.propose, commands))

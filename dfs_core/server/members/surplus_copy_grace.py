@@ -68,11 +68,15 @@ class ReturnGrace:
         """End the grace period because the space is needed. The next return of a node starts a new one."""
         self._ended_at = self._clock.wall()
 
-    def spares(self, reports: Callable[[], Mapping[NodeId, NodeReport]]) -> frozenset[NodeId]:
-        """Return the nodes that keep their surplus copies for now. Nodes that are being emptied never do."""
+    def left_s(self) -> float:
+        """Return how much longer the grace period lasts, or 0 if it has ended."""
         now = self._clock.wall()
         newest = (times[-1] for times in self._times.values())
-        if not any(0 <= now - at < self._kept_s and at > self._ended_at for at in newest):
+        return max([0.0, *(at + self._kept_s - now for at in newest if self._ended_at < at <= now)])
+
+    def spares(self, reports: Callable[[], Mapping[NodeId, NodeReport]]) -> frozenset[NodeId]:
+        """Return the nodes that keep their surplus copies for now. Nodes that are being emptied never do."""
+        if not self.left_s():
             return frozenset()
         placed = {member.node for member in self._members.layout.storing()}
         return frozenset(

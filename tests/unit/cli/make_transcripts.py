@@ -34,6 +34,7 @@ MASKS = {
     r"\bdfs1-\w+": "dfs1-INVITATION",
     r"(?<=cluster )[0-9a-f]{32}": "CLUSTER",
     r'(?<="node": ")[0-9a-f]{64}': "NODE",
+    r"SPACE +home\n(.+\n)+\n": "THE ACCOUNT\n",  # its sizes depend on the file system
 }
 
 

@@ -3,13 +3,16 @@
 from random import Random
 
 import pytest
+from msgspec.structs import replace
 
+from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.limits import GIB, MIB
 from dfs_core.model.capacity import NodeSpace, capacities, estimate_capacity, offered_bytes
 from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import Layout
 from dfs_core.model.member import Member
 from dfs_core.model.placement import ranked
+from dfs_core.server.cluster_space import cluster_capacity
 
 
 def member(number: int, capacity: int = 10 * GIB, *, zone: str = "", role: str = "full") -> Member:
@@ -76,3 +79,14 @@ def test_nodes_on_one_disk_offer_it_once():
     spaces = {each.node: NodeSpace(90 * GIB, "disk", 99 * GIB) for each in layout.members}
     assert offered_bytes(spaces.values()) == 99 * GIB
     assert estimate_capacity(layout, spaces).stored_bytes == pytest.approx(33 * GIB, rel=0.01)
+
+
+@pytest.mark.parametrize(("is_pool", "expected"), [(True, 4 * GIB), (False, 0)])
+def test_a_full_quota_does_not_make_the_other_nodes_of_a_pool_full(is_pool, expected):
+    layout = Layout(7, tuple(member(number) for number in range(3)), 2)
+    empty = NodeReport(b"", 1, "", 0.0, "full", "ready", 0, b"", 0, 0, 0, 10 * GIB, 0, disk="a", disk_is_pool=is_pool)
+    reports = {
+        each.node: replace(empty, free=free, disk_free=free)
+        for each, free in zip(layout.members, (0, 8 * GIB, 8 * GIB), strict=True)
+    }
+    assert cluster_capacity(layout, reports).free_bytes == pytest.approx(expected, rel=0.02)

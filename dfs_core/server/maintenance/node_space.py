@@ -1,0 +1,64 @@
+"""Measure the part of the space account (`model/space_account.py`) that a node knows without a catalog."""
+
+from __future__ import annotations
+
+import asyncio
+
+from dfs_core.encoding.peer_messages import NodeReport
+from dfs_core.encoding.space_messages import AskNodeSpace, NodeSpaceKnown
+from dfs_core.model.space_account import DEAD, HELD, METADATA, OTHER, UNLISTED, SpaceAccount, in_order
+from dfs_core.server.api.dispatch import answers
+from dfs_core.server.api.status import NodeInfo
+from dfs_core.store.base import ChunkStore
+from dfs_core.store.directory_usage import DirectoryWalk
+from dfs_core.transport.exchange import Exchange
+
+
+class NodeSpaceMeter:
+    """Measures this node's data directory. Every node has one, including vaults and witnesses."""
+
+    def __init__(self, info: NodeInfo, store: ChunkStore) -> None:
+        self._info, self._store = info, store
+        self._walking = asyncio.Lock()  # concurrent walks would only compete for the disk
+
+    @answers(AskNodeSpace)
+    async def _ask(self, exchange: Exchange, _: AskNodeSpace) -> None:
+        await exchange.respond(await self.measure())
+
+    async def measure(self) -> NodeSpaceKnown:
+        """Return this node's account, with all stored chunks in the category `unlisted`."""
+        info = self._info
+        async with self._walking:
+            walk = DirectoryWalk(info.config.data_dir)
+            while await asyncio.to_thread(walk.step):
+                pass
+        usage = await self._store.usage()
+        walk.used.update(
+            {UNLISTED: usage.stored_bytes, HELD: usage.held_bytes, DEAD: usage.dead_bytes, OTHER: usage.header_bytes}
+        )
+        account = SpaceAccount(
+            str(info.node),
+            used=in_order(walk.used),
+            capacity=usage.capacity_bytes,
+            free=usage.free_bytes,
+            reserve=usage.reserve_bytes,
+            reservations=info.own_report.coming if info.own_report else 0,
+            complete=True,
+            object_storage=bool(info.config.chunks),
+        )
+        return NodeSpaceKnown(account, holds_deleted=info.hold_s > 0)
+
+
+def as_reported(node: str, report: NodeReport | None) -> NodeSpaceKnown:
+    """Return as much of a node's account as its report contains. A vault is assumed to have a deletion hold."""
+    if report is None:
+        return NodeSpaceKnown(SpaceAccount(node), holds_deleted=False)
+    account = SpaceAccount(
+        node,
+        used=in_order({UNLISTED: report.bytes, HELD: report.held, DEAD: report.dead, METADATA: report.metadata}),
+        capacity=report.capacity,
+        free=report.free,
+        reserve=report.reserve or -1,
+        reservations=report.coming,
+    )
+    return NodeSpaceKnown(account, holds_deleted=report.role == "vault")

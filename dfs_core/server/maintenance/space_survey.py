@@ -1,0 +1,189 @@
+"""Measure the space account of every node (`model/space_account.py`), and what `dfs-core free` can reclaim.
+
+The survey reads all references and walks all data directories, so it runs only on request. It needs no majority.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from contextlib import suppress
+from itertools import compress
+
+from msgspec.structs import replace
+
+from dfs_core.encoding.space_messages import (
+    AskNodeSpace,
+    AskPinned,
+    Freeable,
+    FreeableFound,
+    HeldOn,
+    MeasureSpace,
+    NodeSpaceKnown,
+    PinnedKnown,
+)
+from dfs_core.errors import DfsError
+from dfs_core.model.ids import Address, NodeId
+from dfs_core.model.member import Member
+from dfs_core.model.space_account import (
+    COPIES,
+    DEAD,
+    DELETED,
+    HELD,
+    KINDS,
+    REMOVED,
+    UNFINISHED,
+    UNLISTED,
+    VERSIONS,
+    SpaceAccount,
+    in_order,
+)
+from dfs_core.replication.chunks.inventory_checksums import InventoryReports
+from dfs_core.replication.chunks.pins import PIN_QUERY_TIMEOUT_S, ChunkPins
+from dfs_core.replication.files.reader import FileReader
+from dfs_core.replication.log.node_context import FullContext
+from dfs_core.server.api.dispatch import answers
+from dfs_core.server.api.status import NodeInfo
+from dfs_core.server.maintenance.chunk_census import ChunkCensus
+from dfs_core.server.maintenance.node_space import NodeSpaceMeter, as_reported
+from dfs_core.server.maintenance.reclaimable import Reclaimable
+from dfs_core.server.peer_api import addresses_in
+from dfs_core.transport.exchange import Exchange
+from dfs_core.util.format import format_duration
+
+SURVEY_TIMEOUT_S = 570.0  # less than a client waits
+WALK_TIMEOUT_S = 300.0  # after this long, a node's account is taken from its report
+PINNED_BATCH_CHUNKS = 4096
+
+
+class SpaceSurvey:
+    """Measures the accounts of all nodes. Each full node has one."""
+
+    def __init__(
+        self,
+        context: FullContext,
+        *,
+        info: NodeInfo,
+        meter: NodeSpaceMeter,
+        reader: FileReader,
+        interrupted_uploads: Callable[[], Awaitable[Collection[bytes]]],
+        inventories: InventoryReports,
+        pins: ChunkPins,
+        surplus_kept_s: Callable[[], float],
+        forbidden: Callable[[], str],
+    ) -> None:
+        """`surplus_kept_s()` returns how much longer surplus copies are kept.
+
+        `forbidden()` returns why garbage collection is paused, or "" if it is not.
+        """
+        self._context, self._info, self._meter, self._reader = context, info, meter, reader
+        self._inventories, self._pins, self._interrupted_uploads = inventories, pins, interrupted_uploads
+        self._surplus_kept_s, self._forbidden = surplus_kept_s, forbidden
+        self._counting = asyncio.Lock()  # one census at a time, to bound memory
+
+    @answers(MeasureSpace)
+    async def _measure(self, exchange: Exchange, request: MeasureSpace) -> None:
+        context, leader = self._context, self._context.consensus.leader
+        # Only the leader knows how long it keeps surplus copies. Any other full node can measure the rest.
+        if leader is not None and leader != context.node and not request.forwarded:
+            with suppress(DfsError):
+                forwarded = MeasureSpace(forwarded=True)
+                await exchange.respond(await context.peers.call(leader, forwarded, timeout_s=SURVEY_TIMEOUT_S))
+                return
+        is_current = await context.consensus.catch_up()
+        await exchange.respond(replace(await self.measure(directories=True), stale=not is_current))
+
+    async def measure(self, *, directories: bool) -> FreeableFound:
+        """Return the accounts and the reclaimable data. Without `directories`, no data directory is walked."""
+        context, layout = self._context, self._context.members.layout
+        members = [each for each in layout.members if each.is_node and each.listed]
+        alive = context.peers.alive() | {context.node}
+        async with self._counting:
+            reclaimable = Reclaimable(self._reader, await self._interrupted_uploads())
+            census = ChunkCensus(context.catalog, layout, reclaimable, self._inventories.empty_copy(), self._pinned)
+            await census.run([each.node for each in members if each.node in alive])
+        measured = await asyncio.gather(
+            *(self._node_space(each.node, walk=directories and each.node in census.listed) for each in members)
+        )
+        known = {member.node: each for member, each in zip(members, measured, strict=True)}
+        accounts = [self._account(member, known[member.node].account, census) for member in members]
+        accounts.sort(key=lambda each: each.name)
+        held = [HeldOn(each.node, each.used[HELD]) for each in accounts if HELD in each.used]
+        return FreeableFound(self._freeable(census, known, await asyncio.to_thread(self._expiries)), held, accounts)
+
+    async def _node_space(self, node: NodeId, *, walk: bool) -> NodeSpaceKnown:
+        if walk:
+            with suppress(DfsError):  # it is older, or has just failed
+                if node == self._context.node:
+                    return await self._meter.measure()
+                answer = await self._context.peers.call(node, AskNodeSpace(), timeout_s=WALK_TIMEOUT_S)
+                assert isinstance(answer, NodeSpaceKnown)
+                return answer
+        return as_reported(str(node), self._info.all_reports().get(node))
+
+    def _account(self, member: Member, measured: SpaceAccount, census: ChunkCensus) -> SpaceAccount:
+        node, used = member.node, measured.used
+        return replace(
+            measured,
+            node=str(node),
+            name=self._info.names.label(node),
+            role="witness" if member.role == "vault" and not member.capacity else member.role,
+            used=in_order({**used, UNLISTED: 0, **census.tally.used[node]} if node in census.listed else used),
+            capacity=min(member.capacity, measured.capacity) if measured.free >= 0 else member.capacity,
+            reachable=node in census.listed,
+        )
+
+    def _freeable(
+        self, census: ChunkCensus, known: Mapping[NodeId, NodeSpaceKnown], expiries: Mapping[str, str]
+    ) -> list[Freeable]:
+        tally, copies = census.tally, max(1, self._context.members.layout.target_copies())
+        counts = {**census.counts, DELETED: tally.orphans, COPIES: tally.surplus_copies}
+        freeing = [node for node in census.listed if not known[node].holds_deleted]
+        dead = {DELETED: sum(known[node].account.used.get(DEAD, 0) for node in census.listed)}
+        return [
+            Freeable(
+                kind,
+                counts.get(kind, 0),
+                tally.one_copy_bytes[kind] + dead.get(kind, 0) // copies,
+                sum(tally.freeable[kind][node] for node in freeing) + dead.get(kind, 0),
+                expiries.get(kind, ""),
+            )
+            for kind in KINDS
+        ]
+
+    def _expiries(self) -> Mapping[str, str]:
+        """Return for each kind when such data is deleted automatically. Does blocking I/O."""
+        cluster = self._context.catalog.cluster()
+        if cluster is None:
+            return {}
+        if self._forbidden():
+            return dict.fromkeys(KINDS, "not until 'dfs-core recovery lift'")
+        kept = {name: format_duration(ms / 1000) for name, ms in cluster.settings.items() if name.endswith("_ms")}
+        surplus_s, newest = self._surplus_kept_s(), cluster.settings["history_versions"]
+        return {
+            DELETED: f"within {kept['grace_ms']}",
+            UNFINISHED: f"after {kept['upload_silence_ms']} without progress",
+            COPIES: f"in {format_duration(surplus_s)}, since a node was away" if surplus_s > 0 else "now",
+            REMOVED: f"{kept['removed_ms']} after their removal",
+            VERSIONS: f"after {kept['history_ms']}" + (f", but a file keeps {newest} versions" if newest > 1 else ""),
+        }
+
+    # -- chunks of uploads in progress, which the catalog does not know yet
+
+    @answers(AskPinned)
+    async def _ask_pinned(self, exchange: Exchange, request: AskPinned) -> None:
+        addresses = addresses_in(request.addresses, PINNED_BATCH_CHUNKS)
+        await exchange.respond(PinnedKnown(bytes(map(self._pins.is_pinned, addresses))))
+
+    async def _pinned(self, addresses: Sequence[bytes]) -> set[bytes]:
+        """Return those of `addresses` that an upload on any full node uses. Older releases are not queried."""
+        peers, layout = self._context.peers, self._context.members.layout
+        pinned = {address for address in addresses if self._pins.is_pinned(Address(address))}
+        for node in sorted(node for node in peers.alive() if layout.has_role(node, "full")):
+            with suppress(DfsError):
+                for start in range(0, len(addresses), PINNED_BATCH_CHUNKS):
+                    part = addresses[start : start + PINNED_BATCH_CHUNKS]
+                    answer = await peers.call(node, AskPinned(b"".join(part)), timeout_s=PIN_QUERY_TIMEOUT_S)
+                    assert isinstance(answer, PinnedKnown)
+                    pinned.update(compress(part, answer.pinned))
+        return pinned
