@@ -55,6 +55,7 @@ class SyncDialog(ListDialog[tuple[SyncRequest, dict[str, int]]]):
         self._request = SyncRequest(direction)
         self._preview: SyncPreview | str | None = None  # None while the dry run is in progress
         self._steps: dict[str, SyncOutcome] = {}
+        self._confirmed = False  # enter was pressed during the dry run
 
     def on_mount(self) -> None:
         super().on_mount()
@@ -77,8 +78,11 @@ class SyncDialog(ListDialog[tuple[SyncRequest, dict[str, int]]]):
             self.dismiss((self._request, {step.key: step.size for step in self._transfer_steps()}))
 
     def key_enter(self) -> None:
-        """Close the dialog on enter if there is nothing to sync. An empty table does not handle enter itself."""
-        if isinstance(self._preview, SyncPreview) and not self._steps:
+        """Handle enter while the table is empty: during the dry run, or if there is nothing to sync."""
+        if self._preview is None:
+            self._confirmed = True
+            self._draw()
+        elif isinstance(self._preview, SyncPreview) and not self._steps:
             self.dismiss(None)
 
     def _transfer_steps(self) -> list[SyncOutcome]:
@@ -87,7 +91,7 @@ class SyncDialog(ListDialog[tuple[SyncRequest, dict[str, int]]]):
     # -- the preview
 
     def _start_preview(self) -> None:
-        self._preview, self._steps = None, {}
+        self._preview, self._steps, self._confirmed = None, {}, False
         self._draw()
         self.run_worker(self._load_preview(self._request), group="look", exclusive=True, exit_on_error=False)
 
@@ -97,6 +101,15 @@ class SyncDialog(ListDialog[tuple[SyncRequest, dict[str, int]]]):
             files = (step for step in self._preview.steps if not is_folder_key(step.key))
             self._steps = {str(number): step for number, step in enumerate(files)}
         self._draw()
+        if self._confirmed and not self._needs_review():
+            self.choose("")
+
+    def _needs_review(self) -> bool:
+        """Return whether the sync does something that the user must have seen before confirming it."""
+        found = self._preview
+        return not isinstance(found, SyncPreview) or bool(
+            found.newer or found.notes or any(step.act in _TONES for step in self._steps.values())
+        )
 
     def _draw(self) -> None:
         found = self._preview
@@ -104,7 +117,7 @@ class SyncDialog(ListDialog[tuple[SyncRequest, dict[str, int]]]):
         way = option_line("tab", _DIRECTION_LABELS, _DIRECTIONS.index(self._request.direction))
         self._above.set_lines([way, option_line("x  ", removes, int(self._request.removes))])
         if found is None:
-            nothing = cell("comparing ...", "accent")
+            nothing = cell("comparing ..." + " The sync starts afterwards." * self._confirmed, "accent")
         elif isinstance(found, str):
             nothing = cell(found, "bad")
         elif found.kept:
@@ -125,7 +138,9 @@ class SyncDialog(ListDialog[tuple[SyncRequest, dict[str, int]]]):
             size = fmt.size(sum(step.size for step in self._transfer_steps()))
             summary = cell(f"The sync will {describe_steps(counts, would=True)}; {size} to transfer.", "strong")
             lines += self.paragraphs([summary], self.size.width - 12)
-        go = [("enter", "Sync")] if self._steps else []
+            if self._confirmed and self._needs_review():
+                lines.append(cell("Not started: check the marked changes, then press enter again.", "warn"))
+        go = [("enter", "Sync")] if self._steps or self._preview is None else []
         return [(), *lines, self.buttons([*go, ("tab", "Direction"), ("x", "Removing"), ("esc", "Cancel")])]
 
     def _cells(self, row: str) -> Row:

@@ -27,8 +27,9 @@ from dfs_tui.cluster.state import Connection, node_names
 from dfs_tui.transfers import open_with, scan
 from dfs_tui.transfers.render import priority_message, transfer_lines
 from dfs_tui.transfers.retrieve_dialog import RetrieveDialog
-from dfs_tui.transfers.state import DownloadRequest, Transfer, UploadRequest, in_order, next_tab
+from dfs_tui.transfers.state import DownloadRequest, PendingUpload, Transfer, UploadRequest, in_order, next_tab
 from dfs_tui.transfers.synced_folder_rows import watched_folders, watched_lines
+from dfs_tui.transfers.tasks import OwnTransfers
 from dfs_tui.transfers.temp_dirs import PrivateTempDir, mark_opened, mark_stored, mtime_ns
 from dfs_tui.transfers.upload_plan import NO_EXCLUDES
 from dfs_tui.transfers.view import TransfersPane
@@ -82,7 +83,7 @@ class TransferActions(Controller):
         folder = folder or self.app.folders.current
         dialog = StoreDialog(
             paths,
-            scan=lambda paths, excluded: self.bridge.result_or_error(scan.scan(paths, excluded)),
+            scan=lambda *what: self.bridge.result_or_error(scan.scan(*what)),
             list_folder=local_fs.list_directory,
             dropped=self.bridge.own_transfers.dropped_paths,
             existing=self.bridge.keys.entries,
@@ -109,11 +110,17 @@ class TransferActions(Controller):
 
         return make_pictures(self._temp_dir())
 
-    def _store(self, request: UploadRequest) -> None:
-        slowly = self._private_dir is not None and Path(request.origin).parent == self._temp_dir()
-        self.run(self._store_all(replace(request, slowly=slowly)), "store", "transfers")
+    def _store(self, request: UploadRequest | PendingUpload) -> None:
+        self.run(self._store_confirmed(request, self.bridge.own_transfers), "store", "transfers")
 
-    async def _store_all(self, request: UploadRequest) -> None:
+    async def _store_confirmed(self, confirmed: UploadRequest | PendingUpload, own: OwnTransfers) -> None:
+        name = own.new_id()
+        request = await own.wait_for_scan(confirmed, name) if isinstance(confirmed, PendingUpload) else confirmed
+        if request is not None:
+            slowly = self._private_dir is not None and Path(request.origin).parent == self._temp_dir()
+            await self._store_all(replace(request, slowly=slowly), own, name)
+
+    async def _store_all(self, request: UploadRequest, own: OwnTransfers, name: str = "") -> None:
         """Upload the requested files.
 
         Some may be temporary copies that the user opened from the dashboard and edited. After a successful upload,
@@ -125,7 +132,7 @@ class TransferActions(Controller):
                 Path(file.path) for file in request.plan.files if file.path.startswith(f"{self._private_dir.path}/")
             )
             states = {path: mtime_ns(path) for path in paths if path.exists()}
-        if await self.bridge.own_transfers.store(request):
+        if await own.store(request, name=name):
             for path, at in states.items():
                 mark_stored(path, at)
 
@@ -441,7 +448,7 @@ class TransferActions(Controller):
         self.app.lists.unmark()
         for request in requests:
             if isinstance(request, UploadRequest):
-                self.run(self._store_all(request), "store", "transfers")
+                self.run(self._store_all(request, self.bridge.own_transfers), "store", "transfers")
             else:
                 self.run(self.bridge.own_transfers.retrieve(request), "retrieve", "transfers")
 

@@ -102,7 +102,7 @@ def priority_message(name: str, priority: int, *, many: bool = False) -> str:
 
 def _progress(transfer: Transfer, glyphs: Glyphs) -> Cell:
     if transfer.state is TransferState.QUEUED:
-        return cell(f"{glyphs.queued} queued", "dim")
+        return cell(f"{glyphs.queued} {'reading' if transfer.own and transfer.size_bytes < 0 else 'queued'}", "dim")
     if transfer.state is TransferState.PAUSED:
         return cell(f"{glyphs.stopped} paused {percent_done(transfer)}", "warn")
     if transfer.size_bytes < 0:
@@ -148,8 +148,10 @@ def _amount(transfer: Transfer) -> str:
     if transfer.files > 1:
         amount = f"{fmt.count(transfer.files_done)} of {fmt.count(transfer.files)}"
         return f"{amount} files" if transfer.files < 100_000 else amount  # a longer text would not fit the column
-    if transfer.size_bytes < 0 or transfer.state is TransferState.QUEUED:
-        return fmt.size(max(transfer.size_bytes, 0))
+    if transfer.size_bytes < 0:
+        return "?"
+    if transfer.state is TransferState.QUEUED:
+        return fmt.size(transfer.size_bytes)
     return f"{fmt.size(transfer.done_bytes)} / {fmt.size(transfer.size_bytes)}"
 
 

@@ -118,7 +118,7 @@ class RetrieveDialog(PathDialog[tuple[DownloadRequest, ...]]):
         leaf = fmt.printable(self._file_name or leaf_of(self._entries[0].key))
         leaf += "/ with everything in it" if self._entries[0].key.endswith("/") else ""
         if self._many:
-            where = f"{typed.rstrip('/')}/ ..., each under its own name"
+            where = f"{typed.rstrip('/')}/, each under its own name"
             destination = f"{where}, {'all in this directory' if self._flat else 'in subdirectories'}"
         elif typed.endswith("/"):
             destination = f"{typed}{leaf}"

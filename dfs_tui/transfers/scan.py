@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Sequence
+from dataclasses import dataclass
 from pathlib import Path
 
 from dfs_core.client.excludes import Excluded, Rules
@@ -22,13 +23,35 @@ SCAN_TIMEOUT_S = 120.0
 FILES_MAX = 200_000
 
 
-async def scan(paths: Sequence[str], excluded: Excluded = NO_EXCLUDES) -> Scan:
+@dataclass(slots=True)
+class RootTotal:
+    """The files that a scan has found at or below one of the paths that the user chose."""
+
+    is_folder: bool
+    files: int = 0
+    size_bytes: int = 0
+    complete: bool = False
+
+
+class ScanProgress:
+    """What a running scan has found so far. The scan's thread updates it, and ends early once `abandoned` is set."""
+
+    def __init__(self) -> None:
+        self.roots: dict[str, RootTotal] = {}  # by path; a path is missing until the scan reaches it
+        self.abandoned = False
+
+
+async def scan(paths: Sequence[str], excluded: Excluded = NO_EXCLUDES, progress: ScanProgress | None = None) -> Scan:
     """Return the files at or below `paths`, except those that `excluded` matches.
 
     Raises SourceError if an exclude pattern is invalid, there are more than FILES_MAX files, or the disk does not
     respond in time.
     """
-    return await with_deadline(SCAN_TIMEOUT_S, lambda: _scan(paths, excluded))
+    found = progress or ScanProgress()
+    try:
+        return await with_deadline(SCAN_TIMEOUT_S, lambda: _scan(paths, excluded, found))
+    finally:
+        found.abandoned = True
 
 
 async def dropped_paths(text: str) -> tuple[str, ...]:
@@ -37,7 +60,7 @@ async def dropped_paths(text: str) -> tuple[str, ...]:
     return await with_deadline(DISK_TIMEOUT_S, lambda: paths_in(text, _exists, home=home))
 
 
-def _scan(paths: Sequence[str], excluded: Excluded) -> Scan:
+def _scan(paths: Sequence[str], excluded: Excluded, progress: ScanProgress) -> Scan:
     from dfs_core.client import InvalidInput, Problem, Root, walk  # the client decides which key a path gets
     from dfs_core.client.tree import Walked, needs_entry
 
@@ -56,7 +79,10 @@ def _scan(paths: Sequence[str], excluded: Excluded) -> Scan:
             left_out=lambda path: skipped.append(SkippedPath(path, "belongs to dfs itself")),
             excluded=excluded,
         )
-        for found in walk(Root(str(root), name, root.is_dir()), how):
+        total = progress.roots[path] = RootTotal(root.is_dir())
+        for found in walk(Root(str(root), name, total.is_folder), how):
+            if progress.abandoned:
+                raise SourceError("the scan was cancelled")
             if isinstance(found, Problem):
                 skipped.append(SkippedPath(found.name, _reason(found.name, str(found.error))))
                 continue
@@ -65,8 +91,11 @@ def _scan(paths: Sequence[str], excluded: Excluded) -> Scan:
                     folders.append(ScannedFile(found.path, found.key, 0))
                 continue
             files.append(ScannedFile(found.path, found.key, found.facts.st_size))
+            total.files += 1
+            total.size_bytes += found.facts.st_size
             if len(files) > FILES_MAX:
-                raise SourceError(f"an upload is limited to {FILES_MAX} files: store the subdirectories one at a time")
+                raise SourceError(f"an upload is limited to {FILES_MAX:,} files: store the subdirectories one by one")
+        total.complete = True
     return Scan(tuple(paths), tuple(files), tuple(skipped), tuple(folders))
 
 

@@ -8,7 +8,7 @@ transfer, adding the acknowledged chunks, and gets no separate row.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Awaitable, Iterable, Mapping
 from enum import StrEnum
 from typing import TypeVar
 
@@ -433,6 +433,16 @@ class UploadRequest(msgspec.Struct, frozen=True):
     folder: str = ""
     excluded: Excluded = NO_EXCLUDES
     slowly: bool = False
+
+
+class PendingUpload(msgspec.Struct, frozen=True):
+    """An upload that the user has confirmed while its directories were still being read.
+
+    `request` gives the request once they are read, or the reason why the upload cannot start.
+    """
+
+    name: str
+    request: Awaitable[UploadRequest | str]
 
 
 class DownloadRequest(msgspec.Struct, frozen=True):

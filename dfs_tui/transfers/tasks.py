@@ -29,7 +29,7 @@ from dfs_tui.transfers.progress import (
     UploadTracker,
     with_advice,
 )
-from dfs_tui.transfers.state import PRIORITY_MAX, DownloadRequest, UploadRequest
+from dfs_tui.transfers.state import PRIORITY_MAX, DownloadRequest, PendingUpload, UploadRequest
 from dfs_tui.widgets import format as fmt
 
 if TYPE_CHECKING:
@@ -224,12 +224,37 @@ class OwnTransfers:
 
     # -- uploads and downloads
 
-    async def store(self, request: UploadRequest, made: dict[str, int] | None = None) -> bool:
+    async def wait_for_scan(self, pending: PendingUpload, name: str) -> UploadRequest | None:
+        """Show `pending` as the queued transfer `name` until its directories are read, and return its request.
+
+        Returns None, after reporting the reason, if the upload cannot start.
+        """
+        self.bridge.receive(events.TransferQueued(name, Direction.STORE, pending.name, -1, 1))
+        self.bridge.note(Level.INFO, f"{pending.name} will be stored as soon as it has been read")
+        reading = asyncio.ensure_future(pending.request)
+        try:
+            with self.track_running(name) as gate:
+                request = await gate.run_unpaused(lambda: asyncio.wait_for(asyncio.shield(reading), None))
+        except asyncio.CancelledError:
+            reading.cancel()
+            self.bridge.receive(events.TransferEnded(name, TransferState.CANCELLED, "nothing was stored"))
+            raise
+        if isinstance(request, str):
+            self.bridge.receive(events.TransferEnded(name, TransferState.FAILED, request))
+            self.bridge.note(Level.ERROR, f"{pending.name} was not stored: {request}")
+            return None
+        if skipped := request.plan.skipped:  # the dialog would have listed them
+            more = f" and {fmt.count(len(skipped) - 1)} more" if len(skipped) > 1 else ""
+            self.bridge.note(Level.WARNING, f"Skipped {fmt.tilde(skipped[0].path)} ({skipped[0].why}){more}")
+        return request
+
+    async def store(self, request: UploadRequest, made: dict[str, int] | None = None, name: str = "") -> bool:
         """Upload all files of the request's plan, and return whether all of them were stored.
 
-        If `made` is given, it is filled with the new version number of each key.
+        If `made` is given, it is filled with the new version number of each key. `name` is the id of the transfer, if
+        it already has one.
         """
-        plan, name, alone = request.plan, self.new_id(), asyncio.Lock()
+        plan, name, alone = request.plan, name or self.new_id(), asyncio.Lock()
         keys = frozenset(file.key for file in plan.files)
         origin, many = fmt.tilde(request.origin), len(plan.files)
         self.bridge.receive(

@@ -109,7 +109,7 @@ class Plan(msgspec.Struct, frozen=True):
 
 
 def suggestion(scan: Scan) -> str:
-    """Return the initial value of the dialog's key field ("as"): the name of a single file, otherwise ""."""
+    """Return the initial value of the dialog's destination field: the name of a single file, otherwise ""."""
     return scan.files[0].name if scan.single else ""
 
 

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import unicodedata
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import ClassVar
 
@@ -89,6 +91,7 @@ class FilterLine(DropInput):
         self.post_message(FilterTyped("", closed=True))
 
 
+COMPLETION_WAIT_S = 1.0
 ListDirectory = Callable[[str], Awaitable[Sequence[str]]]
 
 
@@ -112,13 +115,17 @@ class PathInput(DropInput):
         super().__init__(value=value, id=id, compact=True, select_on_focus=False)
         self._list_directory = list_directory
 
-    def action_complete(self) -> None:
-        """Complete the typed path. This runs in a worker, because listing a directory can be slow."""
-        self.run_worker(self._complete(self.value), group="complete", exclusive=True, exit_on_error=False)
+    async def action_complete(self) -> None:
+        """Complete the typed path. Later keys wait for the completion, unless listing the directory is slow."""
+        done = asyncio.Event()
+        self.run_worker(self._complete(self.value, done), group="complete", exclusive=True, exit_on_error=False)
+        with suppress(TimeoutError):
+            await asyncio.wait_for(done.wait(), COMPLETION_WAIT_S)
 
-    async def _complete(self, text: str) -> None:
+    async def _complete(self, text: str, done: asyncio.Event) -> None:
         _, directory, _ = split_path(text)
         names = await self._list_directory(directory)
+        done.set()
         if self.value != text:
             return
         found = complete(text, lambda _: names)

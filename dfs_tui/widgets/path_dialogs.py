@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import ClassVar
@@ -99,11 +100,17 @@ class BrowseDialog(ListDialog[tuple[str, ...]]):
     """
 
     BINDINGS: ClassVar[list[BindingType]] = [
-        Binding("left,backspace,h", "up", show=False, priority=True),
-        Binding("right,l", "into", show=False, priority=True),
-        Binding("space", "mark", show=False, priority=True),
-        Binding("s", "take", show=False, priority=True),
-        Binding("full_stop", "hidden", show=False, priority=True),
+        Binding(keys, f"in_turn('{action}')", show=False, priority=True)
+        for keys, action in (
+            ("left,backspace,h", "up"),
+            ("right,l", "into"),
+            ("space", "mark"),
+            ("s", "take"),
+            ("full_stop", "hidden"),
+            ("enter", "choose"),
+            ("down,j", "next"),
+            ("up,k", "previous"),
+        )
     ]
     kind = "-browse"
 
@@ -115,13 +122,15 @@ class BrowseDialog(ListDialog[tuple[str, ...]]):
         self._names: list[str] = []
         self._marked: dict[str, None] = {}
         self._show_hidden = False
+        self._loading = False
+        self._waiting: deque[str] = deque()  # the actions of keys that were pressed while a directory was being read
 
     def on_mount(self) -> None:
         self._open_directory(self._directory)
 
     def _open_directory(self, directory: str, at: str = "") -> None:
         """Show `directory`, with the cursor on the entry named `at` if it exists."""
-        self._directory = directory
+        self._directory, self._loading = directory, True
         shown = fmt.printable(fmt.tilde(directory))
         self._path_line.set_lines([cell(fmt.clip_middle(shown, 70, self.glyphs.ellipsis), "strong")])
         self.run_worker(self._load(directory, at), group="browse", exclusive=True, exit_on_error=False)
@@ -140,6 +149,8 @@ class BrowseDialog(ListDialog[tuple[str, ...]]):
         self.table.set_rows(self._names, self._cells, empty=[(), cell(nothing, "dim")])
         if not self.table.select(at) and self._names:
             self.table.select(self._names[0])
+        self._loading = False
+        self._run_waiting()
 
     def _path(self, name: str) -> str:
         return str(Path(self._directory, name.rstrip("/")))
@@ -150,6 +161,25 @@ class BrowseDialog(ListDialog[tuple[str, ...]]):
         return {"mark": cell(self.glyphs.mark if marked else " ", "good"), "name": label}
 
     # -- actions
+
+    def action_in_turn(self, action: str) -> None:
+        """Run `action` as soon as the directory is listed, so that it never applies to the rows of the previous one."""
+        self._waiting.append(action)
+        self._run_waiting()
+
+    def _run_waiting(self) -> None:
+        while self._waiting and not self._loading and self.is_current:
+            getattr(self, f"action_{self._waiting.popleft()}")()
+
+    def action_next(self) -> None:
+        self.table.action_move(1)
+
+    def action_previous(self) -> None:
+        self.table.action_move(-1)
+
+    def action_choose(self) -> None:
+        if self.table.cursor_id:
+            self.choose(self.table.cursor_id)
 
     def choose(self, row: str) -> None:
         if row.endswith("/"):

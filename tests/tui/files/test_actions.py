@@ -444,7 +444,7 @@ async def test_a_changed_file_is_offered_for_storing_once_its_cluster_is_shown_a
         patch.setattr(ClusterView, "can_store", answers)
         opened[0].write_text("a line more")
         await drive.sees("1 file")
-        await drive.sees(f"keys    {key}")
+        await drive.sees(f"file    {key}")
         await drive.press("enter")
         await drive.until(lambda: not drive.app.transfers.unstored)
     await drive.app.clusters.switch("second")

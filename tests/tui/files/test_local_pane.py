@@ -1,5 +1,6 @@
 """The local pane, which shows local files next to the cluster's as in Midnight Commander."""
 
+import asyncio
 import os
 import threading
 from contextlib import asynccontextmanager
@@ -9,6 +10,7 @@ import pytest
 from dfs_tui.cluster.connect import attached
 from dfs_tui.cluster.read_only_source import ReadOnlySource
 from dfs_tui.cluster.source import Source
+from dfs_tui.local_pane import tasks
 from dfs_tui.local_pane.state import Comparison
 from tests.tui.app_driver import ClockOnTheWall, dashboard
 
@@ -256,3 +258,27 @@ def test_the_panes_follow_each_other_during_a_comparison(path, key, folder, othe
     found = Comparison(path, key)
     assert found.key_for(folder) == other
     assert other is None or found.path_for(other) == folder
+
+
+@pytest.mark.parametrize("replaces_newer", [False, True])
+async def test_enter_during_the_sync_preview_starts_the_sync_unless_it_needs_a_review(
+    world, here, monkeypatch, replaces_newer
+):
+    write(here / "a.txt", "old")
+    await world.put("theirs")
+    if replaces_newer:
+        await world.client.store(world.key("a.txt"), b"newer", mtime_ns=NEW_NS)
+    may_end, nearest = asyncio.Event(), tasks.nearest_directory
+
+    async def slow(path):
+        await may_end.wait()
+        return await nearest(path)
+
+    async with beside(world) as drive:
+        monkeypatch.setattr(tasks, "nearest_directory", slow)
+        await drive.press("ctrl+s")
+        await drive.sees("comparing ...")
+        await drive.press("enter")
+        await drive.sees("The sync starts afterwards")
+        may_end.set()
+        await (drive.sees("Not started: check the marked changes") if replaces_newer else told(drive, "stored 1 file"))

@@ -20,7 +20,6 @@ async def test_pastes_are_one_drop_and_a_later_one_is_added_unless_another_dialo
     await drive.paste(f"{folder}/a b.raw ")
     await drive.paste(f"{folder}/sub/c.raw ")
     await drive.sees("2 files")
-    assert "2 paths" in drive.text
     await drive.press("escape")
     await drive.paste(f"{folder}/a b.raw\n")
     await drive.sees("1 file")

@@ -1,10 +1,12 @@
 """Files are stored and retrieved from the keyboard."""
 
+import asyncio
 import shutil
 import threading
 from pathlib import Path
 
 from dfs_tui.app.saved_state_format import SavedState, state_to_json
+from dfs_tui.transfers import scan as scanning
 from dfs_tui.transfers.actions import default_download_dir
 from tests.tui.app_driver import dashboard, make_tree
 
@@ -90,3 +92,26 @@ def test_files_are_retrieved_to_the_downloads_folder_if_it_exists(tmp_path, monk
     assert default_download_dir() == "~/"
     (tmp_path / "Downloads").mkdir()
     assert default_download_dir() == "~/Downloads/"
+
+
+async def test_a_store_confirmed_during_the_scan_starts_afterwards_or_says_why_not(
+    drive, tmp_path, monkeypatch
+):
+    may_end, scan = asyncio.Event(), scanning.scan
+
+    async def slow(*what):
+        await may_end.wait()
+        return await scan(*what)
+
+    monkeypatch.setattr(scanning, "scan", slow)
+    (tmp_path / "early.txt").write_text("x")
+    for name in ("early.txt", "missing"):
+        drive.app.transfers.open_store([str(tmp_path / name)])
+        await drive.sees("reading ...")
+        await drive.press("enter", "5")
+        await drive.sees(f"{name} will be stored as soon as it has been read")
+    assert drive.app.view_name == "transfers"
+    may_end.set()
+    await drive.until(lambda: all(transfer.ended for transfer in drive.app.bridge.transfers.values()))
+    states = {transfer.name: transfer.state for transfer in drive.app.bridge.transfers.values()}
+    assert states == {"early.txt": "done", "missing": "failed"}

@@ -6,11 +6,13 @@ import threading
 from textual import events
 
 from dfs_core.client.excludes import Excluded
+from dfs_tui.transfers import scan as scanning
 from dfs_tui.transfers import store_dialog
 from dfs_tui.transfers.state import UploadRequest
 from dfs_tui.transfers.store_dialog import StoreDialog
-from dfs_tui.transfers.upload_plan import NO_EXCLUDES, Scan, ScannedFile, SkippedPath, plan
+from dfs_tui.transfers.upload_plan import Scan, ScannedFile, SkippedPath, plan
 from dfs_tui.widgets.cells import UNICODE
+from dfs_tui.widgets.path_dialogs import BrowseDialog
 from tests.tui.dialog_host import shown
 from tests.tui.values import entry_of
 
@@ -19,7 +21,7 @@ WHY = "a key must be valid UTF-8: 'pics/invalid-name-that-is-rather-long.txt'"
 SKIPPED = tuple(SkippedPath(f"/d/pics/lock{number}", WHY) for number in range(5))
 
 
-async def scan(paths, excluded=NO_EXCLUDES):
+async def scan(paths, excluded, progress):
     if paths == ("/slow",):
         return "the disk did not answer within 5 s"
     if "[" in excluded.patterns:
@@ -39,7 +41,7 @@ async def dropped(text):
     return (text,) if text.startswith("/") else ()
 
 
-def dialog_of(*paths, room=lambda _: (3, 1 << 40), existing=()):
+def dialog_of(*paths, room=lambda _: (3, 1 << 40), existing=(), scan=scan):
     cluster = {"free_space": room, "existing": existing}
     return StoreDialog(paths, scan=scan, list_folder=listed, dropped=dropped, glyphs=UNICODE, **cluster)
 
@@ -53,6 +55,47 @@ async def test_a_dropped_folder_is_summarised_with_omitted_files():
         await dialog.press("enter")
         (answer,) = dialog.app.answers
         assert (len(answer.plan.files), answer.origin) == (9, "/d/pics")
+
+
+async def test_keys_that_are_pressed_during_the_scan_are_not_lost(tmp_path):
+    for name in ("pics/a.raw", "pics/b.tmp", "pics/c.raw", "film.mp4"):
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).write_text("abc")
+    may_end = asyncio.Event()
+
+    async def slow(*what):
+        found = await scanning.scan(*what)
+        await may_end.wait()
+        return found
+
+    paths, existing = (f"{tmp_path}/pics", f"{tmp_path}/film.mp4"), {"to/film.mp4": entry_of("to/film.mp4", 1, 5, 0.0)}
+    async with shown(lambda: dialog_of(*paths, existing=existing, scan=slow)) as dialog:
+        await dialog.sees("3 files, 9 B")
+        assert "pics/" in dialog.text
+        await dialog.write("to")
+        await dialog.press("ctrl+t", "ctrl+t", "ctrl+x", "b", "asterisk", "enter")
+        await dialog.sees("2 files, 6 B")
+        await dialog.press("enter")
+        (pending,) = dialog.app.answers
+        may_end.set()
+        request = await pending.request
+    assert pending.name == "pics/ and film.mp4"
+    assert [file.key for file in request.plan.files] == ["to/pics/a.raw", "to/pics/c.raw", "to/film-2.mp4"]
+
+
+async def test_keys_in_the_browser_wait_for_the_directory():
+    may_end = asyncio.Event()
+
+    async def slow(folder):
+        await may_end.wait()
+        return {"/d": ("docs/", "pics/"), "/d/pics": ("a", "b")}[folder]
+
+    async with shown(lambda: BrowseDialog("/d", list_directory=slow, glyphs=UNICODE)) as dialog:
+        await dialog.press("down", "enter", "down", "s")
+        may_end.set()
+        while not dialog.app.answers:
+            await dialog.pilot.pause()
+        assert dialog.app.answers == [("/d/pics/b",)]
 
 
 async def test_the_needed_space_follows_the_cluster_while_the_dialog_is_open(monkeypatch):
@@ -168,7 +211,7 @@ async def test_a_single_file_has_no_patterns_and_needs_a_valid_key():
     async with shown(lambda: dialog_of("/d/one.raw")) as dialog:
         await dialog.sees("1 file")
         await dialog.press("ctrl+x", "ctrl+g")
-        assert "except" not in dialog.text
+        assert "exclude " not in dialog.text
         await dialog.write("//y")
         assert "cannot be empty" in dialog.text
         await dialog.press("enter")

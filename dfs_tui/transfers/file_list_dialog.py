@@ -1,0 +1,76 @@
+"""The dialog in which the user excludes individual files from an upload."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from typing import ClassVar
+
+from textual.binding import Binding, BindingType
+
+from dfs_tui.transfers.upload_plan import ScannedFile
+from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.cells import Column, Glyphs, Row, cell
+from dfs_tui.widgets.list_dialog import ListDialog
+from dfs_tui.widgets.table import VirtualTable
+from dfs_tui.widgets.text_lines import Lines
+
+_KEYS = "space exclude or include   * invert   enter done   esc back"
+_COLUMNS = (
+    Column("mark", "", 2),
+    Column("name", "", 10, flex=1),
+    Column("size", "", 10, align="right"),
+    Column("what", "", 14, priority=1),
+)
+
+
+class FileListDialog(ListDialog[frozenset[str]]):
+    """A dialog for excluding individual files from an upload. It returns the paths of the excluded files."""
+
+    BINDINGS: ClassVar[list[BindingType]] = [
+        Binding("space", "turn", show=False, priority=True),
+        Binding("asterisk", "turn_all", show=False, priority=True),
+    ]
+    kind = "-browse"
+
+    def __init__(self, files: Sequence[ScannedFile], left_out: Collection[str], glyphs: Glyphs) -> None:
+        self._counted = Lines("file-list-count")
+        table = VirtualTable("file-list", _COLUMNS)
+        super().__init__("Files to store", table, glyphs, above=self._counted, keys=_KEYS)
+        self._files = {file.path: file for file in files}
+        self._left_out = set(left_out)
+
+    def on_mount(self) -> None:
+        self.table.set_rows(list(self._files), self._cells)
+        self.table.select(next(iter(self._files), ""))
+        self._count()
+
+    def _count(self) -> None:
+        kept = [file for path, file in self._files.items() if path not in self._left_out]
+        text = f"{len(kept):,} of {fmt.plural(len(self._files), 'file')}, {fmt.size(sum(f.size_bytes for f in kept))}"
+        self._counted.set_lines([cell(text, "strong")])
+
+    def _cells(self, path: str) -> Row:
+        file, out = self._files[path], path in self._left_out
+        return {
+            "mark": cell(self.glyphs.down if out else self.glyphs.done, "warn" if out else "good"),
+            "name": cell(fmt.printable(file.name), "dim" if out else ""),
+            "size": cell(fmt.size(file.size_bytes), "dim"),
+            "what": cell("excluded" if out else "", "dim"),
+        }
+
+    def choose(self, row: str) -> None:
+        self.dismiss(frozenset(self._left_out))
+
+    def action_turn(self) -> None:
+        """Toggle whether the file under the cursor is excluded, and move to the next file."""
+        if path := self.table.cursor_id:
+            self._left_out ^= {path}
+            self.table.action_move(1)
+            self.table.refresh_rows()
+            self._count()
+
+    def action_turn_all(self) -> None:
+        """Invert the selection: exclude all included files, and include all excluded ones."""
+        self._left_out = set(self._files) - self._left_out
+        self.table.refresh_rows()
+        self._count()
