@@ -31,6 +31,7 @@ PACKED_BYTES_MAX = MIB + SEAL_OVERHEAD_BYTES  # larger chunks gain nothing from 
 RESERVE_BYTES_MIN = 64 * MIB  # disk space that chunks may not use, so that the log can grow and deletion works
 RESERVE_PERCENT = 1  # of the node's capacity, if that is more
 RESERVE_FILE_BYTES = 16 * MIB  # released if other data fills the disk: log and catalog for about 10,000 uploads
+REPORT_LAG_S = 2.5  # after this long, a node's report shows the space that was granted to it or used on it
 FULL_WAIT_S = 1.0  # between attempts to write an entry to a full disk
 UPTIME_SAVE_PERIOD_S = 10.0  # minimum interval for saving a node's uptime; each restart adds one interval
 UPTIME_LOST_PART = 8  # a crash loses at most an eighth of the uptime; saving less often lets a disk spin down

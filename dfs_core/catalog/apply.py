@@ -48,12 +48,15 @@ from dfs_core.catalog.schema import (
     PAGE_BYTES,
     SCHEMA,
     SCHEMA_VERSION,
+    SHORT_CHECKPOINT_PAGES,
     VOTING,
     References,
     Rows,
     open_catalog,
 )
 from dfs_core.db.connection import fsync_committed, open_writable, replace_content, transaction, translate_errors
+from dfs_core.db.page_usage import PageUsage, page_usage
+from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.encoding.commands import (
     Abandon,
     Admit,
@@ -163,6 +166,7 @@ class Applier:
         self._touched: set[int] = set()
         self._digests: dict[int, bytes] = {}
         self._wal_pages = 0
+        self.keeps_wal_short = False  # set while the disk is nearly full
         self._results: list[ApplyResult] = []  # not returned yet
         self.last_compared = (0, b"")  # the newest (index, digest) at a multiple of COMPARED_EVERY
         self._connection = open_writable(
@@ -235,17 +239,29 @@ class Applier:
         It is quick if they are small, no other thread is applying entries, and no SQLite checkpoint is due.
         """
         return (
-            self._wal_pages < CHECKPOINT_PAGES
+            not self._is_checkpoint_due
             and not self._applying.locked()
             and sum(entry.size_bytes for entry in entries) <= SHORT_BYTES
         )
 
+    @property
+    def _is_checkpoint_due(self) -> bool:
+        return self._wal_pages >= (SHORT_CHECKPOINT_PAGES if self.keeps_wal_short else CHECKPOINT_PAGES)
+
+    def checkpoint(self) -> None:
+        """Copy the write-ahead log into the database file, as far as readers and the free disk space allow."""
+        with self._applying:
+            self._checkpoint()
+
     def _checkpoint(self) -> None:
-        """Checkpoint the write-ahead log into the database file if it has grown long."""
-        if self._wal_pages >= CHECKPOINT_PAGES:
-            with suppress(StoreFull), translate_errors(self._path):
-                self._connection.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchall()
-            self._wal_pages = 0  # if a reader blocked the checkpoint, the next commit reports the real size
+        with suppress(StoreFull), translate_errors(self._path):
+            self._connection.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchall()
+        self._wal_pages = 0  # if a reader blocked the checkpoint, the next commit reports the real size
+
+    def page_usage(self) -> PageUsage:
+        """Return how the catalog uses its pages."""
+        with self._applying, translate_errors(self._path), translate_os_errors(self._path):
+            return page_usage(self._connection, self._path)
 
     def apply(self, entries: Sequence[LogEntry]) -> list[ApplyResult]:
         """Apply committed entries, and return their commands with the outcomes, in order.
@@ -267,7 +283,8 @@ class Applier:
     def _apply_run(self, entries: Sequence[LogEntry]) -> list[ApplyResult]:
         results: list[ApplyResult] = []
         with self._applying:
-            self._checkpoint()
+            if self._is_checkpoint_due:
+                self._checkpoint()
             self._apply_in_run(entries, results)
         self._publish_state()
         return results

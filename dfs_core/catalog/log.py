@@ -40,6 +40,8 @@ from dfs_core.db.connection import (
     transaction,
     translate_errors,
 )
+from dfs_core.db.page_usage import page_usage
+from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.errors import StoreError
 from dfs_core.limits import MIB
 from dfs_core.model.ids import NodeId
@@ -372,6 +374,11 @@ class LogStore:
         return int(data_bytes) + int(count) * ENTRY_OVERHEAD_BYTES
 
     # -- compaction
+
+    def unused_bytes(self) -> int:
+        """Return the size of the empty pages, which new entries fill before the file grows."""
+        with self._reading, translate_errors(self._path), translate_os_errors(self._path):
+            return page_usage(self._reader, self._path).unused_bytes
 
     def tail_start(self, bytes_kept: int) -> int:
         """Return the first index of the longest tail of the log that fits in `bytes_kept` bytes."""

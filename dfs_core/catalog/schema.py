@@ -40,6 +40,7 @@ NEWEST_VERSION = SCHEMA_VERSION + FEATURE_LEVEL  # the newest schema version tha
 PAGE_BYTES = 1024  # small, since most writes change one row in a random page
 
 CHECKPOINT_PAGES = 64 * 1024  # 64 MiB of write-ahead log, so that pages which change often are copied back only once
+SHORT_CHECKPOINT_PAGES = 1024  # the same on a nearly full disk
 
 
 def open_catalog(path: Path) -> Connection:

@@ -547,6 +547,8 @@ class NodeReport(msgspec.Struct, frozen=True):
     reserve: int = 0  # disk space that its chunks must leave free; 0 if unknown, or if they are in object storage
     chunk_bytes: int = 0  # the cluster setting, like `scrub_ms`; 0 from an older node
     disk_is_pool: bool = False  # `disk` is a ZFS pool, which may have more free space than `disk_free`
+    log_room: int = -1  # bytes that may be added to its log and catalog (`model/fullness.py`); -1 if unknown
+    crowded: bool = False  # other data has filled its disk or quota, so it has given up its reserve file
 
 
 class ReportNode(Message, frozen=True, tag="report_node"):

@@ -12,11 +12,13 @@ Every part of a node that reports or acts on a lack of space uses these function
 
 from __future__ import annotations
 
-from dfs_core.limits import CHUNK_BYTES_DEFAULT, CHUNK_BYTES_MAX, SEAL_OVERHEAD_BYTES
+from dfs_core.limits import CHUNK_BYTES_DEFAULT, CHUNK_BYTES_MAX, MIB, SEAL_OVERHEAD_BYTES
+
+_WRITE_AHEAD_BYTES = 8 * MIB  # for the write-ahead logs, which cannot use empty pages
 
 
 def has_room(free_bytes: int, size_bytes: int) -> bool:
-    """Return whether a node with `free_bytes` of space for chunks can take `size_bytes` more."""
+    """Return whether a node with `free_bytes` of space can take `size_bytes` more."""
     return size_bytes <= free_bytes
 
 
@@ -28,3 +30,14 @@ def is_full(free_bytes: int, capacity_bytes: int, chunk_bytes: int = 0) -> bool:
     # With the default chunk size or more, a file of up to CHUNK_BYTES_MAX is stored as one chunk.
     largest_bytes = (chunk_bytes if 0 < chunk_bytes < CHUNK_BYTES_DEFAULT else CHUNK_BYTES_MAX) + SEAL_OVERHEAD_BYTES
     return not has_room(free_bytes, max(1, min(largest_bytes, capacity_bytes // 2)))
+
+
+def log_room(disk_free_bytes: int, reserve_bytes: int, catalog_bytes: int, unused_bytes: int) -> int:
+    """Return by how many bytes additions may grow the log and the catalog before they use the space for deletions.
+
+    `catalog_bytes` are the catalog's pages that are in use, and `unused_bytes` those that deletions have emptied.
+    SQLite reuses the empty pages, but does not return them to the disk. Deleting a file adds a tombstone, so a large
+    catalog needs more than half of the reserve.
+    """
+    for_deletions = max(reserve_bytes // 2, min(catalog_bytes // 2, reserve_bytes * 7 // 8))
+    return max(0, min(disk_free_bytes + unused_bytes - for_deletions, disk_free_bytes - _WRITE_AHEAD_BYTES))

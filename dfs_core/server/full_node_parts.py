@@ -130,6 +130,7 @@ class FullParts:
 
     def alarms(self) -> list[str]:
         return [
+            *filter(None, [self.replica.admission.refusal()]),
             *self.catalog_check.alarms(),
             *self.replica.fetcher.alarm(),
             *self.recovery.alarms(),

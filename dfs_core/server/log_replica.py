@@ -8,14 +8,14 @@ entries that were deleted.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Coroutine, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any, Protocol
 
 from dfs_core.catalog.apply_context import ApplyResult
 from dfs_core.catalog.query import CatalogReader
-from dfs_core.encoding.peer_messages import FetchSnapshot
+from dfs_core.encoding.peer_messages import FetchSnapshot, NodeReport
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.log.compaction import LogCompactor
 from dfs_core.replication.log.consensus import Consensus
@@ -24,10 +24,12 @@ from dfs_core.replication.log.number_skip import NumberSkip
 from dfs_core.replication.log.refusing_voters import why_refused
 from dfs_core.replication.log.rollback_detection import StartCounter
 from dfs_core.replication.log.snapshots import SnapshotFetcher, SnapshotSource
+from dfs_core.replication.log.space_admission import LogAdmission
 from dfs_core.replication.log.waiting_voters import why_voters_wait
 from dfs_core.replication.log.witness import EntrySealer
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.db_repair import open_log_and_catalog
+from dfs_core.server.log_space import LogSpace
 from dfs_core.server.node_dependencies import Environment
 from dfs_core.server.recovery.keyring import Keyring
 from dfs_core.store.node_state import NodeState
@@ -56,13 +58,14 @@ class LogReplica:
         start_counter: StartCounter,
         keyring: Keyring,
         disk_full: Callable[[], object],
+        reports: Callable[[], Mapping[NodeId, NodeReport]],
         environment: Environment,
     ) -> None:
         """Open the log and the catalog. Does blocking I/O.
 
-        `disk_full` is called in a thread when a write fails for lack of space. Raises FileDamaged if one of the files
-        must be rebuilt, CatalogMissing if the catalog must be fetched from another node, and StoreError if the disk
-        fails.
+        `disk_full` is called in a thread when a write fails for lack of space. `reports()` returns the newest report of
+        each node, including this one. Raises FileDamaged if one of the files must be rebuilt, CatalogMissing if the
+        catalog must be fetched from another node, and StoreError if the disk fails.
         """
         self.keyring, self.catalog_path = keyring, data_dir / "catalog.sqlite"
         self._observers: list[CatalogObserver] = []
@@ -78,6 +81,7 @@ class LogReplica:
             installed=self._catalog_replaced,
         )
         catalog = CatalogReader(self.catalog_path)
+        self.admission: LogAdmission = LogAdmission(context, reports, lambda: self.consensus.configuration.voters)
         consensus = Consensus(
             node=context.node,
             log=log,
@@ -92,6 +96,7 @@ class LogReplica:
             loss_command=self.number_skip.entry,
             why_voters_wait=partial(why_voters_wait, context),
             why_refused=partial(why_refused, context),
+            admit=self.admission.admit_commands,
             seals=EntrySealer(
                 cluster=context.cluster,
                 secrets=lambda: keyring.secrets,
@@ -105,6 +110,7 @@ class LogReplica:
         self._compactor = LogCompactor(
             self.context, log=log, applier=applier, source=self._source, bytes_kept=environment.log_kept_bytes
         )
+        self.space = LogSpace(data_dir, applier, self._compactor)
 
     def observe(self, observer: CatalogObserver) -> None:
         """Notify `observer` of every change of the catalog. No entry is applied before the consensus module runs."""

@@ -287,6 +287,7 @@ def _open_replica(
             start_counter=local.start_counter,
             keyring=local.keyring,
             disk_full=disk_full,
+            reports=local.info.all_reports,
             environment=environment,
         )
     except CatalogMissing as wanted:

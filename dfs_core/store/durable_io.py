@@ -163,17 +163,20 @@ def _can_be_read(path: str) -> bool:
 
 
 RESERVE_NAME = "reserve"
-_RELEASED_BELOW = 4  # delete the file when free space is below a quarter of its size: the next writes must still fit
+_RELEASED_BELOW = 4  # shrink the file when free space is below a quarter of its size: the next writes must still fit
+_KEPT_FOR_LOG = 4  # a quarter of the file is then kept until writes fail, because another program may take the space
+_STEPS = 16  # a failed write releases this fraction of the file
 _RESTORED_ABOVE = 2  # recreate it when twice its size is free, so that it does not fill the disk again
 _CHECKS_SKIPPED = 600  # after a quota rejected a write, since recreating the file would use up the quota again
 
 
 class DiskReserve:
-    """A ballast file that reserves disk space and is deleted when the disk fills up.
+    """A ballast file that reserves disk space and releases it when the disk fills up.
 
     The chunk store stops long before its disk is full (`limits.RESERVE_BYTES_MIN`), but other programs may fill the
     disk. Without free space the node could not write log entries, so it would never learn which chunks to delete. This
-    file frees enough space for many log entries, and is recreated once there is enough free space.
+    file frees enough space for many log entries, and is recreated once there is enough free space. A program that
+    keeps writing takes any space that is released, so the last quarter is released in steps, as the log needs it.
 
     A quota is not visible in the free space and shows only when a write fails; the caller must then call `release`. A
     file that a crash left too short is recreated. It contains no data, so deleting it is harmless.
@@ -186,14 +189,14 @@ class DiskReserve:
         self._checks_left = 0
 
     def adjust(self) -> bool:
-        """Delete or create the reserve file, depending on the free space. Return whether it exists afterwards.
+        """Shrink or create the reserve file, depending on the free space. Return whether it is whole afterwards.
 
         Raises StoreError if the disk is unusable.
         """
         with translate_os_errors(self._path):
             free_bytes, exists = self._free_bytes(), self._is_allocated()
             if exists and free_bytes < self._size_bytes // _RELEASED_BELOW:
-                self._path.unlink()
+                os.truncate(self._path, self._size_bytes // _KEPT_FOR_LOG)
                 return False
             self._checks_left = max(0, self._checks_left - 1)
             if not exists and free_bytes > _RESTORED_ABOVE * self._size_bytes and not self._checks_left:
@@ -201,13 +204,20 @@ class DiskReserve:
         return exists
 
     def release(self) -> bool:
-        """Delete the reserve file because a write failed for lack of space. Return whether it existed."""
+        """Release a part of the reserve file because a write failed for lack of space. Return whether any was left."""
         with translate_os_errors(self._path):
             if self._free_bytes() > _RESTORED_ABOVE * self._size_bytes:  # the disk has space, so a quota was hit
                 self._checks_left = _CHECKS_SKIPPED
-            exists = self._path.exists()
-            self._path.unlink(missing_ok=True)
-        return exists
+            try:
+                size_bytes = self._path.lstat().st_size
+            except FileNotFoundError:
+                return False
+            kept_bytes = min(size_bytes - self._size_bytes // _STEPS, self._size_bytes // _KEPT_FOR_LOG)
+            if kept_bytes > 0:
+                os.truncate(self._path, kept_bytes)
+            else:
+                self._path.unlink(missing_ok=True)
+        return True
 
     def _free_bytes(self) -> int:
         disk = os.statvfs(self._data_dir)
@@ -227,6 +237,7 @@ class DiskReserve:
             self._fill(file)
         except OSError as error:
             self.release()
+            self._path.unlink(missing_ok=True)
             if error.errno not in NO_ROOM:
                 raise
             return False

@@ -54,6 +54,7 @@ from dfs_core.model.write_quorum import WriteQuorum
 from dfs_core.replication.chunks.deferred_fsync import DeferredCopyTracker, query_held
 from dfs_core.replication.chunks.gc_fence import GcFence
 from dfs_core.replication.chunks.pins import ChunkPins
+from dfs_core.replication.chunks.reported_space import ReportedSpace
 from dfs_core.replication.chunks.target_copies import TargetCopies
 from dfs_core.store.base import Buffer, ChunkStore, intact
 from dfs_core.store.blocking_io import finish_future
@@ -169,12 +170,14 @@ class ChunkManager:
         fence: GcFence,
         on_damaged: DamagedCallback,
         on_missing: Callable[[Address, NodeId], None],
+        space: ReportedSpace | None = None,
     ) -> None:
         """Create the chunk manager of `node`.
 
         `on_damaged(node, address, text)` is called for each damaged copy that is found, and `on_missing(address,
-        holder)` for each copy that a holder should have but lacks.
+        holder)` for each copy that a holder should have but lacks. Without `space`, every node is assumed to have room.
         """
+        self.space = space or ReportedSpace(dict, int)
         self.node, self.store, self.peers, self.fence = node, store, peers, fence
         self.layout, self.on_missing, self._on_damaged = layout, on_missing, on_damaged
         self.deferred, self.pins, self.target_copies = (
@@ -623,10 +626,28 @@ class _Replication:
         self._copies = self._layout.target_copies(copies)
         self._transfers: list[_ChunkTransfer] = []
         plans = chunks.send_plans((chunk.address for chunk in outgoing), needed, copies)
+        full_nodes = chunks.space.full_nodes() - {chunks.node}  # trying the local chunk store costs nothing
         for chunk in outgoing:
             order, copies = plans[chunk.address]
-            self._transfers.append(_ChunkTransfer(chunk, WriteQuorum(order, copies=copies, needed=needed), as_of))
+            quorum = WriteQuorum(order, copies=copies, needed=needed)
+            if full := [node for node in order if node in full_nodes]:
+                self._pass_over(full, chunk, quorum, spare_nodes=len(order) - needed)
+            self._transfers.append(_ChunkTransfer(chunk, quorum, as_of))
         self._sends: dict[asyncio.Task[bool], tuple[NodeId, Sequence[_ChunkTransfer]]] = {}
+
+    def _pass_over(self, full: Sequence[NodeId], chunk: OutgoingChunk, quorum: WriteQuorum, spare_nodes: int) -> None:
+        """Exclude those of the `full` nodes that have no room for `chunk`, unless the write quorum needs them.
+
+        They are tried in that case, because they may have freed space since their last report.
+        """
+        lacking = [
+            node
+            for node in full
+            if chunk.address not in self._known.get(node, ()) and not self._chunks.space.has_room(node, len(chunk.data))
+        ]
+        if len(lacking) <= spare_nodes:
+            for node in lacking:
+                quorum.fail(node, StoreFull(f"{node.short} has reported no room for the chunk"))
 
     async def run(self, *, fsync_all: bool) -> None:
         """Send the chunks until all sends have ended and each chunk has its write quorum or no node is left to try."""

@@ -8,6 +8,7 @@ import logging
 from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.log import LogStore
 from dfs_core.errors import StoreError
+from dfs_core.limits import MIB
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.log.snapshots import SnapshotSource
 
@@ -17,6 +18,9 @@ PERIOD_S = 1.0
 
 STEP_ENTRIES = 512  # deleted per transaction, so that new entries wait no longer than for an ordinary write
 
+UNUSED_BYTES_MIN = 4 * MIB  # empty pages that a log keeps ready if its file must not grow
+KEPT_BYTES_MIN = 2 * MIB  # entries that such a log keeps in any case, for nodes that lag briefly
+
 
 class LogCompactor:
     """Compacts this node's log: deletes entries that the catalog has applied durably, except the newest `bytes_kept`.
@@ -24,6 +28,8 @@ class LogCompactor:
     Compaction starts when the log has grown to twice that size. A node that lags by less than the retained part catches
     up from the log; any other needs a snapshot. Entries are deleted in small transactions, so that new entries can be
     written in between.
+
+    While `may_grow` is false, it also deletes as many entries as new ones need, so that the file keeps its size.
     """
 
     def __init__(
@@ -31,6 +37,7 @@ class LogCompactor:
     ) -> None:
         self._consensus, self._clock = context.consensus, context.clock
         self._log, self._applier, self._source, self._bytes_kept = log, applier, source, bytes_kept
+        self.may_grow = True
 
     async def run(self) -> None:
         """Compact the log whenever it has grown too large. Runs until cancelled."""
@@ -47,10 +54,11 @@ class LogCompactor:
 
         An entry is deleted only if the catalog has its effects on disk.
         """
-        if self._log.size_bytes <= 2 * self._bytes_kept:
+        bytes_kept = await self._bytes_to_keep()
+        if bytes_kept >= self._log.size_bytes:
             return False
         durable = await asyncio.to_thread(self._applier.make_durable)
-        start = await asyncio.to_thread(self._log.tail_start, self._bytes_kept)
+        start = await asyncio.to_thread(self._log.tail_start, bytes_kept)
         index = min(durable, start - 1)
         if index < self._log.first_index:
             return False
@@ -59,3 +67,13 @@ class LogCompactor:
             await asyncio.to_thread(self._log.cut, min(index, self._log.first_index + STEP_ENTRIES))
         _log.info("compacted the Raft log; it now starts at index %d", index + 1)
         return True
+
+    async def _bytes_to_keep(self) -> int:
+        size_bytes = self._log.size_bytes
+        if size_bytes > 2 * self._bytes_kept:
+            return self._bytes_kept
+        if self.may_grow or size_bytes <= 2 * KEPT_BYTES_MIN:
+            return size_bytes
+        if await asyncio.to_thread(self._log.unused_bytes) >= UNUSED_BYTES_MIN:
+            return size_bytes
+        return max(KEPT_BYTES_MIN, size_bytes - 2 * UNUSED_BYTES_MIN)

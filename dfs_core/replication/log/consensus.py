@@ -16,7 +16,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from collections.abc import Set as AbstractSet
 from contextlib import suppress
 from functools import partial
@@ -185,14 +185,17 @@ class Consensus:
         loss_command: Callable[[], bytes] | None = None,
         why_voters_wait: Callable[[Sequence[NodeId], Sequence[NodeId]], str] = lambda awaited, voters: "",
         why_refused: Callable[[Sequence[NodeId]], str] = lambda voters: "",
+        admit: Callable[[Sequence[AnyCommand]], Awaitable[None]] | None = None,
     ) -> None:
         """Load the Raft state from `log`. Nothing happens until `run` is called.
 
         `applied` is called in the event loop with the results of each batch of applied entries, in log order.
-        `on_disk_full` is called in a thread whenever a write fails because the disk is full. `loss_command` is passed
-        to `Raft`. `why_voters_wait(awaited, voters)` explains which nodes wait for others before they vote, and
-        `why_refused(voters)` which voters refuse this node.
+        `on_disk_full` is called in a thread whenever a write fails because the disk is full, and returns whether it
+        has freed space. `loss_command` is passed to `Raft`.
+        `why_voters_wait(awaited, voters)` explains which nodes wait for others before they vote, and
+        `why_refused(voters)` which voters refuse this node. `admit(commands)` may delay or refuse a proposal.
         """
+        self._admit = admit
         self._seals, self._why_voters_wait, self._why_refused = seals, why_voters_wait, why_refused
         self._node, self._log, self._applier, self._peers = node, log, applier, peers
         self._clock, self._on_applied, self._snapshots, self._on_disk_full = clock, applied, snapshots, on_disk_full
@@ -507,12 +510,17 @@ class Consensus:
 
         The commands in `before` and `after` go into the same log entry, so they are applied with it or not at all.
         Raises NoMajority if the command was not submitted and never will be. Raises OutcomeUnknown if it may still be
-        applied, as it also may after a cancellation; `settle` then determines the outcome.
+        applied, as it also may after a cancellation; `settle` then determines the outcome. Raises NotEnoughCopies,
+        without submitting the command, if it adds data for which a node has no room (`space_admission.py`).
         """
+        if self._admit is not None:
+            await self._admit([command])
         return (await self._proposals.propose([command], timeout_s=timeout_s, before=before, after=after))[0]
 
     async def propose_all(self, commands: Sequence[AnyCommand]) -> list[Outcome]:
         """Commit several commands and return their outcomes in order. Raises the same errors as `propose`."""
+        if self._admit is not None:
+            await self._admit(commands)
         return await self._proposals.propose(commands, timeout_s=COMMIT_TIMEOUT_S)
 
     async def settle(self, target: bytes, command_id: bytes, *, timeout_s: float = COMMIT_TIMEOUT_S) -> Outcome:
@@ -713,7 +721,8 @@ class Consensus:
                 self.waits_for_space = True
                 _log.warning("the Raft log is waiting for free disk space: %s", error)
                 with suppress(StoreError):  # the next attempt reports the error
-                    await asyncio.to_thread(self._on_disk_full)
+                    if await asyncio.to_thread(self._on_disk_full):
+                        continue  # at once, before another program takes the space
             if self.leads:
                 with suppress(DfsError):  # there is no other voter to transfer to
                     self._raft.transfer_leadership(None, self._clock.now())

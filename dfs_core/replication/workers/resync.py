@@ -8,13 +8,15 @@ Two workers share one on-disk queue, which is sorted by the number of existing c
 chunks and is not throttled. `Rebalance` handles chunks that have enough copies but on the wrong nodes, and then deletes
 the misplaced copies. Each can be paused and throttled, and both share the cluster's limit `repair_bytes_s`. A failed
 item is retried after 1 s to 15 min, or when a peer returns. Vaults do all of this too, since it needs no secrets.
+
+A full node gets only small chunks that fit. Its other items wait together until it reports more free space.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 
@@ -30,7 +32,7 @@ from dfs_core.encoding.peer_messages import (
     StoreChunks,
 )
 from dfs_core.encoding.space_messages import AskRelied
-from dfs_core.errors import ChunkCorrupt, ChunkNotFound, DfsError, PeerError, StaleLayout, StoreError
+from dfs_core.errors import ChunkCorrupt, ChunkNotFound, DfsError, PeerError, StaleLayout, StoreError, StoreFull
 from dfs_core.limits import (
     CHUNK_BYTES_DEFAULT,
     CONFIRM_CHUNKS_MAX,
@@ -186,7 +188,7 @@ class PendingCopies:
             self._wake()
 
     async def postpone(self, holder: NodeId, error: str, returns: int) -> None:
-        """Postpone all repairs for the unreachable `holder`, so that they do not hold up others.
+        """Postpone all repairs for `holder`, which is unreachable or full, so that they do not hold up others.
 
         `returns` is the count of reconnections (`self.returns`) when the failed attempt began.
         """
@@ -262,6 +264,8 @@ class ChunkMover:
         self._window = Budget(REPAIR_WINDOW_BYTES)
         self._size_bytes = CHUNK_BYTES_DEFAULT  # the size of the last chunk, as an estimate for the next
         self._unbatched_until: dict[NodeId, float] = {}  # nodes for which a batch failed recently
+        self._space = chunks.space
+        self._least_free: dict[NodeId, int] = {}  # the lowest free space of each node since it had no room for a chunk
 
     async def ensure_copy(self, address: Address, holder: NodeId) -> int:
         """Make sure that `holder` has a copy of the chunk, if it still needs one. Return the number of bytes
@@ -277,6 +281,9 @@ class ChunkMover:
         await self._window.acquire(estimate)
         try:
             return await (self._restore(address) if holder == self.node else self._send_one(address, holder))
+        except StoreFull:
+            self._least_free[holder] = self._space.free_bytes(holder) or 0
+            raise
         except (ChunkNotFound, ChunkCorrupt, PeerError) as error:
             # A vault has no catalog, so it drops a chunk that no node has. If the chunk is needed, the audit reports it
             # to its holder again.
@@ -296,7 +303,8 @@ class ChunkMover:
         member = self._members.member(self.node)
         if not addresses or member is None or not member.placed or not self._can_batch(self.node):
             return {}
-        batch_bytes = self._batch_bytes()
+        if not (batch_bytes := self._batch_bytes(self.node)):
+            return {}
         await self._window.acquire(batch_bytes)
         try:
             there = await self._store.which_here(addresses)
@@ -349,7 +357,9 @@ class ChunkMover:
         """
         if not self._peers.supports(holder, StoreChunks) or not self._can_batch(holder):
             return {}
-        batch_bytes = min(self._batch_bytes(), DISTANT_BATCH_BYTES if self._chunks.distance(holder) else BATCH_BYTES)
+        size_max = DISTANT_BATCH_BYTES if self._chunks.distance(holder) else BATCH_BYTES
+        if not (batch_bytes := min(self._batch_bytes(holder), size_max)):
+            return {}
         await self._window.acquire(batch_bytes)
         try:
             found = await self._store.get_many(addresses, batch_bytes)
@@ -382,9 +392,32 @@ class ChunkMover:
         """
         self._unbatched_until[node] = asyncio.get_running_loop().time() + UNBATCHED_S
 
-    def _batch_bytes(self) -> int:
-        """Return the maximum size of a batch, which is at most what the bandwidth limit allows in one second."""
-        return min(BATCH_BYTES, self._bandwidth.limit or BATCH_BYTES)
+    def _batch_bytes(self, holder: NodeId) -> int:
+        """Return the maximum size of a batch: at most the free space of `holder`, and the bandwidth of one second."""
+        free_bytes = self._space.free_bytes(holder)
+        return min(BATCH_BYTES, self._bandwidth.limit or BATCH_BYTES, BATCH_BYTES if free_bytes is None else free_bytes)
+
+    def take_nodes_with_more_space(self) -> list[NodeId]:
+        """Return the nodes that had no room for a chunk, and have reported more since. Each is returned once."""
+        if not self._least_free:
+            return []
+        full, found = self._space.full_nodes(), []
+        for node, least in list(self._least_free.items()):
+            free_bytes = self._space.free_bytes(node) or 0
+            if node not in full and free_bytes >= least + MORE_SPACE_BYTES:
+                found.append(node)
+                del self._least_free[node]
+            elif node in full:
+                self._least_free[node] = 0
+        return found
+
+    def any_is_full(self, nodes: Iterable[NodeId]) -> bool:
+        return not self._space.full_nodes().isdisjoint(nodes)
+
+    def _check_room(self, holder: NodeId) -> None:
+        """Raise StoreFull if `holder` is full, before a chunk of unknown size is transferred."""
+        if self.any_is_full([holder]):
+            raise StoreFull(f"{holder.short} is full")
 
     def limit_text(self) -> str:
         """Return the repair bandwidth limit as text for users, or "" if there is no limit."""
@@ -403,6 +436,7 @@ class ChunkMover:
                 return 0
         else:
             return 0
+        self._check_room(self.node)
         data = await self._fetch(address, elsewhere=True)
         await self._store.put(address, data, verify=False)
         self._restored(address, len(data))
@@ -427,6 +461,7 @@ class ChunkMover:
         assert isinstance(reply, ChunksHeld)
         if reply.held == b"\x01":
             return 0
+        self._check_room(holder)
         data = await self._fetch(address, elsewhere=False)
         request = StoreChunk(address.digest, len(data), self._chunks.fence.newest)
         await self._peers.send_bytes(holder, request, data, timeout_s=SEND_TIMEOUT_S)
@@ -458,6 +493,8 @@ DISTANT_BATCH_CHUNKS, DISTANT_BATCH_BYTES = 64, 128 * KIB
 
 UNBATCHED_S = 60.0
 
+MORE_SPACE_BYTES = 64 * KIB  # the free space of a disk also changes a little when nothing was deleted
+
 
 class Resync:
     """The worker that creates the missing copies of under-replicated chunks."""
@@ -478,6 +515,8 @@ class Resync:
     async def step(self) -> bool:
         """Write new items to the queue, then process the next few that are due. Return whether there were any."""
         self._wake.clear()
+        for node in self._mover.take_nodes_with_more_space():
+            self._pending.peer_returned(node)
         await self._pending.flush()
         await self._count()
         items = await self._pending.take(BATCH_CHUNKS, *self._copies())
@@ -505,7 +544,7 @@ async def process_items(items: list[Item], pending: PendingCopies, mover: ChunkM
     returns = pending.returns
     try:
         completed: dict[Item, int] = {}
-        if len(items) > CONCURRENCY:
+        if len(items) > CONCURRENCY or mover.any_is_full(holder for _, holder in items):  # a batch takes only what fits
             restored = await mover.restore_small([address for address, holder in items if holder == mover.node])
             completed = {(address, mover.node): size for address, size in restored.items()}
             completed |= await mover.send_small(items)
@@ -520,18 +559,18 @@ async def process_items(items: list[Item], pending: PendingCopies, mover: ChunkM
         done = [item for item, outcome in zip(others, outcomes, strict=True) if isinstance(outcome, int)]
         if done:
             await pending.done(done)
-        unreachable: dict[NodeId, str] = {}
+        waiting: dict[NodeId, str] = {}  # holders that can take no chunk now
         for item, outcome in zip(others, outcomes, strict=True):
             if isinstance(outcome, int):
                 stats.done += 1
                 stats.done_bytes += outcome
-            elif mover.is_unreachable(item[1]):
-                unreachable[item[1]] = str(outcome)
+            elif mover.is_unreachable(item[1]) or isinstance(outcome, StoreFull):
+                waiting[item[1]] = str(outcome)
             else:
                 await pending.failed(item, str(outcome), returns, sourceless=_is_sourceless(outcome, item))
-        for holder, error in unreachable.items():
+        for holder, error in waiting.items():
             await pending.postpone(holder, error, returns)
-        pending.requeue([item for item in others if item[1] in unreachable])
+        pending.requeue([item for item in others if item[1] in waiting])
     except BaseException:
         pending.requeue(items)
         raise

@@ -23,7 +23,7 @@ from dfs_core.advice import FREE_SPACE, START, with_advice
 from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.encoding.space_messages import MakeRoom, PromiseRoom, RoomPromised
 from dfs_core.errors import NO_ROOM, NotAllowed, NotEnoughCopies, PeerError, PeerTooOld, StaleLayout
-from dfs_core.limits import CHUNK_BYTES_MAX, FILE_BYTES_MAX, INLINE_BYTES_MAX, MIB
+from dfs_core.limits import CHUNK_BYTES_MAX, FILE_BYTES_MAX, INLINE_BYTES_MAX, MIB, REPORT_LAG_S
 from dfs_core.model.capacity import CapacityEstimate, estimate_capacity
 from dfs_core.model.ids import NodeId
 from dfs_core.model.member import Member
@@ -41,7 +41,6 @@ POLL_INTERVAL_S = 1.0  # the same as the interval of node reports
 WAIT_S = 3.0  # how long to wait before refusing an upload, in case something was just deleted
 CLEANUP_WAIT_S = 8.0  # the same, while the chunks of failed uploads are being deleted
 RECHECKS_MIN = 2  # before refusing: one after those chunks are deleted, one after all nodes have reported that
-REPORT_LAG_S = 2.5  # after this long, a node's report includes the reservations that it was granted
 REQUEST_TIMEOUT_S = 10.0
 OVERHEAD_DIVISOR = 64  # 1/64 of the free space is left for padding, encryption and the log
 

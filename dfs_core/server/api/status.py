@@ -95,6 +95,8 @@ class NodeInfo:
     folders: list[WatchedFolder] = field(default_factory=list)  # folders that clients are currently syncing
     moving: list[str] = field(default_factory=list)  # as in NodeReport
     load: Load = field(default_factory=Load)
+    log_room: int = -1  # as in NodeReport
+    crowded: bool = False  # as in NodeReport
 
     def count_bytes(self, stored: int, served: int) -> None:
         """Add to the counters of bytes that this node has stored and served."""
@@ -252,6 +254,8 @@ class StatusSource:
             abandoned_files=self._abandoned_files().get(info.node, 0),
             moving=info.moving[-MOVES_MAX:],
             chunk_bytes=self._agreed.chunk_bytes,
+            log_room=info.log_room,
+            crowded=info.crowded,
             waiting=sorted({folder.waits_on[:ADDRESS_LENGTH_MAX] for folder in info.folders if folder.waits_on})[
                 :FOLDERS_MAX
             ],

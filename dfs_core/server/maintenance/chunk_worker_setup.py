@@ -6,20 +6,18 @@ Vaults and full nodes both run these. A full node adds further workers to the sa
 from __future__ import annotations
 
 import asyncio
-import logging
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
 
-from dfs_core.advice import FREE_DISK, RESUME, with_advice
+from dfs_core.advice import RESUME, with_advice
 from dfs_core.catalog.apply_context import ApplyResult
 from dfs_core.encoding.control_messages import ChunkDamaged
 from dfs_core.encoding.peer_messages import MembersKnown, NodeReport
-from dfs_core.errors import StoreError
-from dfs_core.model.fullness import is_full
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.placement import holders
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager
 from dfs_core.replication.chunks.gc_fence import CatalogRecordSource, GcFence, VoterRecordSource
 from dfs_core.replication.chunks.inventory_checksums import Inventory
+from dfs_core.replication.chunks.reported_space import ReportedSpace
 from dfs_core.replication.chunks.transfer_limits import Bandwidth
 from dfs_core.replication.chunks.verify import AddressLocks, Verifier, reread
 from dfs_core.replication.log.member_list import MemberList
@@ -31,87 +29,13 @@ from dfs_core.replication.workers.worker import WorkerPool
 from dfs_core.server.api.settings import SharedSettings
 from dfs_core.server.api.status import NodeInfo
 from dfs_core.server.log_replica import LogReplica
+from dfs_core.server.maintenance.disk_space import DiskSpaceMonitor
 from dfs_core.server.maintenance.health import HealthBoard
 from dfs_core.server.maintenance.repair_api import WorkersApi
 from dfs_core.server.peer_api import CopiesApi
 from dfs_core.store.base import ChunkStore
 from dfs_core.store.durable_io import DiskReserve
 from dfs_core.store.node_state import NodeState, ResyncQueue
-
-_log = logging.getLogger(__name__)
-
-
-CHECK_INTERVAL_S = 1.0
-
-
-class DiskSpaceMonitor:
-    """Monitor the free space for chunks, and report when the disk fills up or has space again.
-
-    A full disk does not stop the node: new chunks go to other nodes, the log uses the disk reserve
-    (`store/durable_io.py`), and log writes wait once that is used up. When space returns, missing copies are fetched
-    immediately, without waiting for their backoff.
-    """
-
-    def __init__(
-        self,
-        context: NodeContext,
-        reserve: DiskReserve,
-        store: ChunkStore,
-        agreed: SharedSettings,
-        on_space_freed: Callable[[], Awaitable[None]],
-    ) -> None:
-        """`on_space_freed` is called when a full disk has free space again."""
-        self._events, self._clock, self._context = context.events, context.clock, context
-        self._reserve, self._store, self._agreed, self._on_space_freed = reserve, store, agreed, on_space_freed
-        self._full = self._reserve_released = False
-
-    async def _is_full(self) -> bool:
-        """Return whether this node is full. A node that is not meant to store chunks never is."""
-        own, usage = self._context.members.member(self._context.node), await self._store.usage()
-        if own is None:
-            return is_full(usage.free_bytes, usage.capacity_bytes, self._agreed.chunk_bytes)
-        return own.stores_chunks and is_full(usage.free_bytes, own.capacity, self._agreed.chunk_bytes)
-
-    def alarm(self) -> list[str]:
-        """Return a warning if the disk is full, otherwise an empty list."""
-        if self._reserve_released:
-            return [with_advice("the disk or quota of this node is full of other data", FREE_DISK())]
-        return ["this node has no free space for chunks; new chunks go to other nodes"] if self._full else []
-
-    async def run(self) -> None:
-        """Check the free space every second until cancelled."""
-        while True:
-            await self._clock.sleep(CHECK_INTERVAL_S)
-            await self.try_check()
-
-    async def try_check(self) -> None:
-        """Check the free space now, and log an error instead of raising it.
-
-        Call this before the node's first report: it allocates the disk reserve, which peers would otherwise count as
-        free space.
-        """
-        try:
-            await self.check()
-        except StoreError as error:
-            _log.warning("cannot read the free disk space: %s", error)
-
-    async def check(self) -> None:
-        """Adjust the disk reserve, check the free space, and record an event if the disk became full or has space
-        again.
-
-        Raises StoreError if the free space cannot be read.
-        """
-        self._reserve_released = not await asyncio.to_thread(self._reserve.adjust)
-        full = await self._is_full()
-        if full == self._full:
-            return
-        self._full = full
-        if full:
-            self._events.record("warning", "this node has no space left for chunks; new chunks go to other nodes")
-        else:
-            self._events.record("info", "this node has free space again and is fetching missing chunks")
-            await self._on_space_freed()
-
 
 SCRUB_PACE = 2.0  # at most a third of one core or disk, even after `scrub --now`
 
@@ -179,13 +103,26 @@ class ChunkService:
             fence=self.fence,
             on_damaged=self._damaged,
             on_missing=self._queue_missing_copy,
+            space=ReportedSpace(info.all_reports, lambda: self.agreed.chunk_bytes),
         )
         self.worker_pool = WorkerPool(context, state)
         self._add_workers()
         repair = self._repair_api()
         self.receive_notice = repair.handle_notice  # receives the repair notices that the leader addresses to itself
         self.handlers = (self.health_board, self._workers_api(), repair)
-        self.disk_space = DiskSpaceMonitor(context, reserve, store, self.agreed, self.hurry) if reserve else None
+        self.disk_space = (
+            None
+            if reserve is None
+            else DiskSpaceMonitor(
+                context,
+                info=info,
+                reserve=reserve,
+                store=store,
+                log_space=replica.space if replica else None,
+                agreed=self.agreed,
+                on_space_freed=self.hurry,
+            )
+        )
         if replica is not None:
             self.chunks.target_copies.use_catalog(replica.applier, replica.catalog)
             self.scrub.add_database_check(replica.catalog.check)
@@ -372,12 +309,8 @@ class ChunkService:
 
     def without_space(self) -> list[NodeId]:
         """Return the reachable nodes that are full, according to their reports."""
-        reports, chunk_bytes = self.reachable_reports(), self.agreed.chunk_bytes
-        return [
-            each.node
-            for each in self._members.layout.storing()
-            if each.node in reports and is_full(reports[each.node].free, each.capacity, chunk_bytes)
-        ]
+        full = self.chunks.space.full_nodes() & self.chunks.reachable()
+        return [each.node for each in self._members.layout.storing() if each.node in full]
 
     def reachable_reports(self) -> dict[NodeId, NodeReport]:
         """Return the latest report of this node and of each reachable peer."""

@@ -22,7 +22,7 @@ import msgspec
 from dfs_core.encoding.control_messages import Load
 from dfs_core.encoding.peer_messages import AskMembers, MembersKnown, NodeReport, ReportNode, ShareAddresses, Silence
 from dfs_core.errors import DfsError
-from dfs_core.limits import COPIES_DEFAULT, DOWN_AFTER_S, PING_INTERVAL_S
+from dfs_core.limits import COPIES_DEFAULT, DOWN_AFTER_S, MIB, PING_INTERVAL_S, RESERVE_BYTES_MIN
 from dfs_core.model.fullness import is_full
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.log.node_context import NodeContext
@@ -124,6 +124,7 @@ def _relevant(report: NodeReport) -> NodeReport:
         bytes=0,
         free=int(not is_full(report.free, report.capacity, report.chunk_bytes)),
         disk_free=0,
+        log_room=min(report.log_room, RESERVE_BYTES_MIN) // MIB,  # a small room must not be overestimated
         coming=0,
         left_over=0,
         held=0,

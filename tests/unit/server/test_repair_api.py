@@ -10,7 +10,7 @@ from dfs_core.encoding.control_messages import ChunkDamaged
 from dfs_core.errors import InvalidInput, KeyNotFound, NotFound, StoreError, VersionNotFound
 from dfs_core.limits import GIB, MIB
 from dfs_core.model.ids import Address
-from dfs_core.server.maintenance import chunk_worker_setup
+from dfs_core.server.maintenance import disk_space
 from dfs_core.store.durable_io import DiskReserve
 from tests.world import CHUNK, answer_when, recorded, status_when, until
 
@@ -209,7 +209,7 @@ async def test_a_full_disk_is_reported_until_there_is_enough_space_again(own_wor
         await until(lambda: len(looks) > seen + 1)
         return (await client.status()).alarms
 
-    monkeypatch.setattr(chunk_worker_setup, "CHECK_INTERVAL_S", 0.01)
+    monkeypatch.setattr(disk_space, "CHECK_INTERVAL_S", 0.01)
     monkeypatch.setattr(DiskReserve, "adjust", adjust)
     watcher = own_world.node.events.subscribe()
     assert await after_a_look() == []

@@ -93,7 +93,8 @@ def test_the_reserve_is_released_on_a_full_disk_and_allocated_again_later(tmp_pa
     assert kept.adjust()
     free[0] -= 1
     assert not kept.adjust()
-    assert not (tmp_path / RESERVE_NAME).exists()
+    assert not kept.adjust()
+    assert (tmp_path / RESERVE_NAME).stat().st_size == SIZE // 4, "kept for the log, in case the disk fills again"
     free[0] = 2 * SIZE  # what was given up is among it: taking it would fill the disk again
     assert not kept.adjust()
     free[0] += 1
@@ -126,8 +127,7 @@ def test_under_a_quota_the_reserve_is_released_when_a_write_is_refused(tmp_path,
     """The disk says that there is room, and the kernel refuses to give any."""
     kept = DiskReserve(tmp_path, SIZE)
     assert kept.adjust()
-    assert kept.release()
-    assert not kept.release()
+    assert [kept.release() for _ in range(6)] == [True] * 5 + [False]
     assert not (tmp_path / RESERVE_NAME).exists()
     looks = 1
     while not kept.adjust():
@@ -138,7 +138,8 @@ def test_under_a_quota_the_reserve_is_released_when_a_write_is_refused(tmp_path,
         os.write(file, b"as far as it went")
         raise OSError(errno.EDQUOT, "Disk quota exceeded")
 
-    kept.release()
+    while kept.release():
+        pass
     monkeypatch.setattr(disk_module.os, "posix_fallocate", exceeded)
     for _ in range(2 * looks):
         assert not kept.adjust()

@@ -1,0 +1,98 @@
+"""Watch the free space of a node's disk, and adapt the reserve file, the log and the catalog to it."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable
+
+from dfs_core.advice import FREE_DISK, with_advice
+from dfs_core.errors import StoreError
+from dfs_core.model.fullness import is_full
+from dfs_core.replication.log.node_context import NodeContext
+from dfs_core.server.api.settings import SharedSettings
+from dfs_core.server.api.status import NodeInfo
+from dfs_core.server.log_space import LogSpace
+from dfs_core.store.base import ChunkStore, Usage
+from dfs_core.store.durable_io import DiskReserve
+
+_log = logging.getLogger(__name__)
+
+CHECK_INTERVAL_S = 1.0
+
+
+class DiskSpaceMonitor:
+    """Monitor the free space for chunks, and report when the disk fills up or has space again.
+
+    A full disk does not stop the node: new chunks go to other nodes, and the log uses the reserve
+    (`model/fullness.py`). When space returns, missing copies are fetched without waiting for their backoff.
+    """
+
+    def __init__(
+        self,
+        context: NodeContext,
+        *,
+        info: NodeInfo,
+        reserve: DiskReserve,
+        store: ChunkStore,
+        log_space: LogSpace | None,
+        agreed: SharedSettings,
+        on_space_freed: Callable[[], Awaitable[None]],
+    ) -> None:
+        """`on_space_freed` is called when a full disk has free space again. A vault has no `log_space`."""
+        self._info, self._log_space = info, log_space
+        self._events, self._clock, self._context = context.events, context.clock, context
+        self._reserve, self._store, self._agreed, self._on_space_freed = reserve, store, agreed, on_space_freed
+        self._full = self._recorded_full = False
+
+    def _is_full(self, free_bytes: int, usage: Usage) -> bool:
+        """Return whether this node is full with `free_bytes`. A node that is not meant to store chunks never is."""
+        own = self._context.members.member(self._context.node)
+        if own is None:
+            return is_full(free_bytes, usage.capacity_bytes, self._agreed.chunk_bytes)
+        return own.stores_chunks and is_full(free_bytes, own.capacity, self._agreed.chunk_bytes)
+
+    def alarm(self) -> list[str]:
+        """Return a warning if the disk is full, otherwise an empty list."""
+        if self._info.crowded:
+            return [with_advice("the disk or quota of this node is full of other data", FREE_DISK())]
+        return ["this node has no free space for chunks; new chunks go to other nodes"] if self._full else []
+
+    async def run(self) -> None:
+        """Check the free space every second until cancelled."""
+        while True:
+            await self._clock.sleep(CHECK_INTERVAL_S)
+            await self.try_check()
+
+    async def try_check(self) -> None:
+        """Check the free space now, and log an error instead of raising it.
+
+        Call this before the node's first report: it allocates the disk reserve, which peers would otherwise count as
+        free space.
+        """
+        try:
+            await self.check()
+        except StoreError as error:
+            _log.warning("cannot read the free disk space: %s", error)
+
+    async def check(self) -> None:
+        """Adjust the disk reserve, check the free space, and record an event if the disk became full or has space
+        again.
+
+        Raises StoreError if the free space cannot be read.
+        """
+        self._info.crowded = not await asyncio.to_thread(self._reserve.adjust)
+        usage = await self._store.usage()
+        if self._log_space is not None:
+            self._info.log_room = await asyncio.to_thread(self._log_space.adjust, usage.capacity_bytes)
+        self._full = self._is_full(usage.free_bytes, usage)
+        # Hysteresis: deleting a single chunk, which repair replaces at once, is not worth two events and an audit.
+        full = self._is_full(usage.free_bytes * 2 // 3, usage) if self._recorded_full else self._full
+        if full == self._recorded_full:
+            return
+        self._recorded_full = full
+        if full:
+            self._events.record("warning", "this node has no space left for chunks; new chunks go to other nodes")
+        else:
+            self._events.record("info", "this node has free space again and is fetching missing chunks")
+            await self._on_space_freed()
