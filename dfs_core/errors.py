@@ -246,6 +246,7 @@ class NotAllowed(DfsError):
 LOSES_MAJORITY = "the cluster would lose its majority"  # part of a refusal to remove a node; force does not override it
 PORT_IN_USE = "another program uses that port"  # part of the error of a node that cannot listen
 NO_ROOM = "it has too little room"  # a node's failure reason in NotEnoughCopies; matched across releases
+LARGEST_RESERVATIONS = " (the largest: "  # precedes the keys of other uploads in a refusal for lack of space
 
 
 class NotEnoughCopies(DfsError):
@@ -267,6 +268,11 @@ class NotEnoughCopies(DfsError):
     def lacks_room(self) -> bool:
         """Whether any node failed for lack of free space. If so, retrying is pointless until space is freed."""
         return NO_ROOM in self.failures.values()
+
+    @property
+    def public_text(self) -> str:
+        """The message without the keys of other uploads, for a user who may not list the cluster's files."""
+        return str(self).partition(LARGEST_RESERVATIONS)[0]
 
 
 class NoMajority(DfsError):

@@ -312,6 +312,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
             "by node id, the number of files that the cluster lost in a forced recovery or a rollback, but that an old"
             " catalog of that node lists; `recovery lift` empties it"
         ),
+        "reservations": "the three largest reservations of uploads in progress: `key`, `bytes` and `node`",
         "unfinished_moves": (
             "the newest 32 folder moves that have not ended: `source`, `target`, `started_by` (a node's or operator's"
             " name), `started_ms` and `running` (false if the move was interrupted)"

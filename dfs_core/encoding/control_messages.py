@@ -13,7 +13,7 @@ from typing import Any
 import msgspec
 
 from dfs_core.encoding.message_base import CLIENTS, LOCAL, RECOVERY, ClientRequest, Done, Message
-from dfs_core.encoding.space_messages import HeldHere, Room
+from dfs_core.encoding.space_messages import HeldHere, Reservation, Room
 from dfs_core.model.file_version import VersionsLost
 
 # -- keys and files
@@ -700,6 +700,7 @@ class NodeStatus(Message, frozen=True, tag="node_status"):
     dead: int = -1  # deleted chunks that are still inside packs; not included in `bytes`
     metadata: int = -1  # log and catalog
     reserve: int = -1  # disk space that chunks must leave free
+    reservations: list[Reservation] = []  # the largest ones in the cluster
 
 
 class GetStatus(ClientRequest, frozen=True, tag="get_status"):

@@ -13,6 +13,7 @@ import msgspec
 
 from dfs_core.encoding.control_messages import Load
 from dfs_core.encoding.message_base import FULL, JOINER, NODES, OPERATOR, RECOVERY, Done, Message
+from dfs_core.encoding.space_messages import Reservation
 
 RawId = bytes  # for classes with a field called `bytes`
 PARTITION_SUM = struct.Struct(">H16sI")  # partition, digest of its addresses, number of chunks
@@ -549,6 +550,7 @@ class NodeReport(msgspec.Struct, frozen=True):
     disk_is_pool: bool = False  # `disk` is a ZFS pool, which may have more free space than `disk_free`
     log_room: int = -1  # bytes that may be added to its log and catalog (`model/fullness.py`); -1 if unknown
     crowded: bool = False  # other data has filled its disk or quota, so it has given up its reserve file
+    reservations: list[Reservation] = []  # the largest ones in `coming`; never sent to vaults, which must not see keys
 
 
 class ReportNode(Message, frozen=True, tag="report_node"):

@@ -31,6 +31,14 @@ class Room(msgspec.Struct, frozen=True):
     left_bytes: int = 0  # space that the other nodes will then have left, but that cannot be used
 
 
+class Reservation(msgspec.Struct, frozen=True):
+    """The space that an upload in progress has reserved and not yet used."""
+
+    key: str
+    bytes: int  # for one copy
+    node: str  # hex id of the node through which it is uploaded
+
+
 class RoomPromised(Message, frozen=True, tag="room_promised"):
     """The response to PromiseRoom: space is reserved for `size` bytes of a file."""
 

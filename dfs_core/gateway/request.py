@@ -330,10 +330,13 @@ def s3_error(error: DfsError) -> S3Error:
         return S3Error("InvalidArgument", str(error))
     if isinstance(error, Refused) and error.reason == "locked":
         return S3Error("AccessDenied", "Access Denied because object protected by object lock.")
-    if isinstance(error, StoreFull) or (isinstance(error, NotEnoughCopies) and error.lacks_room):
+    if isinstance(error, StoreFull):
         return S3Error("InsufficientStorage", str(error))
+    if isinstance(error, NotEnoughCopies) and error.lacks_room:
+        return S3Error("InsufficientStorage", error.public_text)
     if isinstance(error, ChunksCondemned | NoMajority | NotEnoughCopies | OutcomeUnknown | PeerError):
-        return S3Error("ServiceUnavailable", str(error), headers={"retry-after": "1"})
+        text = error.public_text if isinstance(error, NotEnoughCopies) else str(error)
+        return S3Error("ServiceUnavailable", text, headers={"retry-after": "1"})
     if error.code == "not_running":
         return S3Error("ServiceUnavailable", str(error), headers={"retry-after": "1"})
     return S3Error("InternalError", str(error))

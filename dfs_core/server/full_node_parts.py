@@ -41,6 +41,7 @@ from dfs_core.replication.workers.worker import Worker
 from dfs_core.server.api.bucket_config_guard import BucketGuard
 from dfs_core.server.api.file_transfers import Transfers
 from dfs_core.server.api.key_operations import KeyDescriber, Lookup
+from dfs_core.server.api.object_lock import ObjectLockApi
 from dfs_core.server.api.reservations import SpaceReservations
 from dfs_core.server.api.settings import SharedSettings
 from dfs_core.server.log_replica import LogReplica
@@ -72,6 +73,7 @@ class FullParts:
     reader: FileReader
     copier: FileCopier
     added_copies: AddedCopies
+    object_lock: ObjectLockApi
     lookup: Lookup
     describer: KeyDescriber
     levels: FeatureLevels
@@ -260,7 +262,8 @@ def build_full_parts(
     reservations = SpaceReservations(
         context,
         info.all_reports,
-        writer.is_stored,
+        writer.new_bytes,
+        replica.admission,
         reclaimer.make_room,
         partial(_aborted_upload_bytes, aborted_uploads, writer),
     )
@@ -275,7 +278,8 @@ def build_full_parts(
         replica=replica,
         writer=writer,
         reader=reader,
-        copier=FileCopier(reader=reader, writer=writer, added_copies=added_copies),
+        copier=FileCopier(reader=reader, writer=writer, added_copies=added_copies, admit=replica.admission.admit),
+        object_lock=ObjectLockApi(context, reader=reader, writer=writer, levels=levels),
         added_copies=added_copies,
         lookup=lookup,
         describer=describer,

@@ -13,7 +13,6 @@ from dfs_core.server.api.file_transfers import FilesApi
 from dfs_core.server.api.folder_moves import FolderMovesApi
 from dfs_core.server.api.key_operations import KeysApi
 from dfs_core.server.api.node_names import NamesApi
-from dfs_core.server.api.object_lock import ObjectLockApi
 from dfs_core.server.api.s3 import AccessApi, S3Api
 from dfs_core.server.api.settings import SettingsApi
 from dfs_core.server.api.status import StatusApi, redirect_to_full_node
@@ -90,7 +89,7 @@ async def build_dispatcher(parts: NodeParts, forwarded: Callable[[], tuple[str, 
 def _file_handlers(parts: NodeParts, full: FullParts) -> list[object]:
     """Return a full node's handlers for files, keys and versions."""
     context, writer, reader, lookup, levels = full.context, full.writer, full.reader, full.lookup, full.levels
-    object_lock = ObjectLockApi(context, reader=reader, writer=writer, levels=levels)
+    object_lock = full.object_lock
     folder_moves = FolderMovesApi(
         context, writer=writer, levels=levels, added_copies=full.added_copies, running=parts.local.info.moving
     )
@@ -170,7 +169,7 @@ def _cluster_handlers(parts: NodeParts, full: FullParts, meter: NodeSpaceMeter) 
             forbidden=lambda: full.recovery.gc_pause_reason,
         ),
         full.reclaimer,
-        FolderCopiesApi(context, levels),
+        FolderCopiesApi(context, full.added_copies, levels),
         ChunkImportApi(context, parts.chunk_service.chunks),
         *(full.reservations, full.aborted_uploads, full.gc, full.recovery, full.audit, full.replica),
         *([full.alerts] if full.alerts else []),

@@ -188,7 +188,12 @@ class Node:
         """
         writer, token, wall_ns = self.full.writer, self._environment.token, int(self._clock.wall() * 1e9)
         request = UploadRequest(check_key(key), VersionId(token(VersionId.size)), len(data), wall_ns, MODE_DEFAULT)
-        return await writer.store(request, BytesSource(data), lambda *_: None)
+        copies = await writer.chunks.target_copies.for_keys([request.key])
+        needed = writer.write_quorum(request, copies)
+        with self.full.reservations.for_upload(BytesSource(data), request, needed, copies) as source:
+            stored = await writer.store(request, source, source.track_progress(lambda *_: None))
+        await self.full.object_lock.lock_new(stored)
+        return stored
 
     async def retrieve(self, key: str, *, version: int = 0) -> bytes:
         """Return the content of `key`, verified against its hash. `version` 0 means the current version.

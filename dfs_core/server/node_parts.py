@@ -179,6 +179,7 @@ async def build_node_parts(
         pending=full.gc.pending if full else PendingFree,
         digests=full.catalog_digests if full else list,
         coming=full.reservations.reserved_bytes if full else int,
+        reservations=full.reservations.largest if full else list,
         left_over=full.aborted_upload_bytes if full else int,
         abandoned_files=full.recovery.abandoned_files.counts_by_node if full else dict,
         awaited=renewal.awaited if renewal else 0,

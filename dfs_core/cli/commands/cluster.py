@@ -92,6 +92,7 @@ def _show_status(found: NodeStatus) -> None:
             ("here", f"{chunks}, {format_size(found.bytes)} of {format_size(found.capacity)} offered"),
             *([("held", _held_text(found))] if found.held.chunks else []),
             ("free space", _free_space_text(found)),
+            *([("reserved", _reservations_text(found))] if found.reservations else []),
             ("data directory", found.data_dir),
         ]
     )
@@ -116,6 +117,14 @@ def _free_space_text(found: NodeStatus) -> str:
     copies = "all copies" if taking >= wanted else f"{taking} of {counted(wanted, 'copy')}"
     return (
         f"{here} on this node; the cluster has space for {format_size(found.room.free_bytes)} of files, with {copies}"
+    )
+
+
+def _reservations_text(found: NodeStatus) -> str:
+    names = {peer.node: peer.name for peer in found.peers}
+    return ", ".join(
+        f"{format_size(each.bytes)} for the upload of {printable(each.key)} on {names.get(each.node, each.node)}"
+        for each in found.reservations
     )
 
 

@@ -63,6 +63,14 @@ class AddedCopies:
             error.args = (with_advice(problem, FREE_SPACE()),)
             raise
 
+    async def surely_fits(self, size: int, copies: int) -> bool:
+        """Return whether files of `size` bytes would fit with `copies` copies even if none of them were stored yet."""
+        try:
+            await self._reserve(size, self._writer.write_quorum(copies=copies), copies)
+        except NotEnoughCopies:
+            return False
+        return True
+
     def _added_bytes(self, files: Iterable[tuple[Version, int]]) -> tuple[int, int]:
         """Return the disk space of the additional copies, and the highest number of copies. Does blocking I/O."""
         layout, added_bytes, highest = self._catalog.layout(), 0, 0

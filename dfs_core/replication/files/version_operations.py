@@ -35,6 +35,7 @@ from dfs_core.replication.files.copy_durability import AddedCopies
 from dfs_core.replication.files.reader import FileReader, OpenVersion
 from dfs_core.replication.files.writer import ByteSource, FileWriter, UploadRequest, refusal_error
 from dfs_core.replication.log.node_context import FullContext
+from dfs_core.replication.log.space_admission import CHUNK_BYTES
 
 REFER_BATCH_PAGES = 32  # manifest pages per log entry, which then has at most 6 MB
 
@@ -54,8 +55,16 @@ class _PendingPage(NamedTuple):
 class FileCopier:
     """Creates new versions from the chunks of existing ones, for copying, moving and composing files."""
 
-    def __init__(self, *, reader: FileReader, writer: FileWriter, added_copies: AddedCopies) -> None:
-        self._reader, self._writer, self._added_copies = reader, writer, added_copies
+    def __init__(
+        self,
+        *,
+        reader: FileReader,
+        writer: FileWriter,
+        added_copies: AddedCopies,
+        admit: Callable[[int], Awaitable[None]],
+    ) -> None:
+        """`admit` is `LogAdmission.admit`."""
+        self._reader, self._writer, self._added_copies, self._admit = reader, writer, added_copies, admit
 
     async def copy(
         self, source: OpenVersion, target: str, version_id: VersionId, *, move: bool, expects: int = -1
@@ -76,6 +85,8 @@ class FileCopier:
                 commit, source_key=version.key, source_version=version.number, moves=move, expects=expects
             )
 
+        if not (move and is_hidden(target)):  # that is a conditional deletion
+            await self._admit_pages([source])
         return await self._commit(request, source.head, [source], with_source)
 
     async def compose(self, request: UploadRequest, sources: Sequence[OpenVersion], progress: Progress) -> FileStored:
@@ -84,8 +95,14 @@ class FileCopier:
         `progress` is called with the number of bytes read for hashing. Raises InvalidInput if there are too many parts,
         and Refused if a source has been deleted. Other errors are those of `FileReader.stream` and `FileWriter.store`.
         """
+        await self._admit_pages(sources)
         head = await self._head(request, sources, progress)
         return await self._commit(request, head, sources, lambda commit: commit)
+
+    async def _admit_pages(self, sources: Sequence[OpenVersion]) -> None:
+        """Raise NotEnoughCopies unless the log has room for the manifest pages that precede the commit."""
+        if sum(source.head.pages for source in sources) > 1:
+            await self._admit(CHUNK_BYTES * sum(source.version.chunks for source in sources))
 
     async def _head(self, request: UploadRequest, sources: Sequence[OpenVersion], progress: Progress) -> Head:
         nonempty = [source for source in sources if source.head.size] or sources[:1]

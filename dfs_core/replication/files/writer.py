@@ -669,18 +669,27 @@ class FileWriter:
         cluster = self._context.cluster
         return seal(pad(buffer, length), secrets=self._secrets(), epoch=epoch, cluster_id=cluster, into=into)
 
-    async def is_stored(self, contents: Sequence[memoryview]) -> bool:
-        """Return whether the cluster probably has all of these file contents already.
+    async def new_bytes(self, contents: Sequence[memoryview], copies: int) -> int:
+        """Return how many bytes of these file contents the cluster does not store with `copies` copies yet.
 
-        Only the first chunk of each file is looked up in the catalog.
+        `copies` is 0 for the cluster's setting. This encrypts all contents, so call it only if they do not fit.
         """
+        return await asyncio.to_thread(self._new_bytes, contents, copies)
 
-        def addresses() -> list[bytes]:
-            first = [content[: self.chunk_size_for(len(content))] for content in contents]
-            return [self.seal_chunk(chunk, len(chunk), self.epoch).address.digest for chunk in first]
-
-        counts = await asyncio.to_thread(lambda: self._context.catalog.references(addresses()))
-        return all(counts.values())
+    def _new_bytes(self, contents: Sequence[memoryview], copies: int) -> int:
+        sizes: dict[bytes, int] = {}
+        for content in contents:
+            chunk_bytes = self.chunk_size_for(len(content))
+            for start in range(0, len(content), chunk_bytes):
+                chunk = content[start : start + chunk_bytes]  # a slice, so that padding overwrites nothing
+                sizes[self.seal_chunk(chunk, len(chunk), self.epoch).address.digest] = len(chunk)
+        catalog, target = self._context.catalog, self.chunks.layout().target_copies
+        counts, known = catalog.references(list(sizes)), catalog.copies_of(sizes)
+        return sum(
+            size
+            for address, size in sizes.items()
+            if not counts[address] or target(known.get(address, 0)) < target(copies)
+        )
 
     def finish_in_background(self, task: asyncio.Task[None]) -> None:
         """Keep `task` running after its upload has stopped waiting for it. `close` cancels it."""

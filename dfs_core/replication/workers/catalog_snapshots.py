@@ -21,7 +21,9 @@ the parity of a single chunk differs from that chunk.
 from __future__ import annotations
 
 import asyncio
+import shutil
 from collections.abc import Awaitable, Callable, Iterable, Sequence
+from contextlib import closing
 from io import BufferedReader
 from pathlib import Path
 from typing import BinaryIO, NamedTuple, Protocol
@@ -29,15 +31,28 @@ from typing import BinaryIO, NamedTuple, Protocol
 import msgspec
 from blake3 import blake3
 
+from dfs_core.advice import FREE_SPACE, with_advice
 from dfs_core.catalog.query import ClusterInfo, KeptSnapshot
+from dfs_core.catalog.schema import open_catalog
 from dfs_core.catalog.snapshot import SnapshotInfo, write_snapshot
 from dfs_core.crypto.identity import Identity
 from dfs_core.crypto.recovery import ROOT_BYTES_MAX, ROOT_OVERHEAD_BYTES, SnapshotPointer, open_root, seal_root
 from dfs_core.crypto.seal import open_chunk, open_manifest_part
 from dfs_core.crypto.secrets import ClusterSecrets
+from dfs_core.db.connection import translate_errors
+from dfs_core.db.page_usage import page_usage
+from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.encoding.commands import DropSnapshot, KeepSnapshot, ManifestPage
-from dfs_core.errors import DfsError, IntegrityError, InvalidInput, StoreError
-from dfs_core.limits import CHUNK_BYTES_MAX, KIB, PAGE_CHUNKS_MAX, SNAPSHOT_CHUNK_BYTES, SNAPSHOTS_KEPT
+from dfs_core.errors import DfsError, IntegrityError, InvalidInput, StoreError, StoreFull
+from dfs_core.limits import (
+    CHUNK_BYTES_MAX,
+    KIB,
+    PAGE_CHUNKS_MAX,
+    RESERVE_BYTES_MIN,
+    SNAPSHOT_CHUNK_BYTES,
+    SNAPSHOTS_KEPT,
+)
+from dfs_core.model.fullness import has_room, log_room
 from dfs_core.model.health import LatestSnapshot
 from dfs_core.model.ids import Address, ClusterId, NodeId, VersionId, split_addresses
 from dfs_core.model.manifest import ChunkRef, Page, decode_page
@@ -46,6 +61,7 @@ from dfs_core.replication.files.writer import FileWriter, Upload, UploadRequest
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.snapshot_pointers import PointerRegistry
 from dfs_core.replication.workers.worker import WorkerStats
+from dfs_core.util.format import format_size
 
 GROUP = 8
 
@@ -128,6 +144,17 @@ class _FileSource:
         return await asyncio.to_thread(self._file.readinto, buffer)
 
 
+def _write_copy(catalog: Path, target: Path) -> SnapshotInfo:
+    """Write a snapshot of `catalog` to `target`. Raises StoreFull if it would use the space for deletions."""
+    with closing(open_catalog(catalog)) as connection, translate_errors(catalog), translate_os_errors(catalog):
+        size_bytes = page_usage(connection, catalog).used_bytes
+        free_bytes = shutil.disk_usage(catalog.parent).free
+    if not has_room(log_room(free_bytes, RESERVE_BYTES_MIN, size_bytes, 0), size_bytes):
+        problem = f"the disk of {catalog.parent} has no room for a copy of the catalog ({format_size(size_bytes)})"
+        raise StoreFull(with_advice(problem, FREE_SPACE()))
+    return write_snapshot(catalog, target)
+
+
 class SnapshotMaker:
     """Creates catalog snapshots on a full node and stores them as chunks, one snapshot at a time."""
 
@@ -155,7 +182,7 @@ class SnapshotMaker:
         async with self._one_at_a_time:
             temp_path = self._data_dir / "tmp" / _TEMP_NAME
             try:
-                info = await asyncio.to_thread(write_snapshot, self._data_dir / "catalog.sqlite", temp_path)
+                info = await asyncio.to_thread(_write_copy, self._data_dir / "catalog.sqlite", temp_path)
                 with await asyncio.to_thread(temp_path.open, "rb") as file:
                     number = await self._store(info, file, used)
             finally:

@@ -473,7 +473,7 @@ class FilesApi(DownloadApi):
         async with self._transfers.running("store", store.key, store.size, exchange, cancelled) as transfer:
             copies = await self._writer.chunks.target_copies.for_keys([store.key])
             needed = self._writer.write_quorum(store, copies)
-            with self._reservations.for_upload(source, store.size, needed, copies) as reserved:
+            with self._reservations.for_upload(source, store, needed, copies) as reserved:
                 stored = await self._batcher.store(store, reserved, reserved.track_progress(transfer.moved))
                 if not store.attributes():
                     await self._object_lock.lock_new(stored)

@@ -3,7 +3,8 @@
 An upload reserves space before it reads its file. A stream of unknown size reserves again before each large section.
 The leader grants a reservation if it fits in the free space minus what other uploads still need. Every second, each
 node reports how much its uploads still need; the leader adds its own recent grants until the reports include them. A
-reservation therefore needs no release: it ends when its upload ends, or when its node disconnects or restarts.
+reservation therefore needs no release: it ends when its upload ends, or when its node disconnects or restarts. A slow
+upload keeps only a part of it (`reserved_source.py`).
 Reservations are advisory: without one, an upload that does not fit just fails later.
 
 Small uploads skip the request while there is plenty of free space. A node that cannot reach a leader, or whose leader
@@ -15,28 +16,36 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager, contextmanager
 from typing import NamedTuple
 
 from dfs_core.advice import FREE_SPACE, START, with_advice
 from dfs_core.encoding.peer_messages import NodeReport
-from dfs_core.encoding.space_messages import MakeRoom, PromiseRoom, RoomPromised
-from dfs_core.errors import NO_ROOM, NotAllowed, NotEnoughCopies, PeerError, PeerTooOld, StaleLayout
-from dfs_core.limits import CHUNK_BYTES_MAX, FILE_BYTES_MAX, INLINE_BYTES_MAX, MIB, REPORT_LAG_S
+from dfs_core.encoding.space_messages import MakeRoom, PromiseRoom, Reservation, RoomPromised
+from dfs_core.errors import (
+    LARGEST_RESERVATIONS,
+    NO_ROOM,
+    NotAllowed,
+    NotEnoughCopies,
+    PeerError,
+    PeerTooOld,
+    StaleLayout,
+)
+from dfs_core.limits import CHUNK_BYTES_MAX, FILE_BYTES_MAX, INLINE_BYTES_MAX, REPORT_LAG_S
 from dfs_core.model.capacity import CapacityEstimate, estimate_capacity
 from dfs_core.model.ids import NodeId
 from dfs_core.model.member import Member
-from dfs_core.replication.files.chunk_batch import Progress
-from dfs_core.replication.files.writer import ByteSource
+from dfs_core.replication.files.writer import ByteSource, UploadRequest
 from dfs_core.replication.log.node_context import FullContext
+from dfs_core.replication.log.space_admission import LogAdmission
 from dfs_core.server.api.dispatch import answers
+from dfs_core.server.api.reserved_source import ReservedSource, largest_reservations, reported_reservations
 from dfs_core.server.cluster_space import free_spaces, spaces_if_empty
 from dfs_core.transport.exchange import Exchange
 from dfs_core.util.format import format_size
 
 SMALL_UPLOAD_BYTES = CHUNK_BYTES_MAX  # up to this size, an upload contacts the leader only if space is low
-STREAM_RESERVATION_BYTES = 256 * MIB  # how much a stream of unknown size reserves at a time
 POLL_INTERVAL_S = 1.0  # the same as the interval of node reports
 WAIT_S = 3.0  # how long to wait before refusing an upload, in case something was just deleted
 CLEANUP_WAIT_S = 8.0  # the same, while the chunks of failed uploads are being deleted
@@ -66,18 +75,19 @@ class SpaceReservations:
         self,
         context: FullContext,
         reports: Callable[[], Mapping[NodeId, NodeReport]],
-        is_stored: Callable[[Sequence[memoryview]], Awaitable[bool]],
+        new_bytes: Callable[[Sequence[memoryview], int], Awaitable[int]],
+        admission: LogAdmission,
         reclaim_space: Callable[[NodeId], Awaitable[None]],
         left_over: Callable[[], int],
     ) -> None:
         """`reports()` returns the newest report of each node, including this one.
 
-        `is_stored(contents)` is `FileWriter.is_stored`. `reclaim_space(node)` deletes the chunks of this node's failed
-        uploads, and then sends `node` a fresh report. `left_over()` returns the current size of those chunks.
+        `new_bytes` is `FileWriter.new_bytes`. `reclaim_space(node)` deletes the chunks of this node's failed uploads,
+        and then sends `node` a fresh report. `left_over()` returns the current size of those chunks.
         """
         self._reclaim_space, self._left_over = reclaim_space, left_over
         self._context, self._reports, self._clock = context, reports, context.clock
-        self.is_stored = is_stored
+        self._new_bytes, self._admission = new_bytes, admission
         self._grants: list[_Grant] = []
         self._uploads: set[ReservedSource] = set()
         self._batch_bytes = 0  # bytes of the small files that are being uploaded in batches
@@ -93,6 +103,15 @@ class SpaceReservations:
             self._written.popleft()
         return sum(upload.left for upload in self._uploads) + self._batch_bytes + sum(size for _, size in self._written)
 
+    def largest(self) -> list[Reservation]:
+        """Return the largest reservations of this node's uploads."""
+        found = [Reservation(upload.key, upload.left, str(self._context.node)) for upload in self._uploads]
+        return largest_reservations(found)
+
+    async def new_bytes(self, contents: Sequence[memoryview], wanted: int) -> int:
+        """Return how many bytes of these files the cluster does not store with `wanted` copies yet."""
+        return await self._new_bytes(contents, wanted)
+
     def record_written(self, size: int) -> None:
         """Record that an upload has just written `size` bytes."""
         self._written.append((self._clock.now(), size))
@@ -100,13 +119,17 @@ class SpaceReservations:
     # -- requesting reservations
 
     @contextmanager
-    def for_upload(self, source: ByteSource, size: int, copies: int, wanted: int = 0) -> Iterator[ReservedSource]:
+    def for_upload(
+        self, source: ByteSource, request: UploadRequest, copies: int, wanted: int = 0
+    ) -> Iterator[ReservedSource]:
         """Wrap an upload's `source` so that space is reserved before it is read. The reservation ends with the block.
 
-        `size` is -1 if it is unknown. `copies` is the upload's write quorum, and `wanted` its target number of copies
-        (0 means the cluster's setting).
+        `copies` is the upload's write quorum, and `wanted` its target number of copies (0 means the cluster's setting).
+        Raises NotEnoughCopies if the log has no room for the commit.
         """
-        upload = ReservedSource(self, source, size, copies, wanted)
+        if not 0 <= request.size <= INLINE_BYTES_MAX:  # the commit is checked in any case, but only after the transfer
+            self._admission.check()
+        upload = ReservedSource(self, self._clock, source, request, copies, wanted)
         self._uploads.add(upload)
         try:
             yield upload
@@ -125,15 +148,18 @@ class SpaceReservations:
     async def for_batch(self, contents: Sequence[memoryview], copies: int, wanted: int = 0) -> AsyncIterator[None]:
         """Reserve space for a batch of small files for the duration of the block.
 
-        Raises NotEnoughCopies if they do not fit, unless the cluster already stores the content of all of them.
+        Raises NotEnoughCopies if the content that the cluster does not store yet does not fit.
         """
-        size = sum(map(len, contents))
-        try:
-            if size:
+        if size := sum(map(len, contents)):
+            self._admission.check()
+            try:
                 await self.reserve(size, copies, wanted)
-        except NotEnoughCopies:
-            if not await self.is_stored(contents):
-                raise
+            except NotEnoughCopies:
+                whole, size = size, await self.new_bytes(contents, wanted)
+                if size == whole:
+                    raise
+                if size:
+                    await self.request(size, copies, size, wanted)
         self._batch_bytes += size
         try:
             yield
@@ -284,8 +310,8 @@ class SpaceReservations:
         else:
             problem = f"{format_size(request.least)} do not fit{even}: {_names(full)} would be full, "
             problem += f"{format_size(missing)} more are needed"
-            if needed:
-                problem += f", and other uploads need {format_size(needed)}"
+        if needed:
+            problem += f", and other uploads need {format_size(needed)}{self._largest_text()}"
         unreachable = [
             each for each in sorted(layout.possible_holders - available) if not _is_draining(layout.member(each))
         ]
@@ -293,55 +319,11 @@ class SpaceReservations:
         error.args = (with_advice(problem, START(it=_names(unreachable)) if unreachable else "", FREE_SPACE()),)
         return error
 
-
-class ReservedSource:
-    """Wraps an upload's source, and reserves space in the cluster before the data is read."""
-
-    def __init__(
-        self, reservations: SpaceReservations, source: ByteSource, size: int, copies: int, wanted: int
-    ) -> None:
-        self._reservations, self._source, self._size, self._copies = reservations, source, size, copies
-        self._wanted = wanted
-        self._reserved = self._read = self._durable = 0
-
-    @property
-    def left(self) -> int:
-        """The bytes that are reserved but not yet durably stored."""
-        return max(0, self._reserved - self._durable)
-
-    def track_progress(self, progress: Progress) -> Progress:
-        """Wrap the upload's `progress` callback so that the reservation shrinks as bytes become durable."""
-
-        def moved(durable: int, holders: Collection[NodeId], copied: int) -> None:
-            self._durable += durable
-            self._reservations.record_written(durable)
-            progress(durable, holders, copied)
-
-        return moved
-
-    async def read_into(self, buffer: memoryview) -> int:
-        """Read the next bytes into `buffer`, after reserving space for them if necessary. Return how many were read.
-
-        Raises NotEnoughCopies if the rest of the upload does not fit.
-        """
-        if self._size > INLINE_BYTES_MAX and not self._reserved:
-            try:
-                await self._reservations.reserve(self._size, self._copies, self._wanted)
-            except NotEnoughCopies:  # content that is already stored needs no space; check the first chunk
-                count = await self._source.read_into(buffer)
-                if not await self._reservations.is_stored([buffer[:count]]):
-                    raise
-                self._reserved, self._read = self._size, count
-                return count
-            self._reserved = self._size
-        elif self._size < 0 and self._read + len(buffer) > self._reserved:
-            least, size = (
-                (SMALL_UPLOAD_BYTES, STREAM_RESERVATION_BYTES) if self._read else (len(buffer), SMALL_UPLOAD_BYTES)
-            )
-            self._reserved = self._read + await self._reservations.request(size, self._copies, least, self._wanted)
-        count = await self._source.read_into(buffer)
-        self._read += count
-        return count
+    def _largest_text(self) -> str:
+        """Return the part of a refusal that names the largest reservations in the cluster, or "" if there are none."""
+        largest = reported_reservations(self._reports(), self._available_nodes())
+        names = (f"{each.key!r} on {NodeId.parse(each.node).short}: {format_size(each.bytes)}" for each in largest)
+        return f"{LARGEST_RESERVATIONS}{', '.join(names)})" if largest else ""
 
 
 def _time_of(report: NodeReport | None) -> float:

@@ -37,7 +37,7 @@ from dfs_core.encoding.control_messages import (
 )
 from dfs_core.encoding.message_base import Message
 from dfs_core.encoding.peer_messages import CatalogDigest, Met, NodeReport, OperatorSeen, Silence
-from dfs_core.encoding.space_messages import HeldHere, Room
+from dfs_core.encoding.space_messages import HeldHere, Reservation, Room
 from dfs_core.errors import InvalidInput, NotFound, Refused
 from dfs_core.limits import BAN_S_MAX
 from dfs_core.model.fullness import is_full
@@ -51,6 +51,7 @@ from dfs_core.replication.log.node_context import FullContext, NodeContext
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.file_transfers import Transfers
 from dfs_core.server.api.node_names import NameRegistry
+from dfs_core.server.api.reserved_source import reported_reservations
 from dfs_core.server.api.settings import SharedSettings
 from dfs_core.server.api.unfinished_moves import MOVES_MAX, is_running
 from dfs_core.server.cluster_space import cluster_capacity
@@ -158,6 +159,7 @@ class StatusSource:
         pending: Callable[[], PendingFree],
         digests: Callable[[], list[CatalogDigest]],
         coming: Callable[[], int],
+        reservations: Callable[[], list[Reservation]] = list,
         left_over: Callable[[], int],
         abandoned_files: Callable[[], dict[NodeId, int]],
         awaited: int,
@@ -173,7 +175,7 @@ class StatusSource:
         - `awaited_voters()` returns the nodes that this node must reach before it votes.
         - Each function in `alarms` returns the problems of one part of the node.
         - `abandoned_files()` returns, by node, the number of lost files that its old catalogs list.
-        - `met_voters`, `digests`, `coming` and `left_over` supply these fields of NodeReport.
+        - `met_voters`, `digests`, `coming`, `reservations` and `left_over` supply these fields of NodeReport.
         """
         self._mesh, self._members, self._clock = context.peers, context.members, context.clock
         full = context if isinstance(context, FullContext) else None
@@ -182,7 +184,7 @@ class StatusSource:
         self._health, self._pending, self._awaited, self._witnessed = health, pending, awaited, witnessed
         self._met_voters, self._alarms, self._digests = met_voters, alarms, digests
         self._coming, self._left_over, self._abandoned_files = coming, left_over, abandoned_files
-        self._awaited_voters = awaited_voters
+        self._awaited_voters, self._reservations = awaited_voters, reservations
 
     @property
     def applied_index(self) -> int:
@@ -256,6 +258,7 @@ class StatusSource:
             chunk_bytes=self._agreed.chunk_bytes,
             log_room=info.log_room,
             crowded=info.crowded,
+            reservations=self._reservations(),
             waiting=sorted({folder.waits_on[:ADDRESS_LENGTH_MAX] for folder in info.folders if folder.waits_on})[
                 :FOLDERS_MAX
             ],
@@ -339,6 +342,7 @@ class StatusSource:
             folders=info.folders[:FOLDERS_MAX],
             held=HeldHere(info.hold_s, usage.held_chunks, usage.held_bytes),
             room=room,
+            reservations=reported_reservations(reports, self._mesh.alive() | {info.node}),
             unfinished_moves=self._unfinished(moves),
             abandoned_files={str(node): files for node, files in self._abandoned_files().items()},
             dead=usage.dead_bytes,

@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterator, Mapping
 
 from dfs_core.encoding.commands import SetCopies
 from dfs_core.encoding.message_base import Done
 from dfs_core.encoding.space_messages import ChooseCopies, CopiesListed, FolderCopies, ListCopies
 from dfs_core.errors import InvalidInput, Refused
-from dfs_core.limits import COPIES_MAX
+from dfs_core.limits import COPIES_MAX, LIST_PAGE_MAX
+from dfs_core.model.file_version import Version
+from dfs_core.model.folder_move import copies_at
 from dfs_core.model.ids import check_key, known_normal_form
 from dfs_core.model.layout import LEVEL_FOLDER_COPIES, LEVEL_QUORUM_AFTER_PURGE
+from dfs_core.replication.files.copy_durability import AddedCopies
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.api.dispatch import answers
@@ -22,7 +26,8 @@ ID_BYTES = 16
 class FolderCopiesApi:
     """Handles the requests to list and set the number of copies per folder. Each full node has one instance."""
 
-    def __init__(self, context: FullContext, levels: FeatureLevels) -> None:
+    def __init__(self, context: FullContext, added_copies: AddedCopies, levels: FeatureLevels) -> None:
+        self._added_copies = added_copies
         self._context, self._catalog, self._levels = context, context.catalog, levels
 
     @answers(ListCopies)
@@ -40,6 +45,7 @@ class FolderCopiesApi:
         path = await asyncio.to_thread(self._normal_form, request.path)
         chosen = await asyncio.to_thread(self._catalog.folder_copies)
         if request.copies or path in chosen:
+            await self._check_space(path, request.copies, chosen)
             await self._levels.raise_if_supported(LEVEL_QUORUM_AFTER_PURGE)
             await self._levels.require(LEVEL_FOLDER_COPIES)
             command = SetCopies(self._context.token(ID_BYTES), path, request.copies)
@@ -47,6 +53,27 @@ class FolderCopiesApi:
             if outcome.reason:
                 raise Refused(outcome.reason, outcome.text)
         await exchange.respond(Done())
+
+    async def _check_space(self, path: str, copies: int, chosen: Mapping[str, int]) -> None:
+        """Raise NotEnoughCopies if setting `path` to `copies` (0 to inherit) adds copies that do not fit."""
+        layout = self._context.members.layout
+        before = {"": layout.copies, **chosen}
+        after = {each: number for each, number in (before | {path: copies}).items() if number}
+        copies = copies_at(after, path)
+        if layout.target_copies(copies) <= layout.target_copies(copies_at(before, path)):
+            return
+        _, size = await asyncio.to_thread(self._size, path)
+        if size and not await self._added_copies.surely_fits(size, copies):  # the exact check reads every manifest
+            raised = (one for one in self._versions_at(path) if copies_at(after, one.key) > copies_at(before, one.key))
+            await self._added_copies.check_space(((one, copies) for one in raised), path)
+
+    def _versions_at(self, path: str) -> Iterator[Version]:
+        """Yield the file `path` and the files in the folder `path`. Does blocking I/O."""
+        yield from filter(None, [self._catalog.current(path)])
+        after = ""
+        while page := self._catalog.list(f"{path}/", after, LIST_PAGE_MAX):
+            yield from page
+            after = page[-1].key
 
     def _normal_form(self, path: str) -> str:
         """Return `path` spelled as the cluster stores it, in Unicode NFC or NFD. Does blocking I/O.

@@ -63,20 +63,25 @@ class Heartbeat:
         """
         self._peers.notify(node, ShareAddresses(self._address_book.to_share(), self._names.to_share()))
         if self._last is not None:
-            self._peers.notify(node, ReportNode(self._last))
+            self._send(node, self._last)
 
     async def send_report(self, node: NodeId) -> None:
         """Refresh this node's report now, and send it to `node` if that is a reachable peer."""
         report = await self._report()
         if node in self._peers.alive():
-            self._peers.notify(node, ReportNode(report))
+            self._send(node, report)
+
+    def _send(self, node: NodeId, report: NodeReport) -> None:
+        if report.reservations and not self._members.layout.has_role(node, "full"):  # a vault must not learn keys
+            report = msgspec.structs.replace(report, reservations=[])
+        self._peers.notify(node, ReportNode(report))
 
     async def run(self) -> None:
         """Send a report every second until cancelled."""
         while True:
             report = await self._report()
             for node in self._recipients(report):
-                self._peers.notify(node, ReportNode(report))
+                self._send(node, report)
             if not self._follows_log():
                 await self._poll_members()
             await self._clock.sleep(PING_INTERVAL_S)
@@ -126,6 +131,7 @@ def _relevant(report: NodeReport) -> NodeReport:
         disk_free=0,
         log_room=min(report.log_room, RESERVE_BYTES_MIN) // MIB,  # a small room must not be overestimated
         coming=0,
+        reservations=[],
         left_over=0,
         held=0,
         dead=0,

@@ -83,7 +83,10 @@ class Files:
         )
         self.told: list[tuple[int, frozenset[NodeId], int]] = []  # the progress reports of uploads
         self.copier = FileCopier(
-            reader=self.reader, writer=self.writer, added_copies=AddedCopies(self.catalog, self.writer, AsyncMock())
+            admit=AsyncMock(),
+            reader=self.reader,
+            writer=self.writer,
+            added_copies=AddedCopies(self.catalog, self.writer, AsyncMock()),
         )
         self.remover = KeyRemover(self.context, self.writer)
 

@@ -6,7 +6,7 @@ from unittest.mock import Mock
 import pytest
 
 from dfs_core.encoding.peer_messages import AskChunks
-from dfs_core.errors import ChunkNotFound, PeerError, PeerUnreachable, RemoteProtocolError, StoreFull
+from dfs_core.errors import ChunkNotFound, PeerError, PeerUnreachable, RemoteProtocolError, StoreError, StoreFull
 from dfs_core.limits import GIB, RESYNC_BACKOFF_S_MAX
 from dfs_core.model.ids import Address
 from dfs_core.replication.workers import resync as resync_module
@@ -98,7 +98,7 @@ async def test_tasks_that_a_full_disk_could_not_save_are_retried(bench, monkeypa
     await bench.stop()
     await bench.stores[ME].put(TEA, b"tea")
     bench.down.update([] if write == "failed" else [THIRD])
-    bench.failing[THIRD] = StoreFull("no room there")
+    bench.failing[THIRD] = StoreError("its disk fails")
     for holder in (OTHER, THIRD):
         bench.owed.add(TEA, holder)
     await bench.owed.flush()
