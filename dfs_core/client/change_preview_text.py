@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
 from dfs_core.util.format import counted, escaped, format_size
@@ -74,12 +74,19 @@ def _lost_files(found: LayoutPreviewed, files_max: int) -> list[Effect]:
     return [Effect("no copy", line, "bad") for line in lines]
 
 
-def changed_shares(found: LayoutPreviewed, named: Callable[[str], str]) -> list[Effect]:
-    """Describe each node whose share of the data would change, sorted by name. `named` maps a node id to its name."""
+def changed_shares(
+    found: LayoutPreviewed, named: Callable[[str], str], held: Mapping[str, int] | None = None
+) -> list[Effect]:
+    """Describe each node whose share of the data would change, sorted by name. `named` maps a node id to its name.
+
+    `held` has the bytes that nodes hold now, by id. They replace the earlier share, which excludes surplus copies.
+    """
+
+    def now(node: str, before: int) -> str:
+        return f"now: {format_size(held[node])}" if held and node in held else f"before: {format_size(before)}"
+
     return sorted(
-        Effect(
-            named(share.node), f"should hold {format_size(share.after)} (before: {format_size(share.before)})", "dim"
-        )
+        Effect(named(share.node), f"should hold {format_size(share.after)} ({now(share.node, share.before)})", "dim")
         for share in found.nodes
         if share.before != share.after
     )

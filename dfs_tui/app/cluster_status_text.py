@@ -95,7 +95,7 @@ def _state(view_model: ViewModel) -> list[Cell]:
 
 
 def _statistics(view_model: ViewModel) -> list[Cell]:
-    view, keys, now, glyphs = view_model.view, view_model.keys, view_model.now, view_model.glyphs
+    view, now, glyphs = view_model.view, view_model.now, view_model.glyphs
     rows = [row for row in node_rows(view) if row.state is not NodeState.UNMADE]
     up = sum(row.state in (NodeState.UP, NodeState.DRAINING) for row in rows)
     newest = view.freshest
@@ -106,11 +106,10 @@ def _statistics(view_model: ViewModel) -> list[Cell]:
     if newest is None:
         return cells
     figure: Tone = "" if view.connection is Connection.LIVE else "dim"
-    number = fmt.count(len(keys.entries)) if keys.entries or not keys.loading else ""
-    number += glyphs.ellipsis if keys.loading else ""
-    cells.append((("files ", "dim"), (number, figure)))
-    copies = "" if view.copies_chosen else f" x{newest.report.copies}"
-    cells.append(((fmt.size(keys.size_bytes), figure), (copies, "dim")))
+    if newest.report.role != "vault":  # a vault has no catalog
+        copies = "" if view.copies_chosen else f" x{newest.report.copies}"
+        cells.append((("files ", "dim"), (fmt.count(newest.report.keys), figure)))
+        cells.append(((fmt.size(newest.report.logical_bytes), figure), (copies, "dim")))
     moving = summarise(view_model.transfers.values(), now)
     if moving.active:
         cells.append(((f"{glyphs.store} ", "accent"), (fmt.rate(moving.store_rate), figure)))

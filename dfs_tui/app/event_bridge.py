@@ -255,7 +255,7 @@ class Bridge(ClusterData):
             changed = self.keys.apply([reset], wall_s)
         if changed:
             self.keys.refresh(wall_s)
-            if (reference := self.view.reference) is not None and not reference.copies_found:  # shown only then
+            if (newest := self.view.freshest) is not None and not newest.report.copies_found:  # shown only then
                 self.changes.observe(key_counts(self.keys.by_copies), now, quiet=self.keys.loading or loading)
         return changed
 

@@ -45,7 +45,7 @@ from dfs_tui.cluster.events import (
     WorkersReported,
 )
 from dfs_tui.cluster.events import TransferReported as ReportedTransfer
-from dfs_tui.cluster.shared_value_types import Level
+from dfs_tui.cluster.shared_value_types import ENDED, Level
 from dfs_tui.cluster.source import Clock, Emit
 
 WATCH_S = 0.5  # interval of status reports
@@ -53,6 +53,8 @@ QUIET_S = 2.0  # interval while nothing changes, as a heartbeat
 SILENCE_S = 5.0
 DIAL_S = 3.0
 BACKOFF_FIRST_S, BACKOFF_MAX_S = 0.5, 10.0
+UNREPORTED_S = 5.0  # after this long without a report, a running transfer is looked up in the node's status
+DROPPED_NOTE_S = 60.0  # minimum time between two log lines about dropped events
 NEVER = -1.0  # value of `retry_at` when no retry is planned
 DENIED = (NotAdmitted, NotAllowed, ConfigError)  # the operator certificate is missing or was rejected
 
@@ -90,6 +92,8 @@ class NodeLink:
         self._retry_requested = asyncio.Event()
         self._retries_stopped = asyncio.Event()
         self._has_history = False  # the first watch also fetches the events from before the dashboard started
+        self._running: dict[str, tuple[Transfer, float]] = {}  # the last report of each transfer, and its time
+        self._dropped_noted_at = float("-inf")
         self._dial = dial or (lambda: Client.connect(self.control, timeout_s=DIAL_S))
 
     async def run(self) -> None:
@@ -179,7 +183,7 @@ class NodeLink:
 
     async def _watch(self, client: Client) -> None:
         events = client.watch(WATCH_S, QUIET_S, recorded=not self._has_history)
-        self._has_history = True
+        self._has_history, self._running = True, {}
         missed = True  # worker changes may have been missed before the first event, or when events were dropped
         try:
             while True:
@@ -195,10 +199,31 @@ class NodeLink:
         finally:
             await events.aclose()
 
+    def _report_transfer(self, transfer: Transfer) -> None:
+        if transfer.state in ENDED:
+            self._running.pop(transfer.id, None)
+        else:
+            self._running[transfer.id] = transfer, self._clock.now()
+        self._emit(ReportedTransfer(self.name, transfer))
+
+    def _end_unreported(self, status: NodeStatus) -> None:
+        """Report the end of the transfers whose last event was dropped, which would otherwise seem to run forever."""
+        listed, now = {transfer.id: transfer for transfer in status.transfers}, self._clock.now()
+        for transfer, reported_at in list(self._running.values()):
+            if now - reported_at >= UNREPORTED_S:
+                unknown = replace(transfer, state="failed", error="it has ended, but the dashboard missed its result")
+                self._report_transfer(listed.get(transfer.id, unknown))
+
+    def _note_dropped(self) -> None:
+        if self._clock.now() - self._dropped_noted_at >= DROPPED_NOTE_S:
+            self._dropped_noted_at = self._clock.now()
+            self._emit(Noted(Level.INFO, "had too many events to send them all; lines may be missing here", self.name))
+
     def _handle_event(self, event: object) -> None:
         match event:
             case StatusReported(status=status):
                 self._emit(NodeReported(self.name, with_names(status, self._resolve_names)))
+                self._end_unreported(status)
                 self.has_catalog, self.leads = status.role != "vault", status.leader == status.node
                 if self.has_leader != bool(status.leader):
                     self.has_leader = bool(status.leader)
@@ -210,7 +235,7 @@ class NodeLink:
             ):
                 pass  # a folder marker, which is not shown as a file
             case TransferReported(transfer=transfer):
-                self._emit(ReportedTransfer(self.name, transfer))
+                self._report_transfer(transfer)
             case KeyChanged(entry=entry) if entry.removed:
                 self._emit(KeyRemoved(entry.key, entry.version))
             case KeyChanged(entry=entry):
@@ -220,6 +245,7 @@ class NodeLink:
                 self._emit(Noted(_LEVELS.get(event.level, Level.WARNING), text, self.name, event.wall_ms / 1000))
             case EventsDropped():
                 self._events_dropped()
+                self._note_dropped()
             case PeerConnected() | PeerLost():
                 self._nodes_changed()
             case _:

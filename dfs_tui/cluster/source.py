@@ -34,11 +34,14 @@ class NoResponse(SourceError):
     """No response arrived, so the node may or may not have carried out the request."""
 
 
+_SHORT_ID = re.compile(r"[0-9a-f]{12}")
 _LONG_ID = re.compile(r"\b([0-9a-f]{12})[0-9a-f]{52}\b")
 
 
 def with_names(text: str, names: Mapping[str, str]) -> str:
     """Return `text` with node ids replaced by names, and other long ids shortened. `names` maps ids to names."""
+    if not _SHORT_ID.search(text):  # most texts are empty, and each report has one for every peer
+        return text
     text = _LONG_ID.sub(r"\1", text)
     for node, name in names.items():
         text = text.replace(short_id(node), name)

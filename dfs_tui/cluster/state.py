@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from enum import StrEnum
+from functools import cached_property
 
 import msgspec
 from msgspec.structs import replace
@@ -19,6 +20,7 @@ from dfs_tui.cluster.shared_value_types import NOT_RUNNING, DrainReport, LocalNo
 from dfs_tui.widgets import format as fmt
 
 SETTLED_S = 2.0  # seconds of draining before a remaining time is shown
+OVERDUE_S = 2.8  # a node that has been silent for this long may be frozen, although its connection is still open
 SAFE = "empty: safe to remove"
 
 
@@ -108,7 +110,7 @@ class Connection(StrEnum):
     FAILED = "failed"  # the source has given up
 
 
-class ClusterView(msgspec.Struct, frozen=True):
+class ClusterView(msgspec.Struct, frozen=True, dict=True):
     """An immutable snapshot of what the dashboard knows about the cluster and its nodes."""
 
     label: str = ""
@@ -131,30 +133,33 @@ class ClusterView(msgspec.Struct, frozen=True):
         """The latest status report of each open connection."""
         return [found for name, found in self.reports.items() if self.is_up(name)]
 
-    @property
-    def freshest(self) -> ReceivedReport | None:
-        """The newest status report from an open connection, or from any connection if none is open."""
-        return max(self.live or self.reports.values(), key=lambda found: found.at, default=None)
-
-    @property
+    @cached_property
     def reference_link(self) -> str:
-        """The connection whose reports are the source of cluster-wide figures, or "" if there are no reports.
+        """The connection whose reports are the source of all cluster-wide figures, or "" if there are no reports.
 
-        It is the leader's if possible. The newest report would not do: a vault knows no files, and a node that has just
-        joined knows only some.
+        It is the leader's if possible. The newest report would not do: a vault knows no files, a node that has just
+        joined knows only some, and a node that is cut off knows an earlier state.
         """
+        newest_at = max((found.at for found in self.live), default=0.0)
 
-        def rank(link: str) -> tuple[bool, bool, bool, int, int]:
-            report = self.reports[link].report
+        def rank(link: str) -> tuple[float, ...]:
+            report, at = self.reports[link].report, self.reports[link].at
+            if not self.is_up(link) or at < newest_at - OVERDUE_S:
+                return self.is_up(link), False, report.role != "vault", at
             leads = report.leader == report.node
-            return self.is_up(link), report.role != "vault", bool(report.leader), report.term, leads
+            return True, True, report.role != "vault", bool(report.leader), report.term, leads, report.applied_index, at
 
         return max(self.reports, key=rank, default="")
 
     @property
+    def freshest(self) -> ReceivedReport | None:
+        """The report that knows the cluster's state best: that of `reference_link`. It is old if no node responds."""
+        return self.reports.get(self.reference_link)
+
+    @property
     def reference(self) -> NodeStatus | None:
-        """The latest report of `reference_link`. Its `keys` and `logical_bytes` are the cluster's totals."""
-        return self.reports[link].report if (link := self.reference_link) else None
+        """The status in `freshest`. Its `keys` and `logical_bytes` are the cluster's totals."""
+        return found.report if (found := self.freshest) is not None else None
 
     @property
     def leader(self) -> str:

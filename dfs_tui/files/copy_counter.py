@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from dfs_core.client import KeyEntry, NodeStatus
 from dfs_tui.cluster.events import CopiesCounted, CopiesReset
+from dfs_tui.cluster.shared_value_types import NOT_RUNNING
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.files.target_copies_lookup import TargetCopies
 
@@ -83,13 +84,15 @@ class CopyCounter:
             return None
         self._wake.set()
         report, reachable = view.reports[link].report, reachable_nodes(view.reports[link].report)
-        # The dashboard's own connection often notices the death of a node before the other nodes do.
-        nodes = (reachable, frozenset(name for name in view.reports if not view.is_up(name)))
+        # The dashboard often notices the death of a local node before the other nodes do.
+        silent = {found.report.node for name, found in view.reports.items() if not view.is_up(name)}
+        silent |= {local.node for local in view.local.values() if local.state in NOT_RUNNING}
+        nodes, disputed = (reachable, silent), any(node in silent for node, _ in reachable)
         if nodes != self._nodes:
             self._audited_from = now + AUDIT_S if self._nodes is not None else float("-inf")
             self._nodes = nodes
         audited = report.health_age_s >= 0 and view.reports[link].at - report.health_age_s >= self._audited_from
-        self._healthy = audited and report.health == "HEALTHY" and not report.under_chunks
+        self._healthy = audited and not disputed and report.health == "HEALTHY" and not report.under_chunks
         self._observe_activity(report, now)
         has_surplus = any(report.copies_found[report.copies + 1 :])
         basis = (nodes, self._healthy and (report.copies, view.copies_chosen, has_surplus, keys.listings))
@@ -97,7 +100,7 @@ class CopyCounter:
             return None
         self._basis = basis
         self._start_over()
-        inline = sum(role == "full" for _, role in reachable)
+        inline = -1 if disputed else sum(role == "full" for _, role in reachable)
         return CopiesReset(inline, report.copies, dict(view.copies_chosen)) if self._healthy else CopiesReset(inline)
 
     def _observe_activity(self, report: NodeStatus, now: float) -> None:
@@ -191,7 +194,7 @@ class CopyCounter:
                 return None
             self._sweep_after, self._sweep_all, self._next_sweep = "", self._next_sweep, None
         view, table = self._bridge.view, self._bridge.keys.entries
-        targets = TargetCopies(view.reference.copies if view.reference else 0, view.copies_chosen)
+        targets = TargetCopies(view.freshest.report.copies if view.freshest else 0, view.copies_chosen)
         rest = range(table.position_after(self._sweep_after), len(table))
         span = self._first_batch(
             chain.from_iterable(

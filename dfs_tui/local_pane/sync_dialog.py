@@ -132,6 +132,8 @@ class SyncDialog(ListDialog[tuple[SyncRequest, dict[str, int]]]):
         lines: list[Cell] = []
         if isinstance(self._preview, SyncPreview):
             notes = [cell(fmt.printable(text), "warn") for text in self._preview.notes[:NOTES_SHOWN]]
+            if (more := len(self._preview.notes) - NOTES_SHOWN) > 0:
+                notes.append(cell(f"and {fmt.plural(more, 'more warning')}", "warn"))
             lines += self.paragraphs(notes, self.size.width - 12)
         if self._steps:
             counts = Counter(step.act for step in self._steps.values())

@@ -340,6 +340,8 @@ async def synchronise(
             raise
         for text in (*watcher.notes, *watcher.problems)[:PROBLEMS_LOGGED_MAX]:
             bridge.note(Level.WARNING, text)
+        if (more := len(watcher.notes) + len(watcher.problems) - PROBLEMS_LOGGED_MAX) > 0:
+            bridge.note(Level.WARNING, f"{pair.shown}: {fmt.plural(more, 'more warning')} not logged")
         action.outcome = describe_steps(watcher.counts)
         action.message = f"{pair.shown}: {action.outcome} in {fmt.duration(time.monotonic() - began)}"
         if watcher.problems:

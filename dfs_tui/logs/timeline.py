@@ -14,6 +14,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
 import msgspec
+from msgspec.structs import replace
 
 from dfs_core.client import NodeStatus
 from dfs_tui.cluster.events import Noted
@@ -329,9 +330,7 @@ class Timeline:
         if report.lost_chunks:
             self._add_step("down", "bad", f"{fmt.plural(report.lost_chunks, 'chunk')} lost", once="lost")
         if report.repair.left and report.repair.rate > 0:
-            left = fmt.plural(report.repair.left, "copy")
-            size = fmt.size(report.repair.left_bytes)
-            self._add_step("repair", "accent", f"repair started: {left} to make ({size})", once="repair")
+            self._add_step("repair", "accent", "repair started", once="repair")
         if report.repair.left:
             names, others = node_names(view), [received.report for received in view.reports.values()]
             totals.note_slowest(
@@ -361,11 +360,14 @@ class Timeline:
         added.
         """
         incident = self.current
-        if incident is None or (once and once in incident.reported) or len(incident.steps) >= STEPS_MAX:
+        if incident is None or (once and once in incident.reported):
             return
         if once:
             incident.reported.add(once)
         incident.steps.append(IncidentStep(next(self._ids), self._now, self._wall_s, sign, tone, text))
+        if len(incident.steps) > STEPS_MAX:  # the first step and the latest ones matter most
+            omitted = replace(incident.steps[1], sign="dot", tone="dim", text="earlier steps are not kept")
+            incident.steps[1:3] = [omitted]
 
     def rows(self) -> Iterator[tuple[Incident, IncidentStep]]:
         """Yield every step with its incident: the newest incident first, and its steps in chronological order."""

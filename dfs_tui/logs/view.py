@@ -15,7 +15,7 @@ from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.state import ClusterView, node_names
 from dfs_tui.logs.action_history import ACTIVITY_COLUMNS, activity_cells, activity_empty
 from dfs_tui.logs.render import LogOptions, LogRows, line_of, log_empty
-from dfs_tui.logs.state import WINDOWS, EventLog
+from dfs_tui.logs.state import LINES_MAX, WINDOWS, EventLog
 from dfs_tui.logs.timeline import TIMELINE_LONG_COLUMNS, incident_step_cells, timeline_empty
 from dfs_tui.nodes.state import NAME_MAX, row_id
 from dfs_tui.widgets import format as fmt
@@ -102,7 +102,8 @@ class LogsPane(Pane):
         parts += [f"last {label}" for _, seconds, label in WINDOWS if seconds == log.window_s and seconds]
         if log.filter:
             parts.append("/" + fmt.clip(fmt.printable(log.filter.text), 30, view_model.glyphs.ellipsis))
-        return [*parts, f"{fmt.count(len(log.visible))} of {fmt.count(len(log.lines))}"]
+        newest = "the newest " if len(log.lines) >= LINES_MAX else ""
+        return [*parts, f"{fmt.count(len(log.visible))} of {newest}{fmt.count(len(log.lines))}"]
 
 
 class TimelinePane(Pane):

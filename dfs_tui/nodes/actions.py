@@ -325,7 +325,8 @@ class NodeActions(Controller):
             return [cell(f"Could not preview the change: {fmt.printable(result)}", "warn")]
         repair_rate = max((sample.repair for sample in self.bridge.view_model(self.glyphs).samples), default=0.0)
         shares = SHARES_MAX if self.app.size.height >= HEIGHT_FOR_SHARES else 0
-        return list(preview_lines(result, node_names(self.bridge.view), repair_rate, shares))
+        held = {row.node: row.size_bytes for row in node_rows(self.bridge.view) if row.size_bytes >= 0}
+        return list(preview_lines(result, node_names(self.bridge.view), repair_rate, shares, held))
 
     def _remaining_nodes_note(self, chosen: Sequence[NodeRow]) -> Text:
         """Return a note for the preview of several nodes, with a warning if too few nodes would remain.
@@ -414,7 +415,8 @@ class NodeActions(Controller):
         if row.safe:
             text.append(cell(f"It is {SAFE}.", "good"))
         elif row.state is NodeState.DRAINING:
-            text.append(f"{', '.join(filter(None, (f'{row.name} is draining', row.note)))}: wait until it is empty.")
+            # The progress is left to the node's row, because the text of a dialog does not change.
+            text.append(f"{row.name} is draining: wait until its row says '{SAFE}'.")
         else:
             text.append("It is safer to drain it first (D) and wait until it is empty.")
         text.append("Removal cannot be undone. It is refused if any chunk would be lost.")

@@ -208,11 +208,12 @@ def preview_lines(
     names: Mapping[str, str],
     recent_bytes_s: float = 0.0,
     shares_max: int = SHARES_MAX,
+    held: Mapping[str, int] | None = None,
 ) -> list[Cell]:
     """Return the lines that describe the effects of a previewed layout change.
 
     `recent_bytes_s` is the recent repair rate, used to estimate the duration. `shares_max` limits how many nodes are
-    listed with the amount that they would store.
+    listed with the amount that they would store. `held` has the bytes in the nodes' rows, by node id.
     """
     effects = effects_of(found)
     if found.moved_bytes and recent_bytes_s > 0:
@@ -220,7 +221,7 @@ def preview_lines(
             f"about {fmt.duration(found.moved_bytes / recent_bytes_s)} at the recent rate of {fmt.rate(recent_bytes_s)}"
         )
         effects.insert(1, Effect("takes", takes))
-    shares = changed_shares(found, lambda node: names.get(node, fmt.short_id(node)))
+    shares = changed_shares(found, lambda node: names.get(node, fmt.short_id(node)), held)
     effects += shares[:shares_max]
     if 0 < shares_max < len(shares):
         effects.append(Effect("", f"and {fmt.plural(len(shares) - shares_max, 'more node')}", "dim"))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from heapq import nsmallest
+from itertools import chain, islice
 from typing import TYPE_CHECKING
 
 from dfs_core.client import KeyEntry, NodeStatus
@@ -160,37 +160,44 @@ def limit_line(limit: int, *, changeable: bool, brackets: bool = True) -> list[C
 
 
 SHOWN_MAX = 200
-RESCAN_S = 1.0
 
 
 class UnderReplicatedKeys:
-    """Finds the under-replicated keys with the fewest copies. It scans all keys, so it runs at most once per second."""
+    """Finds the under-replicated keys with the fewest copies.
+
+    `count` is the number of all under-replicated keys, and `uncounted` that of the keys whose copies are not known.
+    """
 
     def __init__(self) -> None:
-        self.count = 0
+        self.count = self.uncounted = 0
         self._rows: list[str] = []
-        self._scanned_at = float("-inf")
+        self._basis: tuple[object, ...] = ()
 
     def rows(self, view_model: ViewModel) -> list[str]:
-        """Return up to `SHOWN_MAX` under-replicated keys, fewest copies first, and set `count` to their total
-        number.
-        """
-        wanted, every, newest = view_model.wanted, view_model.keys.entries, view_model.view.freshest
-        missing = any(number and 0 <= copies < wanted.usual for copies, number in view_model.keys.by_copies.items())
-        if wanted.chosen:  # with per-folder targets, only the leader's count tells without checking every key
-            missing = newest is not None and newest.report.under_chunks > 0
-        if not missing:
-            self.count, self._rows = 0, []
-        elif view_model.now - self._scanned_at >= RESCAN_S:
-            self._scanned_at = view_model.now
-            weak = [
-                (copies, at)
-                for part, number in wanted.parts(every, range(len(every)), wanted.borders(every))
-                for at, copies in zip(part, every.column("copies", part), strict=False)
-                if 0 <= copies < number
+        """Return up to `SHOWN_MAX` under-replicated keys, fewest copies first, and update the counts."""
+        index, wanted = view_model.keys, view_model.wanted
+        if self._basis != (index, index.changes, wanted):
+            self._basis, table = (index, index.changes, wanted), index.entries
+            parts = list(wanted.parts(table, range(len(table)), wanted.borders(table)))
+            found = [
+                (copies, part.start, part, keys)
+                for part, target in parts
+                for copies, keys in table.count_by_copies(part).items()
+                if copies < target
             ]
-            self.count, self._rows = len(weak), [every.name(at) for _, at in nsmallest(SHOWN_MAX, weak)]
-        return [key for key in self._rows if key in view_model.keys.entries]
+            self.uncounted = sum(keys for copies, *_, keys in found if copies < 0)
+            self.count = sum(keys for *_, keys in found) - self.uncounted
+            weak = (table.with_copies(range(n, n + 1), part) for n, _, part, _ in sorted(found) if n >= 0)
+            self._rows = list(map(table.name, islice(chain.from_iterable(weak), SHOWN_MAX)))
+        return self._rows
+
+    def summary(self, view_model: ViewModel) -> str:
+        """Return how many files have too few copies, and whether the list shows only some of them."""
+        if not self.count:
+            return ""
+        files = fmt.plural(self.count, "file")
+        files = f"at least {files}" if self.uncounted or view_model.keys.loading else files
+        return f"{len(self._rows)} of {files}" if len(self._rows) < self.count else files
 
 
 UNDER_REPLICATED_COLUMNS = (
@@ -208,6 +215,6 @@ def under_replicated_cells(entry: KeyEntry, wanted: int, glyphs: Glyphs, *, widt
         "key": cell(fmt.clip_middle(name, width, glyphs.ellipsis) if width else name),
         "=key": cell(name),
         "copies": charts.copies(entry.copies, wanted, glyphs),
-        "said": cell(f"{max(entry.copies, 0)} of {wanted}" if entry.copies < wanted else f"{glyphs.done} done", "dim"),
+        "said": cell(f"{entry.copies} of {wanted}", "dim"),
         "size": cell(fmt.size(entry.size), "dim"),
     }

@@ -34,8 +34,8 @@ def worker_rows(view: ClusterView) -> dict[str, tuple[str, WorkerStatus]]:
     found: list[tuple[str, str, WorkerStatus]] = []
     for link, workers in view.workers.items():
         received = view.reports.get(link)
-        if link not in view.links or received is None:
-            continue
+        if link not in view.links or received is None or (view.live and not view.is_up(link)):
+            continue  # the workers of a silent node are unknown; if all are silent, the whole table is marked as stale
         name = names.get(received.report.node, link)
         found += [(f"{link}/{worker.name}", name, worker) for worker in workers.values()]
     rank = {"busy": 0, "paused": 1, "stopped": 1, "idle": 3}

@@ -37,7 +37,7 @@ def list_under_replicated(
     """Fill `table` with the under-replicated keys, fewest copies first. Returns False if there are none."""
     rows, wanted, width = weak.rows(view_model), view_model.wanted, table.column_width("key")
     title = "Files with too few copies" if wanted.chosen else f"Files with fewer than {wanted.usual} copies"
-    table.set_title(title, fmt.plural(weak.count, "file") if weak.count else "")
+    table.set_title(title, weak.summary(view_model))
     entries = view_model.keys.entries
     table.set_rows(
         rows,
@@ -97,12 +97,17 @@ class RepairPane(Pane):
         )
         list_under_replicated(self.weak, self._under_replicated, view_model, [self._empty_text(view_model)])
 
-    @staticmethod
-    def _empty_text(view_model: ViewModel) -> Cell:
-        if not any(copies >= 0 for copies in view_model.keys.by_copies):
-            return cell("Copies have not been counted yet." if view_model.view.reports else "", "dim")
+    def _empty_text(self, view_model: ViewModel) -> Cell:
+        self._under_replicated.rows(view_model)
+        newest, uncounted = view_model.view.freshest, self._under_replicated.uncounted
+        if newest is None:
+            return ()
+        if uncounted or view_model.keys.loading:
+            return cell(f"Counting the copies of {fmt.plural(uncounted, 'file') if uncounted else 'files'} ...", "dim")
         enough = "enough" if view_model.wanted.chosen else str(view_model.copies_wanted)
-        return cell(f"Every file counted so far has {enough} copies.", "good")
+        if newest.report.under_chunks:
+            return cell(f"Every current file has {enough} copies. Old versions and deleted files may have fewer.")
+        return cell(f"Every file has {enough} copies.", "dim" if view_model.age_note else "good")
 
     @staticmethod
     def _copies(view_model: ViewModel) -> list[Cell]:
@@ -113,6 +118,6 @@ class RepairPane(Pane):
             return [cell("The leader has not counted the chunks yet.", "dim")]
         line = repair_summary(newest.report, view_model.glyphs)
         return [
-            *histogram(newest.report, view_model.glyphs, "", view_model.direction),
+            *histogram(newest.report, view_model.glyphs, "" if view_model.view.leader else "dim", view_model.direction),
             *([line, *outlook(view_model, brackets=False)] if line else []),
         ]

@@ -115,6 +115,9 @@ def side_by_side(current: Version, copy: Version) -> Iterator[Row]:
                 _line(old, start + number, end, tone),
                 _line(new, first + number, last, tone),
             )
+    rest = [max(len((one.text or "").splitlines()) - LINES_MAX, 0) for one in both]
+    if any(rest):
+        yield row(*(cell(f"{fmt.plural(lines, 'more line')} not compared" if lines else "", "warn") for lines in rest))
 
 
 def _describe(version: Version) -> str:

@@ -16,7 +16,6 @@ from urllib.parse import unquote, urlsplit
 import msgspec
 
 TEXT_MAX = 256 * 1024  # a longer paste is not a drop
-PATHS_MAX = 4096
 WORDS_MAX = 512  # words per unquoted line; `_greedy` takes quadratic time
 Exists = Callable[[str], bool]
 
@@ -34,7 +33,7 @@ def paths_in(text: str, exists: Exists, *, home: str = "") -> tuple[str, ...]:
     ):  # iTerm2 types a whole `cd` command when a directory is dropped with a modifier key
         for paths in _interpretations(typed, exists, home):
             if paths:
-                return tuple(dict.fromkeys(paths))[:PATHS_MAX]
+                return tuple(dict.fromkeys(paths))
     return ()
 
 

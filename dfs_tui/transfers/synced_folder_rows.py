@@ -17,7 +17,7 @@ def watched_folders(view: ClusterView) -> dict[str, WatchedFolder]:
     return {
         f"sync/{link}/{folder.key}/{folder.path}": folder
         for link, received in view.reports.items()
-        if link in view.links
+        if link in view.links and (view.is_up(link) or not view.live)  # a silent node may no longer be watching
         for folder in received.report.folders
     }
 

@@ -209,7 +209,9 @@ class VirtualTable(LazyStyles, CachedScrollView, BoxTitles):  # type: ignore[mis
         at_end = self.at_end
         ids, cells, empty = self._apply_filter((ids, cells, empty))
         resized = len(ids) != self._count  # the caller may pass the same list object with more rows
-        if self.sorts != "app" and self.ordering.column and len(ids) <= SORTED_MAX:
+        if self.sorts != "app" and self.ordering.column and len(ids) > SORTED_MAX:
+            self.ordering = Ordering()  # the header must not show an order that the rows do not have
+        elif self.sorts != "app" and self.ordering.column:
             ids = self.ordering.sort(ids, cells)
         self.ids, self._cells, self._empty = ids, cells, tuple(empty)
         self._count = len(ids)

@@ -111,7 +111,7 @@ async def screens(size):
                 await keep(name, drive)
             await _log(drive, keep)
             for number, name in enumerate(HOSTILE):
-                drive.app.bridge.receive(events.KeyStored(entry_of(name, number + 1, 100 << number, WALL_S, 3)))
+                _announce(drive, entry_of(name, number + 1, 100 << number, WALL_S, 3))
             drive.app.bridge.note(Level.ERROR, f"not stored: {HOSTILE[0]}")
             await drive.press("4")
             await _inspected(drive)
@@ -135,11 +135,16 @@ async def _large(drive, keep):
         await keep(name, drive)
 
 
+def _announce(drive, entry):
+    for event in drive.cluster.announce([entry]):
+        drive.app.bridge.receive(event)
+
+
 async def _local_pane(size, tree, keep):
     """Capture the local pane next to the cluster's folder of the same name, their comparison, and the sync dialog."""
     async with dashboard(size=size, keys=0, folders=True) as drive:
         for name in ("a b.raw", "sub/c.raw", "sub/d.raw", "theirs.txt"):
-            drive.app.bridge.receive(events.KeyStored(entry_of(f"pics/{name}", 1, 3000, WALL_S, 3)))
+            _announce(drive, entry_of(f"pics/{name}", 1, 3000, WALL_S, 3))
         drive.app.preferences.change(machine=str(tree))
         await drive.press("4")
         drive.app.folders.open("pics/")
@@ -274,7 +279,7 @@ async def _dialogs(drive, tree, keep):
 async def _conflicts(drive, tree, keep):
     """Capture the upload dialog when two of its keys exist already, one of them with a different size."""
     for name, size in (("a b.raw", 3000), ("sub/c.raw", 4000)):
-        drive.app.bridge.receive(events.KeyStored(entry_of(f"pics/{name}", 1, size, WALL_S, 3)))
+        _announce(drive, entry_of(f"pics/{name}", 1, size, WALL_S, 3))
     (tree / "new.raw").write_bytes(b"new" * 1000)
     drive.app.pump()
     await drive.paste(str(tree))

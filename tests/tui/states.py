@@ -60,13 +60,14 @@ async def states(size, keep, *, read_only=False):
     views = LAYOUTS if large and not read_only else VIEW_NAMES
     after = partial(_dashboard_after, size, read_only=read_only)
     page = tuple(entry_of(f"photos/{number:04}.raw", number + 1, 1 << 20, WALL_S, 3) for number in range(40))
-    async with after(*HEALTHY, events.KeysRestarted()) as drive:
+    filled = (events.NodeReported(name, report(name, files=len(page))) for name in IDS)
+    async with after(*HEALTHY, *filled, events.KeysRestarted()) as drive:
         await _keep_views(drive, keep, "loading", ("cluster", "keys"))
         drive.app.bridge.receive(events.KeysListed(page, complete=False))
         await _keep_views(drive, keep, "loading-some", ("keys",))
         drive.app.bridge.receive(events.KeysListed((), complete=True))
         drive.app.bridge.receive(events.LinkLost("n3", "silent for 5 s", drive.clock.now() + 4.0))
-        drive.app.bridge.receive(events.NodeReported("n1", report("n1", health="DEGRADED", n3="down")))
+        drive.app.bridge.receive(events.NodeReported("n1", report("n1", health="DEGRADED", files=40, n3="down")))
         await _keep_views(drive, keep, "partial", views)
         await _filtered(drive, keep)
         for name in IDS:

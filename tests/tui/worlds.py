@@ -43,7 +43,7 @@ def peers(seen_by, **liveness):
     )
 
 
-def report(name, *, leader=N1, health="HEALTHY", reasons=(), **liveness):
+def report(name, *, leader=N1, health="HEALTHY", reasons=(), files=0, **liveness):
     """Return the `NodeStatus` of node `name` in a cluster of three."""
     return status_of(
         node=IDS[name],
@@ -57,6 +57,8 @@ def report(name, *, leader=N1, health="HEALTHY", reasons=(), **liveness):
         reasons=reasons,
         copies=3,
         leader=leader,
+        keys=files,
+        logical_bytes=files << 20,
         chunks=100,
         size_bytes=5 << 20,
         capacity_bytes=100 << 30,

@@ -21,7 +21,6 @@ from dfs_tui.cluster.events import Noted
 from dfs_tui.cluster.shared_value_types import Level, LocalNode, ProcessState
 from dfs_tui.cluster.state import ClusterView, Connection, reduce
 from dfs_tui.files.render import keys_empty
-from dfs_tui.files.state import KeyIndex
 from dfs_tui.nodes.render import nodes_empty
 from dfs_tui.widgets import filter as filters
 from dfs_tui.widgets.cells import text_of
@@ -119,10 +118,14 @@ def test_the_vault_status_is_shown_as_a_sentence(vaults, words):
 
 
 def said_headline(view, now=1.0, width=120):
-    keys = KeyIndex()
-    keys.entries = dict.fromkeys(map(str, range(1204)), entry("a", 3))
-    keys.size_bytes, keys.loading = 6 << 30, False
-    return text_of(headline(picture_of(view, keys, now=now), width))
+    return text_of(headline(picture_of(view, now=now), width))
+
+
+def test_the_totals_are_those_of_the_leader_and_not_of_the_list_or_of_a_node_that_has_just_joined():
+    leader = replace(report("n1"), keys=1_000_000, logical_bytes=6 << 30)
+    view = reduce(healthy(), events.NodeReported("n1", leader), 1.0)
+    view = reduce(view, events.NodeReported("n3", replace(report("n3"), keys=7)), 2.0)
+    assert "files 1,000,000  6.00 GiB" in said_headline(view)
 
 
 @pytest.mark.parametrize("width", [60, 80, 100, 120, 200])

@@ -118,6 +118,7 @@ class GeneratedCluster:
     now: float = 0.0
     nodes: dict[str, GeneratedNode] = field(default_factory=dict)
     keys: dict[str, GeneratedKey] = field(default_factory=dict)
+    announced: list = field(default_factory=list)  # entries that count in the totals, but have no content or copies
     transfers: dict[str, GeneratedTransfer] = field(default_factory=dict)
     leader: str = ""
     repair_limit: int = 0  # bytes per second and node, or 0 for no limit
@@ -198,6 +199,12 @@ class GeneratedCluster:
         made = self.hold(key, found.size, found.stored_by)
         self._note(Level.INFO, f"restored {key}", self._first_up())
         return made
+
+    def announce(self, entries):
+        """Return the events that add `entries` to the list and to the totals of the nodes."""
+        self.announced += entries
+        repair = self.repair_progress.report(self.keys, self.now, begun=False)
+        return [*map(events.KeyStored, entries), *node_reports(self, random.Random(0), repair, moving=False)]
 
     def remove_node(self, name):
         """Remove a node permanently. Its copies are rebuilt on other nodes."""

@@ -189,7 +189,7 @@ async def test_the_commands_for_draining_and_undraining_are_distinct(drive):
     assert len(drive.app.screen_stack) == 1
     await drive.command("node rm n2")
     await drive.sees("Remove n2?")
-    assert "n2 is draining, " in drive.text
+    assert "n2 is draining: wait until" in drive.text
     assert "(D)" not in drive.text, "it would end the draining"
     await drive.press("escape")
     await drive.command("node undrain n2")

@@ -7,7 +7,6 @@ from dfs_tui.cluster.events import KeyStored, LocalNodesListed, NodeReported
 from dfs_tui.cluster.shared_value_types import ProcessState
 from dfs_tui.cluster.state import reduce
 from dfs_tui.repair.render import (
-    RESCAN_S,
     UnderReplicatedKeys,
     histogram,
     limit_line,
@@ -92,13 +91,13 @@ def test_keys_with_the_fewest_copies_come_first_and_uncounted_ones_are_omitted()
     index = index_of(*(entry_of(name, 1, 5, 0.0, copies) for name, copies in zip("abcd", (2, 1, 3, -1), strict=True)))
     weakest, picture = UnderReplicatedKeys(), picture_of(healthy(), index)
     assert weakest.rows(picture) == ["b", "a"]
-    assert weakest.count == 2
-    index.apply([KeyStored(entry_of("b", 1, 5, 0.0, 3))], WALL_S)
-    assert weakest.rows(picture) == ["b", "a"], "the list is looked for once a second only"
-    assert weakest.rows(replace(picture, now=picture.now + RESCAN_S)) == ["a"]
+    assert weakest.summary(picture) == "at least 2 files"
+    index.apply([KeyStored(entry_of(name, 1, 5, 0.0, 3)) for name in "bd"], WALL_S)
+    assert (weakest.rows(picture), weakest.summary(picture)) == (["a"], "1 file")
+    index.apply([KeyStored(entry_of(f"many/{number}", 1, 5, 0.0, 2)) for number in range(1000)], WALL_S)
+    assert (len(weakest.rows(picture)), weakest.summary(picture)) == (200, "200 of 1,001 files")
 
 
-def test_a_row_shows_its_copies_and_when_it_will_be_complete():
+def test_a_row_shows_its_copies():
     assert text_of(under_replicated_cells(entry_of("\x1b", 1, 5, 0.0, 1), 3, ASCII)["said"]) == "1 of 3"
-    assert text_of(under_replicated_cells(entry_of("\x1b", 1, 5, 0.0, 3), 3, ASCII)["said"]) == "+ done"
-    assert text_of(under_replicated_cells(entry_of("\x1b", 1, 5, 0.0, 3), 3, ASCII)["key"]) == "\\x1b"
+    assert text_of(under_replicated_cells(entry_of("\x1b", 1, 5, 0.0, 1), 3, ASCII)["key"]) == "\\x1b"

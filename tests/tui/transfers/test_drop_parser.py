@@ -11,7 +11,6 @@ from dfs_tui.transfers.drop_parser import (
     FAST_S,
     HOLD_S,
     OPENED_KEYS,
-    PATHS_MAX,
     TAIL_S,
     TEXT_MAX,
     BurstGuard,
@@ -93,9 +92,9 @@ def test_text_without_existing_paths_is_not_a_drop(text):
     assert found(text) == ()
 
 
-def test_the_size_of_a_drop_is_limited():
-    text = "\n".join(f"/n/{number}" for number in range(PATHS_MAX + 10))
-    assert len(paths_in(text, lambda path: path.startswith("/n/") and "\n" not in path)) == PATHS_MAX
+def test_a_drop_of_thousands_of_files_is_taken_whole():
+    text = "\n".join(f"/n/{number}" for number in range(5000))
+    assert len(paths_in(text, lambda path: path.startswith("/n/") and "\n" not in path)) == 5000
 
 
 names = st.text(st.characters(codec="utf-8", exclude_categories=("Cs", "Cc")), min_size=1, max_size=12).filter(
