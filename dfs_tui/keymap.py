@@ -30,6 +30,7 @@ BOARD = "recovery board"
 PAST = "past"  # mode of the Files view: it shows an earlier point in time, or deleted files
 TWO_PANES = "beside"  # mode of the Files view: the local file pane is open next to the cluster's files
 MACHINE = "machine"  # the local file pane has the focus, so only its own bindings work
+NEWEST = "newest"  # the list of the newest files on the Home view, which has its own marks
 USER_COMMANDS = "Your commands"  # help group of the commands from the user's settings
 RECONNECTING, UNCONNECTED = "reconnecting", "not connected"  # modes that any view can be in; see `overlay`
 _LOST = (RECONNECTING, UNCONNECTED)

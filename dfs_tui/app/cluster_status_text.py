@@ -1,4 +1,4 @@
-"""Render the cluster's status as text: the top line, the message line, the Health panel and the built-in tutorial."""
+"""Render the cluster's status as text: the top line, the message line and the built-in tutorial."""
 
 from __future__ import annotations
 
@@ -8,25 +8,16 @@ from collections.abc import Iterable
 import msgspec
 from rich.cells import cell_len
 
-from dfs_core.advice import ADD_VAULT
-from dfs_core.client import NodeStatus, UnfinishedMove
-from dfs_core.client.unfinished_move_text import finish_advice
 from dfs_tui.app.view_model import ViewModel
-from dfs_tui.cluster.empty_view_placeholders import brief
 from dfs_tui.cluster.events import Noted
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.state import Connection
+from dfs_tui.home.health import HEALTH_TONES
 from dfs_tui.logs.state import LEVELS
 from dfs_tui.nodes.state import GONE, UNRESPONSIVE, NodeState, is_creating_nodes, node_rows
-from dfs_tui.peers.render import describe_bans
-from dfs_tui.repair.render import BAR, bars, histogram, outlook, repair_lines
-from dfs_tui.repair.state import describe_paused
 from dfs_tui.transfers.state import summarise
-from dfs_tui.widgets import charts
 from dfs_tui.widgets import format as fmt
-from dfs_tui.widgets.cells import Cell, Glyphs, Span, Tone, cell, text_of, wrap_cell
-
-HEALTH_TONES: dict[str, Tone] = {"HEALTHY": "good", "DEGRADED": "warn", "AT RISK": "bad", "LOST": "bad"}
+from dfs_tui.widgets.cells import Cell, Glyphs, Span, Tone, cell, text_of
 
 
 def headline(view_model: ViewModel, width: int, *, frozen: bool = False) -> Cell:
@@ -55,15 +46,6 @@ def headline(view_model: ViewModel, width: int, *, frozen: bool = False) -> Cell
     return tuple(spans)
 
 
-def _is_starting(view_model: ViewModel) -> bool:
-    """Return whether nodes are starting normally, rather than after an outage.
-
-    During a normal start, a node that does not respond yet is not shown as a problem.
-    """
-    starting = any(row.state is NodeState.STARTING for row in node_rows(view_model.view))
-    return is_creating_nodes(view_model.view) or (starting and view_model.incident is None)
-
-
 def _state(view_model: ViewModel) -> list[Cell]:
     view, now, glyphs = view_model.view, view_model.now, view_model.glyphs
     match view.connection:
@@ -88,7 +70,7 @@ def _state(view_model: ViewModel) -> list[Cell]:
             newest = view.freshest
             health = newest.report.health if newest is not None else ""
             tone = HEALTH_TONES.get(health, "warn")
-            if tone != "good" and _is_starting(view_model):
+            if tone != "good" and view_model.starting:
                 return [((f"{glyphs.starting} STARTING", "accent"),)]
             sign = glyphs.up if tone == "good" else glyphs.attention
             return [((f"{sign} {health or 'UNKNOWN'}", tone),)]
@@ -225,154 +207,12 @@ class Guide(msgspec.Struct, frozen=True):
         return ((f" First minute {self.step}/{len(GUIDE_STEPS)} ", "accent"), (f" {text}", "strong"))
 
 
-_SPACE_BAR = 10
 # For each log level: the name of the glyph, the glyph's tone and the text's tone.
 _NOTICES: dict[Level, tuple[str, Tone, Tone]] = {
     Level.INFO: ("done", "good", ""),
     Level.WARNING: ("attention", "warn", "warn"),
     Level.ERROR: ("down", "bad", "bad"),
 }
-
-
-def status_lines(view_model: ViewModel, width: int, *, graph: bool = False) -> list[Cell]:
-    """Render the Health panel next to the node table. If `graph` is true, omit the throughput, which has its own
-    panel.
-    """
-    view = view_model.view
-    newest = view.freshest
-    quiet: Tone = "" if view.connection is Connection.LIVE else "dim"
-    if newest is None:
-        note = brief(view, "Details") or [cell("Shown as soon as a node answers.", "dim")]
-        return [part for line in note for part in wrap_cell(line, width)]
-    report = newest.report
-    lines: list[Cell] = []
-    more = view_model.glyphs.ellipsis
-    if report.reasons and _is_starting(view_model):
-        lines.append(cell("Nodes are starting.", quiet))
-    elif report.reasons:
-        for reason, most in zip(report.reasons, (3, 2, 2), strict=False):
-            lines += [cell(text, quiet or "warn") for text in fmt.wrap_to(reason, width, most, more)]
-    else:
-        lines.append(_copies_summary(view_model, report, quiet))
-    lines.append(())
-    lines += histogram(report, view_model.glyphs, quiet, view_model.direction) or _histogram(
-        view_model, report.copies, quiet
-    )
-    lines += repair_lines(report, view_model.glyphs)
-    if view_model.incident is not None:
-        lines += [part for line in outlook(view_model) for part in wrap_cell(line, width)]
-    lines.append(())
-    held, capacity = space_of(report)
-    if capacity > 0:
-        used: Cell = charts.bar(held / capacity, _SPACE_BAR, view_model.glyphs, quiet or "accent")
-        lines.append((("used      ", "dim"), *used, (f" {fmt.size(held)} / {fmt.size(capacity)}", quiet)))
-    if not graph:
-        lines += _throughput(view_model, width, quiet)
-    restrictions = (*describe_paused(view), *describe_bans(view))
-    lines += [cell(text, "warn") for note in restrictions for text in fmt.wrap_to(note, width, 2, more)]
-    for move in report.unfinished_moves:
-        if not move.running:
-            lines += [cell(text, "warn") for text in fmt.wrap(fmt.printable(_interrupted(move)), width)]
-    if report.damaged:
-        lines.append(cell(f"{fmt.plural(report.damaged, 'damaged copy', 'damaged copies')} quarantined", "warn"))
-    if view_model.guided:  # advice on vaults and the recovery sheet waits until the guide is finished
-        return lines
-    lines += [cell(text, "dim") for text in fmt.wrap_to(_vault_summary(report), width, 2, more)]
-    if not report.recovery_confirmed:
-        key = " (E)" if view_model.changeable else ""
-        lines += [cell(text, "warn") for text in fmt.wrap(f"Keep the recovery sheet safe{key}.", width)]
-    return lines
-
-
-def _interrupted(move: UnfinishedMove) -> str:
-    return f"The move of {move.source}/ was interrupted: {finish_advice(move.source, move.target)}."
-
-
-def _vault_summary(report: NodeStatus) -> str:
-    """Return a sentence on whether the vaults alone could restore the cluster, or "" if that is unknown.
-
-    `dfs-core status` gives the details.
-    """
-    vaults = report.vaults
-    if not vaults.text or (vaults.vaults and vaults.missing_chunks < 0):
-        return ""
-    if not vaults.vaults:
-        return f"No vault: a fire could destroy all copies. {ADD_VAULT()}"
-    answer = vaults.text.partition("; ")[0]
-    if vaults.restorable:
-        return f"Vaults alone can restore {answer.removeprefix('yes, ')}"
-    return f"Vaults alone cannot restore everything yet: {answer.removeprefix('no: ')}"
-
-
-def _copies_summary(view_model: ViewModel, report: NodeStatus, quiet: Tone) -> Cell:
-    """Render a sentence on how many keys are under-replicated.
-
-    If there are too many keys to count, or some folders have their own number of copies, the sentence counts chunks
-    instead. The leader always tracks that number.
-    """
-    counts, wanted = view_model.keys.by_copies, report.copies
-    if view_model.wanted.chosen and report.copies_found:
-        under_replicated = report.under_chunks
-        text = (
-            f"{fmt.plural(under_replicated, 'chunk')} under-replicated."
-            if under_replicated
-            else "Every file has its target number of copies."
-        )
-        return cell(text, (quiet or "warn") if under_replicated else quiet)
-    fewer = sum(number for copies, number in counts.items() if 0 <= copies < wanted)
-    if fewer:
-        verb = "has" if fewer == 1 else "have"
-        return cell(f"{fmt.plural(fewer, 'file')} {verb} fewer than {wanted} copies.", quiet or "warn")
-    if not counts:
-        return cell("Loading files ..." if view_model.keys.loading else "Nothing is stored yet.", quiet)
-    if counts.get(-1) and not report.copies_found:
-        return cell("Copies are being counted.", quiet)
-    if counts.get(-1):
-        fewer = sum(report.copies_found[:wanted])
-        verb = "has" if fewer == 1 else "have"
-        text = f"{fmt.plural(fewer, 'chunk')} {verb} fewer than" if fewer else "Every chunk has"
-        return cell(f"{text} {wanted} copies.", (quiet or "warn") if fewer else quiet)
-    return cell(f"Every file has {wanted} copies.", quiet)
-
-
-def _histogram(view_model: ViewModel, wanted: int, quiet: Tone) -> list[Cell]:
-    """Render a histogram of keys by number of copies, for use until the leader has counted the chunks."""
-    known = {copies: count for copies, count in view_model.keys.by_copies.items() if copies >= 0}
-    counts = {copies: count for copies, count in known.items() if copies < wanted}
-    counts[wanted] = sum(count for copies, count in known.items() if copies >= wanted)
-    glyphs, unknown = view_model.glyphs, view_model.keys.by_copies.get(-1, 0)
-    lines = bars(
-        counts, wanted, "file", glyphs, quiet, lambda number: view_model.direction(("keys", number)), unknown=unknown
-    )
-    dots = f"{glyphs.dot:<{BAR}}"
-    return [*lines, (("unknown   ", "dim"), (dots, "dim"), (f" {fmt.count(unknown)}", "dim"))] if unknown else lines
-
-
-def space_of(report: NodeStatus) -> tuple[int, int]:
-    """Return the cluster's used bytes and its capacity in bytes. A disk that nodes share counts once in the
-    capacity.
-    """
-    peers = [peer for peer in report.peers if peer.capacity > 0 and peer.member_state == "joined"]
-    if not peers:
-        return report.bytes, report.capacity
-    offered_bytes = report.room.offered_bytes or sum(peer.capacity for peer in peers)  # older nodes report none
-    return sum(max(peer.bytes, 0) for peer in peers), offered_bytes
-
-
-def _throughput(view_model: ViewModel, width: int, quiet: Tone) -> list[Cell]:
-    glyphs = view_model.glyphs
-    lines: list[Cell] = []
-    available = max(min(width - 16, 60), 8)
-    for sign, values in (
-        (glyphs.store, [sample.store for sample in view_model.samples]),
-        (glyphs.retrieve, [sample.retrieve for sample in view_model.samples]),
-    ):
-        now = values[-1] if values else 0.0
-        tone: Tone = "accent" if any(values) and not quiet else "dim"
-        drawn: list[Span] = [(f"{sign} ", "dim"), (charts.sparks(values, available, glyphs), tone)]
-        drawn.append((f" {fmt.rate(now)}", quiet))
-        lines.append(tuple(drawn))
-    return lines
 
 
 def banner(view_model: ViewModel) -> Cell:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dfs_core.client import NodeStatus
-from dfs_tui.app.cluster_status_text import HEALTH_TONES, space_of
+from dfs_tui.home.health import HEALTH_TONES, space_of
 from dfs_tui.app.view_model import ViewModel
 from dfs_tui.cluster.pane_base import Pane
 from dfs_tui.cluster.state import KnownCluster

@@ -48,6 +48,7 @@ from dfs_tui.keymap import (
     BOARD,
     DEFAULT_KEY_TABLE,
     MACHINE,
+    NEWEST,
     PAST,
     SIDE_VIEWS,
     TWO_PANES,
@@ -229,8 +230,10 @@ class DfsApp(App[None]):
 
     @property
     def list_name(self) -> str:
-        """The name of the view on screen, or MACHINE if the local file pane of the Files view has the focus."""
+        """The name of the view on screen, or MACHINE or NEWEST if that list of files has the focus."""
         view = self.view_name
+        if view == HOME_VIEW and self.pane.main_table().table == NEWEST:
+            return NEWEST
         on_machine = view == "keys" and self.pane.main_table() is self.local_pane.table
         return MACHINE if on_machine else view
 
@@ -240,7 +243,7 @@ class DfsApp(App[None]):
 
         Examples of modes are BOARD (a node outage), PAST (past or deleted files) and RECONNECTING.
         """
-        view = self.list_name
+        view = HOME_VIEW if self.list_name == NEWEST else self.list_name
         if view == BASE_VIEW[PAST] and self.bridge.past is not None:
             view = PAST
         elif view == BASE_VIEW[TWO_PANES] and self.local_pane.shown:
@@ -463,6 +466,9 @@ class DfsApp(App[None]):
                 self.enter("nodes", message.row)
             case "nodes":
                 self.nodes.edit_failed_node(message.row)
+            case "newest":
+                self.enter("keys")
+                self.folders.show(message.row)
             case "home-transfers":
                 self.enter("transfers", message.row)
             case "home-log":

@@ -24,7 +24,8 @@ from dfs_tui.files.copy_counter import CopyCounter
 from dfs_tui.files.key_backlog import KeyBacklog
 from dfs_tui.files.tasks import FileOperations
 from dfs_tui.files.undo import UndoStack
-from dfs_tui.keymap import MACHINE
+from dfs_tui.home.traffic import SAMPLE_S, SAMPLES
+from dfs_tui.keymap import MACHINE, NEWEST
 from dfs_tui.nodes.state import node_counts
 from dfs_tui.transfers.state import apply_event, fail_lost_transfers, summarise
 from dfs_tui.transfers.tasks import OwnTransfers
@@ -35,8 +36,6 @@ from dfs_tui.widgets.row_marks import Marks
 R = TypeVar("R")
 # These events are rare and the user is waiting for them, so they trigger an immediate redraw.
 URGENT = (events.LocalNodesListed, events.LinkOpened, events.LinkLost, events.SourceFailed)
-SAMPLES = 240
-SAMPLE_S = 0.5
 FROZEN_MAX = 200_000  # events that may queue up while the screen is frozen: forty seconds of a very busy cluster
 
 
@@ -86,7 +85,7 @@ class Bridge(ClusterData):
         self.own_transfers = OwnTransfers(self)
         nodes = Marks()  # shared with the home screen
         self.row_marks = {"keys": self.marks, "transfers": Marks(), "repair": Marks(), "peers": Marks()}
-        self.row_marks[MACHINE] = Marks()
+        self.row_marks |= {MACHINE: Marks(), NEWEST: Marks()}
         self.row_marks |= {"nodes": nodes, "cluster": nodes}
         self._notices: deque[events.Noted] = deque(maxlen=20)
         self.samples: deque[Sample] = deque(maxlen=SAMPLES)

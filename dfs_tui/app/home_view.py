@@ -1,162 +1,166 @@
-"""The Home view (shortcut 1), the home screen: nodes, health, transfers and events.
+"""The Home view (shortcut 1): health, the map of nodes, the newest files, transfers, traffic and events.
 
-While the cluster recovers from the loss of a node, the view becomes the recovery board, which shows the incident's
-timeline and the under-replicated keys.
+The boxes form one grid, so that their frames line up. While the cluster recovers from the loss of a node, the timeline
+of the incident and the under-replicated files take the places of the events and the storage.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 
+from rich.cells import cell_len
 from textual.app import ComposeResult
 from textual.containers import Container
+from textual.widget import Widget
 
-from dfs_tui.app.cluster_status_text import status_lines
 from dfs_tui.app.view_model import ViewModel
 from dfs_tui.cluster.empty_view_placeholders import brief
 from dfs_tui.cluster.pane_base import Pane
+from dfs_tui.cluster.state import Connection
+from dfs_tui.home.health import health_lines, health_tone, storage_lines
+from dfs_tui.home.layouts import CARDS_MAX, HEIGHT_MIN, height_for
+from dfs_tui.home.newest_files import NewestFiles
+from dfs_tui.home.node_map import NodeMap
+from dfs_tui.home.traffic import traffic_lines
 from dfs_tui.logs.render import HOME_LOG_COLUMNS, home_log_cells, log_empty
 from dfs_tui.logs.timeline import TIMELINE_COLUMNS, Incident, incident_step_cells
-from dfs_tui.nodes.load_graphs import BRIEF_LINES, brief_load_lines, height_for, load_lines, overload_summary
-from dfs_tui.nodes.render import NODE_COLUMNS
+from dfs_tui.nodes.load_graphs import overload_summary
 from dfs_tui.nodes.state import node_rows
-from dfs_tui.nodes.view import list_nodes
-from dfs_tui.repair.render import UNDER_REPLICATED_COLUMNS, UnderReplicatedKeys, outlook, repair_summary
+from dfs_tui.repair.render import UNDER_REPLICATED_COLUMNS, UnderReplicatedKeys
 from dfs_tui.repair.view import list_under_replicated
-from dfs_tui.transfers.render import TRANSFER_COLUMNS, counts, remaining_phrases, transfers_empty
-from dfs_tui.transfers.state import recent, summarise
+from dfs_tui.transfers.render import TRANSFER_COLUMNS, counts, remaining_phrases
+from dfs_tui.transfers.state import in_order, summarise
 from dfs_tui.transfers.view import list_transfers
 from dfs_tui.widgets import format as fmt
-from dfs_tui.widgets.cells import Cell, Tone
-from dfs_tui.widgets.charts import graph_lines
+from dfs_tui.widgets.cells import cell
 from dfs_tui.widgets.table import VirtualTable
 from dfs_tui.widgets.text_lines import BoxTitles, Lines
 
 LOG_LINES = 50
-_MARGIN = 3  # margin, in cells, on each side of the load lines below the node table
+TWO_COLUMNS_MIN = 76  # in a narrower pane, the map takes the whole width and the traffic is left out
+THREE_ROWS_MIN = 26  # a lower pane has no row for events and storage
+_ROW_MIN = 4  # a frame, a heading and one row
+
+
+def row_heights(height: int, nodes: int, *, three: bool) -> list[int]:
+    """Share `height` lines between two or three rows of boxes. The first row, which has the map, gets the most."""
+    below = 2 if three else 1
+    wanted = height * 11 // 20 if three else height - 6
+    if nodes > CARDS_MAX:
+        wanted = max(wanted, min(nodes + 3, height - 6 * below))
+    elif nodes:
+        wanted = max(wanted, height_for(nodes, HEIGHT_MIN + 1) + 2)
+    first = max(min(wanted, height - (_ROW_MIN + three) * below), _ROW_MIN)
+    rest = max(height - first, 0)
+    second = min(rest - _ROW_MIN, (rest * 4 // 7 + 1) // 2 * 2)  # even, so that the two graphs are equally high
+    return [first, second, rest - second] if three else [first, rest]
 
 
 class ClusterPane(Pane):
-    """The pane of the Home view, which is the dashboard's home screen."""
+    """The pane of the Home view."""
 
     view = "cluster"
     lists_nodes = True
+    table: NodeMap
 
     def __init__(self) -> None:
-        super().__init__(VirtualTable("home-nodes", NODE_COLUMNS, sorts="rows", noun="node"))
-        self.status = Lines("status", classes="panel")
-        self.repair_lines = Lines("heal")
-        self.load = Lines("load", classes="panel")
-        self.brief_load = Lines("load-brief")  # used when the screen is too small for the load panel
-        self.graph = Lines("graph", classes="panel")
+        super().__init__(NodeMap())
+        self.health = Lines("health")
+        self.files = NewestFiles()
         self.transfers = VirtualTable("home-transfers", TRANSFER_COLUMNS, follow="start", sorts="rows", noun="transfer")
-        self.weak = VirtualTable("home-weak", UNDER_REPLICATED_COLUMNS, sorts="rows", noun="file")
+        self.traffic = Lines("traffic", classes="panel")
         self.events = VirtualTable("home-log", HOME_LOG_COLUMNS, follow="start", noun="line")
+        self.storage = Lines("storage", classes="panel")
+        self.weak = VirtualTable("home-weak", UNDER_REPLICATED_COLUMNS, sorts="rows", noun="file")
+        self._grid = Container(
+            self.table, self.files, self.transfers, self.events, self.traffic, self.storage, self.weak, id="home-grid"
+        )
         self._weakest = UnderReplicatedKeys()
+        self._arrangement: object = None
 
     def compose(self) -> ComposeResult:
-        with Container(id="top"):
-            with Container(id="top-left"):
-                yield self.table
-                yield self.brief_load
-            yield self.status
-        yield self.repair_lines
-        yield self.load
-        with Container(id="middle"):
-            yield self.graph
-            yield self.events
-        with Container(id="bottom"):
-            yield self.transfers
-            yield self.weak
+        yield self.health
+        yield self._grid
 
     def boxes_with_node_data(self) -> tuple[Sequence[BoxTitles], Sequence[BoxTitles]]:
-        return (self.table, self.status, self.load, self.weak), ()
+        return (self.table, self.weak), (self.files, self.storage)
+
+    def main_table(self) -> VirtualTable:
+        """Return the list of files if it has the focus, otherwise the map of nodes."""
+        return self.files if self.screen.focused is self.files else self.table
+
+    def nodes_of(self, row: str) -> Sequence[str]:
+        return super().nodes_of(row) if self.main_table() is self.table else ()
+
+    def select_node(self, node: str) -> None:
+        self.table.select(node)
 
     def selected_transfer(self) -> str:
         return self.transfers.cursor_id if self.transfers.has_focus else ""
 
     def show(self, view_model: ViewModel) -> None:
-        self._show_nodes(view_model)
-        graph = bool(self.graph.size.width)
-        lines = status_lines(view_model, self.status.size.width, graph=graph) if self.status.size.width else []
-        self.status.set_title("Health")
-        self.status.set_lines(lines)
-        self._share_height(view_model, len(lines) + 2 if lines else 0)
-        self._show_repair(view_model)
-        if self.load.size.width:
-            self._show_load(view_model)
-        if graph:
-            self._show_graph(view_model)
-        self._show_transfers(view_model)
+        width, height = self.size
+        problems = health_lines(view_model, width - 2, max(height // 6, 1))
+        self.health.set_lines(problems)
+        for tone in ("warn", "bad"):
+            self.health.set_class(health_tone(view_model) == tone, f"-{tone}")
         incident = view_model.incident
+        weak = incident is not None and list_under_replicated(self.weak, self._weakest, view_model)
+        self._arrange(view_model, max(len(problems), 1), weak=weak)
+        self._show_nodes(view_model)
+        self.files.show(view_model)
+        self._show_transfers(view_model)
+        if self.traffic.display:
+            lines, period = traffic_lines(view_model, *self.traffic.size)
+            self.traffic.set_title("Traffic", period)
+            self.traffic.set_lines(lines)
+        if self.storage.display:
+            self.storage.set_title("Storage")
+            self.storage.set_lines(storage_lines(view_model, *self.storage.size))
         if incident is not None:
             self._show_incident(view_model, incident)
-        else:
+        elif self.events.display:
             self._show_events(view_model)
 
-    def _share_height(self, view_model: ViewModel, status_height: int) -> None:
-        """Set the height of the upper part of the pane to what its content needs, but at most half of the pane.
-
-        If the load has no panel of its own and there is space, it is shown below the node table. `status_height` is the
-        number of lines that the Health panel needs.
-        """
-        half, table = self.size.height // 2, self.table.full_height + 2
-        load: Sequence[Cell] = ()
-        if self.screen.has_class("-high") and not self.screen.has_class("-narrow") and table + BRIEF_LINES <= half:
-            rows, width = node_rows(view_model.view), self.table.outer_size.width - 2 * _MARGIN
-            load = brief_load_lines(rows, view_model.traffic.load, view_model.now, width, view_model.glyphs)
-        self.query_one("#top").styles.height = max(min(max(table + len(load), status_height), half), 6)
-        self.brief_load.set_class(bool(load), "-on")
-        self.brief_load.set_lines(load)
+    def _arrange(self, view_model: ViewModel, health_height: int, *, weak: bool) -> None:
+        """Choose the boxes that fit and the height of each row, and lay them out at once if that changes anything."""
+        width, height = self.size
+        three = height >= THREE_ROWS_MIN
+        running = any(not transfer.ended for transfer in view_model.transfers.values())
+        recovery = view_model.incident is not None and not running and not self.transfers.has_focus
+        second: Widget = self.events if recovery and not three else self.transfers
+        boxes: list[Widget] = [self.table, self.files, second]
+        if width >= TWO_COLUMNS_MIN:
+            boxes += [self.traffic, *((self.events, self.weak if weak else self.storage) if three else ())]
+        rows = row_heights(height - health_height, len(node_rows(view_model.view)), three=len(boxes) > 4)
+        if not height or (arrangement := (boxes, rows, health_height)) == self._arrangement:
+            return
+        self._arrangement = arrangement
+        self._grid.sort_children(key=lambda box: boxes.index(box) if box in boxes else len(boxes))
+        for box in self._grid.children:
+            box.display = box in boxes
+        self._grid.set_class(width < TWO_COLUMNS_MIN, "-stacked")
+        self._grid.styles.grid_rows = " ".join(map(str, rows))
+        self.health.styles.height = health_height
+        self.screen._refresh_layout()
 
     def _show_nodes(self, view_model: ViewModel) -> None:
-        rows, marked = list_nodes(self, view_model, NODE_COLUMNS)
-        here = sum(row.local and row.wish is None for row in rows.values())
-        full = "" if self.load.size.width else overload_summary(node_rows(view_model.view))
-        self.table.set_title("Nodes", marked or full or (f"{here} on this machine" if here else ""))
-
-    def _show_load(self, view_model: ViewModel) -> None:
         rows = node_rows(view_model.view)
-        self.load.set_title("Load", overload_summary(rows))
-        width, height = self.load.size.width, height_for(rows, self.size.height * 2 // 5)
-        self.load.styles.height = height + 2
-        self.load.set_lines(load_lines(rows, view_model.traffic.load, view_model.now, width, height, view_model.glyphs))
-
-    def _show_repair(self, view_model: ViewModel) -> None:
-        """List the under-replicated keys and, if the Health panel is hidden, summarise the repair progress."""
-        newest = view_model.view.freshest
-        lines: list[Cell] = []
-        if newest is not None and not self.status.size.width:
-            line = repair_summary(newest.report, view_model.glyphs)
-            lines = [line] if line else []
-            if view_model.incident is not None:
-                lines += outlook(view_model)
-        self.repair_lines.set_class(bool(lines), "-on")
-        self.repair_lines.styles.height = len(lines) or 1
-        self.repair_lines.set_lines([((" ", ""), *line) for line in lines])
-        shown = view_model.incident is not None and list_under_replicated(self.weak, self._weakest, view_model)
-        self.weak.set_class(shown, "-on")
-
-    def _show_graph(self, view_model: ViewModel) -> None:
-        repairing, samples = view_model.incident is not None, list(view_model.samples)
-        up = [sample.store + sample.retrieve if repairing else sample.store for sample in samples]
-        down = [sample.repair if repairing else sample.retrieve for sample in samples]
-        names = ("clients", "repair") if repairing else ("stored", "retrieved")
-        rates = [fmt.rate(values[-1]) if values else "" for values in (up, down)]
-        glyphs = view_model.glyphs
-        signs = (glyphs.store, glyphs.repair if repairing else glyphs.retrieve)
-        title = "   ".join(f"{sign} {name} {rate}" for sign, name, rate in zip(signs, names, rates, strict=True))
-        self.graph.set_title(f"Throughput  {title}")
-        tones: tuple[Tone, Tone] = ("accent", "warn" if repairing else "good")
-        self.graph.set_lines(graph_lines(up, down, *self.graph.size, glyphs, tones))
+        marked = self.show_marks(self.table, view_model, {row.id for row in rows})
+        live = view_model.view.connection is Connection.LIVE
+        connections = self.table.show(rows, view_model)
+        # A healthy cluster names the overload in its line of health.
+        full = overload_summary(rows) if live and health_tone(view_model) != "good" else ""
+        self.table.set_title("Cluster", marked or full or (connections if live else ""))
 
     def _show_transfers(self, view_model: ViewModel) -> None:
         summary = summarise(view_model.transfers.values(), view_model.now)
         parts = [*counts(summary), *remaining_phrases(summary)]
-        self.transfers.set_title("Transfers", f" {view_model.glyphs.dot} ".join(parts))
-        shown = recent(view_model.transfers.values(), view_model.now)
-        empty = brief(view_model.view, "Transfers") or transfers_empty(view_model)
-        list_transfers(self.transfers, view_model, shown, empty)
+        while cell_len(subtitle := f" {view_model.glyphs.dot} ".join(parts)) > max(self.transfers.size.width - 4, 0):
+            del parts[0]
+        self.transfers.set_title("Transfers", subtitle)
+        empty = brief(view_model.view, "Transfers") or [cell("No transfer is running.", "dim")]
+        list_transfers(self.transfers, view_model, in_order(view_model.transfers.values()), empty)
 
     def _show_events(self, view_model: ViewModel) -> None:
         lines = view_model.log.latest(LOG_LINES)

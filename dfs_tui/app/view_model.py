@@ -16,7 +16,7 @@ from dfs_tui.logs.action_history import Activity
 from dfs_tui.logs.state import EventLog
 from dfs_tui.logs.timeline import Incident, Timeline
 from dfs_tui.nodes.metrics_history import Traffic
-from dfs_tui.nodes.state import UNRESPONSIVE, NodeState, node_rows
+from dfs_tui.nodes.state import UNRESPONSIVE, NodeState, is_creating_nodes, node_rows
 from dfs_tui.transfers.state import Transfers
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Glyphs
@@ -124,6 +124,12 @@ class ViewModel(ClusterData):
         """The latest incident (a node outage), if it is still open or ended only recently. Otherwise None."""
         last = self.timeline.incidents[-1] if self.timeline.incidents else None
         return last if last is not None and (last.open or self.now - last.repaired_at < INCIDENT_SHOWN_S) else None
+
+    @property
+    def starting(self) -> bool:
+        """True if nodes are starting normally, rather than after an outage. Silent nodes are then no problem."""
+        starting = any(row.state is NodeState.STARTING for row in node_rows(self.view))
+        return is_creating_nodes(self.view) or (starting and self.incident is None)
 
     def direction(self, count: CounterId) -> int:
         """Return 1 if the counter has just risen, -1 if it has just fallen, and 0 otherwise."""

@@ -6,7 +6,7 @@ program is the cause.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from itertools import dropwhile, zip_longest
 
 import msgspec
@@ -17,7 +17,7 @@ from dfs_tui.nodes.metrics_history import LoadHistory
 from dfs_tui.nodes.state import GONE, NodeRow
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Glyphs, Span, Tone, cell
-from dfs_tui.widgets.charts import graph_rows
+from dfs_tui.widgets.charts import columns
 
 HIGH, FULL = 75, 90  # percent
 _GAP = 2
@@ -243,41 +243,10 @@ def load_lines(
             first = _tone(measure, machine.load)
             for at, (line, curve) in enumerate(zip(spans, curves, strict=True)):
                 label = labels[at] if at < len(labels) else ""
-                line += [(label.ljust(label_width), "dim" if at else first), curve, (" " * _GAP, "")]
+                line += [(label.ljust(label_width), "dim" if at else first), *curve, (" " * _GAP, "")]
         lines += map(tuple, spans)
         lines += [()] * blank
     return lines[:height]
-
-
-BRIEF_LINES = 5
-
-
-def brief_load_lines(
-    rows: Sequence[NodeRow], history: LoadHistory, now: float, width: int, glyphs: Glyphs
-) -> list[Cell]:
-    """Return compact load graphs in at most `BRIEF_LINES` lines, or an empty list if no node has reported its load.
-
-    A single machine gets four graphs side by side. Several machines are listed as in `load_lines`.
-    """
-    shown = [machine for machine in machines(rows) if machine.load.processor >= 0]
-    if len(shown) != 1:
-        return load_lines(rows, history, now, width, BRIEF_LINES, glyphs) if shown else []
-    load, slot_width = shown[0].load, width // len(MEASURES)
-    [samples] = _samples(shown, history, now, 2 * slot_width)
-    top = _network_scale([samples])
-    heads: list[Span] = []
-    lines: list[list[Span]] = [[] for _ in range(BRIEF_LINES - 1)]
-    for measure in MEASURES:
-        title = measure.title if slot_width >= _FULL_TITLE_WIDTH_MIN else measure.short
-        heads += [
-            (f"{title} ", "dim"),
-            (_format_value(measure, load).ljust(slot_width - len(title) - 1), _tone(measure, load)),
-        ]
-        for line, curve in zip(
-            lines, _curves(measure, samples, load, top, (slot_width - _GAP, len(lines)), glyphs), strict=True
-        ):
-            line += [curve, (" " * _GAP, "")]
-    return [tuple(heads), *map(tuple, lines)]
 
 
 def _names(machine: Machine, count: int, glyphs: Glyphs) -> list[Span]:
@@ -327,7 +296,7 @@ def node_load_lines(
         lines.append(
             ((measure.title.ljust(_LABEL_WIDTH + 1), "dim"), (current, "strong"), ("   ".join(["", *others]), "dim"))
         )
-        lines += [(curve,) for curve in _curves(measure, samples, row.load, top, (width, each - 1 - blank), glyphs)]
+        lines += _curves(measure, samples, row.load, top, (width, each - 1 - blank), glyphs)
         lines += [()] * blank
     return lines[:height]
 
@@ -362,18 +331,17 @@ def _network_scale(samples: Iterable[Sequence[Load]]) -> float:
 
 def _curves(
     measure: _Measure, samples: Sequence[Load], load: Load, top: float, size: tuple[int, int], glyphs: Glyphs
-) -> Iterator[Span]:
-    """Yield the lines of one graph, top line first. Percentage graphs are coloured by height.
+) -> list[Cell]:
+    """Return the lines of one graph, top line first. A percentage graph changes its colour near the limit.
 
     While there are few samples, each is stretched, so that the graph fills its width from the start.
     """
-    width, height = size
-    capacity = width if glyphs.box == "ascii" else 2 * width
-    values = [max(measure.value(each), 0.0) for each in samples[-capacity:]]
-    if 0 < len(values) < capacity:
-        values = [values[at * len(values) // capacity] for at in range(capacity)]
-    drawn = graph_rows(values, width, height, 100.0 if measure.is_share else top, glyphs)
-    for at, curve in enumerate(drawn):
-        reached = 100 * (height - at) / height if height > 1 else measure.value(load)
-        high: Tone = "bad" if reached > FULL else "warn" if reached > HIGH else "good"
-        yield curve, high if measure.is_share else "accent"
+    width = size[0]
+    values = [max(measure.value(each), 0.0) for each in samples[-width:]]
+    if 0 < len(values) < width:
+        values = [values[at * len(values) // width] for at in range(width)]
+    current = measure.value(load)
+    tone: Tone = (
+        "accent" if not measure.is_share else "bad" if current >= FULL else "warn" if current > HIGH else "calm"
+    )
+    return columns(values, size, 100.0 if measure.is_share else top, glyphs, tone)

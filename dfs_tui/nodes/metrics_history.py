@@ -9,13 +9,15 @@ from statistics import fmean
 import msgspec
 from msgspec.structs import replace
 
-from dfs_core.client import Load
+from dfs_core.client import Load, PeerStatus
 from dfs_core.util.rate_estimator import Rate
 from dfs_tui.cluster.state import ClusterView, ReceivedReport
 
 SAMPLE_S = 2.0  # the interval at which nodes measure their load
 SHOWN_S = 600.0  # no graph shows a longer history
 ROUND_TRIPS_MAX = 120
+FLOW_S = 1.5  # the shortest time over which the rate of a connection is measured
+FLOW_SHOWN_S = 4.0  # an older report says nothing about the present rate
 
 
 class NodeRates(msgspec.Struct, frozen=True):
@@ -63,6 +65,7 @@ class Traffic:
         self._last: dict[str, ReceivedReport] = {}
         self._round_trips: dict[tuple[str, str], deque[float]] = {}
         self._rates: dict[str, NodeRates] = {}
+        self._counters: dict[str, deque[tuple[float, dict[str, PeerStatus]]]] = {}  # recent reports, by node and peer
         self.load = LoadHistory()
 
     def observe(self, view: ClusterView) -> None:
@@ -74,6 +77,10 @@ class Traffic:
 
     def _record_report(self, received: ReceivedReport) -> None:
         report = received.report
+        counters = self._counters.setdefault(report.node, deque())
+        counters.append((received.at, {peer.node: peer for peer in report.peers}))
+        while len(counters) > 2 and counters[1][0] <= received.at - FLOW_S:
+            counters.popleft()
         for peer in report.peers:
             # A node's own report is fresher than its peers'
             if peer.liveness == "self" or peer.node not in self._rates:
@@ -88,6 +95,24 @@ class Traffic:
         else:
             taken = before.received.observe(received.at, report.stored_bytes)
             self._rates[report.node] = NodeRates(taken, before.sent.observe(received.at, report.served_bytes))
+
+    def flow(self, node: str, peer: str, now: float) -> tuple[float, float]:
+        """Return the bytes per second from `node` to `peer` and back (both node ids), or zeros if neither reports."""
+        if (measured := self._flow(node, peer, now)) is not None:
+            return measured
+        back, there = self._flow(peer, node, now) or (0.0, 0.0)
+        return there, back
+
+    def _flow(self, node: str, peer: str, now: float) -> tuple[float, float] | None:
+        counters = self._counters.get(node)
+        if not counters or now - counters[-1][0] > FLOW_SHOWN_S:
+            return None
+        (since, old), (until, new) = counters[0], counters[-1]
+        if until <= since or peer not in old or peer not in new:
+            return None
+        sent = new[peer].sent_bytes - old[peer].sent_bytes  # negative after a reconnection, which resets the counters
+        received = new[peer].received_bytes - old[peer].received_bytes
+        return max(sent, 0) / (until - since), max(received, 0) / (until - since)
 
     def round_trips(self, node: str, peer: str) -> Sequence[float]:
         """Return the recent round-trip times in ms that `node` reported to `peer` (both node ids), oldest first."""

@@ -21,28 +21,37 @@ from dfs_tui.widgets.cells import Cell, Column, Glyphs, MenuItem, Row, Span, Ton
 if TYPE_CHECKING:
     from dfs_tui.app.view_model import ViewModel
 
+FILL_WIDTH = 12
+# The table of the Home view, for more nodes than fit as cards. The map sets the width of the connection matrix.
 NODE_COLUMNS = (
-    Column("node", "NODE", 8),
+    Column("node", "NODE", 5),
     Column("state", "STATE", 10),
-    Column("address", "ADDRESS", 18, flex=1, priority=1),
-    Column("chunks", "CHUNKS ", 8, align="right"),  # the last cell is for the trend arrow
-    Column("bytes", "BYTES", 9, align="right"),
+    Column("fill", "USED", FILL_WIDTH, priority=1),
+    Column("links", "CONNECTIONS", 11),
+    Column("address", "ADDRESS", 15, flex=1, priority=4),
+    Column("chunks", "CHUNKS ", 8, align="right", priority=3),  # the last cell is for the trend arrow
+    Column("bytes", "BYTES", 9, align="right", priority=2),
     Column("free", "FREE", 9, align="right", priority=6),
-    Column("peers", "PEERS", 6, align="right", priority=2),
-    Column("role", "ROLE", 8, priority=3),
-    Column("up", "UP FOR", 9, align="right", priority=5),
-    Column("pid", "PID", 7, align="right", priority=7),
+    Column("peers", "PEERS", 6, align="right", priority=8),
+    Column("role", "ROLE", 8, priority=5),
+    Column("up", "UP FOR", 9, align="right", priority=7),
+    Column("pid", "PID", 7, align="right", priority=9),
 )
-# The full-width table adds load and rates. At 120 terminal columns, everything before the role fits.
+# The full-width table adds load and rates. At 120 terminal columns, everything up to the rates fits.
 NODE_COLUMNS_WIDE = (
-    *NODE_COLUMNS[:2],
+    Column("node", "NODE", 6),
+    Column("state", "STATE", 10),
     Column("address", "ADDRESS", 15, flex=1, priority=1),
-    *NODE_COLUMNS[3:-3],
+    Column("chunks", "CHUNKS ", 8, align="right"),
+    Column("bytes", "BYTES", 9, align="right"),
+    Column("fill", "USED", FILL_WIDTH, priority=9),
+    Column("free", "FREE", 9, align="right", priority=6),
+    Column("peers", "PEERS", 5, align="right", priority=2),
     Column("cpu", "CPU", 4, align="right", priority=3),
     Column("memory", "MEM", 4, align="right", priority=4),
     Column("disk", "DISK", 4, align="right", priority=5),
-    Column("taken", "IN/s", 7, align="right", priority=7),
-    Column("handed", "OUT/s", 7, align="right", priority=8),
+    Column("taken", "IN", 10, align="right", priority=7),
+    Column("handed", "OUT", 10, align="right", priority=8),
     Column("role", "ROLE", 8, priority=9),
     Column("rtt", "RTT ms", 6, align="right", priority=10),
     Column("up", "UP FOR", 9, align="right", priority=11),
@@ -92,11 +101,12 @@ def node_cells(
         "chunks": ((chunks, row_tone), (glyphs.trend(trend), "accent")),
         "=chunks": cell(chunks),
         "bytes": cell(fmt.size(row.size_bytes) if row.size_bytes >= 0 else glyphs.dash, row_tone),
+        "fill": fill_bar(row, FILL_WIDTH, glyphs),
         "free": cell("full", row_tone or "warn")
         if row.full
         else cell(fmt.size(row.free_bytes) if row.free_bytes > 0 else glyphs.dash, row_tone or "dim"),
         "peers": cell(f"{row.peers_up}/{row.peers}" if row.peers >= 0 else glyphs.dash, peers_tone),
-        "role": cell("leader" if row.leader else row.role, row_tone or "dim"),
+        "role": cell(row.duty or row.role, row_tone or "dim"),
         **_speed(row, rates, glyphs, row_tone),
         "up": cell(fmt.age(row.up_s) if row.up_s > 0 and row.state not in GONE else glyphs.dash, row_tone or "dim"),
         "pid": cell(str(row.pid) if row.pid and row.state not in GONE else glyphs.dash, "dim"),
@@ -104,6 +114,15 @@ def node_cells(
         "memory": _share(row.load.memory, glyphs, row_tone),
         "disk": _share(row.load.disk, glyphs, row_tone),
     }
+
+
+def fill_bar(row: NodeRow, width: int, glyphs: Glyphs) -> Cell:
+    """Return the bar for how full a node is. Space that other programs take on its disk does not count as free."""
+    total = row.size_bytes + row.free_bytes if row.free_bytes >= 0 else row.capacity_bytes
+    if row.size_bytes < 0 or row.capacity_bytes <= 0:
+        return cell(glyphs.dash, "dim")
+    share = row.size_bytes / total if total and not row.full else 1.0
+    return charts.fill(share, width, glyphs, "dim" if row.stale or row.state in GONE else "")
 
 
 def _share(percent: int, glyphs: Glyphs, row_tone: Tone) -> Cell:
@@ -121,7 +140,7 @@ def _speed(row: NodeRow, rates: NodeRates | None, glyphs: Glyphs, row_tone: Tone
 
 
 def _rate(per_s: float) -> Cell:
-    return cell(fmt.size_short(round(per_s)), "accent" if per_s >= 1 else "dim")
+    return cell(fmt.rate(per_s), "accent" if per_s >= 1 else "dim")
 
 
 def _address(row: NodeRow, row_tone: Tone, *, changeable: bool) -> Row:
@@ -158,7 +177,7 @@ def node_detail(row: NodeRow, view_model: ViewModel, load: str = "") -> list[Cel
     lines += _action_hints(row) if view_model.changeable else []
     lines += _detail_line("load", load)
     if row.capacity_bytes > 0 and row.size_bytes >= 0:
-        used = charts.bar(row.size_bytes / row.capacity_bytes, _BAR_WIDTH, glyphs)
+        used = fill_bar(row, _BAR_WIDTH, glyphs)
         text = f"  {fmt.size(row.size_bytes)} of {fmt.size(row.capacity_bytes)}, {fmt.size(row.free_bytes)} free"
         lines.append((("used      ", "dim"), *used, (text, "")))
     if row.chunks >= 0:

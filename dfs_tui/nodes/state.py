@@ -44,6 +44,7 @@ class NodeRow(msgspec.Struct, frozen=True):
     address: str = ""
     role: str = ""
     leader: bool = False
+    voter: bool = False
     local: bool = False
     chunks: int = -1
     size_bytes: int = -1
@@ -62,6 +63,13 @@ class NodeRow(msgspec.Struct, frozen=True):
     safe: bool = False  # it is fully drained and safe to remove
     stale: bool = False
     wish: NewNode | None = None  # the requested settings, if creating the node failed
+
+    @property
+    def duty(self) -> str:
+        """What sets the node apart from an ordinary full node: "leader", "witness" or "vault". Otherwise empty."""
+        if self.role == "vault":
+            return "witness" if self.voter else "vault"
+        return "leader" if self.leader else ""
 
 
 EDIT_HINT = "a edits it: "  # precedes the reason why creating a node failed, because the end of the row may be cut off
@@ -258,6 +266,7 @@ def _with_numbers(
     return replace(
         row,
         role=received.report.role if received is not None else peer.role if peer is not None else "",
+        voter=peer is not None and peer.voter,
         chunks=source.chunks,
         size_bytes=source.bytes,
         capacity_bytes=source.capacity,

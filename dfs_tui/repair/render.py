@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from itertools import chain, islice
 from typing import TYPE_CHECKING
 
@@ -17,61 +17,33 @@ if TYPE_CHECKING:
     from dfs_tui.app.view_model import ViewModel
 
 
-BAR = 14
 _BAR_SHORT = 8  # for 80-column screens, where the progress is a single line
 LIMIT_MIN, LIMIT_MAX = 1 << 20, 1 << 30  # range of the shortcuts [ and ]; a command can set other limits
 
 
-def histogram(report: NodeStatus, glyphs: Glyphs, quiet: Tone, trend: Callable[[CounterId], int]) -> list[Cell]:
-    """Return a bar chart of chunks by their number of copies, or an empty list if the leader has not counted them yet.
+def histogram(
+    report: NodeStatus, glyphs: Glyphs, quiet: Tone, trend: Callable[[CounterId], int], width: int
+) -> list[Cell]:
+    """Return a bar for each number of copies that any chunk has. Empty if the leader has not counted the chunks yet.
 
     `trend` returns the direction in which a counter last changed.
     """
     found, wanted = report.copies_found, report.copies
-    counts = {number: count for number, count in enumerate(found) if number < wanted} | {wanted: sum(found[wanted:])}
-    tone = quiet or ("" if report.under_chunks else "good")  # some folders may have a lower target than the default
-    return bars(counts, wanted, "chunk", glyphs, tone, lambda number: trend(("copies", number))) if found else []
-
-
-def bars(
-    counts: Mapping[int, int],
-    wanted: int,
-    noun: str,
-    glyphs: Glyphs,
-    quiet: Tone,
-    trend: Callable[[int], int],
-    *,
-    unknown: int = 0,
-) -> list[Cell]:
-    """Return a bar chart of how many chunks or keys have each number of copies, from `wanted` down to 0.
-
-    Each bar is a fraction of the total, which includes `unknown` items whose copies have not been counted. `trend`
-    returns the direction of the arrow for a number of copies.
-    """
-    total = max(sum(counts.values()) + unknown, 1)
+    counts = {wanted: sum(found[wanted:])} | dict(reversed([*enumerate(found[:wanted])]))
+    total = sum(counts.values())
+    text_width = len(fmt.plural(total, "chunk"))
     lines: list[Cell] = []
-    for number in range(wanted, -1, -1):
-        count = counts.get(number, 0)
-        name = "no copy" if number == 0 else f"{number} {'copy' if number == 1 else 'copies'}"
-        tone: Tone = quiet or ("good" if number == wanted else "bad" if number < 2 else "warn")
-        drawn: Cell = charts.bar(count / total, BAR, glyphs, tone) if count else ((f"{glyphs.dot:<{BAR}}", "dim"),)
-        arrow: Span = (f" {glyphs.trend(trend(number))}".rstrip(), "accent")
-        text = fmt.plural(count, noun) if number == wanted else fmt.count(count)
-        lines.append(((f"{name:<10}", "dim"), *drawn, (f" {text}", quiet if count else "dim"), arrow))
+    for number, count in counts.items():
+        if not count:
+            continue
+        name = "no copy" if number == 0 else fmt.plural(number, "copy", "copies")
+        enough = number == wanted or not report.under_chunks  # some folders may have a lower target than the default
+        tone: Tone = quiet or ("good" if enough else "bad" if number < 2 else "warn")
+        (done, _), (rest, _) = charts.bar(count / total, max(width - text_width - 12, _BAR_SHORT), glyphs)
+        amount: Span = (fmt.plural(count, "chunk").rjust(text_width), quiet)
+        arrow: Span = (f" {glyphs.trend(trend(('copies', number)))}", "accent")
+        lines.append(((f"{name:<10}", "dim"), (done, tone), (rest, "faint"), arrow, amount))
     return lines
-
-
-def repair_lines(report: NodeStatus, glyphs: Glyphs) -> list[Cell]:
-    """Return the repair progress bar with its rate and remaining time, or an empty list if nothing needs repair."""
-    repair = report.repair
-    if not repair.left:
-        return []
-    total = max(repair.total, repair.left)
-    done = total - repair.left
-    bar = charts.bar(min(done / total, 0.999), BAR, glyphs)
-    share = fmt.percent(done, total)
-    counts = f"{share:>4}  {fmt.count(repair.left)} left"
-    return [(("repairing ", "accent"), *bar, (f" {counts}", "")), (("          ", ""), (_progress_text(report), ""))]
 
 
 def repair_summary(report: NodeStatus, glyphs: Glyphs) -> Cell:

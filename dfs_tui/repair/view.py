@@ -109,8 +109,7 @@ class RepairPane(Pane):
             return cell(f"Every current file has {enough} copies. Old versions and deleted files may have fewer.")
         return cell(f"Every file has {enough} copies.", "dim" if view_model.age_note else "good")
 
-    @staticmethod
-    def _copies(view_model: ViewModel) -> list[Cell]:
+    def _copies(self, view_model: ViewModel) -> list[Cell]:
         newest = view_model.view.freshest
         if newest is None:
             return []
@@ -118,6 +117,6 @@ class RepairPane(Pane):
             return [cell("The leader has not counted the chunks yet.", "dim")]
         line = repair_summary(newest.report, view_model.glyphs)
         return [
-            *histogram(newest.report, view_model.glyphs, "" if view_model.view.leader else "dim", view_model.direction),
+            *histogram(newest.report, view_model.glyphs, "" if view_model.view.leader else "dim", view_model.direction, self.reach.size.width),
             *([line, *outlook(view_model, brackets=False)] if line else []),
         ]

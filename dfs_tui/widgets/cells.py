@@ -18,7 +18,7 @@ from rich.style import Style
 from dfs_tui.widgets.format import clip
 
 FileKind = Literal["folder", "image", "video", "audio", "archive", "document", "code"]
-Tone = Literal["", "strong", "dim", "good", "warn", "bad", "accent", FileKind]
+Tone = Literal["", "strong", "dim", "faint", "calm", "good", "warn", "bad", "accent", FileKind]
 SpanStyle = Tone | Style  # a literal Style only where the theme does not apply: images and highlighted code
 Span = tuple[str, SpanStyle]
 Cell = tuple[Span, ...]
@@ -208,7 +208,9 @@ class Glyphs:
     sort_down: str
     rose: str  # next to a number that has increased
     fell: str
+    linked: str  # a working connection in a matrix
     sparks: str  # eight heights, lowest first
+    arrows: str  # data that travels left, right, up and down
     box: str
 
     def trend(self, direction: int) -> str:
@@ -222,6 +224,7 @@ UNICODE = Glyphs(
     store="↑", retrieve="↓", repair="⟳", done="✓",
     mark="✔", chunk="▇", queued="·", ellipsis="…", dash="—", dot="·", into="→",
     crumb="▸", sort_up="▲", sort_down="▼", rose="▲", fell="▼", sparks="▁▂▃▄▅▆▇█", box="round",
+    linked="•", arrows="◄►▲▼",
 )  # fmt: skip
 ASCII = Glyphs(
     up="*", starting=":", suspect="?", down="X", stopped="o", leaving="%", attention="!", leader="L",
@@ -229,6 +232,7 @@ ASCII = Glyphs(
     store="^", retrieve="v", repair="~", done="+",
     mark="*", chunk="#", queued=".", ellipsis="..", dash="-", dot="-", into="->",
     crumb=">", sort_up="^", sort_down="v", rose="+", fell="-", sparks="_.:-=+*#", box="ascii",
+    linked="+", arrows="<>^v",
 )  # fmt: skip
 
 

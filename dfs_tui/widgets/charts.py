@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from itertools import groupby
 
-from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Glyphs, Span, Tone
 
 
@@ -17,6 +17,16 @@ def bar(share: float, width: int, glyphs: Glyphs, tone: Tone = "accent") -> Cell
     if share < 1:
         filled = min(filled, width - 1)
     return (glyphs.full * filled, tone), (glyphs.rest * (width - filled), "dim")
+
+
+def fill(share: float, width: int, glyphs: Glyphs, quiet: Tone = "") -> Cell:
+    """Return a bar and a percentage in `width` cells for how full something is. The colour warns when it is nearly
+    full, unless the tone `quiet` is given.
+    """
+    percent = "<1%" if 0 < share < 0.01 else f"{int(min(share, 1.0) * 100)}%"
+    tone: Tone = "bad" if share >= 0.95 else "warn" if share >= 0.85 else "good"
+    (done, _), (rest, _) = bar(share, max(width - max(len(percent), 3) - 1, 1), glyphs)
+    return (done, quiet or tone), (rest, "faint"), (f" {percent:>3}", quiet or ("dim" if tone == "good" else tone))
 
 
 def stacked_bar(shares: Sequence[tuple[float, str, Tone]], width: int, glyphs: Glyphs) -> Cell:
@@ -73,51 +83,28 @@ def sparks(values: Sequence[float], width: int, glyphs: Glyphs, min_scale: float
     return glyphs.sparks[0] * (width - len(shown)) + drawn
 
 
-_LEFT = (0x40, 0x04, 0x02, 0x01)  # Braille dots of the left column, from the bottom up
-_RIGHT = (0x80, 0x20, 0x10, 0x08)
-_STEPS = 4
-_LABEL = 9
+def columns(values: Sequence[float], size: tuple[int, int], top: float, glyphs: Glyphs, tone: Tone) -> list[Cell]:
+    """Return a graph of `size` (width, height) cells with one column per value, top line first, newest on the right.
 
-
-def _braille(left: tuple[int, ...], right: tuple[int, ...]) -> list[list[str]]:
-    """Build a table of Braille characters, indexed by the number of dots set in the left and the right column."""
-    codes = [[sum(left[:first]) + sum(right[:second]) for second in range(_STEPS + 1)] for first in range(_STEPS + 1)]
-    return [[chr(0x2800 + code) if code else " " for code in line] for line in codes]
-
-
-_UP, _DOWN = _braille(_LEFT, _RIGHT), _braille(_LEFT[::-1], _RIGHT[::-1])
-
-
-def graph_lines(
-    up: Sequence[float], down: Sequence[float], width: int, height: int, glyphs: Glyphs, tones: tuple[Tone, Tone]
-) -> list[Cell]:
-    """Return a mirrored graph of `height` lines: `up` grows upwards from the middle and `down` downwards, on one scale.
-
-    A Braille cell shows two samples side by side, each at one of four heights. In ASCII mode, a cell shows one sample.
+    The scale runs from 0 to `top`. A faint baseline shows where the values are 0 or missing.
     """
-    plot_width = max(width - _LABEL, 4)
-    upper = max((height + 1) // 2, 1)
-    lower = max(height - upper, 0)
-    top = _round_scale(max(max(up, default=0.0), max(down, default=0.0)))
-    lines: list[Cell] = []
-    for row in range(upper):
-        label = f"{fmt.size_short(int(top))}/s" if row == 0 else ""
-        drawn = _row(up, plot_width, upper, upper - 1 - row, top, glyphs, flipped=False)
-        lines.append(((f"{label:>{_LABEL - 1}} ", "dim"), (drawn, tones[0])))
-    for row in range(lower):
-        label = f"{fmt.size_short(int(top))}/s" if row == lower - 1 and lower > 1 else ""
-        drawn = _row(down, plot_width, lower, row, top, glyphs, flipped=True)
-        lines.append(((f"{label:>{_LABEL - 1}} ", "dim"), (drawn, tones[1])))
-    return lines
+    width, height = size
+    steps, shown = len(glyphs.sparks), values[-width:]
+    levels = [0] * (width - len(shown))
+    levels += [max(round(value / (top or 1) * height * steps), 1) if value > 0 else 0 for value in shown]
+    signs = f" {glyphs.sparks}"
+    lines: list[Cell] = [
+        (("".join([signs[min(max(level - row * steps, 0), steps)] for level in levels]), tone),)
+        for row in range(height - 1, 0, -1)
+    ]
+    base = tuple(
+        ("".join([signs[min(level, steps) or 1] for level in run]), tone if filled else "faint")
+        for filled, run in groupby(levels, bool)
+    )
+    return [*lines, base]
 
 
-def graph_rows(values: Sequence[float], width: int, height: int, top: float, glyphs: Glyphs) -> list[str]:
-    """Return a graph of `values` as `height` lines of text, top line first, on a scale from 0 to `top`."""
-    scale = top or 1.0
-    return [_row(values, width, height, row, scale, glyphs, flipped=False) for row in reversed(range(height))]
-
-
-def _round_scale(top: float) -> float:
+def round_scale(top: float) -> float:
     """Round `top` up to 1, 2, 5, 10 … KiB, MiB or GiB, so that the scale does not change with every sample."""
     if top <= 0:
         return 1 << 20
@@ -128,29 +115,3 @@ def _round_scale(top: float) -> float:
         if step * scale >= top:
             return step * scale
     return top
-
-
-def _row(values: Sequence[float], width: int, rows: int, row: int, top: float, glyphs: Glyphs, *, flipped: bool) -> str:
-    """Return one text line of a graph that is `rows` lines high. Row 0 is next to the baseline."""
-    plain = glyphs.box == "ascii"
-    per = 1 if plain else 2
-    shown = list(values)[-width * per :]
-    if not any(shown):
-        return " " * width
-    shown = [0.0] * (width * per - len(shown)) + shown
-    steps = [_filled(value, top, rows, row) for value in shown]
-    if plain:
-        return "".join(glyphs.full if step * 2 >= _STEPS else " " for step in steps)
-    cells = _DOWN if flipped else _UP
-    return "".join([cells[steps[at]][steps[at + 1]] for at in range(0, len(steps), 2)])
-
-
-def _filled(value: float, top: float, rows: int, row: int) -> int:
-    """Return the height of the bar for `value` within one text row of a graph, from 0 to 4 steps.
-
-    In the row next to the baseline (row 0), a positive value gets at least one step, so that it is visible.
-    """
-    if value <= 0:
-        return 0
-    filled = min(max(round(value / top * rows * _STEPS) - row * _STEPS, 0), _STEPS)
-    return max(filled, 1) if row == 0 else filled

@@ -14,6 +14,7 @@ NOUNS = {
     "peers": "connections",
     "keys": "files",
     "machine": "files",
+    "newest": "files",
     "transfers": "transfers",
     "repair": "workers",
 }

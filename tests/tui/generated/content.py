@@ -5,6 +5,7 @@ All randomness comes from a seeded generator, so the data is reproducible.
 
 import math
 from collections import deque
+from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
@@ -47,6 +48,7 @@ class GeneratedNode:
     paces: dict[str, float] = field(default_factory=dict)
     frozen_at: float = -1.0  # when its process was frozen, or -1 if it is not frozen
     bans: dict[str, float] = field(default_factory=dict)  # the end time of each ban, by node id
+    sent: Counter[str] = field(default_factory=Counter)  # bytes of chunks, by the name of the receiver
     step: str = ""  # the current step while the node is being created
 
 
@@ -319,6 +321,6 @@ def _peer(node, other, held, chunks, leads, now, rng, load):
         banned_s=banned_s,
         gateways=[GATEWAY] if other.name == "n1" and liveness in ("self", "up") else [],
         up_s=now - other.up_since if liveness == "up" else 0.0,
-        sent_bytes=int(now * rng.uniform(4000, 5000)),
-        received_bytes=int(now * rng.uniform(4000, 5000)),
+        sent_bytes=node.sent[other.name] + int(now * rng.uniform(4500, 4501)),
+        received_bytes=other.sent[node.name] + int(now * rng.uniform(4500, 4501)),
     )

@@ -1,0 +1,87 @@
+"""Render a node as a card: its name, state, fill level and, as far as the card's size allows, further figures."""
+
+from __future__ import annotations
+
+import msgspec
+from rich.cells import cell_len
+
+from dfs_tui.nodes.render import STATES, fill_bar
+from dfs_tui.nodes.state import GONE, NodeRow, NodeState
+from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.cells import Cell, Glyphs, Tone, cell, clip_cell, text_of
+
+_PADDED_MIN = 14  # a narrower card has no margin inside its border
+_BORDERS = {"round": "╭╮╰╯─│", "selected": "┏┓┗┛━┃", "ascii": "++++-|", "ascii selected": "++++=|"}
+
+
+class Card(msgspec.Struct, frozen=True):
+    """The lines of a card, including its border, and the tone of that border."""
+
+    lines: tuple[Cell, ...]
+    border: Tone
+
+
+def card(
+    row: NodeRow, size: tuple[int, int], glyphs: Glyphs, *, selected: bool, focused: bool, marked: bool = False
+) -> Card:
+    """Return the card of a node in `size` (width, height) cells. `focused` is true if the map has the focus."""
+    width, height = size
+    state_tone = STATES[row.state][1]
+    border: Tone = "accent" if selected and focused else "dim"
+    if state_tone in ("warn", "bad") and not row.stale:
+        border = state_tone
+    style = ("ascii selected" if selected else "ascii") if glyphs.box == "ascii" else "round"
+    top_left, top_right, bottom_left, bottom_right, level, upright = _BORDERS[
+        "selected" if selected and focused and style == "round" else style
+    ]
+
+    def edge(label: Cell, left: str, right: str) -> Cell:
+        rest = width - 2 - cell_len(text_of(label))
+        return (left + level * (rest // 2), border), *label, (level * (rest - rest // 2) + right, border)
+
+    margin = " " * (width >= _PADDED_MIN)
+    inner = width - 2 - 2 * len(margin)
+    lines = [edge(_title(row, width - 2, glyphs, selected=selected, marked=marked), top_left, top_right)]
+    for content in (*_contents(row, inner, height - 2, glyphs), *[()] * height)[: height - 2]:
+        clipped, used = clip_cell(content, inner, glyphs.ellipsis)
+        lines.append(((upright + margin, border), *clipped, (" " * (inner - used) + margin + upright, border)))
+    role = row.duty if row.duty != "leader" or height > 4 else ""
+    lines.append(edge(cell(f" {role} ", "dim") if role else (), bottom_left, bottom_right))
+    return Card(tuple(lines), border)
+
+
+def _title(row: NodeRow, width: int, glyphs: Glyphs, *, selected: bool, marked: bool) -> Cell:
+    cursor, mark = f"{glyphs.cursor} " * selected, f"{glyphs.mark} " * marked
+    star = f" {glyphs.leader}" * row.leader
+    name = fmt.clip(fmt.printable(row.name), width - 2 - len(cursor + mark + star), glyphs.ellipsis)
+    quiet: Tone = "dim" if row.stale else ""
+    return (f" {cursor}", "accent"), (mark, "good"), (name, quiet or "strong"), (f"{star} ", quiet or "accent")
+
+
+def _contents(row: NodeRow, width: int, height: int, glyphs: Glyphs) -> list[Cell]:
+    """Return the lines inside a card, the most important first. The caller drops those that do not fit."""
+    sign, tone = getattr(glyphs, STATES[row.state][0]), "dim" if row.stale else STATES[row.state][1]
+    quiet: Tone = "dim" if row.stale or row.state in GONE else ""
+    up, stored = row.state is NodeState.UP, fmt.size(row.size_bytes) if row.size_bytes >= 0 else ""
+    state: Cell = ((f"{sign} {row.state}", tone),)
+    if height == 1:
+        return [((f"{sign} ", tone), *fill_bar(row, width - 2, glyphs)) if up else state]
+    if len(text_of(state)) + 1 + len(stored) <= width:
+        state = (*state, (stored.rjust(width - len(text_of(state))), quiet or "strong"))
+    elif up:
+        state = ((sign, tone), (stored.rjust(width - 1), quiet or "strong"))
+    if row.note and not row.stale:
+        note = fmt.wrap_to(row.note, width, height - 1, glyphs.ellipsis)
+        note_tone: Tone = "good" if row.safe else "dim" if row.state is NodeState.STARTING else "warn"
+        return [state, *(cell(text, note_tone) for text in note)]
+    figures = [
+        ("free", fmt.size(row.free_bytes) if row.free_bytes >= 0 else ""),
+        ("chunks", fmt.count(row.chunks) if row.chunks >= 0 else ""),
+        ("up for", fmt.age(row.up_s) if row.up_s > 0 and not quiet else ""),
+    ]
+    lines = [state, fill_bar(row, width, glyphs)]
+    for name, value in figures:
+        if len(name) + len(value) >= width:
+            return lines
+        lines += [((name, "dim"), (value.rjust(width - len(name)), quiet))] if value else []
+    return [*lines, cell(fmt.printable(row.address), "dim")] if len(row.address) <= width else lines

@@ -1,0 +1,80 @@
+"""The list of the newest files on the Home view."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from rich.cells import cell_len
+
+from dfs_tui.cluster.empty_view_placeholders import brief
+from dfs_tui.cluster.state import Connection
+from dfs_tui.files.render import key_cells
+from dfs_tui.keymap import NEWEST
+from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.cells import Cell, Column, Row, cell
+from dfs_tui.widgets.table import VirtualTable
+
+if TYPE_CHECKING:
+    from dfs_tui.app.view_model import ViewModel
+
+NEWEST_MAX = 100
+_COLUMNS = (
+    Column("key", "NAME", 14, flex=1),
+    Column("size", "SIZE", 9, align="right", priority=2),
+    Column("copies", "COPIES", 6, priority=1),
+    Column("age", "AGE", 4, align="right", priority=3),
+)
+_NAME_MIN = 20  # narrower names would have to drop their folder, and are not worth the column of ages
+
+
+class NewestFiles(VirtualTable):
+    """A table of the files that were stored last, with their copies."""
+
+    def __init__(self) -> None:
+        super().__init__(NEWEST, _COLUMNS, follow="start", sorts="rows", noun="file")
+
+    def show(self, view_model: ViewModel) -> None:
+        """Fill the table from `view_model`."""
+        entries, glyphs, newest = view_model.keys.entries, view_model.glyphs, view_model.view.freshest
+        keys, wanted = view_model.keys.newest(NEWEST_MAX), view_model.wanted
+        marks = view_model.row_marks.get(NEWEST)
+        if marks:
+            marks.keep(keys)
+        self.marked = marks or None
+        roomy = self.size.width >= _NAME_MIN + 30
+        self.set_columns(_COLUMNS if roomy else _COLUMNS[:-1])
+        width, stale = self.column_width("key"), view_model.view.connection is not Connection.LIVE
+
+        def cells(key: str) -> Row:
+            row = key_cells(entries[key], wanted.of(key), view_model.wall_s, glyphs, stale=stale)
+            return {**row, "key": _shorten(row["key"], width, glyphs.ellipsis), "=key": cell(fmt.printable(key))}
+
+        total = ""
+        if newest is not None and newest.report.keys:
+            total = f"{fmt.plural(newest.report.keys, 'file')} {glyphs.dot} {fmt.size(newest.report.logical_bytes)}"
+        loading = "still loading" if view_model.keys.loading and keys else ""
+        self.set_title("Newest files", f"{len(marks)} marked" if marks else loading or total)
+        self.set_rows(keys, cells, empty=_placeholder(view_model))
+
+
+def _shorten(name: Cell, width: int, ellipsis: str) -> Cell:
+    """Fit a path into `width` cells. Its folder, the first span, gives way before the file's name does."""
+    (folder, tone), *leaf = name
+    spare = width - sum(cell_len(text) for text, _ in leaf)
+    if cell_len(folder) <= spare:
+        return name
+    parts = folder.split("/")
+    for dropped in range(1, len(parts)):
+        if cell_len(shorter := "/".join([ellipsis, *parts[dropped:]])) <= spare:
+            return (shorter, tone), *leaf
+    return tuple((fmt.clip_middle(text, width, ellipsis), tone) for text, tone in leaf)
+
+
+def _placeholder(view_model: ViewModel) -> list[Cell]:
+    if absent := brief(view_model.view, "Files"):
+        return absent
+    if view_model.keys.loading:
+        return [cell("Loading files ...", "accent")]
+    if not view_model.changeable:
+        return [cell("Files that other clients store appear here.", "dim")]
+    return [(("Drop a file or folder on this window, or press ", ""), ("s", "accent"), (" and type its path.", ""))]

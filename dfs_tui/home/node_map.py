@@ -1,0 +1,170 @@
+"""The map of the cluster: cards and lines for a few nodes, and for more a table with a matrix of their connections."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from functools import cache
+from math import comb
+from typing import TYPE_CHECKING
+
+from textual import events
+from textual.geometry import Size
+from textual.strip import Strip
+
+from dfs_tui.home.cards import card
+from dfs_tui.home.diagram import PAIR_TONES, diagram, wire
+from dfs_tui.home.layouts import Layout, lay_out
+from dfs_tui.nodes.render import NODE_COLUMNS, node_cells, nodes_empty
+from dfs_tui.nodes.state import NAME_MAX, NodeRow
+from dfs_tui.peers.pairs import Pair, Pairs, PairState
+from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.cells import GAP, Cell, Column, Glyphs, Row, Span, widen_column
+from dfs_tui.widgets.table import VirtualTable
+from dfs_tui.widgets.text_lines import base_style, line
+
+if TYPE_CHECKING:
+    from dfs_tui.app.view_model import ViewModel
+
+FRAME_S = 0.2  # the arrows move with each redraw, but no more often than this
+
+
+def connection_strip(row: NodeRow, rows: Sequence[NodeRow], pairs: Pairs, width: int, glyphs: Glyphs) -> Cell:
+    """Return one line of the connection matrix: a symbol for the connection from `row` to each of `rows`.
+
+    If the nodes outnumber the `width` cells, a symbol stands for several of them and shows the most notable state.
+    """
+    each = -(-len(rows) // max(width, 1))
+    space = " " * (2 * len(rows) - 1 <= width)
+    spans: list[Span] = []
+    for start in range(0, len(rows), each):
+        found = [pairs.between(row, other) for other in rows[start : start + each] if other.id != row.id]
+        pair = max(found, key=lambda pair: pair.state, default=None)
+        sign, tone = (_sign(pair, glyphs), PAIR_TONES[pair.state]) if pair is not None else (" ", "")
+        if spans and spans[-1][1] == tone:
+            spans[-1] = (spans[-1][0] + space + sign, spans[-1][1])
+        else:
+            spans.append((space * bool(spans) + sign, tone))
+    return tuple(spans)
+
+
+def _sign(pair: Pair, glyphs: Glyphs) -> str:
+    if pair.state is PairState.BUSY:
+        return glyphs.arrows[pair.bytes_s > 0]
+    return {PairState.IDLE: glyphs.linked, PairState.BROKEN: glyphs.down}.get(pair.state, "?")
+
+
+class NodeMap(VirtualTable):
+    """A table of nodes that draws its rows as connected cards, if they fit and no filter is set.
+
+    The cursor, marks and actions work the same in both forms.
+    """
+
+    def __init__(self) -> None:
+        super().__init__("home-nodes", NODE_COLUMNS, sorts="rows", noun="node")
+        self._cards: Layout | None = None  # None in the form of a table
+        self._diagram: Sequence[Cell] = ()
+        self._by_id: dict[str, NodeRow] = {}
+        self._pairs: Pairs | None = None
+        self._frame, self._frame_at = 0, 0.0
+
+    def show(self, rows: Sequence[NodeRow], view_model: ViewModel) -> str:
+        """Show the nodes `rows`, and return a text that says how many of their connections work."""
+        nodes = self._by_id = {row.id: row for row in rows}
+        pairs = self._pairs = Pairs(view_model.view, view_model.traffic, view_model.now)
+        if view_model.now - self._frame_at >= FRAME_S:
+            self._frame, self._frame_at = self._frame + 1, view_model.now
+        self.set_columns(self._columns_for(rows))
+        width, glyphs = self.column_width("links"), view_model.glyphs
+
+        @cache  # the table asks for a row once to compare it, and again to paint it
+        def cells(name: str) -> Row:
+            trend = view_model.direction(("node", name))
+            row = node_cells(nodes[name], glyphs, changeable=view_model.changeable, trend=trend)
+            return {**row, "links": connection_strip(nodes[name], rows, pairs, width, glyphs)}
+
+        self.set_rows(list(nodes), cells, empty=nodes_empty(view_model))
+        made = [row for row in rows if row.wish is None]
+        total = comb(len(made), 2)
+        return f"{fmt.count(pairs.count_working(made))} of {fmt.plural(total, 'connection')} up" if total else ""
+
+    def _columns_for(self, rows: Sequence[NodeRow]) -> list[Column]:
+        """Return the columns of the table, with as much width for the matrix as it can use and the box can spare."""
+        name, state, fill, links, *_ = columns = widen_column(
+            NODE_COLUMNS, "node", [f"{row.name}  " for row in rows], min(NAME_MAX, self.size.width // 4)
+        )
+        spare = self.size.width - self.margin_width - 1 - name.width - state.width - 2 * GAP
+        spaced = 2 * len(rows) - 1
+        wanted = max(spaced if spaced + GAP + fill.width <= spare else len(rows), links.width)
+        width = -(-wanted // -(-wanted // max(spare, 1))) if wanted > links.width else wanted
+        return [replace(column, width=width) if column is links else column for column in columns]
+
+    def refresh_rows(self) -> None:
+        before, self._diagram = self._diagram, self._draw_cards()
+        self.virtual_size = Size(0, 0 if self._diagram else len(self.ids) + 1)
+        if bool(before) != bool(self._diagram) or (before and len(before) != len(self._diagram)):
+            self.scroll_to(y=0, animate=False, immediate=True, force=True)
+            self.refresh()
+        elif not self._diagram:
+            super().refresh_rows()
+        else:
+            for y, (old, new) in enumerate(zip(before, self._diagram, strict=True)):
+                if old != new:
+                    self.refresh_line(y)
+
+    def _draw_cards(self) -> Sequence[Cell]:
+        """Return the lines of the diagram, or none if the nodes are shown as a table."""
+        size = self.size
+        self._cards = None if self.filter else lay_out(len(self.ids), size.width, size.height)
+        if self._cards is None or self._pairs is None:
+            return ()
+        rows, marks = [self._by_id[name] for name in self.ids], self.marked or ()
+        cards = tuple(
+            card(
+                row,
+                (box.width, box.height),
+                self.glyphs,
+                selected=row.id == self.cursor_id,
+                focused=self.styled_focused,
+                marked=row.id in marks,
+            )
+            for row, box in zip(rows, self._cards.boxes, strict=True)
+        )
+        ends = [(rows[path.start], rows[path.end]) for path in self._cards.paths]
+        wires = tuple(
+            wire(self._pairs.between(one, other), detailed=len(rows) <= 3 or self.cursor_id in (one.id, other.id))
+            for one, other in ends
+        )
+        moving = any(each.state is PairState.BUSY for each in wires)
+        return diagram(self._cards, cards, wires, (size.width, size.height), self.glyphs, self._frame * moving)
+
+    def _move_cursor_to(self, row: int) -> None:
+        super()._move_cursor_to(row)
+        if self._diagram:
+            self.refresh_rows()
+
+    def _scroll_to_cursor(self) -> None:
+        if not self._diagram:
+            super()._scroll_to_cursor()
+
+    def watch_has_focus(self, has_focus: bool) -> None:
+        super().watch_has_focus(has_focus)
+        self.call_later(self.refresh_rows)
+
+    def on_resize(self) -> None:
+        self.refresh_rows()
+
+    def on_click(self, event: events.Click) -> None:
+        if self._cards is None:
+            return
+        event.prevent_default()  # the table's handler would take the line for a row
+        x, y = event.get_content_offset_capture(self)
+        for name, box in zip(self.ids, self._cards.boxes, strict=True):
+            if box.contains(x, y) and self.select(name) and event.chain > 1:
+                self.action_choose()
+
+    def render_line(self, y: int) -> Strip:
+        if not self._diagram:
+            return super().render_line(y)
+        spans = self._diagram[y] if y < len(self._diagram) else ()
+        return line(self, spans, self.size.width, base_style(self), self.glyphs.ellipsis)

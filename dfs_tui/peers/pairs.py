@@ -1,0 +1,107 @@
+"""The state of the connection between any two nodes, merged from what both ends and the other nodes report.
+
+A dashboard that watches only one node has no report from either end of most connections. Every node announces which
+peers it does not hear, so that node's report still tells whether those connections work, but not what they carry.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from enum import IntEnum
+from itertools import combinations
+
+import msgspec
+
+from dfs_core.client import PeerStatus
+from dfs_tui.cluster.state import ClusterView
+from dfs_tui.nodes.metrics_history import Traffic
+from dfs_tui.nodes.state import GONE, NodeRow, NodeState
+
+BUSY_BYTES_S = 32 << 10  # heartbeats and status reports stay well below this
+
+
+class PairState(IntEnum):
+    """The state of a connection. Where one symbol stands for several connections, it shows the highest."""
+
+    IDLE = 0
+    BUSY = 1
+    UNKNOWN = 2
+    SUSPECT = 3
+    BROKEN = 4
+
+
+class Pair(msgspec.Struct, frozen=True):
+    """The connection between two nodes.
+
+    `bytes_s` is the rate in the busier direction: positive from the first node to the second, and 0 unless the state is
+    BUSY. `rtt_ms` is -1 if unknown. `relayed` is true if a third node carries the connection.
+    """
+
+    state: PairState
+    bytes_s: float = 0.0
+    rtt_ms: float = -1.0
+    relayed: bool = False
+
+    @property
+    def works(self) -> bool:
+        return self.state <= PairState.BUSY
+
+
+_UNKNOWN, _SUSPECT, _BROKEN = Pair(PairState.UNKNOWN), Pair(PairState.SUSPECT), Pair(PairState.BROKEN)
+
+
+class Pairs:
+    """Looks up the connections of a cluster at the monotonic time `now`."""
+
+    def __init__(self, view: ClusterView, traffic: Traffic, now: float) -> None:
+        self._traffic, self._now = traffic, now
+        self._seen = {each.report.node: {peer.node: peer for peer in each.report.peers} for each in view.live}
+        newest = view.freshest
+        self._members = self._seen.get(newest.report.node, {}) if newest is not None else {}
+
+    def between(self, one: NodeRow, other: NodeRow) -> Pair:
+        """Return the connection between two nodes, with its traffic."""
+        state = self._state(one, other)
+        if state is not PairState.IDLE:
+            return _BROKEN if state is PairState.BROKEN else _SUSPECT if state is PairState.SUSPECT else _UNKNOWN
+        ends = self._ends(one, other)
+        there, back = self._traffic.flow(one.node, other.node, self._now)
+        busy = max(there, back) >= BUSY_BYTES_S
+        return Pair(
+            PairState.BUSY if busy else PairState.IDLE,
+            (there if there >= back else -back) if busy else 0.0,
+            max([end.rtt_ms for end in ends], default=-1.0),
+            any(end.via for end in ends),
+        )
+
+    def count_working(self, rows: Sequence[NodeRow]) -> int:
+        """Return how many of the connections between these nodes are known to work."""
+        return sum(self._state(one, other) is PairState.IDLE for one, other in combinations(rows, 2))
+
+    def _ends(self, one: NodeRow, other: NodeRow) -> list[PeerStatus]:
+        """Return what each of the two nodes reports about the other, if the dashboard watches it."""
+        ends = (self._seen.get(one.node, {}).get(other.node), self._seen.get(other.node, {}).get(one.node))
+        return [end for end in ends if end is not None]
+
+    def _state(self, one: NodeRow, other: NodeRow) -> PairState:
+        """Return the state of a connection without regard to its traffic, so never BUSY."""
+        if one.stale or other.stale:
+            return PairState.UNKNOWN
+        if any(row.state in GONE and row.state is not NodeState.OUT for row in (one, other)):
+            return PairState.BROKEN
+        if NodeState.STARTING in (one.state, other.state):
+            return PairState.UNKNOWN
+        ends = self._ends(one, other)
+        if not ends:
+            first, second = self._members.get(one.node), self._members.get(other.node)
+            if first is None or second is None:
+                return PairState.UNKNOWN
+            if other.node in first.unheard_by or one.node in second.unheard_by:
+                return PairState.BROKEN
+            ends = [first, second]
+        seen = {"down" if end.banned_s else end.liveness for end in ends}
+        if "down" in seen:
+            return PairState.BROKEN
+        if "suspect" in seen or NodeState.SUSPECT in (one.state, other.state):
+            return PairState.SUSPECT
+        return PairState.IDLE if seen == {"up"} else PairState.UNKNOWN
