@@ -470,7 +470,7 @@ class DfsApp(App[None]):
                 self.enter("keys")
                 self.folders.show(message.row)
             case "home-transfers":
-                self.enter("transfers", message.row)
+                self.enter("transfers", self.pane.selected_transfer())
             case "home-log":
                 self.enter("logs")
             case "clusters":

@@ -19,16 +19,16 @@ from dfs_tui.cluster import events
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import Clock, Source, SourceError
 from dfs_tui.cluster.state import reduce
-from dfs_tui.cluster.trends import copy_counts, key_counts
+from dfs_tui.cluster.trends import copy_counts
 from dfs_tui.files.copy_counter import CopyCounter
 from dfs_tui.files.key_backlog import KeyBacklog
 from dfs_tui.files.tasks import FileOperations
 from dfs_tui.files.undo import UndoStack
-from dfs_tui.home.traffic import SAMPLE_S, SAMPLES
 from dfs_tui.keymap import MACHINE, NEWEST
 from dfs_tui.nodes.state import node_counts
 from dfs_tui.transfers.state import apply_event, fail_lost_transfers, summarise
 from dfs_tui.transfers.tasks import OwnTransfers
+from dfs_tui.transfers.traffic_graphs import SAMPLE_S, SAMPLES
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Glyphs
 from dfs_tui.widgets.row_marks import Marks
@@ -245,7 +245,7 @@ class Bridge(ClusterData):
 
     def _apply_keys(self, pending: list[events.KeyEvent], now: float, wall_s: float) -> bool:
         """Apply the events about keys, and discard old counts of copies in the frame that outdates them."""
-        loading, behind = self.keys.loading, self.keys.behind
+        behind = self.keys.behind
         changed = self.keys.apply(self._backlog.take_due(pending, now), wall_s) or behind != self.keys.behind
         if self.source.counts_on_request and (reset := self.counter.observe(now)) is not None:
             self._backlog.discard_counts()
@@ -254,8 +254,6 @@ class Bridge(ClusterData):
             changed = self.keys.apply([reset], wall_s)
         if changed:
             self.keys.refresh(wall_s)
-            if (newest := self.view.freshest) is not None and not newest.report.copies_found:  # shown only then
-                self.changes.observe(key_counts(self.keys.by_copies), now, quiet=self.keys.loading or loading)
         return changed
 
     def take_notices(self) -> list[events.Noted]:

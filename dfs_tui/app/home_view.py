@@ -7,6 +7,7 @@ of the incident and the under-replicated files take the places of the events and
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 
 from rich.cells import cell_len
 from textual.app import ComposeResult
@@ -21,7 +22,6 @@ from dfs_tui.home.health import health_lines, health_tone, storage_lines
 from dfs_tui.home.layouts import CARDS_MAX, HEIGHT_MIN, height_for
 from dfs_tui.home.newest_files import NewestFiles
 from dfs_tui.home.node_map import NodeMap
-from dfs_tui.home.traffic import traffic_lines
 from dfs_tui.logs.render import HOME_LOG_COLUMNS, home_log_cells, log_empty
 from dfs_tui.logs.timeline import TIMELINE_COLUMNS, Incident, incident_step_cells
 from dfs_tui.nodes.load_graphs import overload_summary
@@ -30,7 +30,7 @@ from dfs_tui.repair.render import UNDER_REPLICATED_COLUMNS, UnderReplicatedKeys
 from dfs_tui.repair.view import list_under_replicated
 from dfs_tui.transfers.render import TRANSFER_COLUMNS, counts, remaining_phrases
 from dfs_tui.transfers.state import in_order, summarise
-from dfs_tui.transfers.view import list_transfers
+from dfs_tui.transfers.view import ACTIVITY_ROW, list_transfers, show_traffic
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import cell
 from dfs_tui.widgets.table import VirtualTable
@@ -85,6 +85,9 @@ class ClusterPane(Pane):
     def boxes_with_node_data(self) -> tuple[Sequence[BoxTitles], Sequence[BoxTitles]]:
         return (self.table, self.weak), (self.files, self.storage)
 
+    def shown_files(self) -> Sequence[str]:
+        return [*self.files.ids_on_screen, *(self.weak.ids_on_screen if self.weak.display else ())]
+
     def main_table(self) -> VirtualTable:
         """Return the list of files if it has the focus, otherwise the map of nodes."""
         return self.files if self.screen.focused is self.files else self.table
@@ -96,7 +99,7 @@ class ClusterPane(Pane):
         self.table.select(node)
 
     def selected_transfer(self) -> str:
-        return self.transfers.cursor_id if self.transfers.has_focus else ""
+        return self.transfers.cursor_id.removesuffix(ACTIVITY_ROW) if self.transfers.has_focus else ""
 
     def show(self, view_model: ViewModel) -> None:
         width, height = self.size
@@ -110,10 +113,7 @@ class ClusterPane(Pane):
         self._show_nodes(view_model)
         self.files.show(view_model)
         self._show_transfers(view_model)
-        if self.traffic.display:
-            lines, period = traffic_lines(view_model, *self.traffic.size)
-            self.traffic.set_title("Traffic", period)
-            self.traffic.set_lines(lines)
+        show_traffic(self.traffic, view_model)
         if self.storage.display:
             self.storage.set_title("Storage")
             self.storage.set_lines(storage_lines(view_model, *self.storage.size))
@@ -128,21 +128,23 @@ class ClusterPane(Pane):
         three = height >= THREE_ROWS_MIN
         running = any(not transfer.ended for transfer in view_model.transfers.values())
         recovery = view_model.incident is not None and not running and not self.transfers.has_focus
-        second: Widget = self.events if recovery and not three else self.transfers
+        second: Widget = self.events if recovery and not three and width >= TWO_COLUMNS_MIN else self.transfers
         boxes: list[Widget] = [self.table, self.files, second]
-        if width >= TWO_COLUMNS_MIN:
+        if width >= TWO_COLUMNS_MIN and second is self.transfers:
             boxes += [self.traffic, *((self.events, self.weak if weak else self.storage) if three else ())]
+        stacked = width < TWO_COLUMNS_MIN
         rows = row_heights(height - health_height, len(node_rows(view_model.view)), three=len(boxes) > 4)
-        if not height or (arrangement := (boxes, rows, health_height)) == self._arrangement:
+        if not height or (arrangement := (boxes, rows, health_height, stacked)) == self._arrangement:
             return
         self._arrangement = arrangement
         self._grid.sort_children(key=lambda box: boxes.index(box) if box in boxes else len(boxes))
         for box in self._grid.children:
             box.display = box in boxes
-        self._grid.set_class(width < TWO_COLUMNS_MIN, "-stacked")
+        self._grid.set_class(stacked, "-stacked")
+        self.events.set_class(second is self.events, "-across")
         self._grid.styles.grid_rows = " ".join(map(str, rows))
         self.health.styles.height = health_height
-        self.screen._refresh_layout()
+        self.lay_out()
 
     def _show_nodes(self, view_model: ViewModel) -> None:
         rows = node_rows(view_model.view)
@@ -159,8 +161,11 @@ class ClusterPane(Pane):
         while cell_len(subtitle := f" {view_model.glyphs.dot} ".join(parts)) > max(self.transfers.size.width - 4, 0):
             del parts[0]
         self.transfers.set_title("Transfers", subtitle)
+        name, *others = TRANSFER_COLUMNS
+        narrow = min(name.width, max(self.transfers.size.width - 23, 6))  # the progress bar stays whole
+        self.transfers.set_columns((replace(name, width=narrow), *others))
         empty = brief(view_model.view, "Transfers") or [cell("No transfer is running.", "dim")]
-        list_transfers(self.transfers, view_model, in_order(view_model.transfers.values()), empty)
+        list_transfers(self.transfers, view_model, in_order(view_model.transfers.values()), empty, activity=True)
 
     def _show_events(self, view_model: ViewModel) -> None:
         lines = view_model.log.latest(LOG_LINES)

@@ -6,14 +6,14 @@ from collections.abc import Callable, Sequence
 
 from textual.containers import Container
 
-from dfs_core.client import KeyDetail
+from dfs_core.client import KeyDetail, KeyEntry
 from dfs_tui.app.clipboard import Copyable, items_of
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.files.folder_listing import FOLDER_SORTS
 from dfs_tui.files.state import COLUMNS, Order
 from dfs_tui.gateways.view import gateways
-from dfs_tui.keymap import MACHINE
+from dfs_tui.keymap import MACHINE, NEWEST
 from dfs_tui.local_pane.state import SORTS
 from dfs_tui.logs.render import line_of
 from dfs_tui.nodes.state import node_rows
@@ -57,6 +57,12 @@ class ListActions(Controller):
         marked = [row for row in table.ids if row in marks]
         marked += sorted(marks.marked.difference(marked))
         return marked or ([table.cursor_id] if table.cursor_id else [])
+
+    def selected_newest(self) -> list[KeyEntry]:
+        """Return the marked files of the Home view's list of the newest files, or else the one under its cursor."""
+        table, entries = self.app.main_widget(VirtualTable, f"#{NEWEST}-table"), self.bridge.keys.entries
+        keys = sorted(self.bridge.row_marks[NEWEST].marked) or [table.cursor_id]
+        return [entries[key] for key in keys if key in entries]
 
     def unmark(self) -> None:
         """Clear the marks and redraw. Call this after an action on the marked rows."""
@@ -276,6 +282,8 @@ class ListActions(Controller):
         """Return the object that the row under the cursor represents, or None if there is none."""
         bridge, row = self.bridge, self.app.pane.main_table().cursor_id
         match self.app.view_name:
+            case "cluster" if self.app.list_name == NEWEST:
+                return bridge.keys.entries.get(row)
             case "keys":
                 detail = bridge.key_detail  # preferred, because it includes the hash
                 if isinstance(detail, KeyDetail) and detail.entry.key == row:

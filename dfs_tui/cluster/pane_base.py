@@ -7,7 +7,9 @@ from typing import TYPE_CHECKING, ClassVar
 
 from textual.app import ComposeResult
 from textual.containers import Container
+from textual.widget import Widget
 
+from dfs_tui.widgets.main_screen import MainScreen
 from dfs_tui.widgets.table import VirtualTable
 from dfs_tui.widgets.text_lines import BoxTitles, Lines
 
@@ -75,6 +77,24 @@ class Pane(Container):
         marks.keep(rows)
         table.marked = marks or None
         return f"{len(marks)} marked" if marks else ""
+
+    def fit_height(self, box: Widget, wanted: int, most: int) -> int:
+        """Make `box` `wanted` lines high but at most `most`, and return that height.
+
+        The style sheet sets the height instead while the user has hidden or enlarged the detail box.
+        """
+        height = min(wanted, most)
+        by_user = box is self.table and any(map(self.screen.has_class, ("-table-only", "-detail-wide")))
+        before = box.styles.inline.height
+        if (before.value if before is not None else None) != (None if by_user else height):
+            box.styles.height = None if by_user else height
+            self.lay_out()
+        return height
+
+    def lay_out(self) -> None:
+        """Apply changed styles at once, so that the boxes can be filled for their new sizes in the same frame."""
+        if isinstance(self.screen, MainScreen):
+            self.screen.lay_out()
 
     def main_table(self) -> VirtualTable:
         """Return the table that gets the focus when the view is opened."""

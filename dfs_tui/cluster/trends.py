@@ -7,9 +7,8 @@ from typing import Literal
 
 from dfs_tui.cluster.state import ClusterView
 
-# Identifies a counter: ("node", row id) counts a node's chunks; ("copies", n) and ("keys", n) count the chunks and the
-# keys that have n copies.
-CounterId = tuple[Literal["node", "copies", "keys"], str | int]
+# Identifies a counter: ("node", row id) counts a node's chunks, and ("copies", n) the chunks that have n copies.
+CounterId = tuple[Literal["node", "copies"], str | int]
 
 
 def copy_counts(view: ClusterView) -> dict[CounterId, int]:
@@ -22,11 +21,6 @@ def copy_counts(view: ClusterView) -> dict[CounterId, int]:
     return counts | {("copies", wanted): sum(found[wanted:])}
 
 
-def key_counts(by_copies: Mapping[int, int]) -> dict[CounterId, int]:
-    """Return how many keys have each number of copies, from 0 to the highest, as input for `CounterTrends.observe`."""
-    return {("keys", number): by_copies.get(number, 0) for number in range(max(by_copies, default=-1) + 1)}
-
-
 SHOWN_S = 2.0
 
 
@@ -37,15 +31,12 @@ class CounterTrends:
         self._last: dict[CounterId, int] = {}
         self._last_change: dict[CounterId, tuple[int, float]] = {}
 
-    def observe(self, counts: Mapping[CounterId, int], now: float, *, quiet: bool = False) -> None:
-        """Record the current values of the counters.
-
-        If `quiet` is true, the data is still loading, so a different value does not count as a change.
-        """
+    def observe(self, counts: Mapping[CounterId, int], now: float) -> None:
+        """Record the current values of the counters."""
         for name, count in counts.items():
             before = self._last.get(name, count)
             self._last[name] = count
-            if count != before and not quiet:
+            if count != before:
                 self._last_change[name] = (1 if count > before else -1, now)
 
     def direction(self, name: CounterId, now: float) -> int:

@@ -1,1 +1,1 @@
-"""The parts of the Home view: the map of nodes and connections, health, the newest files and traffic."""
+"""The parts of the Home view: the map of nodes and connections, health and the newest files."""

@@ -30,19 +30,18 @@ _NOTED = (NodeState.FAILED, NodeState.UNMADE, NodeState.DRAINING)  # a card has 
 
 def health_tone(view_model: ViewModel) -> Tone:
     """Return "good", "warn" or "bad" for the cluster's health, or "dim" while it is not known."""
-    newest = view_model.view.freshest
-    if newest is None or view_model.view.connection is not Connection.LIVE:
+    report = view_model.view.reference
+    if report is None or view_model.view.connection is not Connection.LIVE:
         return "dim"
-    tone = HEALTH_TONES.get(newest.report.health, "warn")
+    tone = HEALTH_TONES.get(report.health, "warn")
     return "dim" if tone != "good" and view_model.starting else tone
 
 
 def health_lines(view_model: ViewModel, width: int, most: int) -> list[Cell]:
     """Return one line if all is well, and otherwise up to `most` lines about the problems, the gravest first."""
     view, glyphs, tone = view_model.view, view_model.glyphs, health_tone(view_model)
-    if view.freshest is None:
+    if (report := view.reference) is None:
         return brief(view, "Details")
-    report = view.freshest.report
     if view.connection is not Connection.LIVE:
         age = fmt.age(view.age_s(view_model.now))
         return [cell(f"{glyphs.suspect} Health is unknown: the last report is {age} old.", "dim")]
@@ -87,7 +86,7 @@ def _summary(view_model: ViewModel, report: NodeStatus, width: int) -> Cell:
     line: Cell
     if not report.keys:
         line = ((f"{glyphs.up} ", "good"), ("Ready. Nothing is stored yet.", "strong"))
-    elif report.health_age_s < 0 or report.under_chunks:
+    elif report.health_age_s < 0 or report.under_chunks or view_model.timeline.current is not None:
         line = cell(f"{glyphs.suspect} Copies are being {'made' if report.under_chunks else 'counted'}.", "accent")
     else:
         subject = f"All {files} files have" if report.keys > 1 else "The only file has"
@@ -124,9 +123,8 @@ def _interrupted(move: UnfinishedMove) -> str:
 def storage_lines(view_model: ViewModel, width: int, height: int) -> list[Cell]:
     """Render the Storage box: the used space, the chunks by number of copies, and what the vaults could restore."""
     view, glyphs = view_model.view, view_model.glyphs
-    if view.freshest is None:
+    if (report := view.reference) is None:
         return []
-    report = view.freshest.report
     quiet: Tone = "" if view.connection is Connection.LIVE else "dim"
     used, capacity = space_of(report)
     lines: list[Cell] = []

@@ -111,8 +111,10 @@ def _usable(width: int) -> int:
 def _card_width(count: int, width: int) -> int:
     """Return the width of a card. Beyond the minimum, the cards share the spare width with the lines between them."""
     columns = min(count, 3)
-    wanted = {1: width, 2: width // 3, 3: max(width * 2 // 7, 16)}.get(count, width // 4)
-    most = (_usable(width) - (columns - 1) * _GAP_MIN * (count != 3)) // columns
+    wanted = {1: width, 2: max(width // 3, 16), 3: max(width * 2 // 7, 16)}.get(count, width // 4)
+    most = (_usable(width) - (columns - 1) * _GAP_MIN) // columns
+    if count == 3:  # the third card has a row of its own
+        most = _usable(width) * 3 // 8
     return min(max(wanted, WIDTH_MIN), most, WIDTH_MAX) // 2 * 2
 
 

@@ -35,7 +35,7 @@ class NewestFiles(VirtualTable):
 
     def show(self, view_model: ViewModel) -> None:
         """Fill the table from `view_model`."""
-        entries, glyphs, newest = view_model.keys.entries, view_model.glyphs, view_model.view.freshest
+        entries, glyphs, report = view_model.keys.entries, view_model.glyphs, view_model.view.reference
         keys, wanted = view_model.keys.newest(NEWEST_MAX), view_model.wanted
         marks = view_model.row_marks.get(NEWEST)
         if marks:
@@ -50,8 +50,8 @@ class NewestFiles(VirtualTable):
             return {**row, "key": _shorten(row["key"], width, glyphs.ellipsis), "=key": cell(fmt.printable(key))}
 
         total = ""
-        if newest is not None and newest.report.keys:
-            total = f"{fmt.plural(newest.report.keys, 'file')} {glyphs.dot} {fmt.size(newest.report.logical_bytes)}"
+        if report is not None and report.keys:
+            total = f"{fmt.plural(report.keys, 'file')} {glyphs.dot} {fmt.size(report.logical_bytes)}"
         loading = "still loading" if view_model.keys.loading and keys else ""
         self.set_title("Newest files", f"{len(marks)} marked" if marks else loading or total)
         self.set_rows(keys, cells, empty=_placeholder(view_model))

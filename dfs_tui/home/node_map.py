@@ -15,7 +15,7 @@ from textual.strip import Strip
 from dfs_tui.home.cards import card
 from dfs_tui.home.diagram import PAIR_TONES, diagram, wire
 from dfs_tui.home.layouts import Layout, lay_out
-from dfs_tui.nodes.render import NODE_COLUMNS, node_cells, nodes_empty
+from dfs_tui.nodes.render import NODE_COLUMNS, fill_bar, node_cells, nodes_empty
 from dfs_tui.nodes.state import NAME_MAX, NodeRow
 from dfs_tui.peers.pairs import Pair, Pairs, PairState
 from dfs_tui.widgets import format as fmt
@@ -26,6 +26,7 @@ from dfs_tui.widgets.text_lines import base_style, line
 if TYPE_CHECKING:
     from dfs_tui.app.view_model import ViewModel
 
+_FILL_MIN = 7  # a percentage and three cells of the bar
 FRAME_S = 0.2  # the arrows move with each redraw, but no more often than this
 
 
@@ -81,7 +82,8 @@ class NodeMap(VirtualTable):
         def cells(name: str) -> Row:
             trend = view_model.direction(("node", name))
             row = node_cells(nodes[name], glyphs, changeable=view_model.changeable, trend=trend)
-            return {**row, "links": connection_strip(nodes[name], rows, pairs, width, glyphs)}
+            fill = fill_bar(nodes[name], self.column_width("fill"), glyphs)
+            return {**row, "fill": fill, "links": connection_strip(nodes[name], rows, pairs, width, glyphs)}
 
         self.set_rows(list(nodes), cells, empty=nodes_empty(view_model))
         made = [row for row in rows if row.wish is None]
@@ -97,7 +99,8 @@ class NodeMap(VirtualTable):
         spaced = 2 * len(rows) - 1
         wanted = max(spaced if spaced + GAP + fill.width <= spare else len(rows), links.width)
         width = -(-wanted // -(-wanted // max(spare, 1))) if wanted > links.width else wanted
-        return [replace(column, width=width) if column is links else column for column in columns]
+        widths = {"links": width, "fill": min(max(spare - width - GAP, _FILL_MIN), fill.width)}
+        return [replace(column, width=widths.get(column.name, column.width)) for column in columns]
 
     def refresh_rows(self) -> None:
         before, self._diagram = self._diagram, self._draw_cards()

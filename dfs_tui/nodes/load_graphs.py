@@ -21,11 +21,10 @@ from dfs_tui.widgets.charts import columns
 
 HIGH, FULL = 75, 90  # percent
 _GAP = 2
-_LABEL_WIDTH, _LABEL_WIDTH_BRIEF = 10, 6  # width of the numbers next to a graph, in cells
+_LABEL_WIDTH, _LABEL_WIDTH_BRIEF = 13, 11  # width of the numbers next to a graph, in cells
 _GRAPH_WIDTH_MIN = 10  # minimum width of a graph; below that, the brief numbers are used
 _NAME_WIDTH = 14
 _LINES_MAX, _LINES_MAX_ALONE = 5, 9  # maximum lines per machine, with several machines and with only one
-_FULL_TITLE_WIDTH_MIN = 17  # minimum graph width for the full title and a number above it
 _NOT_REPORTED = "not reported: the node just started, or runs an older release"
 _UNKNOWN = Load()
 
@@ -90,17 +89,12 @@ class _Measure(msgspec.Struct, frozen=True):
     """
 
     title: str
-    short: str
     value: Callable[[Load], float]
     labels: Callable[[Load, Glyphs], Sequence[str]]
     brief: Callable[[Load], str]
     own: Callable[[Load], str] | None = None
     is_share: bool = True
     differs: bool = False
-
-
-def _bytes(count: int) -> str:
-    return f"{fmt.size_short(count)}/s"
 
 
 def _percent(share: int) -> str:
@@ -114,7 +108,6 @@ def _network_rate(load: Load) -> int:
 MEASURES = (
     _Measure(
         "CPU",
-        "CPU",
         lambda load: load.processor,
         lambda load, _: (_percent(load.processor), f"dfs {load.own_processor} %"),
         lambda load: _percent(load.processor),
@@ -122,20 +115,18 @@ MEASURES = (
     ),
     _Measure(
         "MEMORY",
-        "MEMORY",
         lambda load: load.memory,
-        lambda load, _: (_percent(load.memory), f"dfs {load.own_memory_bytes >> 20}M"),
+        lambda load, _: (_percent(load.memory), f"dfs {fmt.size(load.own_memory_bytes)}"),
         lambda load: _percent(load.memory),
-        lambda load: f"{load.own_memory_bytes >> 20}M",
+        lambda load: fmt.size(load.own_memory_bytes),
     ),
     _Measure(
         "DISK BUSY",
-        "DISK",
         lambda load: load.disk,
         lambda load, glyphs: (
             _percent(load.disk) or glyphs.dash,
-            f"w {_bytes(load.written_bytes_s)}",
-            f"r {_bytes(load.read_bytes_s)}",
+            f"w {fmt.rate(load.written_bytes_s)}",
+            f"r {fmt.rate(load.read_bytes_s)}",
         ),
         lambda load: _percent(load.disk),
         lambda load: _percent(load.disk),
@@ -143,13 +134,12 @@ MEASURES = (
     ),
     _Measure(
         "NETWORK",
-        "NET",
         _network_rate,
         lambda load, glyphs: (
-            f"{glyphs.store} {_bytes(load.sent_bytes_s)}",
-            f"{glyphs.retrieve} {_bytes(load.received_bytes_s)}",
+            f"{glyphs.store} {fmt.rate(load.sent_bytes_s)}",
+            f"{glyphs.retrieve} {fmt.rate(load.received_bytes_s)}",
         ),
-        lambda load: fmt.size_short(_network_rate(load)),
+        lambda load: fmt.rate(_network_rate(load)),
         is_share=False,
     ),
 )
@@ -225,10 +215,9 @@ def load_lines(
     label_width = _LABEL_WIDTH_BRIEF if brief else _LABEL_WIDTH
     heads: list[Span] = [(heading.ljust(_NAME_WIDTH), "dim")]
     for measure in MEASURES:
-        title = measure.title if measure.is_share or not brief else f"{measure.title}/s"
-        heads.append((title.ljust(slot_width), "dim"))
+        heads.append((measure.title.ljust(slot_width), "dim"))
     lines: list[Cell] = [tuple(heads)]
-    found = _samples(shown, history, now, 2 * slot_width)
+    found = _samples(shown, history, now, slot_width)
     top = _network_scale(found)
     for machine, samples in zip(shown, found, strict=True):
         names = _names(machine, each - blank, glyphs)
@@ -238,7 +227,7 @@ def load_lines(
         spans: list[list[Span]] = [[name] for name in names]
         for measure in MEASURES:
             labels = _labels(measure, machine, glyphs, brief=brief)
-            size = (slot_width - label_width - _GAP, len(spans))
+            size = (max(slot_width - label_width - _GAP, 1), len(spans))
             curves = _curves(measure, samples, machine.load, top, size, glyphs)
             first = _tone(measure, machine.load)
             for at, (line, curve) in enumerate(zip(spans, curves, strict=True)):
@@ -264,14 +253,9 @@ def _labels(measure: _Measure, machine: Machine, glyphs: Glyphs, *, brief: bool)
     """
     if len(machine.nodes) > 1:
         own = measure.own or (lambda _: "")
-        first = measure.brief(machine.load) if brief else _format_value(measure, machine.load)
+        first = measure.brief(machine.load)
         return [first, *(own(row.load) if row.load.processor >= 0 else "" for row in machine.nodes)]
     return [measure.brief(machine.load)] if brief else [*measure.labels(machine.load, glyphs)]
-
-
-def _format_value(measure: _Measure, load: Load) -> str:
-    """Format the current value of `measure`, as a percentage or a rate."""
-    return measure.brief(load) if measure.is_share else f"{measure.brief(load)}/s"
 
 
 def _tone(measure: _Measure, load: Load) -> Tone:
@@ -286,16 +270,17 @@ def node_load_lines(
         return [cell("The node is not running.", "dim")]
     if row.load.processor < 0:
         return [cell(_NOT_REPORTED.capitalize(), "dim")]
-    [samples] = _samples([Machine(row.name, (row,), row.load)], history, now, 2 * width)
+    [samples] = _samples([Machine(row.name, (row,), row.load)], history, now, width)
     top = _network_scale([samples])
     each = max(height // len(MEASURES), 2)
     blank = each > 3
     lines: list[Cell] = []
     for measure in MEASURES:
         current, *others = measure.labels(row.load, glyphs)
-        lines.append(
-            ((measure.title.ljust(_LABEL_WIDTH + 1), "dim"), (current, "strong"), ("   ".join(["", *others]), "dim"))
-        )
+        title = measure.title.ljust(_LABEL_WIDTH_BRIEF)
+        while len("  ".join([title + current, *others])) > width and others:
+            others.pop()
+        lines.append(((title, "dim"), (current, "strong"), ("  ".join(["", *others]), "dim")))
         lines += _curves(measure, samples, row.load, top, (width, each - 1 - blank), glyphs)
         lines += [()] * blank
     return lines[:height]

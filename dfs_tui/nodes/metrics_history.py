@@ -64,6 +64,7 @@ class Traffic:
     def __init__(self) -> None:
         self._last: dict[str, ReceivedReport] = {}
         self._round_trips: dict[tuple[str, str], deque[float]] = {}
+        self._flows: dict[tuple[str, str], tuple[deque[float], deque[float]]] = {}
         self._rates: dict[str, NodeRates] = {}
         self._counters: dict[str, deque[tuple[float, dict[str, PeerStatus]]]] = {}  # recent reports, by node and peer
         self.load = LoadHistory()
@@ -88,6 +89,14 @@ class Traffic:
             if peer.rtt_ms >= 0 and peer.liveness == "up":
                 history = self._round_trips.setdefault((report.node, peer.node), deque(maxlen=ROUND_TRIPS_MAX))
                 history.append(peer.rtt_ms)
+                if (flows := self._flows.get((report.node, peer.node))) is None:
+                    flows = self._flows[report.node, peer.node] = (
+                        deque(maxlen=history.maxlen),
+                        deque(maxlen=history.maxlen),
+                    )
+                sent, got = self._flow(report.node, peer.node, received.at) or (0.0, 0.0)
+                flows[0].append(sent)
+                flows[1].append(got)
         before = self._rates.get(report.node)
         if before is None:
             taken = Rate.begin(received.at, report.stored_bytes)
@@ -114,6 +123,10 @@ class Traffic:
         received = new[peer].received_bytes - old[peer].received_bytes
         return max(sent, 0) / (until - since), max(received, 0) / (until - since)
 
+    def flows(self, node: str, peer: str) -> tuple[Sequence[float], Sequence[float]]:
+        """Return the recent rates at which `node` sent to `peer` and received from it, one per report, oldest first."""
+        return self._flows.get((node, peer), ((), ()))
+
     def round_trips(self, node: str, peer: str) -> Sequence[float]:
         """Return the recent round-trip times in ms that `node` reported to `peer` (both node ids), oldest first."""
         return self._round_trips.get((node, peer), ())
@@ -123,5 +136,5 @@ class Traffic:
         yet.
         """
         found = self._rates.get(node)
-        last = [history[-1] for (_, peer), history in self._round_trips.items() if peer == node]
+        last = [history[-1] for other in self._rates if (history := self._round_trips.get((other, node)))]
         return replace(found, rtt_ms=fmean(last)) if found is not None and last else found

@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+
+from rich.cells import cell_len
 
 from dfs_tui.cluster.state import ClusterView
+from dfs_tui.nodes.metrics_history import Traffic
+from dfs_tui.peers.pairs import BUSY_BYTES_S
 from dfs_tui.peers.state import PeerLink, Reachability, peer_links
 from dfs_tui.widgets import charts
 from dfs_tui.widgets import format as fmt
@@ -132,10 +136,31 @@ def link_detail(
     return [*lines, *(cell(text, "dim") for text in fmt.wrap(_advice(link, back), width))]
 
 
+def link_graphs(link: PeerLink, traffic: Traffic, size: tuple[int, int], glyphs: Glyphs) -> list[Cell]:
+    """Return graphs of a connection's rates and round-trip time, with one column per report of its node."""
+    (width, height), (sent, received) = size, map(list, traffic.flows(*link.nodes))
+    trips = [*traffic.round_trips(*link.nodes)]
+    top = charts.round_scale(max(*sent[-width:], *received[-width:], BUSY_BYTES_S, 0))
+    graphs: list[tuple[str, list[float], Callable[[float], str], float, Tone]] = [
+        ("sent", sent, fmt.rate, top, "accent"),
+        ("received", received, fmt.rate, top, "good"),
+        ("round trip", trips, _format_rtt, max(*trips[-width:], HIGH_MS, 0), "calm"),
+    ]
+    current = link.peer.liveness == "up" and not link.stale
+    each = max(height // len(graphs), 2)
+    lines: list[Cell] = []
+    for name, values, formatted, scale, tone in graphs:
+        now = formatted(values[-1]) if values and current else glyphs.dash
+        lines += [((f"{name:<12}", "dim"), (now, "strong"))]
+        lines += charts.columns(values, (width, each - 1 - (each > 3)), scale, glyphs, tone if current else "dim")
+        lines += [()] * (each > 3)
+    return lines
+
+
 def _liveness_line(link: PeerLink) -> Cell:
     tone: Tone = "dim" if link.stale else _TONES.get(link.peer.liveness, "warn")
     return (
-        (f"{fmt.pad(fmt.printable(link.seen_by), 11)} sees {fmt.printable(link.name)} as ", "dim"),
+        (f"{fmt.printable(link.seen_by)} sees {fmt.printable(link.name)} as ", "dim"),
         (fmt.printable(link.peer.liveness), tone),
         ("  (no longer reporting)" if link.stale else "", "warn"),
     )
@@ -229,29 +254,30 @@ def _names(links: Sequence[PeerLink]) -> str:
     return ", ".join(f"{link.seen_by}>{link.name}" for link in links)
 
 
-NODES_MAX = 16  # more nodes do not fit side by side in the matrix
 _NAME_WIDTH = 8
 _SIGN_TONES: dict[str, Tone] = {"self": "dim", "up": "good", "suspect": "warn", "down": "bad"}
 
 
-def reachability_lines(reach: Reachability, glyphs: Glyphs) -> list[Cell]:
-    """Return a summary of connectivity, followed by a matrix that shows how each node sees every other node."""
+def reachability_lines(reach: Reachability, glyphs: Glyphs, size: tuple[int, int]) -> list[Cell]:
+    """Return a summary of connectivity and, if it fits into `size` (width, height), a matrix of how each node sees
+    every other node.
+    """
     if not reach.nodes:
         return [cell("Shown as soon as a node answers.", "dim")]
-    nodes = reach.nodes[:NODES_MAX]
+    lines, names = _connectivity_summary(reach, glyphs), [fmt.printable(name) for name in reach.nodes]
+    width = min(max(map(cell_len, names)), _NAME_WIDTH) + 2
+    if len(names) < 2 or width * (len(names) + 1) > size[0] or len(lines) + len(names) + 1 > size[1]:
+        return lines
     signs = {"self": glyphs.dot, "up": glyphs.up, "suspect": glyphs.suspect, "down": glyphs.down}
-    width = min(max(len(fmt.printable(name)) for name in nodes), _NAME_WIDTH) + 1
-    head = "".join(fmt.pad(fmt.clip(fmt.printable(name), width - 1), width) for name in nodes)
-    lines: list[Cell] = [*_connectivity_summary(reach, glyphs), ((" " * (_NAME_WIDTH + 4), ""), (head, "dim"))]
-    for one in nodes:
-        spans: list[Span] = [
-            (f"{fmt.pad(fmt.clip(fmt.printable(one), _NAME_WIDTH), _NAME_WIDTH)} ", "strong"),
-            ("    "[:3], ""),
-        ]
-        for other in nodes:
+    labels = [fmt.pad(fmt.clip(name, width - 2, glyphs.ellipsis), width) for name in names]
+    lines.append(cell("".join([" " * width, *labels]), "dim"))
+    for one, label in zip(reach.nodes, labels, strict=True):
+        spans: list[Span] = [(label, "strong")]
+        for other in reach.nodes:
             liveness = reach.seen.get((one, other), "")
-            sign = signs.get(liveness, "?" if liveness else " ")
-            spans.append((fmt.pad(sign, width), _SIGN_TONES.get(liveness, "warn")))
+            spans.append(
+                (signs.get(liveness, "?").ljust(width), _SIGN_TONES.get(liveness, "warn" if liveness else "faint"))
+            )
         lines.append(tuple(spans))
     return lines
 

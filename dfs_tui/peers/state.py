@@ -53,7 +53,7 @@ class Reachability(msgspec.Struct, frozen=True):
 
     def groups(self) -> list[tuple[str, ...]]:
         """Split the reporting nodes into groups that are joined by working two-way connections, largest group first."""
-        left = {node for node in self.nodes if any(pair[0] == node for pair in self.seen)}
+        left = {node for node, _ in self.seen}
         found: list[tuple[str, ...]] = []
         while left:
             group: set[str] = set()

@@ -4,10 +4,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from textual.app import ComposeResult
+from textual.containers import Container
+
 from dfs_tui.cluster.empty_view_placeholders import why_empty
 from dfs_tui.cluster.pane_base import Pane
 from dfs_tui.nodes.state import NAME_MAX, row_id
-from dfs_tui.peers.render import PEER_COLUMNS, link_detail, peer_cells, peers_empty
+from dfs_tui.peers.render import PEER_COLUMNS, link_detail, link_graphs, peer_cells, peers_empty
 from dfs_tui.peers.state import peer_links
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Row, cell, widen_column
@@ -27,6 +30,14 @@ class PeersPane(Pane):
         super().__init__(
             VirtualTable("peers", PEER_COLUMNS, sorts="rows", noun="connection"), Lines("peer-detail", classes="panel")
         )
+        self.graphs = Lines("peer-graphs", classes="panel")
+        self.boxes.append(self.graphs)
+
+    def compose(self) -> ComposeResult:
+        yield self.table
+        with Container(id="peer-below"):
+            yield self.detail
+            yield self.graphs
 
     def show(self, view_model: ViewModel) -> None:
         links = {link.id: link for link in peer_links(view_model.view)}
@@ -54,6 +65,8 @@ class PeersPane(Pane):
             cells,
             empty=why_empty(view_model, "Connections") or peers_empty(view_model.view),
         )
+        height = self.size.height
+        self.fit_height(self.table, self.table.full_height + 2, height - max(height // 3, 8))
         if self.detail.size.width:
             chosen = links.get(self.table.cursor_id)
             self.detail.set_title(fmt.printable(f"{chosen.seen_by} to {chosen.name}") if chosen is not None else "")
@@ -64,3 +77,7 @@ class PeersPane(Pane):
                 trips = traffic.round_trips(*chosen.nodes)
                 lines = link_detail(chosen, others, view_model.glyphs, width, trips, changeable=view_model.changeable)
             self.detail.set_lines(lines)
+            if self.graphs.size.width:
+                self.graphs.set_title("Traffic")
+                size = self.graphs.size.width, self.graphs.size.height
+                self.graphs.set_lines(link_graphs(chosen, traffic, size, view_model.glyphs) if chosen else ())

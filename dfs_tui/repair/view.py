@@ -92,10 +92,14 @@ class RepairPane(Pane):
         counted = newest is not None and newest.report.copies_found and newest.report.health_age_s >= 0
         age = f"counted {fmt.duration(newest.report.health_age_s)} ago" if newest is not None and counted else ""
         self.reach.set_title("Copies, and which nodes reach each other", age)
-        self.reach.set_lines(
-            [*self._copies(view_model), (), *reachability_lines(reachability_of(view_model.view), view_model.glyphs)]
-        )
-        list_under_replicated(self.weak, self._under_replicated, view_model, [self._empty_text(view_model)])
+        most, lines = self.size.height * 3 // 5, self._copies(view_model)
+        lines += [()] * bool(lines)
+        spare = self.reach.size.width, most - 2 - len(lines)
+        lines += reachability_lines(reachability_of(view_model.view), view_model.glyphs, spare)
+        self.reach.set_lines(lines)
+        weak = list_under_replicated(self.weak, self._under_replicated, view_model, [self._empty_text(view_model)])
+        wanted = self.size.height // 2 if weak and self.weak.size.width else 6
+        self.fit_height(self.query_one("#copies"), max(len(lines) + 2, wanted), most)
 
     def _empty_text(self, view_model: ViewModel) -> Cell:
         self._under_replicated.rows(view_model)

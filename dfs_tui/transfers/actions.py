@@ -161,6 +161,9 @@ class TransferActions(Controller):
             self.ask_destination(entries, place or self.download_dir, if_exists)
 
     def do_retrieve(self) -> None:
+        if self.app.view_name == "cluster":
+            self._retrieve_newest()
+            return
         if self.app.view_name != "keys":
             self.app.enter("keys")
             self.show_message("Choose a file, then press r.")
@@ -173,6 +176,16 @@ class TransferActions(Controller):
         elif self.app.is_web:
             keys = [self.bridge.listed.entries[key] for key in self.app.keys.selected()]
             self.retrieve(tuple(DownloadRequest(entry.key, entry.size, "") for entry in keys))
+        else:
+            self.ask_destination(entries, self.download_dir)
+
+    def _retrieve_newest(self) -> None:
+        """Download the files that are selected in the Home view, whether or not their list has the focus."""
+        entries = self.app.lists.selected_newest()
+        if not entries:
+            self.show_message("There is no file to retrieve.", Level.WARNING)
+        elif self.app.is_web:
+            self.retrieve(tuple(DownloadRequest(entry.key, entry.size, "") for entry in entries))
         else:
             self.ask_destination(entries, self.download_dir)
 

@@ -21,12 +21,15 @@ from dfs_tui.transfers.render import (
 )
 from dfs_tui.transfers.state import Transfer, in_order, in_tab, summarise
 from dfs_tui.transfers.synced_folder_rows import watched_cells, watched_folders
+from dfs_tui.transfers.traffic_graphs import traffic_lines
 from dfs_tui.widgets.cells import Cell, Row, cell
 from dfs_tui.widgets.table import VirtualTable
 from dfs_tui.widgets.text_lines import Lines
 
 if TYPE_CHECKING:
     from dfs_tui.app.view_model import ViewModel
+
+ACTIVITY_ROW = " now"
 
 
 def list_transfers(
@@ -36,24 +39,44 @@ def list_transfers(
     empty: Sequence[Cell],
     *,
     folders: bool = True,
+    activity: bool = False,
 ) -> None:
     """Fill `table`, which has TRANSFER_COLUMNS, with the transfers `shown`.
 
-    If `folders` is set, the folders that clients are syncing are listed first.
+    If `folders` is set, the folders that clients are syncing are listed first. If `activity` is set, a transfer of
+    several files is followed by a row with its current file, whose id ends with ACTIVITY_ROW.
     """
     by_id = {transfer.id: transfer for transfer in shown}
     width, names = table.column_width("name"), node_names(view_model.view)
     wide = table.width_to_end("progress")
     watched = watched_folders(view_model.view) if folders else {}
 
+    details: dict[str, Cell] = {}
+    ids: list[str] = []
+    for name, transfer in by_id.items():
+        ids.append(name)
+        if activity and (line := activity_line(transfer, view_model.now, view_model.glyphs, table.size.width - 5)):
+            details[name + ACTIVITY_ROW] = (("  ", ""), *line)
+            ids.append(name + ACTIVITY_ROW)
+
     def draw(row: str) -> Row:
+        if row in details:
+            return {">name": details[row]}
         if row in watched:
             return watched_cells(watched[row], view_model.wall_s, view_model.glyphs, name_width=width)
         return transfer_cells(
             by_id[row], view_model.now, view_model.glyphs, name_width=width, outcome_width=wide, names=names
         )
 
-    table.set_rows([*watched, *by_id], draw, empty=empty)
+    table.set_rows([*watched, *ids], draw, empty=empty)
+
+
+def show_traffic(box: Lines, view_model: ViewModel) -> None:
+    """Fill `box` with the graphs of the traffic, unless it is hidden."""
+    if box.display and box.size.width:
+        lines, period = traffic_lines(view_model, *box.size)
+        box.set_title("Traffic", period)
+        box.set_lines(lines)
 
 
 class TransfersPane(Pane):
@@ -66,6 +89,7 @@ class TransfersPane(Pane):
         super().__init__(VirtualTable("transfers", TRANSFER_COLUMNS, sorts="rows", noun="transfer"))
         self.tabs = Lines("transfer-tabs")
         self.total = Lines("transfer-total")
+        self.traffic = Lines("transfer-traffic", classes="panel")
         self.tab = "all"
         self._unfinished: list[str] = []
 
@@ -73,6 +97,7 @@ class TransfersPane(Pane):
         yield self.tabs
         yield self.table
         yield self.total
+        yield self.traffic
 
     def selected_transfer(self) -> str:
         return self.table.cursor_id
@@ -103,6 +128,7 @@ class TransfersPane(Pane):
         shown, folders = in_tab(every, self.tab), self.tab in ("all", "active")
         self._unfinished = [transfer.id for transfer in shown if not transfer.ended]
         list_transfers(self.table, view_model, shown, self._empty(view_model), folders=folders)
+        show_traffic(self.traffic, view_model)
 
     def _activity(self, view_model: ViewModel, transfers: Sequence[Transfer]) -> list[Cell]:
         """Return the current file of the selected transfer or, if it has none, of the first transfer that has one."""

@@ -2,7 +2,7 @@
 
 from dfs_tui.cluster import events
 from dfs_tui.cluster.state import ClusterView, reduce
-from dfs_tui.cluster.trends import SHOWN_S, CounterTrends, copy_counts, key_counts
+from dfs_tui.cluster.trends import SHOWN_S, CounterTrends, copy_counts
 from dfs_tui.nodes.state import node_counts
 from tests.tui.values import replace
 from tests.tui.worlds import IDS, healthy, picture_of, report
@@ -24,11 +24,6 @@ def test_surplus_copies_count_as_the_target_number():
     assert copy_counts(ClusterView()) == copy_counts(healthy()) == {}
 
 
-def test_a_key_count_of_zero_is_shown():
-    assert key_counts({3: 7, 1: 2, -1: 5}) == {("keys", 0): 0, ("keys", 1): 2, ("keys", 2): 0, ("keys", 3): 7}
-    assert key_counts({}) == {}
-
-
 def test_a_changed_count_briefly_shows_its_direction():
     changes = CounterTrends()
     changes.observe({"a": 3, "b": 3, "c": 3}, 10.0)
@@ -38,15 +33,6 @@ def test_a_changed_count_briefly_shows_its_direction():
     for now, count in ((20.0, 5), (21.0, 3)):
         changes.observe({"a": count}, now)
     assert changes.direction("a", 21.1) == -1, "the last of two changes counts"
-
-
-def test_a_count_read_for_the_first_time_has_no_direction():
-    changes = CounterTrends()
-    changes.observe({"a": 1}, 1.0)
-    changes.observe({"a": 100}, 2.0, quiet=True)
-    assert changes.direction("a", 2.0) == 0
-    changes.observe({"a": 101}, 3.0)
-    assert changes.direction("a", 3.0) == 1
 
 
 def test_lists_from_the_catalog_are_marked_while_no_node_has_a_leader():

@@ -75,10 +75,10 @@ def test_a_network_split_is_shown_as_groups():
         view = reduce(view, events.NodeReported(name, report(name, **other)), 0.0)
     reach = reachability_of(view)
     assert reach.groups() == [("n1", "n2"), ("n3",)]
-    assert "n1 n2 | n3" in text_of(reachability_lines(reach, ASCII)[0])
+    assert "n1 n2 | n3" in text_of(reachability_lines(reach, ASCII, (80, 20))[0])
 
 
 def test_a_one_way_connection_is_named():
     view = reduce(healthy(), events.NodeReported("n1", report("n1", n2="down")), 0.0)
-    said = [text_of(line) for line in reachability_lines(reachability_of(view), ASCII)]
+    said = [text_of(line) for line in reachability_lines(reachability_of(view), ASCII, (80, 20))]
     assert any("n2 reaches n1, but not the other way round" in line for line in said)
