@@ -23,6 +23,8 @@ def symbol_legend(glyphs: Glyphs) -> tuple[tuple[str, str], ...]:
     """Return the legend: each symbol that appears on screen without a label, and its meaning."""
     return (
         (glyphs.leader, "this node leads the cluster: it orders all changes"),
+        (" ".join(glyphs.arrows), "data travels along this connection"),
+        (f"{glyphs.linked} {glyphs.down} ?", "a connection works, is broken, or is in doubt"),
         (f"{glyphs.rose} {glyphs.fell}", "the number next to the arrow just rose or fell"),
         ("x3", "after the total size: the number of copies of each file"),
         (f"{glyphs.copy}{glyphs.copy}{glyphs.no_copy}", "copies of a file: two exist, one is missing"),

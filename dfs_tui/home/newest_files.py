@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from functools import cache
 from typing import TYPE_CHECKING
 
 from rich.cells import cell_len
 
 from dfs_tui.cluster.empty_view_placeholders import brief
 from dfs_tui.cluster.state import Connection
+from dfs_tui.files.file_types import tone_of
 from dfs_tui.files.render import key_cells
 from dfs_tui.keymap import NEWEST
 from dfs_tui.widgets import format as fmt
@@ -45,9 +47,13 @@ class NewestFiles(VirtualTable):
         self.set_columns(_COLUMNS if roomy else _COLUMNS[:-1])
         width, stale = self.column_width("key"), view_model.view.connection is not Connection.LIVE
 
+        @cache  # the table asks for a row once to compare it, and again to paint it
         def cells(key: str) -> Row:
-            row = key_cells(entries[key], wanted.of(key), view_model.wall_s, glyphs, stale=stale)
-            return {**row, "key": _shorten(row["key"], width, glyphs.ellipsis), "=key": cell(fmt.printable(key))}
+            entry, name = entries[key], fmt.printable(key)
+            folder, slash, leaf = name.rpartition("/")
+            path: Cell = ((folder + slash, "dim"), (leaf, "dim" if stale else tone_of(key)))
+            row = key_cells(entry, wanted.of(key), view_model.wall_s, glyphs, stale=stale)
+            return {**row, "key": _shorten(path, width, glyphs.ellipsis), "=key": cell(name)}
 
         total = ""
         if report is not None and report.keys:

@@ -15,11 +15,11 @@ from textual.strip import Strip
 from dfs_tui.home.cards import card
 from dfs_tui.home.diagram import PAIR_TONES, diagram, wire
 from dfs_tui.home.layouts import Layout, lay_out
-from dfs_tui.nodes.render import NODE_COLUMNS, fill_bar, node_cells, nodes_empty
-from dfs_tui.nodes.state import NAME_MAX, NodeRow
+from dfs_tui.nodes.render import NODE_COLUMNS, fill_bar, fit_names, node_cells, nodes_empty
+from dfs_tui.nodes.state import NAME_MAX, NodeRow, NodeState
 from dfs_tui.peers.pairs import Pair, Pairs, PairState
 from dfs_tui.widgets import format as fmt
-from dfs_tui.widgets.cells import GAP, Cell, Column, Glyphs, Row, Span, widen_column
+from dfs_tui.widgets.cells import GAP, Cell, Column, Glyphs, Row, Span, cell
 from dfs_tui.widgets.table import VirtualTable
 from dfs_tui.widgets.text_lines import base_style, line
 
@@ -82,6 +82,8 @@ class NodeMap(VirtualTable):
         def cells(name: str) -> Row:
             trend = view_model.direction(("node", name))
             row = node_cells(nodes[name], glyphs, changeable=view_model.changeable, trend=trend)
+            if nodes[name].state in (NodeState.STARTING, NodeState.UNMADE) and ">address" in row:
+                return {**row, ">links": cell(fmt.printable(nodes[name].note), "dim")}  # it has no connections yet
             fill = fill_bar(nodes[name], self.column_width("fill"), glyphs)
             return {**row, "fill": fill, "links": connection_strip(nodes[name], rows, pairs, width, glyphs)}
 
@@ -92,9 +94,7 @@ class NodeMap(VirtualTable):
 
     def _columns_for(self, rows: Sequence[NodeRow]) -> list[Column]:
         """Return the columns of the table, with as much width for the matrix as it can use and the box can spare."""
-        name, state, fill, links, *_ = columns = widen_column(
-            NODE_COLUMNS, "node", [f"{row.name}  " for row in rows], min(NAME_MAX, self.size.width // 4)
-        )
+        name, state, fill, links, *_ = columns = fit_names(NODE_COLUMNS, rows, min(NAME_MAX, self.size.width // 4))
         spare = self.size.width - self.margin_width - 1 - name.width - state.width - 2 * GAP
         spaced = 2 * len(rows) - 1
         wanted = max(spaced if spaced + GAP + fill.width <= spare else len(rows), links.width)

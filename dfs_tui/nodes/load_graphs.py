@@ -322,7 +322,7 @@ def _curves(
     While there are few samples, each is stretched, so that the graph fills its width from the start.
     """
     width = size[0]
-    values = [max(measure.value(each), 0.0) for each in samples[-width:]]
+    values = [measure.value(each) if each.processor >= 0 else -1 for each in samples[-width:]]
     if 0 < len(values) < width:
         values = [values[at * len(values) // width] for at in range(width)]
     current = measure.value(load)

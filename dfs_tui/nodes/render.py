@@ -16,7 +16,7 @@ from dfs_tui.nodes.metrics_history import NodeRates
 from dfs_tui.nodes.state import EDIT_HINT, GONE, NodeRow, NodeState
 from dfs_tui.widgets import charts
 from dfs_tui.widgets import format as fmt
-from dfs_tui.widgets.cells import Cell, Column, Glyphs, MenuItem, Row, Span, Tone, cell
+from dfs_tui.widgets.cells import Cell, Column, Glyphs, MenuItem, Row, Span, Tone, cell, widen_column
 
 if TYPE_CHECKING:
     from dfs_tui.app.view_model import ViewModel
@@ -39,7 +39,7 @@ NODE_COLUMNS = (
 )
 # The full-width table adds load and rates. At 120 terminal columns, everything up to the rates fits.
 NODE_COLUMNS_WIDE = (
-    Column("node", "NODE", 6),
+    Column("node", "NODE", 5),
     Column("state", "STATE", 10),
     Column("address", "ADDRESS", 15, flex=1, priority=1),
     Column("chunks", "CHUNKS ", 8, align="right"),
@@ -71,6 +71,12 @@ STATES: dict[NodeState, tuple[str, Tone]] = {  # the name of the state's glyph, 
     NodeState.UNKNOWN: ("suspect", "warn"),
     NodeState.UNMADE: ("down", "bad"),
 }
+
+
+def fit_names(columns: Sequence[Column], rows: Sequence[NodeRow], name_max: int) -> tuple[Column, ...]:
+    """Return `columns` widened to fit the nodes' addresses, and their names up to `name_max` cells."""
+    columns = widen_column(columns, "node", [f"{row.name}  " for row in rows], name_max)
+    return widen_column(columns, "address", [row.address for row in rows], len("255.255.255.255:65535"))
 
 
 def _state(state: NodeState, glyphs: Glyphs) -> Span:

@@ -18,9 +18,9 @@ from dfs_tui.nodes.load_graphs import (
     overload_summary,
     running,
 )
-from dfs_tui.nodes.render import NODE_COLUMNS_WIDE, node_cells, node_detail, nodes_empty, operator_lines
+from dfs_tui.nodes.render import NODE_COLUMNS_WIDE, fit_names, node_cells, node_detail, nodes_empty, operator_lines
 from dfs_tui.nodes.state import NAME_MAX, NodeRow, node_rows
-from dfs_tui.widgets.cells import Cell, Row, cell, widen_column
+from dfs_tui.widgets.cells import Cell, Row, cell
 from dfs_tui.widgets.table import VirtualTable
 from dfs_tui.widgets.text_lines import Lines
 
@@ -83,8 +83,7 @@ class NodesPane(Pane):
             return node_cells(rows[name], view_model.glyphs, rates, changeable=view_model.changeable, trend=way)
 
         marked = self.show_marks(self.table, view_model, rows)
-        names = [f"{row.name}  " for row in rows.values()]
-        self.table.set_columns(widen_column(NODE_COLUMNS_WIDE, "node", names, NAME_MAX))
+        self.table.set_columns(fit_names(NODE_COLUMNS_WIDE, [*rows.values()], NAME_MAX))
         self.table.set_rows(list(rows), cells, empty=nodes_empty(view_model))
         self.table.set_title("Nodes", marked or overload_summary([*rows.values()]))
         return rows

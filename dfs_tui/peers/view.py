@@ -10,8 +10,8 @@ from textual.containers import Container
 from dfs_tui.cluster.empty_view_placeholders import why_empty
 from dfs_tui.cluster.pane_base import Pane
 from dfs_tui.nodes.state import NAME_MAX, row_id
-from dfs_tui.peers.render import PEER_COLUMNS, link_detail, link_graphs, peer_cells, peers_empty
-from dfs_tui.peers.state import peer_links
+from dfs_tui.peers.render import PEER_COLUMNS, link_detail, link_graphs, peer_cells, peers_empty, reachability_lines
+from dfs_tui.peers.state import peer_links, reachability_of
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Row, cell, widen_column
 from dfs_tui.widgets.table import VirtualTable
@@ -76,6 +76,9 @@ class PeersPane(Pane):
             if chosen is not None:
                 trips = traffic.round_trips(*chosen.nodes)
                 lines = link_detail(chosen, others, view_model.glyphs, width, trips, changeable=view_model.changeable)
+                spare = width, self.detail.size.height - len(lines) - 1
+                if spare[1] > 2:
+                    lines += [(), *reachability_lines(reachability_of(view_model.view), view_model.glyphs, spare)]
             self.detail.set_lines(lines)
             if self.graphs.size.width:
                 self.graphs.set_title("Traffic")

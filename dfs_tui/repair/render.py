@@ -39,10 +39,10 @@ def histogram(
         name = "no copy" if number == 0 else fmt.plural(number, "copy", "copies")
         enough = number == wanted or not report.under_chunks  # some folders may have a lower target than the default
         tone: Tone = quiet or ("good" if enough else "bad" if number < 2 else "warn")
-        (done, _), (rest, _) = charts.bar(count / total, max(width - text_width - 12, _BAR_SHORT), glyphs)
+        (done, _), (rest, _) = charts.bar(count / total, max(width - text_width - 13, _BAR_SHORT), glyphs)
         amount: Span = (fmt.plural(count, "chunk").rjust(text_width), quiet)
         arrow: Span = (f" {glyphs.trend(trend(('copies', number)))}", "accent")
-        lines.append(((f"{name:<10}", "dim"), (done, tone), (rest, "faint"), arrow, amount))
+        lines.append(((f"{name:<10}", "dim"), (done, tone), (rest, "faint"), (" ", ""), amount, arrow))
     return lines
 
 

@@ -121,6 +121,12 @@ class RepairPane(Pane):
             return [cell("The leader has not counted the chunks yet.", "dim")]
         line = repair_summary(newest.report, view_model.glyphs)
         return [
-            *histogram(newest.report, view_model.glyphs, "" if view_model.view.leader else "dim", view_model.direction, self.reach.size.width),
+            *histogram(
+                newest.report,
+                view_model.glyphs,
+                "" if view_model.view.leader else "dim",
+                view_model.direction,
+                self.reach.size.width,
+            ),
             *([line, *outlook(view_model, brackets=False)] if line else []),
         ]

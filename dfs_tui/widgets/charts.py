@@ -86,20 +86,21 @@ def sparks(values: Sequence[float], width: int, glyphs: Glyphs, min_scale: float
 def columns(values: Sequence[float], size: tuple[int, int], top: float, glyphs: Glyphs, tone: Tone) -> list[Cell]:
     """Return a graph of `size` (width, height) cells with one column per value, top line first, newest on the right.
 
-    The scale runs from 0 to `top`. A faint baseline shows where the values are 0 or missing.
+    The scale runs from 0 to `top`. A faint baseline shows where the values are 0, and before the first one. A negative
+    value is unknown, and leaves a gap.
     """
     width, height = size
     steps, shown = len(glyphs.sparks), values[-width:]
     levels = [0] * (width - len(shown))
-    levels += [max(round(value / (top or 1) * height * steps), 1) if value > 0 else 0 for value in shown]
+    levels += [max(round(value / (top or 1) * height * steps), 1) if value > 0 else -(value < 0) for value in shown]
     signs = f" {glyphs.sparks}"
     lines: list[Cell] = [
         (("".join([signs[min(max(level - row * steps, 0), steps)] for level in levels]), tone),)
         for row in range(height - 1, 0, -1)
     ]
     base = tuple(
-        ("".join([signs[min(level, steps) or 1] for level in run]), tone if filled else "faint")
-        for filled, run in groupby(levels, bool)
+        ("".join([signs[max(min(level, steps) or 1, 0)] for level in run]), tone if filled else "faint")
+        for filled, run in groupby(levels, lambda level: level > 0)
     )
     return [*lines, base]
 

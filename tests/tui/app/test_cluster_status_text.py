@@ -1,9 +1,8 @@
-"""The cluster's status as text: headline, Health panel and message line."""
+"""The cluster's status as text: headline and message line."""
 
 import pytest
 from rich.cells import cell_len
 
-from dfs_core.encoding.control_messages import UnfinishedMove, VaultCover
 from dfs_tui.app.cluster_status_text import (
     GUIDE_STEPS,
     NOTICE_EACH_S,
@@ -13,9 +12,7 @@ from dfs_tui.app.cluster_status_text import (
     Notices,
     headline,
     idle_text,
-    status_lines,
 )
-from dfs_tui.app.view_model import Sample
 from dfs_tui.cluster import events
 from dfs_tui.cluster.events import Noted
 from dfs_tui.cluster.shared_value_types import Level, LocalNode, ProcessState
@@ -36,43 +33,6 @@ def said(lines):
     return "\n".join(text_of(line) for line in lines)
 
 
-def test_copies_are_shown_as_a_histogram():
-    keys = index_of(entry("a", 3), entry("b", 3), entry("c", 4), entry("d", 1), entry("e", -1))
-    lines = said(status_lines(picture_of(healthy(), keys), 44))
-    assert "3 copies  ########------ 3" in lines
-    assert "2 copies  -              0" in lines
-    assert "1 copy    ###----------- 1" in lines
-    assert "no copy   -              0" in lines
-    assert "unknown   -              1" in lines
-
-
-def test_a_long_reason_ends_with_an_ellipsis():
-    reason = "no majority can be reached: start n2. Until then nothing can be stored, but files can be read"
-    view = reduce(healthy(), events.NodeReported("n1", report("n1", health="AT RISK", reasons=(reason,))), 1.0)
-    lines = said(status_lines(picture_of(view), 30))
-    assert lines.startswith("no majority can be reached:\nstart n2. Until then nothing\ncan be stored, but files can..")
-
-
-def test_an_interrupted_folder_move_is_shown_with_its_command_and_a_running_one_is_not():
-    moves = (UnfinishedMove("old name", "new", "n1", 0, False), UnfinishedMove("busy", "other", "n1", 0, True))
-    view = reduce(healthy(), events.NodeReported("n1", replace(report("n1"), unfinished_moves=moves)), 1.0)
-    words = " ".join(said(status_lines(picture_of(view), 44)).split())
-    assert "The move of old name/ was interrupted: finish it with" in words
-    assert "dfs-core mv -r 'old name' new" in words and "--give-up" in words
-    assert "busy" not in words
-
-
-def test_the_throughput_graph_uses_the_samples():
-    picture = picture_of(healthy(), samples=(Sample(0, 0), Sample(2 << 20, 1 << 20)))
-    lines = said(status_lines(picture, 44))
-    assert "2.00 MiB/s" in lines
-    assert "1.00 MiB/s" in lines
-
-
-def test_before_the_first_report_no_health_is_shown():
-    assert said(status_lines(picture_of(ClusterView()), 44)) == "Details are shown as soon as a node answers."
-
-
 @pytest.mark.parametrize(("runs_nodes", "words"), [(True, "Starting three nodes"), (False, "Connecting")])
 def test_an_empty_node_list_explains_itself(runs_nodes, words):
     view = view_of(events.SourceOpened("s", can_run_nodes=runs_nodes))
@@ -86,35 +46,8 @@ def test_an_invalid_comparison_is_explained():
     assert "size>big was treated as part of a name.\nFilter conditions look like size>1g" in found
 
 
-def test_with_more_keys_than_are_counted_the_copies_of_chunks_are_shown():
-    keys = index_of(entry_of("a", 1, 10, WALL_S, -1))
-
-    def told(*found):
-        view = reduce(healthy(), events.NodeReported("n1", replace(report("n1"), copies=3, copies_found=found)), 0.0)
-        return said(status_lines(picture_of(view, keys), 44))
-
-    assert "Copies are being counted." in told()
-    assert "Every chunk has 3 copies." in told(0, 0, 0, 9)
-    assert "2 chunks have fewer than 3 copies." in told(0, 1, 1, 7)
-
-
 def test_without_messages_the_line_offers_to_store_only_if_that_works():
     assert "press s" not in idle_text(Connection.LIVE, storing=False, read_only=False)
-
-
-@pytest.mark.parametrize(
-    ("vaults", "words"),
-    [
-        (VaultCover(True, vaults=1, text="yes, everything as of noon; 2 later changes"), "Vaults alone can restore"),
-        (VaultCover(vaults=1, missing_chunks=2, text="no: 2 chunks are on no vault"), "yet: 2 chunks are on no vault"),
-        (VaultCover(text="no, there is no vault: if all 3 are lost"), "No vault: a fire could destroy all copies."),
-    ],
-)
-def test_the_vault_status_is_shown_as_a_sentence(vaults, words):
-    view = reduce(healthy(), events.NodeReported("n1", replace(report("n1"), vaults=vaults)), 1.0)
-    lines = status_lines(picture_of(view), 44)
-    assert words in " ".join(text_of(line) for line in lines)
-    assert "…" not in said(lines)
 
 
 def said_headline(view, now=1.0, width=120):
@@ -145,10 +78,8 @@ def test_members_that_are_still_starting_are_not_a_problem():
     assert ": STARTING" in said_headline(view)
     away = report("n1", health="AT RISK", reasons=("1 of 3 nodes cannot be reached: n2",))
     view = reduce(healthy(), events.NodeReported("n1", away), 1.0)
-    assert "cannot be reached" in said(status_lines(picture_of(view), 44))
     view = reduce(view, events.LocalNodesListed((local("n1"), local("n2", ProcessState.STARTING))), 1.0)
     assert ": STARTING" in said_headline(view)
-    assert "cannot be reached" not in said(status_lines(picture_of(view), 44))
 
 
 def test_a_lost_cluster_shows_the_age_of_its_data():

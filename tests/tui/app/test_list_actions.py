@@ -68,7 +68,7 @@ async def test_other_tables_can_be_sorted_by_heading_or_menu(drive):
 
 async def test_every_table_is_filtered_while_typing(drive):
     for view, typed, said, other in (
-        ("cluster", "n3", "1 of 5 · /n3", "n2  "),
+        ("cluster", "n3", "1 of 5 · /n3", " n2 "),
         ("nodes", "chunks>4000", "2 of 5", "n1 "),
         ("peers", "n1 !n2", "6 of 20", "n1 → n2"),
         ("repair", "node:n4 audit", "1 of ", "n2        audit"),
@@ -222,7 +222,7 @@ async def test_marks_hidden_by_a_filter_still_count_and_are_mentioned(drive):
 
 
 async def test_marks_are_for_nodes_that_exist_and_not_for_a_command_that_names_others(drive):
-    await drive.press("tab", "space")
+    await drive.press("tab", "tab", "space")
     assert "Only nodes can be marked here" in drive.message
     assert not drive.app.bridge.row_marks["nodes"]
     await drive.press("2", "G", "space", "g", "space")

@@ -4,8 +4,7 @@ All randomness comes from a seeded generator, so the data is reproducible.
 """
 
 import math
-from collections import deque
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial

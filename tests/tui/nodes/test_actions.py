@@ -95,7 +95,7 @@ async def test_a_node_that_could_not_be_created_can_be_discarded_or_edited_and_r
     await drive.look()
     assert "✖ not made" in drive.text
     assert "a edits it: port 7421 is taken" in drive.text
-    assert "nodes 5/5" in drive.text and "5 on this machine" in drive.text, "it is no node of the cluster"
+    assert "nodes 5/5" in drive.text and "10 of 10 connections" in drive.text, "it is no node of the cluster"
     assert all(row.name != "tea" for row in node_rows(drive.app.bridge.view) if row.node), "chaos would not kill it"
     await drive.press("G", "S")
     assert "tea was never created: press a to edit" in drive.message

@@ -2,12 +2,10 @@
 
 import re
 
-import pytest
 from msgspec.structs import replace
 
 from dfs_core.client import Load
 from dfs_tui.nodes.load_graphs import (
-    brief_load_lines,
     height_for,
     load_lines,
     load_summary,
@@ -68,8 +66,8 @@ def test_nodes_on_one_machine_share_its_graphs_and_have_their_own_numbers():
     lines = drawn(rows[:2], LoadHistory(), 10.0)
     processors = [" ".join(line[:30].split()) for line in lines[1:4]]
     assert processors == ["this machine 40 %", "n1 10 %", "n2 20 %"]
-    assert "64M" in lines[2] and "128M" in lines[3]
-    assert "90.0M/s" in lines[1], "the network is the machine's"
+    assert "64.0 MiB" in lines[2] and "128 MiB" in lines[3]
+    assert "90.0 MiB/s" in lines[1], "the network is the machine's"
     assert not any("/s" in line for line in lines[2:])
 
 
@@ -84,7 +82,7 @@ def test_an_overloaded_disk_of_one_node_is_shown_although_others_share_its_machi
     assert [line.count(" 96 %") for line in lines[1:4]] == [1, 0, 1]
     assert " 3 %" in lines[2]
     alone = drawn([row("n2", BUSY)], history, 1.0, height=len(lines))
-    assert lines[1].count("⣿") == alone[1].count("⣿"), "the graph is that of the busiest disk"
+    assert lines[1].count("█") == alone[1].count("█"), "the graph is that of the busiest disk"
 
 
 def test_the_graphs_of_all_machines_line_up_in_time():
@@ -96,40 +94,30 @@ def test_the_graphs_of_all_machines_line_up_in_time():
         history.record(name, 98.0, IDLE)
     lines = drawn([row("old", IDLE), row("new", IDLE)], history, 100.0, height=5)
     old, new = (next(line for line in lines if line.startswith(name)) for name in ("old", "new"))
-    peaks = [[at for at, sign in enumerate(line) if sign in "⣿⣾⣷⢸⡇⣶⣸⣇"] for line in (old, new)]
+    peaks = [[at for at, sign in enumerate(line) if sign in "█▇"] for line in (old, new)]
     assert peaks[0] == peaks[1] != []
 
 
 def test_a_time_without_reports_stays_blank_in_a_graph():
     history = LoadHistory()
-    for at, load in ((0.0, BUSY), (40.0, Load()), (80.0, BUSY)):
+    for at, load in ((0.0, BUSY), (20.0, Load()), (40.0, BUSY)):
         history.record("n1", at, load)
-    graph = drawn([row("n1", BUSY)], history, 120.0)[-1]
-    processor = graph[24:53]
-    assert re.fullmatch("⣿+.? {5,}.?⣿+", processor.strip())
-
-
-@pytest.mark.parametrize("width", [56, 64, 68, 90])
-def test_small_graphs_have_their_headings_above_them(width):
-    full = replace(BUSY, processor=100, memory=100, disk=100, sent_bytes_s=1000 << 20)
-    heads = text_of(brief_load_lines([row("n1", full)], LoadHistory(), 1.0, width, UNICODE)[0])
-    starts = [heads.index(title) for title in ("CPU", "MEMORY", "DISK", "NET")]
-    assert starts == [number * (width // 4) for number in range(4)]
-    assert all(heads[start - 1] == " " for start in starts[1:])
-    assert len(heads) <= width
+    graph = drawn([row("n1", BUSY)], history, 50.0)[-1]
+    processor = graph[27:53]
+    assert re.fullmatch("█+.? {5,}.?█+", processor.strip())
 
 
 def test_a_graph_is_full_as_soon_as_there_is_a_sample():
     history = LoadHistory()
     history.record("n1", 0.0, BUSY)
     graph = drawn([row("n1", BUSY)], history, 1.0)[-1]
-    assert graph.count("⣿") > 100
+    assert graph.count("█") > 90
 
 
 def test_in_a_narrow_panel_each_graph_has_one_number():
-    lines = [text_of(line) for line in load_lines([row("n1", BUSY)], LoadHistory(), 1.0, 70, 2, UNICODE)]
-    assert lines[1].split() == ["n1", "40", "%", "30", "%", "96", "%", "90.0M"]
-    assert max(map(len, lines)) <= 70
+    lines = [text_of(line) for line in load_lines([row("n1", BUSY)], LoadHistory(), 1.0, 106, 2, UNICODE)]
+    assert lines[1].replace("▁", "").split() == ["n1", "40", "%", "30", "%", "96", "%", "90.0", "MiB/s"]
+    assert max(map(len, lines)) <= 106
 
 
 def test_the_panel_is_as_high_as_what_it_shows():

@@ -10,8 +10,10 @@ from dfs_tui.cluster.state import SAFE, ClusterView, drains_after, reduce
 from dfs_tui.nodes.metrics_history import ROUND_TRIPS_MAX, NodeRates, Traffic
 from dfs_tui.nodes.render import (
     NODE_COLUMNS,
+    NODE_COLUMNS_WIDE,
     SHARES_MAX,
     consequences,
+    fit_names,
     log_line,
     node_cells,
     node_items,
@@ -77,7 +79,7 @@ def test_a_row_keeps_its_identity_when_its_node_gets_an_id():
 def test_the_throughput_of_a_node_is_shown_only_while_it_runs():
     moved = NodeRates(Rate(0, 1, 0, 0, 2048.0), Rate(0, 1, 0, 0, 0.0), 0.72)
     cells = node_cells(row(healthy(), "n1"), ASCII, moved)
-    assert [text_of(cells[name]) for name in ("taken", "handed", "rtt")] == ["2.0K", "0B", "0.7"]
+    assert [text_of(cells[name]) for name in ("taken", "handed", "rtt")] == ["2.00 KiB/s", "0 B/s", "0.7"]
     killed = reduce(healthy(), events.LocalNodesListed((local("n1", ProcessState.KILLED),)), 1.0)
     for cells in (node_cells(row(killed, "n1"), ASCII, moved), node_cells(row(healthy(), "n1"), ASCII)):
         assert [text_of(cells[name]) for name in ("taken", "handed", "rtt")] == ["-", "-", "-"]
@@ -253,7 +255,8 @@ def test_unknown_effects_are_not_mentioned_and_running_transfers_are_counted():
 
 
 def test_an_address_with_a_long_port_fits_at_80_columns():
-    widths = {placed.column.name: placed.width for placed in fit(NODE_COLUMNS, 80 - 2 - GUTTER)}  # a frame, the cursor
+    columns = fit_names(NODE_COLUMNS_WIDE, [replace(row(healthy(), "n1"), address="192.168.1.23:39717")], 20)
+    widths = {placed.column.name: placed.width for placed in fit(columns, 80 - 2 - GUTTER)}  # a frame, the cursor
     assert widths["address"] >= len("192.168.1.23:39717")
 
 

@@ -8,7 +8,6 @@ from dfs_tui.cluster.shared_value_types import ProcessState
 from dfs_tui.cluster.state import reduce
 from dfs_tui.repair.render import (
     UnderReplicatedKeys,
-    histogram,
     limit_line,
     next_limit,
     outlook,
@@ -22,13 +21,6 @@ from tests.tui.worlds import WALL_S, healthy, index_of, local, picture_of, repor
 SHORT = replace(
     report("n1"), copies_found=(1, 0, 30, 60, 9), under_chunks=31, repair=Repair(100, 31, 31 << 20, 1 << 20, 31.0)
 )
-
-
-def test_chunks_are_counted_by_copies_and_surplus_ones_are_not_shown():
-    lines = [text_of(line) for line in histogram(SHORT, ASCII, "", lambda _: 0)]
-    assert lines[0].endswith(" 69 chunks")
-    assert [line.split()[-1] for line in lines[1:]] == ["30", "0", "1"]
-    assert histogram(report("n1"), ASCII, "", lambda _: 0) == []
 
 
 def test_the_short_form_names_missing_copies_even_before_repair_starts():

@@ -94,9 +94,7 @@ def test_files_are_retrieved_to_the_downloads_folder_if_it_exists(tmp_path, monk
     assert default_download_dir() == "~/Downloads/"
 
 
-async def test_a_store_confirmed_during_the_scan_starts_afterwards_or_says_why_not(
-    drive, tmp_path, monkeypatch
-):
+async def test_a_store_confirmed_during_the_scan_starts_afterwards_or_says_why_not(drive, tmp_path, monkeypatch):
     may_end, scan = asyncio.Event(), scanning.scan
 
     async def slow(*what):

@@ -61,8 +61,8 @@ def test_wrapped_lines_have_all_words_and_fit_unless_a_word_is_too_long(texts, w
 
 
 def signs_of(glyphs: Glyphs) -> tuple[str, ...]:
-    names = (name for name in glyphs.__slots__ if name not in ("box", "ellipsis", "into", "sparks"))
-    return tuple(getattr(glyphs, name) for name in names) + tuple(glyphs.sparks)
+    names = (name for name in glyphs.__slots__ if name not in ("box", "ellipsis", "into", "sparks", "arrows"))
+    return tuple(getattr(glyphs, name) for name in names) + tuple(glyphs.sparks + glyphs.arrows)
 
 
 @pytest.mark.parametrize("glyphs", [UNICODE, ASCII])

@@ -1,11 +1,9 @@
 """Progress bars, sparklines and graphs."""
 
 import pytest
-from rich.cells import cell_len
 
 from dfs_tui.widgets import charts
 from dfs_tui.widgets.cells import ASCII, UNICODE, text_of
-from dfs_tui.widgets.charts import graph_lines
 
 
 @pytest.mark.parametrize(
@@ -66,18 +64,7 @@ def test_a_sparkline_has_the_given_width_and_ends_with_the_newest_value():
     assert charts.sparks([], 3, UNICODE) == UNICODE.sparks[0] * 3
 
 
-@pytest.mark.parametrize("glyphs", [UNICODE, ASCII])
-@pytest.mark.parametrize(("width", "height"), [(20, 2), (64, 6), (110, 9)])
-def test_every_line_is_as_wide_as_the_graph(glyphs, width, height):
-    lines = graph_lines([1e6, 5e6, 9e6], [2e6], width, height, glyphs, ("accent", "good"))
-    assert [cell_len(text_of(line)) for line in lines] == [width] * height
-    assert glyphs is UNICODE or all(text_of(line).isascii() for line in lines)
-
-
-def test_the_two_curves_grow_from_the_middle_and_without_data_there_are_none():
-    lines = [text_of(line)[9:] for line in graph_lines([8e6], [8e6], 12, 4, UNICODE, ("", ""))]
-    assert lines[1].strip()
-    assert lines[2].strip()
-    small = [text_of(line)[9:] for line in graph_lines([8e6, 1.0], [8e6, 1.0], 12, 6, UNICODE, ("", ""))]
-    assert small[2].strip(), "something that moves is seen, however little"
-    assert all(not text_of(line)[9:].strip() for line in graph_lines([], [], 30, 4, UNICODE, ("", "")))
+def test_a_graph_has_a_baseline_shows_the_smallest_value_and_leaves_a_gap_for_an_unknown_one():
+    lines = charts.columns([8.0, 6.0, 0.0, 0.001, -1.0], (6, 2), 8.0, UNICODE, "accent")
+    assert [text_of(line) for line in lines] == [" █▄   ", "▁██▁▁ "]
+    assert lines[1] == (("▁", "faint"), ("██", "accent"), ("▁", "faint"), ("▁", "accent"), (" ", "faint"))

@@ -1,0 +1,74 @@
+"""The lines of health and the Storage box of the Home view."""
+
+import pytest
+
+from dfs_core.encoding.control_messages import UnfinishedMove, VaultCover
+from dfs_tui.cluster import events
+from dfs_tui.cluster.shared_value_types import ProcessState
+from dfs_tui.cluster.state import reduce
+from dfs_tui.home.health import health_lines, storage_lines
+from dfs_tui.widgets.cells import text_of
+from tests.tui.values import replace
+from tests.tui.worlds import IDS, healthy, local, picture_of, report
+
+COUNTED = {"keys": 20_101, "health_age_s": 0.1, "recovery_confirmed": True}
+
+
+def reporting(**fields):
+    return reduce(healthy(), events.NodeReported("n1", replace(report("n1"), **{**COUNTED, **fields})), 1.0)
+
+
+def health(view, width=78, most=3, now=1.0):
+    return [text_of(line) for line in health_lines(picture_of(view, now=now), width, most)]
+
+
+def test_a_healthy_cluster_takes_one_line_with_the_total_of_the_leader():
+    assert health(reporting()) == ["* All 20,101 files have 3 copies"]
+    assert health(reporting(recovery_confirmed=False))[0].endswith("Keep the recovery sheet safe (E).")
+
+
+def test_nothing_is_promised_before_the_copies_are_counted_or_while_no_node_answers():
+    assert health(reporting(health_age_s=-1.0)) == ["? Copies are being counted."]
+    view = reporting()
+    for name in IDS:
+        view = reduce(view, events.LinkLost(name, "silent", 9.0), 2.0)
+    assert health(view, now=13.0) == ["? Health is unknown: the last report is 12 s old."]
+
+
+def test_problems_that_do_not_fit_are_counted():
+    view = reporting(health="AT RISK", reasons=["no majority can be reached: start n2", "second", "third", "fourth"])
+    assert health(view, 30) == ["! no majority can be reached:", "  start n2", "! second  +2 more"]
+
+
+def test_nodes_that_are_starting_are_not_a_problem():
+    view = reporting(health="AT RISK", reasons=["1 of 3 nodes cannot be reached: n2"])
+    view = reduce(view, events.LocalNodesListed((local("n1"), local("n2", ProcessState.STARTING))), 1.0)
+    assert health(view) == [": Nodes are starting."]
+
+
+def test_an_interrupted_folder_move_is_shown_with_its_command_and_a_running_one_is_not():
+    moves = (UnfinishedMove("old name", "new", "n1", 0, False), UnfinishedMove("busy", "other", "n1", 0, True))
+    words = " ".join(" ".join(health(reporting(unfinished_moves=moves))).split())
+    assert "The move of old name/ was interrupted: finish it with" in words
+    assert "dfs-core mv -r 'old name' new" in words and "--give-up" in words
+    assert "busy" not in words
+
+
+def test_only_numbers_of_copies_that_occur_get_a_bar():
+    lines = map(text_of, storage_lines(picture_of(reporting(copies_found=(0, 2, 0, 7, 1))), 44, 8))
+    assert [(line[:8], line.split()[-2]) for line in lines if "chunks" in line] == [
+        ("3 copies", "8"),
+        ("1 copy  ", "2"),
+    ]
+
+
+@pytest.mark.parametrize(
+    ("vaults", "words"),
+    [
+        (VaultCover(True, vaults=1, text="yes, everything as of noon; 2 later changes"), "Vaults alone can restore"),
+        (VaultCover(vaults=1, missing_chunks=2, text="no: 2 chunks are on no vault"), "yet: 2 chunks are on no vault"),
+        (VaultCover(text="no, there is no vault: if all 3 are lost"), "No vault: a fire could destroy all copies."),
+    ],
+)
+def test_the_vault_status_is_shown_as_a_sentence(vaults, words):
+    assert words in " ".join(map(text_of, storage_lines(picture_of(reporting(vaults=vaults)), 44, 6)))

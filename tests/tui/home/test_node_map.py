@@ -1,0 +1,130 @@
+"""The map of the Home view: where cards and lines go, and what they say about nodes and connections."""
+
+from itertools import combinations, pairwise, product
+
+import pytest
+from rich.cells import cell_len
+
+from dfs_tui.cluster import events
+from dfs_tui.cluster.state import reduce
+from dfs_tui.home.cards import card
+from dfs_tui.home.diagram import Wire, diagram
+from dfs_tui.home.layouts import CARDS_MAX, lay_out
+from dfs_tui.home.node_map import connection_strip
+from dfs_tui.nodes.metrics_history import Traffic
+from dfs_tui.nodes.state import NodeRow, NodeState, node_rows
+from dfs_tui.peers.pairs import Pairs, PairState
+from dfs_tui.widgets.cells import ASCII, UNICODE, text_of
+from tests.tui.app_driver import dashboard
+from tests.tui.values import replace
+from tests.tui.worlds import IDS, healthy, peers, picture_of, report, view_of
+
+
+def cells_of(path):
+    """Return the cells of a path between its two cards."""
+    cells = set()
+    for (x, y), (to_x, to_y) in pairwise(path.corners):
+        assert x == to_x or y == to_y
+        cells.update(product(range(min(x, to_x), max(x, to_x) + 1), range(min(y, to_y), max(y, to_y) + 1)))
+    return cells - {path.corners[0], path.corners[-1]}
+
+
+@pytest.mark.parametrize("count", range(1, CARDS_MAX + 1))
+def test_every_pair_has_a_line_of_its_own_at_every_size(count):
+    assert lay_out(count, 43, 10), "the map of an 80x24 terminal while a node is offline"
+    for width, height in product(range(30, 130, 1 if count == CARDS_MAX else 3), (7, 10, 12, 15, 19, 28)):
+        if (layout := lay_out(count, width, height)) is None:
+            continue
+        assert sorted(path[:2] for path in layout.paths) == list(combinations(range(count), 2))
+        lines = [cells_of(path) for path in layout.paths]
+        assert all(lines)
+        assert sum(len(one & other) for one, other in combinations(lines, 2)) == (count == 5)
+        corners = [corner for box in layout.boxes for corner in ((box.left, box.top), (box.right, box.bottom))]
+        assert all(0 <= x < width and 0 <= y < height for x, y in set(corners).union(*lines))
+        assert not any(box.contains(*at) for box in layout.boxes for at in set().union(*lines))
+        for path in layout.paths:
+            assert layout.boxes[path.start].contains(*path.corners[0])
+            assert layout.boxes[path.end].contains(*path.corners[-1])
+
+
+def two_nodes(wire, frame=0, glyphs=ASCII, name="n1"):
+    layout = lay_out(2, 48, 3)
+    row = NodeRow("id", name, NodeState.UP, size_bytes=3, free_bytes=1, capacity_bytes=100)
+    cards = tuple(card(row, box[2:], glyphs, selected=False, focused=False) for box in layout.boxes)
+    return [text_of(line) for line in diagram(layout, cards, (wire,), (48, 3), glyphs, frame)]
+
+
+def test_each_state_of_a_line_has_its_own_shape_and_arrows_move_with_the_data():
+    def line(*how):
+        return two_nodes(*how)[1][16:32]
+
+    assert line(Wire(PairState.IDLE)) == "-" * 16
+    assert line(Wire(PairState.BROKEN)) == "....... X ......"
+    assert [line(Wire(PairState.BUSY), frame) for frame in (0, 1)] == ["=====>=====>====", ">=====>=====>==="]
+    assert line(Wire(PairState.BUSY, backwards=True), 1) == "===<=====<=====<"
+
+
+def test_a_card_counts_only_the_space_that_its_disk_has_left_and_keeps_its_shape_with_any_name():
+    lines = two_nodes(Wire(PairState.IDLE), glyphs=UNICODE, name="写真 e\u0301\x1b[31m and more")
+    assert "75%" in lines[1]
+    assert [cell_len(line) for line in lines] == [48] * 3
+    assert "\x1b" not in lines[0]
+
+
+def test_a_vault_that_votes_is_called_a_witness():
+    seen = [replace(peer, role="vault", voter=at == 1) if at else peer for at, peer in enumerate(peers("n1"))]
+    rows = node_rows(view_of(events.NodeReported("n1", replace(report("n1"), peers=seen))))
+    assert sorted(row.duty for row in rows) == ["leader", "vault", "witness"]
+
+
+def states(view, traffic=None, now=1.0):
+    rows = sorted(node_rows(view), key=lambda row: row.address)
+    pairs = Pairs(view, traffic or Traffic(), now)
+    return [pairs.between(one, other) for one, other in combinations(rows, 2)]
+
+
+def test_one_watched_node_tells_which_connections_between_the_others_are_broken():
+    seen = [replace(peer, unheard_by=[IDS["n3"]]) if peer.node == IDS["n2"] else peer for peer in peers("n1")]
+    view = view_of(events.NodeReported("n1", replace(report("n1"), peers=seen)))
+    assert [pair.state for pair in states(view)] == [PairState.IDLE, PairState.IDLE, PairState.BROKEN]
+    view = reduce(view, events.LinkLost("n1", "silent", 9.0), 1.0)
+    assert {pair.state for pair in states(view)} == {PairState.UNKNOWN}
+
+
+def test_a_connection_is_busy_only_while_its_counters_grow():
+    view, traffic = healthy(), Traffic()
+
+    def rates(now, received):
+        nonlocal view
+        seen = [replace(peer, received_bytes=received if peer.node == IDS["n2"] else 0) for peer in peers("n1")]
+        view = reduce(view, events.NodeReported("n1", replace(report("n1"), peers=seen)), now)
+        traffic.observe(view)
+        return [pair.bytes_s for pair in states(view, traffic, now)]
+
+    assert rates(0.0, 5_000_000) == [0, 0, 0]
+    assert rates(2.0, 7_000_000) == [-1_000_000, 0, 0]
+    assert not any(pair.bytes_s for pair in states(view, traffic, 60.0)), "an old report"
+    assert rates(4.0, 7_004_000) == [0, 0, 0], "heartbeats"
+
+
+def test_a_symbol_for_several_connections_shows_the_broken_one():
+    view = healthy()
+    rows = [*node_rows(view) * 33, NodeRow("dead", "dead", NodeState.KILLED)]
+    pairs = Pairs(view, picture_of(view).traffic, 1.0)
+    assert text_of(connection_strip(rows[0], rows, pairs, 10, ASCII)) == "+++++++++X"
+
+
+async def test_cards_are_clicked_and_files_are_marked_retrieved_and_opened_on_the_first_screen():
+    async with dashboard(size=(80, 24), nodes=3, folders=True) as drive:
+        await drive.click("n3")
+        assert drive.app.pane.selected_node() == "n3"
+        newest = sorted(drive.cluster.keys, key=lambda key: -drive.cluster.keys[key].entry.stored_ms)
+        await drive.press("r")
+        assert [entry.key for entry in drive.app.lists.selected_newest()] == newest[:1]
+        assert len(drive.app.screen_stack) == 2
+        await drive.press("escape", "tab", "space", "space", "r")
+        assert "Retrieve 2 files" in drive.text
+        await drive.press("escape", "ctrl+d")
+        assert len(drive.app.screen_stack) == 1, "a key for nodes does nothing while a file is selected"
+        await drive.press("enter")
+        assert (drive.app.view_name, drive.app.pane.main_table().cursor_id) == ("keys", newest[2])
