@@ -441,6 +441,7 @@ class Unconfirmed(FileUnusable):
     `path` is the folder and `count` the number of files. `wish` is a text that describes what confirming would do.
     `fact` is a short form of the message that suggests no command line options. `about` is a hash that identifies the
     set of files. `went_back` is true if the question is about files that went back to older versions instead.
+    `deletes` is false if a disk has changed, and confirming deletes nothing.
     """
 
     code = "unconfirmed"
@@ -448,6 +449,7 @@ class Unconfirmed(FileUnusable):
 
     wish = "continue as with --yes"
     went_back = False
+    deletes = True
 
     def __init__(self, path: str, reason: str, count: int, wish: str = wish, fact: str = "", about: str = "") -> None:
         super().__init__(path, reason)

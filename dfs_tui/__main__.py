@@ -22,7 +22,6 @@ if TYPE_CHECKING:
     from dfs_tui.cluster.recording import Recorder
     from dfs_tui.cluster.source import Clock, Source
 
-NODES = 3
 LOCAL = "local"  # label of the cluster of `dfs-core local`
 
 OWN_NODE_LABEL = (
@@ -31,7 +30,7 @@ OWN_NODE_LABEL = (
 
 EPILOG = """\
 Without options, dfs-tui shows this machine's own node, if 'dfs-core init' or 'dfs-core join' has created one.
-Otherwise it starts a local cluster of three nodes, or shows it if it is already running. The data is kept in DFS_HOME
+Otherwise it starts the local cluster, or creates one of three nodes if there is none. The data is kept in DFS_HOME
 or in the platform's user data directory.
 """
 
@@ -103,9 +102,11 @@ def options_of(arguments: Sequence[str] | None) -> argparse.Namespace:
     parser.add_argument("--detached", action="store_true", help="on exit, leave started nodes running without asking")
     parser.add_argument("--owned", action="store_true", help="on exit, stop started nodes without asking")
     parser.add_argument(
-        "--web", metavar="HOST:PORT", nargs="?", const="", help="serve the dashboard to a browser (127.0.0.1:7480)"
+        "--web", metavar="HOST:PORT", nargs="?", const="", help="serve the dashboard to a browser (127.0.0.1:7470)"
     )
-    parser.add_argument("--nodes", metavar="N", type=between(1, 50), help="size of a new local cluster (default 3)")
+    parser.add_argument(
+        "--nodes", metavar="N", type=between(1, 50), help="run at least N local nodes (default: 3 in a new cluster)"
+    )
     parser.add_argument(
         "--base-port", metavar="P", type=between(1024, 65000), help="first port number of a new local cluster"
     )
@@ -294,7 +295,7 @@ def _own_cluster(data_dir: Path) -> Cluster:
 def _local_cluster(options: argparse.Namespace) -> Cluster:
     from dfs_tui.cluster.connect import local
 
-    nodes, start = options.nodes or NODES, not options.read_only
+    nodes, start = options.nodes, not options.read_only
     return Cluster(LOCAL, partial(local, nodes=nodes, base_port=options.base_port, start=start), "")
 
 

@@ -42,6 +42,7 @@ SIDE_VIEWS = (  # tabs that appear only while open
 )
 VIEW_NAMES = tuple(name for name, _, _ in (*VIEWS, *SIDE_VIEWS))
 VIEW_TITLES = {name: title for name, _, title in (*VIEWS, *SIDE_VIEWS)}
+VIEW_ALIASES = {title.lower(): name for name, title in VIEW_TITLES.items() if title.lower() != name}
 
 
 @dataclass(frozen=True, slots=True)
@@ -218,7 +219,7 @@ ACTIONS: tuple[Action, ...] = (
             18,
         ),
         Action("pause_worker", "P", "Pause", "pause or resume the marked workers, or the selected one", _REPAIR, 20),
-        Action("pace_worker", "W", "Pace", "throttle a worker: set how long it pauses between steps", _REPAIR, 43),
+        Action("pace_worker", "W", "Throttle", "set how long a worker pauses between steps", _REPAIR, 43),
         Action("worker_actions", "x", "Actions", "list all worker actions, for one node or all", _REPAIR, 34),
     ),
     *_group(
@@ -303,7 +304,7 @@ ACTIONS: tuple[Action, ...] = (
     *_group(
         "General",
         ReadAction("command", "colon", "Command", "open the command line, with completion and history", hint=61),
-        ReadAction("palette", "ctrl+p", "Palette", "search for an action by its description"),
+        ReadAction("palette", "ctrl+p", "Palette", "search for an action, such as upload or rename"),
         ReadAction("try_now", "r", "Try now", "reconnect now, even if retries were stopped", _LOST, 1),
         ReadAction("edit_place", "e", "Edit address", "connect to the cluster at another address", _LOST, 2),
         ReadAction("stop_trying", "escape", "Stop trying", "stop reconnecting until you press r", (RECONNECTING,), 3),

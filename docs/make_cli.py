@@ -143,7 +143,7 @@ that are missing locally.
 `dfs-core local up` creates and starts nodes that keep running in the background: `n1`, `n2` and `n3` on ports 3000,
 7000 and 5000 of this machine, and further nodes on 5001, 5002, …. With `--base-port P`, the ports are P, P+1, …. If a
 port is in use, the node gets the next free one and the command reports this. If you run the command again, it starts
-stopped nodes and creates missing ones.
+stopped nodes. The cluster keeps its size unless `--nodes` asks for more.
 
 A local cluster rebuilds the copies of a stopped node after 15 seconds instead of ten minutes, so that you can watch the
 repair. `dfs-core settings out_ms 10m` changes this.

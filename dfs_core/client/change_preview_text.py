@@ -46,7 +46,9 @@ def effects_of(found: LayoutPreviewed, files_max: int = 3) -> list[Effect]:
     if too_few:
         few = f"only {storing} of {wanted} copies per chunk possible: add a node first"
         effects.append(Effect("warning", few, "warn"))
-    effects.append(Effect("fits", f"{format_size(found.usable_after)} (before: {format_size(found.usable_before)})"))
+    effects.append(
+        Effect("room", f"for {format_size(found.usable_after)} of files (before: {format_size(found.usable_before)})")
+    )
     risk = f"{about}{counted(found.at_risk_chunks, 'chunk')} with too few copies until new ones are made"
     if found.at_risk_chunks:
         effects.append(Effect("at risk", risk, "warn"))

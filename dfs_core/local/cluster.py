@@ -111,14 +111,22 @@ class LocalCluster:
     # -- the whole cluster
 
     async def up(
-        self, nodes: int = NODES_DEFAULT, on_progress: OnProgress | None = None, *, base_port: int | None = None
+        self,
+        nodes: int | None = NODES_DEFAULT,
+        on_progress: OnProgress | None = None,
+        *,
+        base_port: int | None = None,
+        replace_removed: bool = True,
     ) -> list[LocalNode]:
         """Start all stopped nodes, create more until there are at least `nodes`, and wait until they are connected.
+
+        If `nodes` is None, a new cluster gets NODES_DEFAULT nodes, and an existing one keeps its size: a node that was
+        removed with 'dfs-core remove' is replaced, unless `replace_removed` is false.
 
         Calling it again does only the remaining work. Raises NodeFailed if a node fails to start; the others keep
         running.
         """
-        if nodes < 1:
+        if nodes is not None and nodes < 1:
             raise InvalidInput(f"a cluster needs at least one node, not {nodes}")
         report = on_progress or _ignore_progress
         started: list[str] = []
@@ -132,14 +140,18 @@ class LocalCluster:
         async with self._change() as repair_note:
             if repair_note:
                 report("local", repair_note)
-            if state.load(self.root).nodes:
+            before = state.load(self.root)
+            if before.nodes:
+                nodes = nodes or max(before.planned, len(before.nodes) if replace_removed else 1)
                 await self._drop_removed(report)
                 known = self.nodes()
                 await _run_all(self._processes.start(self._record(node.name), report_later) for node in known)
                 await self._grow(self._plan(nodes - len(known), base_port, report), report)
             else:
+                nodes = nodes or NODES_DEFAULT
                 first, *others = self._plan(nodes, base_port, report)
-                await self._grow(others, report, start_first=partial(self._start_first, first, report))
+                start_first = partial(self._start_first, first, report, nodes, base_port)
+                await self._grow(others, report, start_first=start_first)
             if base_port is not None:
                 state.change(self.root, lambda known: msgspec.structs.replace(known, base_port=base_port))
         await self.wait_ready()
@@ -345,8 +357,13 @@ class LocalCluster:
     def _save(self, record: NodeRecord) -> None:
         state.change(self.root, lambda known: known.with_created(record))
 
-    async def _start_first(self, wish: NodeWish, report: OnProgress) -> None:
+    async def _start_first(
+        self, wish: NodeWish, report: OnProgress, size: int = 1, base_port: int | None = None
+    ) -> None:
+        """Create and start the first node of a cluster that is to have `size` nodes, with ports from `base_port`."""
         await self._create_first(wish, report)
+        if size > 1:
+            state.change(self.root, lambda known: msgspec.structs.replace(known, planned=size, base_port=base_port))
         await self._processes.start(self._record(wish.name), report)
 
     async def _create_first(self, wish: NodeWish, report: OnProgress) -> None:

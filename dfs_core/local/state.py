@@ -66,13 +66,15 @@ class ClusterRecord(msgspec.Struct, frozen=True):
     """The content of cluster.json: all nodes in the order of their creation.
 
     `made` is the highest number ever used in a node name (n1, n2, …), so that no name is reused. `base_port` is
-    the port from which new nodes count up, or None for the default ports.
+    the port from which new nodes count up, or None for the default ports. `planned` is the size that the cluster
+    was created with until it has reached that size, and then 0; it lets an interrupted creation continue.
     """
 
     format: int = FORMAT
     made: int = 0
     nodes: tuple[NodeRecord, ...] = ()
     base_port: int | None = None
+    planned: int = 0
 
     def find(self, name: str) -> NodeRecord | None:
         return next((node for node in self.nodes if node.name == name), None)
@@ -87,7 +89,8 @@ class ClusterRecord(msgspec.Struct, frozen=True):
     def with_created(self, node: NodeRecord) -> ClusterRecord:
         """Return a copy with a newly created node added, and the number in its name marked as used."""
         number = _NUMBERED.fullmatch(node.name)
-        return msgspec.structs.replace(self, made=max(self.made, int(number[1]) if number else 0)).with_node(node)
+        grown = msgspec.structs.replace(self, made=max(self.made, int(number[1]) if number else 0)).with_node(node)
+        return grown if len(grown.nodes) < self.planned else msgspec.structs.replace(grown, planned=0)
 
     def without(self, name: str) -> ClusterRecord:
         return msgspec.structs.replace(self, nodes=tuple(node for node in self.nodes if node.name != name))

@@ -311,7 +311,7 @@ def cluster_health(
         if any(each.stores_chunks for each in away):
             state = DEGRADED
     if replaced:
-        reasons.append(f"nodes that are marked out, with their copies made up for by others: {_names(replaced)}")
+        reasons.append(f"nodes that are marked out, and whose copies were replaced: {_names(replaced)}")
     if behind:
         state = _worse(state, DEGRADED)
         reasons += _lagging_reasons([node for node in behind if layout.has_role(node, "full")], behind)

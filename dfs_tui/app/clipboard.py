@@ -6,8 +6,9 @@ shell-quoted.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from dfs_core.client import AccessEntry, KeyEntry
-from dfs_core.util.format import shell_word
 from dfs_tui.gateways.view import Gateway
 from dfs_tui.logs.action_history import ActivityEntry
 from dfs_tui.logs.state import LogLine
@@ -16,30 +17,37 @@ from dfs_tui.peers.state import PeerLink
 from dfs_tui.transfers.state import Transfer
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import MenuItem
+from dfs_tui.widgets.shell_commands import operands, with_node_options
 
 Copyable = AccessEntry | ActivityEntry | Gateway | KeyEntry | LogLine | NodeRow | PeerLink | Transfer
+_COMMANDS = ("Command", "Metadata", "Revoke")  # the labels of the items that are commands
 
 
-def items_of(row: Copyable | None, local_path: str = "") -> list[MenuItem]:
+def items_of(row: Copyable | None, local_path: str = "", node_options: Sequence[str] = ()) -> list[MenuItem]:
     """Return a menu item for each value of `row` that can be copied to the clipboard.
 
-    If the row is a key that has been downloaded, `local_path` is the path of the downloaded file.
+    If the row is a key that has been downloaded, `local_path` is the path of the downloaded file. Commands get
+    `node_options`, so that they act on the cluster on screen.
     """
     found = _texts_of(row, local_path) if row is not None else []
+    found = [
+        (key, label, with_node_options(text, node_options) if label in _COMMANDS else text)
+        for key, label, text in found
+    ]
     return [MenuItem(text, key, label, fmt.clip_middle(text, 44, "...")) for key, label, text in found if text]
 
 
 def _texts_of(row: Copyable, local_path: str) -> list[tuple[str, str, str]]:
     match row:
         case KeyEntry(key=key) if key.endswith("/"):
-            return [("k", "Folder", key), ("l", "Command", f"dfs-core retrieve -r {shell_word(key)}")]
+            return [("k", "Folder", key), ("l", "Command", f"dfs-core retrieve -r {operands(key)}")]
         case KeyEntry(key=key):
             return [
                 ("k", "Name", key),
                 ("h", "Hash", row.hash),
                 ("v", "Version", str(row.version)),
-                ("l", "Command", f"dfs-core retrieve {shell_word(key)}"),
-                ("s", "Metadata", f"dfs-core stat {shell_word(key)}"),
+                ("l", "Command", f"dfs-core retrieve {operands(key)}"),
+                ("s", "Metadata", f"dfs-core stat {operands(key)}"),
                 ("p", "Path", local_path),
             ]
         case Gateway():

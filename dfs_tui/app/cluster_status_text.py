@@ -89,13 +89,14 @@ def _statistics(view_model: ViewModel) -> list[Cell]:
         return cells
     figure: Tone = "" if view.connection is Connection.LIVE else "dim"
     if newest.report.role != "vault":  # a vault has no catalog
-        copies = "" if view.copies_chosen else f" x{newest.report.copies}"
         cells.append((("files ", "dim"), (fmt.count(newest.report.keys), figure)))
-        cells.append(((fmt.size(newest.report.logical_bytes), figure), (copies, "dim")))
+        cells.append(((fmt.size(newest.report.logical_bytes), figure),))
     moving = summarise(view_model.transfers.values(), now)
     if moving.active:
         cells.append(((f"{glyphs.store} ", "accent"), (fmt.rate(moving.store_rate), figure)))
         cells.append(((f"{glyphs.retrieve} ", "accent"), (fmt.rate(moving.retrieve_rate), figure)))
+    if not view.copies_chosen:
+        cells.append(((f"keeps {fmt.plural(newest.report.copies, 'copy', 'copies')}", "dim"),))
     return cells
 
 

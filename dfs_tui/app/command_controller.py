@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 from dfs_core.client import IfExists
 from dfs_tui.app import command_parser
+from dfs_tui.app.action_search import search
 from dfs_tui.app.command_parser import Command, CompletionSources, InvalidCommand, is_pattern, matching_keys
 from dfs_tui.app.saved_state_format import COMMANDS_MAX
 from dfs_tui.cluster import local_fs
@@ -95,13 +96,12 @@ class Commands(Controller):
         return [location for location in found if location and location != self.app.clusters.shown]
 
     def _actions(self, text: str) -> list[CommandCompletion]:
-        """Return the available actions whose description contains every word of `text`, those of other views last."""
-        words, view = text.casefold().split(), self.app.key_context
+        """Return the available actions that match `text`, the best match first and those of other views last."""
+        view = self.app.key_context
         here: list[CommandCompletion] = []
         elsewhere: list[CommandCompletion] = []
-        for action in self.app.settings.table.actions:
-            searchable = f"{action.label} {action.text} {action.group}"
-            if self.app.is_available(action.id) and all(word in searchable.casefold() for word in words):
+        for action in search(self.app.settings.table.actions, text):
+            if self.app.is_available(action.id):
                 shown, possible = f"{shown_keys(action):<13} {action.label}", in_view(action, view)
                 does = action.text if possible else f"{describe_scope(action)}: {action.text}"
                 offer = CommandCompletion(f"!{action.id} {action.label}", does, shown)

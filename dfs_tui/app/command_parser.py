@@ -20,7 +20,7 @@ from dfs_core.client import IfExists
 from dfs_core.client.change_preview_text import survival
 from dfs_core.client.excludes import Excluded
 from dfs_core.util.format import shell_word
-from dfs_tui.keymap import VIEW_NAMES
+from dfs_tui.keymap import VIEW_ALIASES, VIEW_NAMES
 from dfs_tui.nodes.new_node_form import OPTIONS, parse_add_arguments
 from dfs_tui.repair.state import ALL_WORKERS, WORKER_ACTIONS, parse_worker_request
 from dfs_tui.transfers.drop_handler import DROP_MODES
@@ -92,8 +92,9 @@ COMMANDS: tuple[CommandSpec, ...] = (  # descriptions have at most 40 characters
 )
 BY_NAME: Mapping[str, CommandSpec] = {spec.name: spec for spec in COMMANDS}
 ALIASES: Mapping[str, str] = {
-    "q": "quit", "put": "store", "get": "retrieve", "delete": "rm", "remove": "rm", "home": "cluster", "log": "logs",
-    "filter": "keys", "connect": "attach", "cop": "copy",
+    "q": "quit", "put": "store", "get": "retrieve", "delete": "rm", "remove": "rm", "log": "logs",
+    "filter": "keys", "connect": "attach", "cop": "copy", "upload": "store", "download": "retrieve",
+    "rename": "mv", "move": "mv", **VIEW_ALIASES,
 }  # fmt: skip
 # The subcommands of `node`, with the ids of their actions in the keymap.
 NODE_ACTIONS: Mapping[str, str] = {

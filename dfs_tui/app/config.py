@@ -22,6 +22,7 @@ from dfs_tui.keymap import (
     ACTIONS,
     DEFAULT_KEY_TABLE,
     USER_COMMANDS,
+    VIEW_ALIASES,
     VIEW_NAMES,
     Action,
     KeyTable,
@@ -46,7 +47,7 @@ LISTS: Mapping[str, Sequence[Column]] = {
     "activity": ACTIVITY_COLUMNS,
 }
 _CHOICES = {  # for each setting, its name in error messages and its allowed values
-    "view": ("view", ("", *VIEW_NAMES)),
+    "view": ("view", ("", *VIEW_NAMES, *VIEW_ALIASES)),
     "pictures": ("image protocol", ("auto", "blocks", "kitty", "iterm2", "sixel")),
 }
 USER_ACTION_PREFIX = "own_"  # the action id of a user command is this prefix followed by the command's number
@@ -209,7 +210,7 @@ def parse_settings(text: str) -> Settings:
     for name, (what, choices) in _CHOICES.items():
         value = tables.get(name, choices[0])
         if reader.check_type(value, (name,), "") and value in choices:
-            simple[name] = value
+            simple[name] = VIEW_ALIASES.get(value, value) if name == "view" else value
         elif isinstance(value, str):
             reader.add_error((name,), f"there is no {what} {value!r}; choose from {', '.join(filter(None, choices))}")
     places: dict[str, str] = {}
@@ -268,6 +269,8 @@ def _commands(reader: _Reader, given: object) -> Iterator[tuple[str, UserCommand
         if why := _unsafe(values["run"]):
             reader.add_error((*path, "run"), why)
             continue
+        if "views" in values:
+            values["views"] = tuple(VIEW_ALIASES.get(view, view) for view in values["views"])
         for unknown in [view for view in values.get("views", ()) if view not in VIEW_NAMES]:
             reader.add_error((*path, "views"), f"there is no view {unknown!r}; choose from {', '.join(VIEW_NAMES)}")
         yield f"{USER_ACTION_PREFIX}{number + 1}", UserCommand(**values)

@@ -10,6 +10,7 @@ from typing import ClassVar
 from textual.binding import Binding, BindingType
 from textual.widgets import Input
 
+from dfs_tui.app.action_search import SYNONYMS
 from dfs_tui.keymap import MOVES, KeyTable, describe_scope, in_view, shown_keys
 from dfs_tui.widgets.cells import Column, Glyphs, Row, cell, text_of
 from dfs_tui.widgets.fields import Field
@@ -26,7 +27,7 @@ def symbol_legend(glyphs: Glyphs) -> tuple[tuple[str, str], ...]:
         (" ".join(glyphs.arrows), "data travels along this connection"),
         (f"{glyphs.linked} {glyphs.down} ?", "a connection works, is broken, or is in doubt"),
         (f"{glyphs.rose} {glyphs.fell}", "the number next to the arrow just rose or fell"),
-        ("x3", "after the total size: the number of copies of each file"),
+        (f"{glyphs.attention}2", "on the Sync tab: two conflicts or questions need your decision"),
         (f"{glyphs.copy}{glyphs.copy}{glyphs.no_copy}", "copies of a file: two exist, one is missing"),
         (
             f"{glyphs.full} {glyphs.durable} {glyphs.sent}",
@@ -79,7 +80,9 @@ class HelpDialog(ListDialog[str]):
 
     def _searchable_text(self, row: str) -> str:
         """Return the lower-case text of a row for the filter to search, or "" for a heading."""
-        return "" if row.startswith("group ") else " ".join(map(text_of, self._cells(row).values())).casefold()
+        if row.startswith("group "):
+            return ""
+        return " ".join([*map(text_of, self._cells(row).values()), SYNONYMS.get(row, "")]).casefold()
 
     def _ids(self) -> list[str]:
         """Return the ids of the help's rows in display order.

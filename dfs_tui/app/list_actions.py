@@ -272,11 +272,18 @@ class ListActions(Controller):
             self.copy_text("\n".join(self.app.keys.selected()))
             return
         local_path = path_retrieved_to(self.app.pane.main_table().cursor_id, self.bridge.transfers)
-        items = items_of(self._copyable(), local_path)
+        items = items_of(self._copyable(), local_path, self.node_options())
         if not items:
             self.show_message("There is nothing to copy in this row.", Level.WARNING)
             return
         self.ask(MenuDialog("Copy what?", items, self.glyphs), self.copy_text)
+
+    def node_options(self) -> tuple[str, ...]:
+        """Return the options that make a `dfs-core` command use the cluster on screen."""
+        if (options := self.bridge.source.node_options) is not None:
+            return options
+        running = (node.control for node in self.bridge.view.local.values() if node.pid and node.control)
+        return ("--control", control) if (control := next(running, "")) else ()
 
     def _copyable(self) -> Copyable | None:
         """Return the object that the row under the cursor represents, or None if there is none."""

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
 
 from dfs_core.client import DfsError, NodeStatus
-from dfs_core.paths import operator_dir
+from dfs_core.paths import operator_dir, own_node
 from dfs_tui.cluster.empty_view_placeholders import CERTIFICATE
 from dfs_tui.cluster.local_fs import expand_home
 from dfs_tui.cluster.recording import ReplaySource, is_recording
@@ -58,6 +58,10 @@ class LazySource(Source):
         return self._source.counts_on_request
 
     @property
+    def node_options(self) -> tuple[str, ...] | None:
+        return self._source.node_options
+
+    @property
     def started_here(self) -> tuple[str, ...]:
         return self._source.started_here
 
@@ -79,16 +83,26 @@ def demo(clock: Clock) -> Source:
 
 
 @lazy
-def local(clock: Clock, *, nodes: int, base_port: int | None = None, start: bool = True) -> Source:
+def local(clock: Clock, *, nodes: int | None = None, base_port: int | None = None, start: bool = True) -> Source:
     """Return a source for the local cluster in DFS_HOME or the user's data directory.
 
-    If `start` is false, no nodes are started. `nodes` and `base_port` apply if the cluster does not exist yet; see
+    If `start` is false, no nodes are started. An existing cluster gets new nodes only if `nodes` asks for more; see
     `LocalCluster.up`.
     """
     from dfs_core.local import LocalCluster
     from dfs_tui.cluster.live_source import LiveSource
 
-    return LiveSource(clock, "local", cluster=LocalCluster(), nodes=nodes, base_port=base_port, start=start)
+    source = LiveSource(clock, "local", cluster=LocalCluster(), nodes=nodes, base_port=base_port, start=start)
+    source.selected_by = () if _default_node() is None else None
+    return source
+
+
+def _default_node() -> Path | None:
+    """Return the data directory of the node that commands use by default, or None if they use the local cluster."""
+    try:
+        return own_node()
+    except DfsError:
+        return None
 
 
 @lazy
@@ -101,14 +115,18 @@ def attached(clock: Clock, *, control: str = "", data_dir: str = "", label: str 
     from dfs_tui.cluster.live_source import LiveSource
 
     if control:
-        return LiveSource(clock, label or control, dial=partial(Client.connect, control, timeout_s=DIAL_S))
+        source = LiveSource(clock, label or control, dial=partial(Client.connect, control, timeout_s=DIAL_S))
+        source.selected_by = ("--control", str(Path(control).absolute()))
+        return source
     directory = expand_home(data_dir)
     try:
         shown = label or str(find_control_socket(directory))
     except DfsError as error:
         raise SourceError(str(error)) from error
     # Look up the socket on every connection attempt, because a restart may move it.
-    return LiveSource(clock, shown, dial=partial(Client.connect, data_dir=directory, timeout_s=DIAL_S))
+    source = LiveSource(clock, shown, dial=partial(Client.connect, data_dir=directory, timeout_s=DIAL_S))
+    source.selected_by = () if directory == _default_node() else ("--data-dir", str(directory.absolute()))
+    return source
 
 
 @lazy
@@ -134,7 +152,13 @@ def connected(clock: Clock, address: str, operator_folder: str = "") -> Source:
         has_connected = True
         return client
 
-    return LiveSource(clock, address, dial=dial)
+    source = LiveSource(clock, address, dial=dial)
+    source.selected_by = (
+        "--connect",
+        address,
+        *(("--operator-dir", str(directory.absolute())) if operator_folder else ()),
+    )
+    return source
 
 
 @lazy

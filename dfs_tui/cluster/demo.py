@@ -41,6 +41,8 @@ class DemoSource(LiveSource):
     them.
     """
 
+    selected_by = None
+
     def __init__(self, clock: Clock) -> None:
         """Create the temporary directory and start the guard process. Does blocking I/O."""
         root = tempfile.mkdtemp(prefix="dfs-demo-")

@@ -17,7 +17,7 @@ _EDITS = ("e", " edits the address")
 _QUIT: Cell = (("q", "accent"), (" quits; fix the problem above, then start again", "dim"))
 _START: Cell = (
     *(("1", "accent"), (" shows the nodes, ", "dim"), ("S", "accent"), (" starts the selected one, ", "dim")),
-    *((":up", "accent"), (" starts three", "dim")),
+    *((":up", "accent"), (" starts all", "dim")),
 )
 _READ_ONLY: Cell = (("1", "accent"), (" shows the nodes; with --read-only they cannot be started", "dim"))
 CERTIFICATE = GET_CERTIFICATE()
@@ -26,7 +26,7 @@ CERTIFICATE = GET_CERTIFICATE()
 def why_empty(view_model: ViewModel, what: str) -> list[Cell]:
     """Return lines that explain why a list is empty, or no lines if the cluster is connected.
 
-    `what` names the list's content, such as "Keys".
+    `what` names the list's content, such as "Files".
     """
     view = view_model.view
     match view.connection:

@@ -116,7 +116,7 @@ class LiveSource(Source):
         label: str,
         *,
         cluster: LocalCluster | None = None,
-        nodes: int = 3,
+        nodes: int | None = None,
         base_port: int | None = None,
         dial: Callable[[], Awaitable[Client]] | None = None,
         start: bool = True,

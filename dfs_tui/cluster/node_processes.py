@@ -104,12 +104,13 @@ class Supervisor:
 
     # -- actions
 
-    async def bring_up(self, nodes: int, base_port: int | None = None) -> None:
+    async def bring_up(self, nodes: int | None, base_port: int | None = None) -> None:
         """Start all existing nodes, and create more until at least `nodes` are running.
 
-        Raises SourceError, naming the node, if one fails.
+        Without `nodes`, only a new cluster gets nodes. Raises SourceError, naming the node, if one fails.
         """
-        await self._run_action(self._cluster.up(nodes, self._record_progress, base_port=base_port))
+        up = self._cluster.up(nodes, self._record_progress, base_port=base_port, replace_removed=False)
+        await self._run_action(up)
 
     async def start(self, name: str) -> None:
         """Start a node and wait until it is ready."""

@@ -63,6 +63,7 @@ class Source:
     """The dashboard's access to one cluster. This base class refuses every call that a subclass does not override."""
 
     refusal = "not connected yet"
+    selected_by: tuple[str, ...] | None = ()  # see `node_options`
 
     async def watch(self, emit: Emit) -> None:
         """Start the cluster if this source manages it, then pass events to `emit` until cancelled.
@@ -97,6 +98,11 @@ class Source:
     def counts_on_request(self) -> bool:
         """Whether the copies of files must be requested. A recording already contains them."""
         return False
+
+    @property
+    def node_options(self) -> tuple[str, ...] | None:
+        """The options with which `dfs-core` reaches this cluster, or None if it needs one of the local nodes."""
+        return self.selected_by
 
     @property
     def started_here(self) -> tuple[str, ...]:

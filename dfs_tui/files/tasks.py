@@ -25,6 +25,7 @@ from dfs_tui.files.state import PastListing
 from dfs_tui.files.undo import CONCURRENCY, COPY_TIMEOUT_S, Group, folder_transfers, made, removed, run_for_each
 from dfs_tui.files.version_list_and_diff import TEXT_BYTES_MAX, Comparison, compare
 from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.shell_commands import operands
 
 if TYPE_CHECKING:
     from dfs_core.client import Client
@@ -175,7 +176,7 @@ class FileOperations:
         """Return a presigned URL from which anyone can download the file for 7 days, or "" after reporting an error."""
         from dfs_core.gateway.share_links import advice, link_to  # imported here: few sessions share files
 
-        with self.bridge.track_action(f"dfs-core share {shell_word(key)}", f"{key} was not shared") as action:
+        with self.bridge.track_action(f"dfs-core share {operands(key)}", f"{key} was not shared") as action:
             link = await self.bridge.source.call(lambda client: link_to(client, key))
             note = advice(link) or "for 7 days it serves whatever is stored under this key"
             action.message, action.outcome = f"URL copied; {note}", "link created"
@@ -195,10 +196,9 @@ class FileOperations:
 
     async def set_copies(self, path: str, copies: int) -> None:
         """Set the number of copies of a folder or key. If `copies` is 0, inherit the number from the parent folder."""
-        again = f"copies {shell_word(path)} {copies or '--default'}"
-        with self.bridge.track_action(
-            f"dfs-core {again}", f"The number of copies of {path} was not changed", f":{again}"
-        ) as action:
+        arguments = operands(path, str(copies)) if copies else operands(path, options="--default")
+        line, again = f"dfs-core copies {arguments}", f":copies {shell_word(path)} {copies or '--default'}"
+        with self.bridge.track_action(line, f"The number of copies of {path} was not changed", again) as action:
             await self.bridge.source.call(lambda client: client.set_copies(path, copies))
             self.bridge.receive(CopiesChosen(await self.bridge.source.call(fetch_folder_copies)))
             target = counted(copies, "copy") if copies else "as many copies as its parent folder"
@@ -211,8 +211,8 @@ class FileOperations:
         """Verify `keys` one at a time by reading all their copies, and report each result."""
         for key in keys:
             self.bridge.note(Level.INFO, f"Verifying {key} ...")
-            again = f"verify {shell_word(key)}"
-            with self.bridge.track_action(f"dfs-core {again}", f"{key} was not verified", f":{again}") as action:
+            line, again = f"dfs-core verify {operands(key)}", f":verify {shell_word(key)}"
+            with self.bridge.track_action(line, f"{key} was not verified", again) as action:
                 found = await self.bridge.source.call(methodcaller("verify", key), wait_s=VERIFY_TIMEOUT_S)
                 action.outcome, severity = verification_summary(found)
                 action.message, action.failed = f"{key}: {action.outcome}", bool(severity)
@@ -293,7 +293,8 @@ class FileOperations:
         """
         folder, source = old.endswith("/"), old.rstrip("/")
         command, did = ("mv", "moved") if moves else ("cp", "copied")
-        line = f"dfs-core {command} {'-r ' * folder}{shell_word(source)} {shell_word(new)}"
+        arguments = "-r " * folder + operands(source, new)
+        line = f"dfs-core mv {arguments}" if moves else f"dfs-core cp {arguments}"
         with self.bridge.track_action(
             line, f"{old} was not {did}", f":{command} {shell_word(old)} to {shell_word(new)}"
         ) as action:
@@ -363,7 +364,7 @@ class FileOperations:
 
     async def restore(self, key: str, version: int) -> bool:
         """Make an older version of `key` current again, or undelete it if `version` is 0. Return True on success."""
-        line = f"dfs-core restore {shell_word(key)}" + (f" --version {version}" if version else "")
+        line = f"dfs-core restore {_restore_arguments(key, version)}"
         again = "z undoes, Z redoes. To restore another version, press h on a file in Files (4)."
         with (
             self.bridge.steps.record_changes(f"restore of {key}") as changes,
@@ -481,8 +482,12 @@ async def _remove(client: Client, keys: Sequence[str]) -> Sequence[str]:
 
 
 def _quoted(keys: Sequence[str]) -> str:
-    shown = " ".join(shell_word(key) for key in keys[:3])
+    shown = operands(*keys[:3])
     return shown if len(keys) <= 3 else f"{shown}  # and {len(keys) - 3:,} more"
+
+
+def _restore_arguments(key: str, version: int) -> str:
+    return operands(key, options=f"--version {version}" if version else "")
 
 
 def _restore_commands(versions: Mapping[str, int], folders: Sequence[str], past: PastListing) -> str:
@@ -492,9 +497,9 @@ def _restore_commands(versions: Mapping[str, int], folders: Sequence[str], past:
     are shown.
     """
     at = "" if past.deleted else f" --at {datetime.fromtimestamp(past.at_s, UTC).isoformat()}"
-    arguments = [f"-r {shell_word(folder.rstrip('/'))}{at}" for folder in folders]
+    arguments = [f"-r {operands(folder.rstrip('/'), options=at)}" for folder in folders]
     for key, version in versions.items():
         if not key.startswith(tuple(folders)):
-            arguments.append(shell_word(key) + (f" --version {version}" if version else ""))
+            arguments.append(_restore_arguments(key, version))
     shown = "; ".join(f"dfs-core restore {each}" for each in arguments[:3])  # the command takes only one key
     return shown if len(arguments) <= 3 else f"{shown}  # and {len(arguments) - 3:,} more"

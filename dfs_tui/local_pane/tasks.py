@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, NamedTuple
 from dfs_core.client import KeyEntry
 from dfs_core.client.change_preview_text import SYNC_ACTION_WORDS
 from dfs_core.client.filename_key_mapping import is_folder_key, key_part
-from dfs_core.util.format import shell_word
 from dfs_tui.cluster import local_fs
 from dfs_tui.cluster.events import KeysListed, TransferAdvanced, TransferEnded, TransferQueued
 from dfs_tui.cluster.shared_value_types import Direction as Way
@@ -24,6 +23,7 @@ from dfs_tui.files.tasks import load_preview
 from dfs_tui.local_pane.state import CompareResult, Comparison
 from dfs_tui.transfers.progress import ReportProgress
 from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.shell_commands import path_and_key
 
 if TYPE_CHECKING:
     from dfs_core.client import Client, Found, Problem
@@ -152,7 +152,7 @@ async def compare(bridge: Bridge, found: Comparison, summarise: Callable[[Compar
     """
     shown = fmt.tilde(found.path)
     line, again = (
-        f"dfs-core check {fmt.quote_path(shown)} {shell_word(found.key)}",
+        f"dfs-core check {path_and_key(shown, found.key)}",
         "To compare again, press = in Files (4).",
     )
     with bridge.track_action(line, f"{shown} was not compared", again) as action:
@@ -196,8 +196,7 @@ class SyncRequest(NamedTuple):
     def line(self, pair: FolderPair) -> str:
         """Return the equivalent `dfs-core sync` command line for `pair`."""
         way = "" if self.direction == "up" else f" --{self.direction}"
-        shown = fmt.quote_path(fmt.tilde(pair.path))
-        return f"dfs-core sync {shown} {shell_word(pair.key)}{way}{' --delete' * self.removes}"
+        return f"dfs-core sync {path_and_key(fmt.tilde(pair.path), pair.key, way + ' --delete' * self.removes)}"
 
 
 class SyncPreview(NamedTuple):

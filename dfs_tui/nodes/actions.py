@@ -43,7 +43,7 @@ if TYPE_CHECKING:
     from dfs_tui.app.event_bridge import Bridge
     from dfs_tui.cluster.node_processes import Supervisor
 
-NODES_DEFAULT = 3  # the default number of local nodes
+NODES_DEFAULT = 3  # the size of a new local cluster
 NODES_MAX = 9  # local nodes share one machine's disk and memory
 NODE_VIEWS = ("cluster", "nodes")  # the views whose rows are nodes
 LOG_LINES = 1000
@@ -121,10 +121,11 @@ class NodeActions(Controller):
 
     def bring_up(self, words: Sequence[str]) -> None:
         """Handle `:up N`: bring the number of running local nodes to N, starting stopped nodes before adding new
-        ones.
+        ones. Without N, start the nodes that exist.
         """
-        wanted = int(words[0]) if words and words[0].isdecimal() else (0 if words else NODES_DEFAULT)
         local = self.bridge.view.local
+        existing = sum(node.wish is None for node in local.values())
+        wanted = int(words[0]) if words and words[0].isdecimal() else (0 if words else existing or NODES_DEFAULT)
         stopped = [name for name, node in local.items() if node.state in NOT_RUNNING and node.wish is None]
         running = sum(node.state not in NOT_RUNNING for node in local.values())
         if not self.app.is_available("add"):
@@ -133,7 +134,7 @@ class NodeActions(Controller):
             self.show_message(
                 "The nodes of this cluster run elsewhere: start them on their own machines.", Level.WARNING
             )
-        elif not 1 <= wanted <= NODES_MAX or len(words) > 1:
+        elif not 1 <= wanted <= max(NODES_MAX, existing) or len(words) > 1:
             self.show_message(f"Give the number of nodes to run, such as ':up 5' (at most {NODES_MAX}).", Level.WARNING)
         elif running >= wanted:
             more = "; ':node stop' or ':node rm' reduces the number" if running > wanted else ""
@@ -142,7 +143,7 @@ class NodeActions(Controller):
             )
         else:
             starts = stopped[: wanted - running]
-            work = bring_up(self.bridge, starts, wanted - running - len(starts))
+            work = bring_up(self.bridge, wanted, starts, wanted - running - len(starts))
             self.run(work, "up", "nodes")
 
     def do_start(self) -> None:
@@ -411,6 +412,7 @@ class NodeActions(Controller):
         ends = (
             "it is stopped, and its data directory is deleted" if row.local else "stop its process on its own machine"
         )
+        row = next((now for now in node_rows(self.bridge.view) if now.id == row.id), row)  # the preview took time
         text: Text = [f"{row.name} leaves the cluster permanently: {ends}.", "", *preview, ""]
         if row.safe:
             text.append(cell(f"It is {SAFE}.", "good"))
@@ -497,8 +499,8 @@ async def add_node(bridge: Bridge, wanted: AddRequested) -> None:
         action.message = f"Added {action.outcome}"
 
 
-async def bring_up(bridge: Bridge, stopped: Sequence[str], new: int) -> None:
-    """Start the nodes named in `stopped`, then add `new` more nodes, one at a time. Stops at the first failure."""
+async def bring_up(bridge: Bridge, wanted: int, stopped: Sequence[str], new: int) -> None:
+    """Start the nodes in `stopped`, then add `new` more, so that `wanted` are running. Stops at the first failure."""
     bridge.note(Level.INFO, f"Starting nodes: {_describe_bring_up(stopped, new)} ...")
     done: list[str] = []
 
@@ -510,8 +512,7 @@ async def bring_up(bridge: Bridge, stopped: Sequence[str], new: int) -> None:
             done.append(await nodes.add(NewNode()))
             bridge.note(Level.INFO, f"Added {done[-1]}")
 
-    advice = "Give the number of nodes to run, such as :up 3"
-    with bridge.track_action(f":up, {_describe_bring_up(stopped, new)}", "not all nodes are up", advice) as action:
+    with bridge.track_action(f":up {wanted}", "not all nodes are up") as action:
         try:
             await bridge.source.manage(start)
         except SourceError as error:

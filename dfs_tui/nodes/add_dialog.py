@@ -25,7 +25,7 @@ from dfs_tui.widgets.path_dialogs import choice_lines
 from dfs_tui.widgets.text_lines import Lines
 
 WIDTH = 68
-LABELS = {"name": "name", "folder": "directory", "port": "port", "capacity": "offers", "invitation": "joins"}
+LABELS = {"name": "name", "folder": "directory", "port": "port", "capacity": "capacity", "invitation": "joins"}
 _FIELD_HELP = {
     "name": "the name of the node and of its data directory",
     "folder": "the directory for its data and its log; tab completes",

@@ -19,7 +19,7 @@ WORKER_COLUMNS = (
     Column("done", "DONE", 8, align="right", priority=1),
     Column("rate", "RATE", 11, align="right", priority=2),
     Column("oldest", "OLDEST", 8, align="right", priority=3),
-    Column("pace", "PACE", 5, align="right", priority=4),
+    Column("pace", "THROTTLE", 8, align="right", priority=4),
     Column("said", "", 14, flex=1),
 )
 _TONES: dict[str, Tone] = {"busy": "accent", "resting": "", "idle": "dim", "paused": "warn", "stopped": "bad"}

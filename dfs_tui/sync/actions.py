@@ -6,21 +6,24 @@ from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import TYPE_CHECKING, Any, cast
 
-from dfs_core.util.format import shell_word, tilde
+from dfs_core.util.format import tilde
 from dfs_tui.cluster.connect import DEMO
 from dfs_tui.cluster.controller_base import Answer, Controller
 from dfs_tui.cluster.local_fs import list_directory
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.sync import tasks
-from dfs_tui.sync.state import FolderWithState, describe_deletions
+from dfs_tui.sync.questions import prompt_for
+from dfs_tui.sync.state import FolderWithState
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, cell
+from dfs_tui.widgets.text_lines import Tabs
 
 if TYPE_CHECKING:
     from dfs_core.client.sync_service.conflicts import ConflictChoice
     from dfs_tui.sync.view import SyncedPane
 
-SHOWN_S, HIDDEN_S = 1.0, 30.0  # polling interval while the view is shown, and while it is hidden
+# The polling interval while the view is shown, while only its tab is, and on a machine without synced folders.
+SHOWN_S, TAB_S, HIDDEN_S = 1.0, 5.0, 30.0
 
 
 class SyncedFolders(Controller):
@@ -28,6 +31,7 @@ class SyncedFolders(Controller):
 
     def prepare(self) -> None:
         self._polled_at = -HIDDEN_S
+        self._has_folders = False
         self._reported_waiting: frozenset[str] = frozenset()  # folders already reported as waiting for a confirmation
 
     @property
@@ -40,7 +44,8 @@ class SyncedFolders(Controller):
         """Reload the folders' status if the polling interval has passed, which is shorter while the view is shown."""
         if not self.app.is_drawn:
             return
-        now, pause_s = self.bridge.now(), SHOWN_S if self.app.view_name == "folders" else HIDDEN_S
+        hidden_s = TAB_S if self._has_folders else HIDDEN_S
+        now, pause_s = self.bridge.now(), SHOWN_S if self.app.view_name == "folders" else hidden_s
         if now >= self._polled_at + pause_s:
             self._polled_at = now
             self.run(self._poll(), "folders", "synced", exclusive=True)
@@ -52,8 +57,13 @@ class SyncedFolders(Controller):
         if known != self.pane.known:
             self.pane.known = known
             self.app.draw_soon()
-        waiting = {one.folder.path for one in known if one.state.state == "waits"} if not isinstance(known, str) else ()
-        for path in sorted(set(waiting) - self._reported_waiting):
+        folders = () if isinstance(known, str) else known
+        self._has_folders = bool(folders)
+        undecided = sum(len(one.state.conflicts) + len(one.state.questions) for one in folders)
+        mark = f"{self.glyphs.attention}{undecided if undecided < 10 else '+'}"  # two cells fit into 80 columns
+        self.app.main_widget(Tabs, "#tabs").set_marks({"folders": mark} if undecided else {})
+        waiting = {one.folder.path for one in folders if one.state.state == "waits"}
+        for path in sorted(waiting - self._reported_waiting):
             self.bridge.note(Level.WARNING, f"{tilde(path)} needs your confirmation to sync: press 8 (Sync)")
         self._reported_waiting = frozenset(waiting)
 
@@ -81,7 +91,7 @@ class SyncedFolders(Controller):
         if issue.kind == "question":
             self._ask_confirmation(chosen)
         elif issue.kind == "conflict":
-            self.run(self._compare(issue.path), "conflict")
+            self.run(self._compare(issue.path, only_downloads=chosen.folder.direction == "down"), "conflict")
         else:
             self.show_message("This entry needs no decision.")
 
@@ -89,39 +99,27 @@ class SyncedFolders(Controller):
         if self.app.read_only:
             self.show_message("Cannot confirm deletions with --read-only: restart dfs-tui without it.", Level.WARNING)
             return
+        prompt = prompt_for(one)
         text: list[str | Cell] = [f"{question.path}: {question.text}." for question in one.state.questions]
-        answers: list[Answer] = []
-        wanted = describe_deletions(one.state.questions)
+        for paragraph in prompt.paragraphs:
+            text += [(), paragraph]
 
         def send(request: str) -> Callable[[], None]:
             return lambda: self._run_and_poll(tasks.send_request(self.bridge, one, request))
 
-        if any(question.went_back for question in one.state.questions):
-            from dfs_core.client.sync_service.status_text import NEWER_VERSIONS_BACK
+        answers: list[Answer] = [(key, label, send(request)) for key, label, request in prompt.choices]
+        self.confirm(prompt.title, text, *answers, danger=True)
 
-            text += [(), f"Restored on purpose? O will {wanted}.", (), f"By mistake? N will {NEWER_VERSIONS_BACK}."]
-            answers = [("O", "Use older versions", send("remove")), ("N", "Use newer versions", send("keep"))]
-            self.confirm("Which versions should all machines have?", text, *answers, danger=True, accepts_yes=False)
-            return
-        if wanted:
-            text += [(), f"Deleted on purpose? D will {wanted}."]
-            answers.append(("D", "Delete everywhere", send("remove")))
-        if one.folder.direction == "down" and wanted:
-            text += [(), f"'dfs-core restore -r {shell_word(one.folder.key)}' brings them back to the cluster."]
-        else:
-            text += [(), "Deleted by mistake? B copies the files back from the side that still has them."]
-            answers.append(("B", "Bring back", send("keep")))
-        text += [(), "If the files are on an unmounted disk, just mount it; no answer is needed."]
-        self.confirm("What happened to these files?", text, *answers, danger=True, accepts_yes=False)
-
-    async def _compare(self, copy: str) -> None:
+    async def _compare(self, copy: str, *, only_downloads: bool) -> None:
         from dfs_tui.sync.view import ConflictDialog
 
         found = await self.bridge.result_or_error(tasks.versions(copy))
         if isinstance(found, str):
             self.show_message(found, Level.WARNING)
             return
-        self.show_dialog(ConflictDialog(*found, self.glyphs), partial(self._resolve, copy))
+        self.show_dialog(
+            ConflictDialog(*found, self.glyphs, only_downloads=only_downloads), partial(self._resolve, copy)
+        )
 
     def _resolve(self, copy: str, choice: str | None) -> None:
         if choice is not None and self.app.read_only:
@@ -144,9 +142,7 @@ class SyncedFolders(Controller):
             return
         text = ["All its files are kept, here and in the cluster. Changes are no longer synced."]
         title = f"Stop syncing {tilde(one.folder.path)}?"
-        self.confirm(
-            title, text, ("R", "Remove from the list", lambda: self._run_and_poll(tasks.remove(self.bridge, one)))
-        )
+        self.confirm(title, text, ("R", "Stop syncing", lambda: self._run_and_poll(tasks.remove(self.bridge, one))))
 
     def do_add_folder(self) -> None:
         from dfs_tui.widgets.path_dialogs import PathDialog
@@ -158,8 +154,10 @@ class SyncedFolders(Controller):
         cluster = fmt.clip_middle(fmt.printable(clusters.shown), 20, self.glyphs.ellipsis)
 
         def preview(typed: str) -> list[Cell]:
+            name = fmt.printable(typed.rstrip("/").rpartition("/")[2])
+            folder = "the folder of the same name" if name in ("", "~", ".", "..") else f"{name}/"
             return [
-                cell(f"It will be synced with the folder of the same name in {cluster or 'the cluster'}.", "dim"),
+                cell(f"It will be synced with {folder} in {cluster or 'the cluster'}.", "dim"),
                 cell("To choose another name or exclude files, use 'dfs-core folder add'.", "dim"),
             ]
 

@@ -15,14 +15,16 @@ from dfs_core.paths import operator_dir, own_node
 from dfs_core.util.format import shell_word, tilde
 from dfs_tui.cluster.connect import is_remote
 from dfs_tui.cluster.local_fs import expand_home, with_deadline
+from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.sync.render import Version
 from dfs_tui.sync.state import FolderWithState
+from dfs_tui.widgets.shell_commands import operands
 
 if TYPE_CHECKING:
     from dfs_core.client.sync_service.add import CheckedFolder
     from dfs_core.client.sync_service.conflicts import ConflictChoice
-    from dfs_tui.app.event_bridge import Bridge
+    from dfs_tui.app.event_bridge import Bridge, RunningAction
 
 READ_S, SERVICE_S = 5.0, 60.0
 TEXT_BYTES_MAX = 1 << 20
@@ -87,18 +89,19 @@ async def add(bridge: Bridge, found: CheckedFolder) -> None:
     path = found.folder.path
     with bridge.track_action(f"dfs-core folder add {shell_word(path)}", path) as action:
         await _run_blocking(lambda: add_to_list(found.folder))
-        message = found.note or f"{tilde(path)} is now synced with {found.folder.key}/"
-        action.message = await _keep_running() or message
+        await _keep_running(action, found.note or f"{tilde(path)} is now synced with {found.folder.key}/")
 
 
 async def pause(bridge: Bridge, one: FolderWithState) -> None:
     """Pause syncing a folder, or resume it if it is paused."""
     paused = one.state.state != "paused"
-    line = f"dfs-core folder {'pause' if paused else 'resume'} {shell_word(one.folder.key)}"
+    line = f"dfs-core folder {'pause' if paused else 'resume'} {operands(one.folder.key)}"
     with bridge.track_action(line, one.folder.path) as action:
         await _change(one, lambda known: [msgspec.structs.replace(known, paused=paused)])
-        hint = "" if paused else await _keep_running()
-        action.message = hint or f"{tilde(one.folder.path)} {'is paused; P resumes it' if paused else 'has resumed'}"
+        if paused:
+            action.message = f"{tilde(one.folder.path)} is paused; P resumes it"
+        else:
+            await _keep_running(action, f"Resumed syncing {tilde(one.folder.path)}")
 
 
 async def send_request(bridge: Bridge, one: FolderWithState, request: str) -> None:
@@ -107,23 +110,27 @@ async def send_request(bridge: Bridge, one: FolderWithState, request: str) -> No
     `request` is "run" to compare it now, "remove" to confirm a mass deletion, or "keep" to bring the files back.
     """
     option = {"remove": " --delete", "keep": " --bring-back"}.get(request, "")
-    with bridge.track_action(f"dfs-core folder resume {shell_word(one.folder.key)}{option}", one.folder.path) as action:
+    with bridge.track_action(
+        f"dfs-core folder resume {operands(one.folder.key, options=option)}", one.folder.path
+    ) as action:
         await _change(one, lambda known: [with_request(known, request, question_digests(one.state.questions))])
-        action.message = await _keep_running() or f"{tilde(one.folder.path)} is being compared with the cluster"
+        await _keep_running(action, f"{tilde(one.folder.path)} is being compared with the cluster")
 
 
 async def remove(bridge: Bridge, one: FolderWithState) -> None:
     """Stop syncing a folder. Its files are kept on both sides."""
-    with bridge.track_action(f"dfs-core folder remove {shell_word(one.folder.key)}", one.folder.path) as action:
+    with bridge.track_action(f"dfs-core folder remove {operands(one.folder.key)}", one.folder.path) as action:
         await _change(one, lambda _: [])
         action.message = f"{tilde(one.folder.path)} is no longer synced; all files are kept"
 
 
-async def _keep_running() -> str:
-    """Make sure that the sync service is running. Return instructions if the user must act, or else an empty string."""
+async def _keep_running(action: RunningAction, result: str) -> None:
+    """Make sure that the sync service is running. Report `result`, followed by instructions if the user must act."""
     from dfs_core.local import folder_service
 
-    return await _run_blocking(folder_service.ensure_running, SERVICE_S)
+    instructions = await _run_blocking(folder_service.ensure_running, SERVICE_S)
+    action.message = "; ".join(filter(None, (result, instructions)))
+    action.level = Level.WARNING if instructions else Level.INFO
 
 
 async def _change(one: FolderWithState, change: Callable[[SyncedFolder], list[SyncedFolder]]) -> None:

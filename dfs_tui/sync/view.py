@@ -73,6 +73,8 @@ class SyncedPane(Pane):
 class ConflictDialog(ListDialog[str]):
     """A dialog that compares both versions of a conflicting file. Its result says which to keep: "current", "copy" or
     "both".
+
+    In a folder that only downloads, the copy cannot be kept under the original name: the next sync would undo that.
     """
 
     BINDINGS: ClassVar[list[BindingType]] = [
@@ -83,13 +85,18 @@ class ConflictDialog(ListDialog[str]):
     ]
     kind = "-text"
 
-    def __init__(self, current: Version, copy: Version, glyphs: Glyphs) -> None:
+    def __init__(self, current: Version, copy: Version, glyphs: Glyphs, *, only_downloads: bool = False) -> None:
         below = Lines("conflict-below")
         answers = [("1", "Keep the left one"), ("2", "Keep the right one"), ("b", "Keep both"), ("esc", "Decide later")]
-        below.set_lines([self.buttons(answers)])
+        notes = []
+        if only_downloads:
+            del answers[1]
+            notes.append(cell("This folder only downloads: the cluster's version keeps the name.", "dim"))
+        below.set_lines([*notes, self.buttons(answers)])
         super().__init__(
             f"Two versions of {current.name}", VirtualTable("versions", VERSION_COLUMNS), glyphs, below=below, keys=""
         )
+        self._only_downloads = only_downloads
         self._rows = list(side_by_side(current, copy))
 
     def on_mount(self) -> None:
@@ -100,4 +107,5 @@ class ConflictDialog(ListDialog[str]):
 
     def action_keep(self, which: str) -> None:
         """Close the dialog with `which` as the version to keep."""
-        self.dismiss(which)
+        if which != "copy" or not self._only_downloads:
+            self.dismiss(which)

@@ -31,6 +31,7 @@ from dfs_tui.transfers.progress import (
 )
 from dfs_tui.transfers.state import PRIORITY_MAX, DownloadRequest, PendingUpload, UploadRequest
 from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.shell_commands import operands
 
 if TYPE_CHECKING:
     from dfs_tui.app.event_bridge import Bridge
@@ -406,6 +407,8 @@ def store_line(request: UploadRequest) -> str:
     files, path = request.plan.files, fmt.quote_path(fmt.tilde(request.origin))
     if len(files) == 1 and files[0].path == request.origin:
         return f"dfs-core store {path} --key {shell_word(files[0].key)}"
+    if not request.origin:
+        path = " ".join(fmt.quote_path(fmt.tilde(root)) for root in request.plan.roots)
     folder = request.folder.strip("/")
     prefix = f" --prefix {shell_word(folder)}" if folder else ""
     excluded = "".join(f" --exclude {shell_word(pattern)}" for pattern in request.excluded.patterns)
@@ -457,9 +460,8 @@ def retrieve_line(request: DownloadRequest) -> str:
         place = request.place + (request.leaf if request.place.endswith("/") else "")
         choices = {IfExists.SKIP: " --if-exists skip", IfExists.REPLACE: " --if-exists replace"}
         choice, at = choices.get(request.if_exists, ""), f" --at '{fmt.exact_time(request.at_s)}'" * bool(request.at_s)
-        return f"dfs-core retrieve -r {shell_word(request.key)} -o {fmt.quote_path(place)}{choice}{at}"
+        return f"dfs-core retrieve -r {operands(request.key, options=f'-o {fmt.quote_path(place)}{choice}{at}')}"
     version = f" --version {request.version}" if request.version else ""
     choice = "replace" if request.if_exists is IfExists.REPLACE else request.if_exists
-    return (
-        f"dfs-core retrieve {shell_word(request.key)} -o {fmt.quote_path(request.place)}{version} --if-exists {choice}"
-    )
+    options = f"-o {fmt.quote_path(request.place)}{version} --if-exists {choice}"
+    return f"dfs-core retrieve {operands(request.key, options=options)}"

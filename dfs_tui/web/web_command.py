@@ -15,7 +15,7 @@ from collections.abc import Mapping, Sequence
 from dfs_tui.web.access import PASSWORD_LENGTH_MIN, AccessControl, ListenAddress, parse_address
 from dfs_tui.web.server import WebServer, listening
 
-PORT = 7480  # the same port as `dfs-core serve s3`, which users also open in a browser
+PORT = 7470  # below the S3 gateway's 7480, so that both can run
 PORTS = 10  # how many following ports to try if the user did not specify one
 PASSWORD = "DFS_WEB_PASSWORD"
 

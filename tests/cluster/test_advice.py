@@ -241,7 +241,7 @@ async def test_a_machine_that_is_off_is_started_or_replaced(own_world, comes_bac
         for command in ("health", "doctor", "status"):
             await until_advice(own_world, advice.START, command)
             output = (await own_world.run(command))[1]
-            assert "settings copies" not in output and "made up for" not in output
+            assert "settings copies" not in output and "copies were replaced" not in output
         await until_output(own_world, "of files, with 1 of 2 copies", "status")
         (invite,) = await until_advice(own_world, advice.REPLACE)
         if comes_back:

@@ -671,16 +671,21 @@ def remove(node: str, force: bool, yes: bool, where: NodeSelector) -> int:
     NODE may also be an operator. If the name is unknown, the error lists the operators.
     """
 
-    from dfs_core.model.node_names import clean_name
+    from dfs_core.model.ids import NodeId
+    from dfs_core.model.node_names import clean_name, no_match_error
 
     if clean_name(node) != node and not set(node.lower()) <= set("0123456789abcdef"):
         raise InvalidInput(f"{node!r} is not a node ('dfs-core peers' lists them); to remove a key, use 'dfs-core rm'")
 
     async def run(client: Client) -> int:
         peers = await client.peers()
-        everyone: list[NamedNode] = [*peers, *await client.operators()]
+        operators = await client.operators()
+        everyone: list[NamedNode] = [*peers, *operators]
         matching = nodes_named(everyone, node)
-        # Any other name is passed to the node, which looks for an operator and lists them all if none matches.
+        if not matching and len(node) != 2 * NodeId.size:  # report this before asking for a confirmation
+            why = no_match_error(node, ((one.node, label_of(one)) for one in everyone))
+            more = f"; the operators are {', '.join(map(label_of, operators))}" if operators else ""
+            raise InvalidInput(f"{why}, and 'dfs-core rm' removes a key{more}")
         chosen = only_one(matching, node) if any(peer in matching for peer in peers) else None
         member, label = (chosen.node, label_of(chosen)) if chosen else (node, node)
         aftermath = "all nodes now reject it"

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import click
+from click.core import ParameterSource
 
 from dfs_core.cli.options import CAPACITY, PATH, PLACE, WholeNumber, json_option
 from dfs_core.cli.output import out_json, out_table
@@ -35,8 +36,7 @@ def local() -> None:
     "--nodes",
     type=WholeNumber(1, 50),
     default=NODES_DEFAULT,
-    show_default=True,
-    help=("Minimum number of running nodes."),
+    help=f"Minimum number of running nodes. Default: the size of the cluster, or {NODES_DEFAULT} for a new one.",
 )
 @click.option(
     "--base-port",
@@ -51,9 +51,11 @@ def up(nodes: int, base_port: int | None, root: Path | None, as_json: bool) -> i
     If a port is in use, the node gets the next free one.
     """
 
+    is_given = click.get_current_context().get_parameter_source("nodes") is not ParameterSource.DEFAULT
+
     async def start() -> LocalCluster:
         cluster = LocalCluster(root)
-        await cluster.up(nodes, lambda name, step: say(f"{name}: {step}"), base_port=base_port)
+        await cluster.up(nodes if is_given else None, lambda name, step: say(f"{name}: {step}"), base_port=base_port)
         return cluster
 
     fresh = not (LocalCluster(root).root / SHEET_NAME).exists()

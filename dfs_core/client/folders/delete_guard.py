@@ -220,7 +220,9 @@ class DeleteGuard:
         effect = f"sync {max(mount, self._folder, key=lambda path: len(path.parts))} without that disk"
         text = f"{reason}. Mount it again, or use --yes to {effect}"
         count = max(1, len(inside))  # callers confirm by passing the count back, and 0 confirms nothing
-        return Unconfirmed(str(mount), text, count, effect, reason, keys_digest([self._key_of(mount)]))
+        error = Unconfirmed(str(mount), text, count, effect, reason, keys_digest([self._key_of(mount)]))
+        error.deletes = False
+        return error
 
     def _missing_files_error(
         self, mount: Path, before: set[Path], after: set[Path], gone: Sequence[Step]
@@ -313,7 +315,9 @@ class DeleteGuard:
             does.append(f"retrieves {self._format_files(lost)} again")
             effect.append(f"retrieve {_format_count(lost)} to {path}")
         text = f"{reason}. With {option}, sync {' and '.join(does)}{''.join(instead)}"
-        return Unconfirmed(str(path), text, len(gone), " and ".join(effect), reason, keys_digest(_keys(gone)))
+        error = Unconfirmed(str(path), text, len(gone), " and ".join(effect), reason, keys_digest(_keys(gone)))
+        error.deletes = any(step.action is not SyncAction.RETRIEVE for step in gone)
+        return error
 
     def _run(self, *words: str) -> str:
         """Return the phrase "run 'dfs-core WORDS'" for this sync's node. Quotes are not nested."""

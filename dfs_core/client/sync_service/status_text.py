@@ -50,7 +50,9 @@ def details(folder: SyncedFolder, state: FolderState) -> Iterator[str]:
         effects = " and ".join(question.wish for question in state.questions if question.wish)
         if effects:
             yield f"to {effects}: 'dfs-core folder resume {argument} --delete'"
-        if folder.direction == "down" and effects:
+        if not any(question.deletes for question in state.questions):
+            yield "or mount the right disk; syncing then continues by itself"
+        elif folder.direction == "down" and effects:
             yield f"to bring them back to the cluster: 'dfs-core restore -r {shell_word(folder.key)}'"
         elif any(question.went_back for question in state.questions):
             yield f"to {NEWER_VERSIONS_BACK}: 'dfs-core folder resume {argument} --bring-back'"

@@ -373,7 +373,7 @@ def _problem_text(problem: Problem) -> str:
 
 
 def _question(error: Unconfirmed) -> Question:
-    return Question(error.path, error.fact, error.wish, error.count, error.about, error.went_back)
+    return Question(error.path, error.fact, error.wish, error.count, error.about, error.went_back, error.deletes)
 
 
 def existing_conflict_copies(folder: str, paths: Collection[str]) -> tuple[str, ...]:

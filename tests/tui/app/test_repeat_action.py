@@ -50,6 +50,7 @@ async def again(act):
         (lambda bridge: repair.scrub(bridge, [("n1", "n1")], everywhere=False), "scrub", ["n1"]),
         (lambda bridge: repair.set_workers(bridge, PAUSE, [WORKER]), "workers", ["pause", "scrub", "n1"]),
         (lambda bridge: nodes.run_node(bridge, "kill", "n2"), "node", ["kill", "n2"]),
+        (lambda bridge: nodes.bring_up(bridge, 6, [], 0), "up", ["6"]),
         (lambda bridge: links.allow(bridge, LINK), "peers", ["allow", LINK.seen_by, LINK.name]),
         (lambda bridge: links.ban(bridge, LINK, (60.0, "1m")), "peers", ["ban", LINK.seen_by, LINK.name]),
     ],
@@ -62,9 +63,8 @@ async def test_an_action_with_a_key_is_repeated_by_its_command(act, verb, words)
 @pytest.mark.parametrize(
     ("act", "why"),
     [
-        (lambda bridge: bridge.files.remove([KEY, "other"]), "mark the keys"),
+        (lambda bridge: bridge.files.remove([KEY, "other"]), "mark the files"),
         (lambda bridge: bridge.files.restore(KEY, 3), "h on a file"),
-        (lambda bridge: nodes.bring_up(bridge, [], 1), ":up 3"),
         (lambda bridge: bridge.files.share(KEY), "cannot repeat this action"),
     ],
 )

@@ -10,7 +10,9 @@ from dfs_core.client.sync_service.config import NodeTarget, SyncedFolder, defaul
 from dfs_core.client.sync_service.state import FolderState, PendingFile, Question, write_state
 from dfs_core.local import folder_service
 from dfs_tui.cluster.connect import DEMO
+from dfs_tui.sync.questions import prompt_for
 from dfs_tui.sync.render import stopped_text
+from dfs_tui.sync.state import FolderWithState
 from dfs_tui.sync.tasks import node_target
 from tests.tui.app_driver import dashboard
 
@@ -26,8 +28,8 @@ def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
     return tmp_path
 
 
-def keep(path: Path | str, **state: object) -> SyncedFolder:
-    made = SyncedFolder(Path(path).name, str(path), Path(path).name)
+def keep(path: Path | str, direction: str = "both", **state: object) -> SyncedFolder:
+    made = SyncedFolder(Path(path).name, str(path), Path(path).name, direction=direction)
     with edit_folders() as folders:
         folders.append(made)
     write_state(FolderState(made.id, **state), default_config_dir())
@@ -99,3 +101,36 @@ async def test_no_folder_can_be_synced_with_the_demo(drive):
     drive.app.clusters.known = {DEMO: lambda: drive.app.bridge.source}
     await drive.press("8", "A")
     assert "it is deleted when you quit" in drive.message
+
+
+@pytest.mark.parametrize(
+    ("question", "offered"),
+    [
+        (Question("/srv/letters", "is not mounted", "sync it without that disk", 1, deletes=False), "Sync anyway"),
+        (Question("/srv/letters", "is missing"), "Bring back"),
+    ],
+)
+def test_a_question_about_a_disk_does_not_speak_of_a_deletion(question, offered):
+    folder = SyncedFolder("letters", "/srv/letters", "letters")
+    prompt = prompt_for(FolderWithState(folder, FolderState(folder.id, "waits", questions=(question,))))
+    assert [choice.label for choice in prompt.choices] == [offered]
+    assert "Deleted" not in "".join(prompt.paragraphs)
+
+
+async def test_a_conflict_marks_the_tab_and_a_download_only_folder_cannot_keep_the_copy(home):
+    copy = home / "letters/tea.conflict-20261224-180000-laptop.txt"
+    copy.parent.mkdir()
+    copy.write_text("mine")
+    (home / "letters/tea.txt").write_text("theirs")
+    made = keep(home / "letters", direction="down", state="same", conflicts=(str(copy),))
+    async with dashboard(size=(80, 24)) as drive:
+        await drive.sees("[1 Home] 2 Nodes 3 Peers 4 Files 5 Transfers 6 Logs 7 Repair 8 Sync▲1 9 Sharing")
+        await drive.press("8", "enter", "enter")
+        await drive.sees("the cluster's version keeps the name")
+        await drive.press("2")
+        assert "Keep both" in drive.text and "Keep the right one" not in drive.text
+        await drive.press("1")
+        await drive.until(lambda: not copy.exists())
+        write_state(FolderState(made.id, "same"), default_config_dir())
+        await drive.sees("[8 Sync] 9 Sharing")
+    assert (home / "letters/tea.txt").read_text() == "theirs"

@@ -219,6 +219,7 @@ async def test_a_disk_that_returns_after_its_mount_point_was_confirmed_removes_n
     await put(world, "new", b"new")
     with pytest.raises(Unconfirmed, match=r"--yes to sync .* without that disk") as asked:
         await synchronise(world, folder, BOTH, delete=True)
+    assert not asked.value.deletes
     options = sync_options(BOTH, delete=True)._replace(confirmation=DeleteConfirmation([asked.value.about]))
     await Synchroniser(world.client, folder, world.key("k"), options, Watcher()).run()
     (folder / "new").unlink()  # the disk hides it

@@ -115,7 +115,7 @@ def test_a_cluster_that_replaced_the_copies_of_an_out_node_is_healthy_and_names_
     layout = replace(LAYOUT, members=(*LAYOUT.members[:3], member(3, "out")))
     assert judged(layout=layout, reachable=NODES[:3]) == (
         HEALTHY,
-        f"nodes that are marked out, with their copies made up for by others: {NAMES[3]}",
+        f"nodes that are marked out, and whose copies were replaced: {NAMES[3]}",
     )
 
 
@@ -140,7 +140,7 @@ def test_fewer_copies_are_never_advised_while_another_node_may_have_some(state, 
     layout = replace(LAYOUT, members=(member(0), member(1, state)), copies=2)
     reachable = NODES[: 1 + is_there]
     _, reasons = judged(Totals(by_copies={1: 5}, under_chunks=5, stored=True), layout, reachable, reachable)
-    assert "settings copies" not in reasons and "made up for" not in reasons
+    assert "settings copies" not in reasons and "were replaced" not in reasons
     assert ("start it" in reasons) is not is_there
 
 

@@ -1,0 +1,95 @@
+"""Find actions by their label, their description, or the words that other programs use for them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from dfs_tui.keymap import Action
+
+# By action id. A word is listed only if the action's label does not have it.
+SYNONYMS: Mapping[str, str] = {
+    "store": "upload put add import save backup send",
+    "store_these": "upload put add import send",
+    "retrieve": "download get fetch export pull",
+    "look": "view show look cat read quicklook",
+    "look_here": "view show look cat read",
+    "open_key": "edit editor launch",
+    "open_here": "edit editor launch",
+    "rename": "mv rename",
+    "duplicate": "cp copy clone",
+    "history": "versions revisions diff rollback revert",
+    "trash": "trash bin recycle undelete recover",
+    "restore": "undelete recover revert rollback",
+    "share": "link url publish send presign",
+    "remove": "rm del remove erase trash",
+    "copies": "replicas replication redundancy",
+    "verify": "check checksum integrity scrub fsck",
+    "again": "repeat rerun",
+    "undo": "revert",
+    "machine": "machine split pane commander",
+    "compare": "diff",
+    "synchronise": "synchronize synchronise mirror rsync",
+    "ban": "block",
+    "start": "run launch boot",
+    "stop": "shutdown halt",
+    "kill": "crash terminate",
+    "drain": "evacuate decommission",
+    "add": "new create join",
+    "restart": "reboot",
+    "remove_node": "delete decommission",
+    "actions": "menu more",
+    "repair_now": "heal fix resync",
+    "pace_worker": "pace slow limit",
+    "filter": "search find grep locate",
+    "mark": "select",
+    "range": "select visual",
+    "folders": "tree recursive",
+    "leave": "up parent",
+    "moment": "past snapshot earlier date time",
+    "sort": "order",
+    "follow": "tail",
+    "copy": "copy clipboard",
+    "hold": "resume continue",
+    "cancel": "abort stop",
+    "transfer_detail": "info properties",
+    "add_folder": "sync watch mirror",
+    "view_cluster": "cluster overview status health dashboard",
+    "view_nodes": "machines servers cpu memory load disks",
+    "view_peers": "network connections links",
+    "view_keys": "keys ls browse list explorer",
+    "view_transfers": "progress queue jobs",
+    "view_folders": "folders conflicts",
+    "view_gateways": "gateways s3 credentials",
+    "larger": "details info properties",
+    "refresh": "reload",
+    "theme": "color colour dark light",
+    "recovery": "secrets backup",
+    "help": "keys shortcuts bindings",
+    "quit": "exit close",
+}
+
+
+def search(actions: Iterable[Action], text: str) -> list[Action]:
+    """Return the actions that match every word of `text`: first by label, then by synonym, then by description."""
+    words = text.casefold().split()
+    ranked = [(rank, action) for action in actions if (rank := _rank(action, words)) is not None]
+    return [action for _, action in sorted(ranked, key=lambda pair: pair[0])]
+
+
+def _rank(action: Action, words: list[str]) -> int | None:
+    """Return how far `action` is from `words`, where 0 is the best match, or None if a word does not match at all."""
+    label, synonyms = action.label.casefold().split(), SYNONYMS.get(action.id, "").split()
+    description = f"{action.label} {action.text} {action.group}".casefold()
+    rank = 0
+    for word in words:
+        tests = (
+            [word] == label,
+            word in synonyms,
+            any(name.startswith(word) for name in label),
+            any(name.startswith(word) for name in synonyms),
+            word in description,
+        )
+        if not any(tests):
+            return None
+        rank += tests.index(True)
+    return rank

@@ -1,0 +1,60 @@
+"""The dialog texts for the questions of a synced folder, each with labels that say what its answers do."""
+
+from __future__ import annotations
+
+from typing import Literal, NamedTuple
+
+from dfs_core.client.sync_service.status_text import NEWER_VERSIONS_BACK
+from dfs_tui.sync.state import FolderWithState, describe_deletions
+from dfs_tui.widgets.shell_commands import operands
+
+_JUST_MOUNT = "If the files are on an unmounted disk, just mount it; no answer is needed."
+
+
+class Choice(NamedTuple):
+    """An answer: its key, its label, and the request that it sends to the sync service."""
+
+    key: str
+    label: str
+    request: Literal["remove", "keep"]
+
+
+class Prompt(NamedTuple):
+    """The title of a question, the paragraphs that explain its answers, and those answers."""
+
+    title: str
+    paragraphs: list[str]
+    choices: list[Choice]
+
+
+def prompt_for(one: FolderWithState) -> Prompt:
+    """Return the prompt for the open questions of a folder. One answer applies to all of them."""
+    questions = one.state.questions
+    wanted = describe_deletions(questions)
+    if any(question.went_back for question in questions):
+        return Prompt(
+            "Which versions should all machines have?",
+            [f"Restored on purpose? O will {wanted}.", f"By mistake? N will {NEWER_VERSIONS_BACK}."],
+            [Choice("O", "Use older versions", "remove"), Choice("N", "Use newer versions", "keep")],
+        )
+    if not wanted:
+        return Prompt(
+            "Create the missing folder again?",
+            ["B creates it and brings its files back from the cluster.", _JUST_MOUNT],
+            [Choice("B", "Bring back", "keep")],
+        )
+    if not any(question.deletes for question in questions):
+        return Prompt(
+            "Sync although the disk has changed?",
+            ["If you mount the right disk, no answer is needed.", f"S will {wanted}. Nothing is deleted."],
+            [Choice("S", "Sync anyway", "remove")],
+        )
+    choices = [Choice("D", "Delete everywhere", "remove")]
+    if one.folder.direction == "down":
+        back = f"To bring them back to the cluster, run: dfs-core restore -r {operands(one.folder.key)}"
+    else:
+        back = "Deleted by mistake? B copies the files back from the side that still has them."
+        choices.append(Choice("B", "Bring back", "keep"))
+    return Prompt(
+        "What happened to these files?", [f"Deleted on purpose? D will {wanted}.", back, _JUST_MOUNT], choices
+    )

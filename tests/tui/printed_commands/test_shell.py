@@ -1,0 +1,248 @@
+"""Every `dfs-core` command that the dashboard prints or copies runs on a real node.
+
+Each case lets the dashboard act, puts the cluster back, and runs the command that the dashboard has shown for it.
+The names need quoting and begin with a dash, and no node is the default, so a command must also select the right one.
+"""
+
+import asyncio
+import os
+import re
+import subprocess
+import sys
+import time
+from contextlib import asynccontextmanager, suppress
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from dfs_core.client.sync_service.config import load_folders
+from dfs_core.client.sync_service.state import FolderState, Question
+from dfs_core.local import folder_service
+from dfs_core.util.format import shell_word
+from dfs_tui.app.clipboard import items_of
+from dfs_tui.app.config import default_settings_text
+from dfs_tui.app.event_bridge import Bridge
+from dfs_tui.cluster import events
+from dfs_tui.files.state import PastListing
+from dfs_tui.local_pane import tasks as local_tasks
+from dfs_tui.local_pane.state import Comparison
+from dfs_tui.peers import actions as peers
+from dfs_tui.peers.state import peer_links
+from dfs_tui.repair import actions as repair
+from dfs_tui.sync import tasks as sync
+from dfs_tui.sync.questions import prompt_for
+from dfs_tui.sync.state import FolderWithState
+from dfs_tui.transfers.scan import scan
+from dfs_tui.transfers.state import DownloadRequest, UploadRequest
+from dfs_tui.transfers.tasks import retrieve_line, store_line
+from dfs_tui.transfers.upload_plan import plan
+from dfs_tui.widgets.shell_commands import with_node_options
+from tests.tui.app_driver import ClockOnTheWall
+from tests.tui.printed_commands.templates import FIELD, assert_all_were_run, fixed, not_run, templates, templates_in
+from tests.tui.worlds import RealSource, index_of, view_of
+
+FOLDER = "-it's $HOME"
+KEY, OTHER = f"{FOLDER}/a; dfs-core b.txt", f"{FOLDER}/other.txt"
+# The shell only splits the line; the commands then run in this process, which is much faster.
+_SPLIT = "dfs-core() { printf '%s\\0' \"$@\" >&3; printf '\\1' >&3; }; exec 3>&1; "
+
+
+class User:
+    """Somebody who uses the dashboard on `world`, and pastes its commands into a shell."""
+
+    def __init__(self, world, directory: Path):
+        self.world, self.client, self.directory = world, world.client, directory
+        self.bridge = Bridge(RealSource(world.client), ClockOnTheWall())
+        self.node_options = ("--data-dir", str(world.place / "n1"))
+        self.lines = []
+
+    async def run(self, line, *, more="", selects=True):
+        """Run `line`, completed by `more`, and return the output."""
+        script = _SPLIT + with_node_options(line + more, self.node_options if selects else ())
+        split = subprocess.run(["bash", "-c", script], capture_output=True, text=True, check=True)  # noqa: ASYNC221
+        assert split.stdout, line
+        for command in split.stdout.split("\1")[:-1]:
+            code, output = await self.world.run(*command.split("\0")[:-1], folder="no such node")
+            assert code == 0, f"{line}: {output}"
+        self.lines.append(line)
+        return output
+
+    @asynccontextmanager
+    async def running(self, line, until, *, more="", selects=True):
+        """Run `line` as a process of its own, and enter the block once it has printed `until`."""
+        script = "less() { cat; }; exec " + with_node_options(line + more, self.node_options if selects else ())
+        variables = {**os.environ, "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}", "DFS_MDNS": "off"}
+        process = await asyncio.create_subprocess_exec(
+            "bash", "-c", script, env=variables, stdout=subprocess.PIPE, stderr=subprocess.STDOUT
+        )
+        try:
+            async with asyncio.timeout(60):
+                await process.stdout.readuntil(until.encode())
+            self.lines.append(line)
+            yield
+        finally:
+            with suppress(ProcessLookupError):
+                process.terminate()
+            await process.communicate()
+
+    async def shown_for(self, action):
+        """Let the dashboard do `action`, and return the command that the Activity view shows for it."""
+        await action
+        self.bridge.pump()
+        entry = self.bridge.activity.entries[self.bridge.activity.ids[0]]
+        assert not entry.failed, entry
+        return entry.line
+
+    async def repeat(self, action, **how):
+        return await self.run(await self.shown_for(action), **how)
+
+    async def reset(self):
+        """Leave only KEY and OTHER in the cluster."""
+        await self.world.empty()
+        for key in (KEY, OTHER):
+            await self.client.store(key, b"content")
+
+    async def keys(self):
+        return {entry.key async for entry in self.client.keys("")}
+
+
+async def _clipboard(user):
+    (entry,) = [entry async for entry in user.client.keys(KEY)]
+    await user.client.create_access("phone")
+    rows = (entry, replace(entry, key=f"{FOLDER}/"), *await user.client.list_access())
+    for item in (item for row in rows for item in items_of(row) if item.id.startswith("dfs-core")):
+        await user.run(item.id)
+    assert (user.directory / KEY.rpartition("/")[2]).read_bytes() == b"content"
+    (example,) = re.findall(r"sh -c '(dfs-core .*)'", default_settings_text())
+    async with user.running(example.format(key=shell_word(KEY)), "content"):
+        pass
+
+
+async def _files(user):
+    files = user.bridge.files
+    await user.repeat(files.verify([KEY]))
+    await user.repeat(files.set_copies(FOLDER, 1))
+    await user.repeat(files.set_copies(FOLDER, 0))
+    for act in (
+        lambda: files.remove([KEY, OTHER]),
+        lambda: files.move_or_copy({"-new": (KEY, [KEY])}, moves=True),
+        lambda: files.move_or_copy({"-new": (f"{FOLDER}/", [KEY, OTHER])}, moves=False),
+    ):
+        line, expected = await user.shown_for(act()), await user.keys()
+        await user.reset()
+        await user.run(line)
+        assert await user.keys() == expected, line
+        await user.reset()
+
+
+async def _restore(user):
+    old = [entry async for entry in user.client.keys("")]
+    past = PastListing(time.time(), index_of(*old))
+    for act in (
+        lambda: user.bridge.files.restore(KEY, old[0].version),
+        lambda: user.bridge.files.restore_from([KEY, OTHER], [], past),
+        lambda: user.bridge.files.restore_from([KEY, OTHER], [f"{FOLDER}/"], past),
+    ):
+        await user.client.store(KEY, b"changed")
+        line = await user.shown_for(act())
+        await user.client.store(KEY, b"changed")
+        await user.run(line)
+        assert await user.client.retrieve(KEY) == b"content", line
+
+
+async def _transfers(user):
+    paths = [str(user.directory / name) for name in ("one file", "it's")]
+    for path in paths:
+        Path(path).write_text("local")
+    for chosen, origin in ((paths[:1], paths[0]), (paths, "")):
+        made = plan(await scan(chosen), "-up/", ())
+        await user.run(store_line(UploadRequest(made, origin, "-up/")))
+        assert {file.key for file in made.files} <= await user.keys()
+    await user.run(retrieve_line(DownloadRequest(KEY, 7, f"{user.directory}/got it")))
+    await user.run(retrieve_line(DownloadRequest(f"{FOLDER}/", 14, f"{user.directory}/all/")))
+    copy = user.directory / "all" / FOLDER
+    assert (user.directory / "got it").read_bytes() == (copy / "other.txt").read_bytes() == b"content"
+    await user.repeat(local_tasks.compare(user.bridge, Comparison(str(copy), f"{FOLDER}/"), str))
+    (copy / "new").write_text("new")
+    await user.run(local_tasks.SyncRequest("both").line(local_tasks.FolderPair(str(copy), f"{FOLDER}/")))
+    assert f"{FOLDER}/new" in await user.keys()
+
+
+async def _synced_folders(user):
+    path = user.directory / FOLDER
+    path.mkdir(exist_ok=True)
+    found = await sync.check_folder(str(path), user.node_options[1], "")
+    add = await user.shown_for(sync.add(user.bridge, found))
+    one = FolderWithState(load_folders()[0], FolderState(load_folders()[0].id))
+    remove = await user.shown_for(sync.remove(user.bridge, one))
+    await user.run(add)
+    one = one._replace(folder=load_folders()[0])
+    await user.repeat(sync.pause(user.bridge, one))
+    await user.repeat(sync.send_request(user.bridge, one, "run"))
+    await user.run(remove)
+    assert not load_folders()
+    await user.client.remove([KEY, OTHER])
+    asked = FolderState("", questions=(Question(str(path), "2 files are gone", "delete 2 files"),))
+    prompt = prompt_for(FolderWithState(replace(one.folder, direction="down"), asked))
+    await user.run(next(text.partition("run: ")[2] for text in prompt.paragraphs if "run: " in text))
+    assert await user.keys() >= {KEY, OTHER}
+
+
+async def _cluster(user):
+    await user.repeat(repair.limit_repair(user.bridge, 1 << 20))
+    await user.repeat(repair.free(user.bridge, ["deleted"], 0))
+    await user.world.join()
+    report = events.NodeReported("n1", await user.client.status())
+    link = peer_links(view_of(events.LinkOpened("n1"), report))[0]
+    ban = await user.shown_for(peers.ban(user.bridge, link, (60.0, "1m")))
+    allow = await user.shown_for(peers.allow(user.bridge, link))
+    await user.run(ban)
+    await user.run(allow)  # fails unless the node is banned
+
+
+async def _incomplete(user):
+    """Run the commands that a sentence only names, or that keep running, with the arguments that a user would add."""
+    listen = "--listen 127.0.0.1:0"
+    await user.run("dfs-core folder add", more=" all")
+    await user.run("dfs-core init", more=f" --data-dir DIRECTORY {listen}", selects=False)
+    invitation = (await user.client.invite("operator")).line
+    await user.run("dfs-core join", more=f" {shell_word(invitation)} --data-dir operator", selects=False)
+    async with (
+        user.running("dfs-core node --data-dir DIRECTORY", "ready", selects=False),
+        user.running("dfs-core sync --watch", "watched/", more=" all watched"),
+        user.running("dfs-core serve s3", "http://", more=f" {listen}"),
+    ):
+        await user.client.store("photos/a b", b"content")
+        await user.repeat(user.bridge.files.share("photos/a b"))
+
+
+async def _fixed(user):
+    """Run the remaining commands that are always printed the same."""
+    for line in not_run(fixed("shell"), user.lines):
+        await user.run(line)
+
+
+@pytest.mark.slow
+@pytest.mark.asyncio(loop_scope="module")
+async def test_every_shell_command_of_the_dashboard_runs(own_world, tmp_path, monkeypatch):
+    """Takes seconds: it runs about fifty commands."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("DFS_HOME", str(own_world.place / "home"))
+    monkeypatch.setattr(folder_service, "ensure_running", lambda: "")  # a test must not install a service
+    monkeypatch.setattr(folder_service, "end", lambda: None)
+    user = User(own_world, tmp_path)
+    for case in (_clipboard, _files, _restore, _transfers, _synced_folders, _incomplete, _fixed, _cluster):
+        await user.reset()
+        await case(user)
+    assert_all_were_run("shell", user.lines)
+
+
+def test_the_source_spells_out_the_name_of_each_command():
+    assert [one for one in templates() if one.startswith(f"dfs-core {FIELD}")] == [], "it would match any command"
+
+
+def test_a_new_command_in_the_source_counts_as_not_run():
+    source = """a, b = f"dfs-core retrieve {key} .", "Run 'dfs-core gc' or ':up 4', then :undo it" """
+    ran = ["dfs-core retrieve a.txt", ":undo"]
+    assert not_run(templates_in(source), ran) == [":up 4", "dfs-core gc", "dfs-core retrieve {} ."]
