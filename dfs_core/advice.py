@@ -80,6 +80,7 @@ UPGRADE = Advice("upgrade {it}")
 # too few copies or votes
 ADD = Advice("add a node: '{add}'", add=INVITE)
 ADD_OR_FEWER = Advice("add a node, or keep fewer copies ('dfs-core settings copies {copies}')")
+ADD_OR_FEWER_IN = Advice("add a node, or keep fewer copies of the folder ('dfs-core copies FOLDER {copies}')")
 MORE_COPIES = Advice("keep more copies: 'dfs-core settings copies {copies}'")
 ADD_TWO = Advice("add two more nodes: 'dfs-core invite --count 2'")
 ADD_VAULT = Advice("'dfs-core invite --role vault' adds one")
@@ -123,6 +124,7 @@ MAKE_KEY = Advice("'dfs-core access create NAME' creates one")
 
 # disks and files of this machine
 FREE_SPACE = Advice("'dfs-core free' shows what can be deleted; or add a disk, or a node ('dfs-core invite')")
+FREE_COPIES = Advice("'dfs-core free copies' deletes them now")
 KEEP_COPIES = Advice("to keep {copies}, run 'dfs-core copies {path} {copies}'")
 FINISH_MOVE = Advice(
     "finish it with 'dfs-core mv -r {folders}', or leave the files where they are: 'dfs-core mv -r --give-up {folders}'"

@@ -160,6 +160,9 @@ VAULTS = (
 )
 COMMON: dict[str, str] = {  # fields that have the same meaning in several objects
     "key": "the key",
+    "surplus_copies": "number of copies on nodes where they do not belong",
+    "surplus_wait": "why the surplus copies still exist, and until when; empty if there are none",
+    "most_copies": "the highest number of copies that applies to a file; 0 without files or from an older node",
     "version": "the version number",
     "size": "size of the file in bytes",
     "chunks": "number of chunks in the file",
@@ -220,7 +223,10 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "chosen": "whether the number was set for this path, rather than inherited",
         "files": "number of files, not counting subfolders that have a different number of copies",
         "bytes": "total size of these files",
-        "disk_bytes": "disk space that they use on all nodes, with all copies",
+        "disk_bytes": "the target: disk space that they need on all nodes, with all copies",
+        "actual_bytes": "disk space that they use now on the reachable nodes, from a sample; -1 from an older node",
+        "surplus_bytes": "the part of `actual_bytes` that is waiting for deletion",
+        "shared_bytes": "the part of `actual_bytes` that stays for files with the same content and more copies",
     },
     Difference: {
         "before": "the key's version at the start time (fields as for `ls`); null if it did not exist",
@@ -425,6 +431,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "expires_s": "seconds for which the invitation is valid",
     },
     LayoutFound: {
+        "most_copies": "like `copies`, or higher if a folder with files has more; 0 from an older node",
         "revision": "log index of the last change to the layout",
         "copies": "target number of copies, limited by the number of nodes",
         "nodes": "the nodes (see below)",
@@ -463,6 +470,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "lost_files": "for a removal, up to 100 versions that would have no reachable copy, as in `health --items`",
         "more_lost": "true if there may be more such versions",
         "lost_unknown": "why these versions could not be determined; empty if they could",
+        "folder_copies": "the highest number of copies of a folder with files, as far as there are nodes for it, or 0",
         "removal_refused": "for a removal, why `remove` without `--force` would be refused; otherwise empty",
     },
     SettingEntry: {
@@ -490,7 +498,6 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "number": "the report number; later reports of a term have higher numbers",
         "chunks": "number of referenced chunks",
         "bytes": "size of these chunks, counting one copy of each",
-        "surplus_copies": "number of copies on nodes where they do not belong",
         "unknown_chunks": "number of orphans: stored chunks that nothing refers to",
         "unknown_bytes": "size of the orphans, counting one copy of each",
         "uncounted_buckets": "number of partitions (of 4,096) that this leader has not counted yet",

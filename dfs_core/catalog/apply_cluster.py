@@ -13,6 +13,7 @@ from typing import Any
 from dfs_core.catalog.apply_context import (
     INTEGER_MAX,
     ApplyContext,
+    CopiesLowered,
     KeyChanged,
     MembersChanged,
     RecoveryChanged,
@@ -76,6 +77,7 @@ from dfs_core.limits import (
     AWAY_S_MAX,
     CAPACITY_BYTES_MAX,
     CERTIFICATE_BYTES_MAX,
+    COPIES_DEFAULT,
     COPIES_MAX,
     KEY_BYTES_MAX,
     SNAPSHOTS_KEPT,
@@ -227,6 +229,8 @@ def set_setting(context: ApplyContext, command: SetSetting) -> Outcome:
         context.rows.replace(SETTING, before, after)
     context.changes.append(SettingChanged(command.name, command.value))
     if command.name == "copies":
+        if command.value < (before[1] if before else COPIES_DEFAULT):
+            context.changes.append(CopiesLowered())
         layout_changed(context, b"")
     return context.applied()
 

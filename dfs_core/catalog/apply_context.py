@@ -81,6 +81,11 @@ class SettingChanged:
 
 
 @dataclass(frozen=True, slots=True)
+class CopiesLowered:
+    """Notification that the setting `copies`, or the number of copies of a folder, is lower than before."""
+
+
+@dataclass(frozen=True, slots=True)
 class KeyChanged:
     """Notification that a key has a new current version or, if `removed` is set, no longer has one.
 
@@ -125,7 +130,14 @@ class RecoveryChanged:
 
 
 Change = (
-    MembersChanged | SettingChanged | KeyChanged | UploadEnded | ChunksUnreferenced | DeletionRecorded | RecoveryChanged
+    MembersChanged
+    | SettingChanged
+    | CopiesLowered
+    | KeyChanged
+    | UploadEnded
+    | ChunksUnreferenced
+    | DeletionRecorded
+    | RecoveryChanged
 )
 
 

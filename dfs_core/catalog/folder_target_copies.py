@@ -19,7 +19,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 
-from dfs_core.catalog.apply_context import ApplyContext, require, require_level, require_valid
+from dfs_core.catalog.apply_context import ApplyContext, CopiesLowered, require, require_level, require_valid
 from dfs_core.catalog.moves import Moves
 from dfs_core.catalog.schema import CHUNK_COPIES, FOLDER_COPIES, PAGE_COPIES, RECOUNT, SETTING, Row, Rows, Table
 from dfs_core.db.connection import Connection, Cursor
@@ -53,7 +53,11 @@ def set_copies(context: ApplyContext, command: SetCopies) -> Outcome:
     before = context.rows.get(FOLDER_COPIES, command.path)
     after = (command.path, command.copies) if command.copies else None
     if before != after:
+        default = _setting(context.rows)
+        had = effective_copies(context, command.path) or default
         _write(context.rows, FOLDER_COPIES, before, after)
+        if (effective_copies(context, command.path) or default) < had:
+            context.changes.append(CopiesLowered())
         schedule_recount(context, command.path)
         if Moves.applying(context.rows).exist:
             moved = MOVED_INTO + command.path
@@ -179,8 +183,7 @@ def had_smaller_quorum(context: ApplyContext, pages: Sequence[ManifestPage], cop
     rows = context.rows
     if not rows.counter(FOLDER_COPIES.name) + rows.counter(CHUNK_COPIES.name):
         return False
-    setting = rows.get(SETTING, "copies")
-    default = setting[1] if setting else COPIES_DEFAULT
+    default = _setting(rows)
     half = (copies or default) // 2
     if half > default // 2:
         return True
@@ -206,6 +209,11 @@ def recount_if_changed(context: ApplyContext, key: str, version_id: bytes, copie
         found = context.rows.execute(query, (version_id,)).fetchall()
         if found != ([(copies, pages)] if copies and pages else []):
             schedule_recount(context, key)
+
+
+def _setting(rows: Rows) -> int:
+    row = rows.get(SETTING, "copies")
+    return int(row[1]) if row else COPIES_DEFAULT
 
 
 def _write(rows: Rows, table: Table, before: Row | None, after: Row | None) -> None:

@@ -22,12 +22,12 @@ from msgspec.structs import replace
 from dfs_core.catalog import content_token_index, history_queries, trash
 from dfs_core.catalog import folder_target_copies as copies
 from dfs_core.catalog.apply_context import find_outcome
+from dfs_core.catalog.folder_copies_queries import paths_with_files, sample_versions
 from dfs_core.catalog.folder_queries import FolderSum, changes, count_hidden, sum_folders
 from dfs_core.catalog.listing import key_range, rows_with_delimiter, select_versions, stale_multipart_parts
 from dfs_core.catalog.moves import Moves, not_moved
 from dfs_core.catalog.schema import (
     GIVEN_UP_BEFORE,
-    IS_FOLDER,
     LIFTED,
     LOST_BEFORE,
     PAUSED_AGAIN,
@@ -657,16 +657,23 @@ class CatalogReader:
             rows = connection.execute("SELECT * FROM folder_move ORDER BY started_ms DESC LIMIT ?", (limit,))
             return [RecordedMove(source, target, NodeId(by), started_ms) for source, target, by, started_ms in rows]
 
-    def with_one_copy(self, limit: int = 10) -> Sequence[str]:
-        """Return the first `limit` folders and keys that are set to a single copy, and have a file."""
+    def copies_in_use(self) -> dict[str, int]:
+        """Return the numbers of copies that apply to files, by folder or key. The path of the setting `copies` is "".
+
+        A number on a name without current files is left out. If only older versions exist, the setting applies.
+        """
+        numbers, used = self.folder_copies(), set[str]()
+        if numbers:
+            with self._borrowed() as connection:
+                used = paths_with_files(connection, numbers)
+        if "" in used or (not used and self.has_files()):
+            return {"": self.layout().copies} | {path: numbers[path] for path in sorted(used - {""})}
+        return {path: numbers[path] for path in sorted(used)}
+
+    def sample_versions(self, first: str, end: str, limit: int) -> list[tuple[bytes, int]]:
+        """Return (version id, size) for up to `limit` current files from key `first` to `end` that have chunks."""
         with self._borrowed() as connection:
-            if not counter(connection, "folder_copies"):
-                return ()
-            below = f"SELECT 1 FROM current WHERE key > path || '/' AND key < path || '0' AND NOT {IS_FOLDER}"
-            has_file = f"EXISTS (SELECT 1 FROM current WHERE key = path) OR EXISTS ({below})"
-            query = f"SELECT path FROM folder_copies WHERE copies = 1 AND ({has_file}) ORDER BY path LIMIT ?"
-            rows = connection.execute(query, (limit,))
-            return [path for (path,) in rows]
+            return sample_versions(connection, first, end, limit)
 
     def is_recounting(self) -> bool:
         """Return whether chunk references are still being recounted after a folder's number of copies changed."""

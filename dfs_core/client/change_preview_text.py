@@ -10,7 +10,7 @@ from dfs_core.util.format import counted, escaped, format_size
 if TYPE_CHECKING:
     from dfs_core.client.client import Client
     from dfs_core.encoding.admin_messages import AccessEntry, KeyVerified, LayoutFound, LayoutPreviewed
-    from dfs_core.encoding.space_messages import FolderCopies
+    from dfs_core.encoding.space_messages import CopiesListed, FolderCopies
 
 Severity = Literal["", "dim", "good", "warn", "bad"]
 
@@ -41,7 +41,8 @@ def effects_of(found: LayoutPreviewed, files_max: int = 3) -> list[Effect]:
     storing = found.storing_after
     if storing < 0:  # older nodes do not report this: count the nodes that would hold data (0 in an empty cluster)
         storing = sum(share.after > 0 for share in found.nodes)
-    wanted = max(found.copies_before, found.copies_after)  # a removal lowers the target to the number of nodes
+    # A removal lowers the target to the number of nodes.
+    wanted = max(found.copies_before, found.copies_after, found.folder_copies)
     too_few = 0 < storing < wanted
     if too_few:
         few = f"only {storing} of {wanted} copies per chunk possible: add a node first"
@@ -119,6 +120,28 @@ def drain_targets(found: LayoutFound) -> int:
     """Return the number of nodes that can take over the copies of a draining node."""
     # An offline laptop may not return soon.
     return sum(each.state == "joined" and each.capacity > 0 and (each.up or not each.away_s) for each in found.nodes)
+
+
+def drain_needs(found: LayoutFound) -> int:
+    """Return how many nodes must remain, so that a draining node can give up all its copies."""
+    return found.most_copies or found.copies
+
+
+def disk_usage_notes(found: CopiesListed) -> list[str]:
+    """Return sentences that explain why folders use more disk space than their target, or why that is not known."""
+    notes = []
+    if surplus := sum(each.surplus_bytes for each in found.folders):
+        why = found.surplus_wait or "they are deleted in the background"
+        notes.append(f"{format_size(surplus)} on disk are surplus copies; {why}")
+    notes += [
+        f"{escaped(each.path) or 'all other files'}: {format_size(each.shared_bytes)} stay on disk for files or"
+        " versions with the same content and more copies"
+        for each in found.folders
+        if each.shared_bytes
+    ]
+    if found.uncounted:
+        notes.append(f"the copies on {', '.join(found.uncounted)} could not be counted")
+    return notes
 
 
 def no_files_note(folder: FolderCopies) -> str:

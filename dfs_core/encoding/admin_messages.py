@@ -117,6 +117,8 @@ class HealthReport(msgspec.Struct, frozen=True):
     uncounted_buckets: int = 0  # partitions (of 4,096) not counted since this leader was elected
     repair: Repair = Repair()
     vaults: VaultCover = VaultCover()
+    surplus_wait: str = ""  # why the surplus copies still exist, and until when
+    most_copies: int = 0  # the highest number of copies that applies to a file; 0 without files or from an older node
 
 
 class HealthItem(msgspec.Struct, frozen=True):
@@ -460,6 +462,7 @@ class LayoutFound(Message, frozen=True, tag="layout_found"):
     stored_bytes: int
     stale: bool
     room: Room = Room()
+    most_copies: int = 0  # like `copies`, or higher if a folder with files has more; 0 from an older node
 
 
 class GetLayout(Message, frozen=True, tag="get_layout"):
@@ -520,6 +523,7 @@ class LayoutPreviewed(Message, frozen=True, tag="layout_previewed"):
     more_lost: bool = False
     lost_unknown: str = ""
     removal_refused: str = ""
+    folder_copies: int = 0  # the highest number of a folder with files, as far as there were enough nodes for it
 
 
 class PreviewLayout(ClientRequest, frozen=True, tag="preview_layout"):

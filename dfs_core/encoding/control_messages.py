@@ -701,6 +701,9 @@ class NodeStatus(Message, frozen=True, tag="node_status"):
     metadata: int = -1  # log and catalog
     reserve: int = -1  # disk space that chunks must leave free
     reservations: list[Reservation] = []  # the largest ones in the cluster
+    surplus_copies: int = 0  # this and the next two are as in `HealthReport`
+    surplus_wait: str = ""
+    most_copies: int = 0
 
 
 class GetStatus(ClientRequest, frozen=True, tag="get_status"):

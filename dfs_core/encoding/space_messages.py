@@ -222,7 +222,10 @@ class FolderCopies(msgspec.Struct, frozen=True):
     chosen: bool  # it has its own number; otherwise it inherits from its parent folder or the setting `copies`
     files: int
     bytes: int  # size of the current versions
-    disk_bytes: int  # disk space that they use with all copies
+    disk_bytes: int  # the target: disk space that they use with `copies` copies, as far as there are enough nodes
+    actual_bytes: int = -1  # disk space that they use now, estimated from a sample; -1 if it was not measured
+    surplus_bytes: int = 0  # the part of it that is waiting for deletion
+    shared_bytes: int = 0  # the part of it that stays, because files with more copies have the same content
 
 
 class CopiesListed(Message, frozen=True, tag="copies_listed"):
@@ -234,6 +237,8 @@ class CopiesListed(Message, frozen=True, tag="copies_listed"):
     folders: list[FolderCopies]
     counting: bool = False
     stale: bool = False
+    surplus_wait: str = ""  # as in `HealthReport`
+    uncounted: list[str] = msgspec.field(default_factory=list)  # names of the nodes that `actual_bytes` leaves out
     protocol = 10
 
 

@@ -28,6 +28,7 @@ from dataclasses import dataclass, field
 from dfs_core.advice import (
     ADD,
     ADD_OR_FEWER,
+    ADD_OR_FEWER_IN,
     ADD_VAULT,
     FIND_DISK,
     FREE_SPACE,
@@ -46,6 +47,7 @@ from dfs_core.model.ids import EMPTY_SUM, PARTITION_COUNT, Address, NodeId, Part
 from dfs_core.model.layout import Layout
 from dfs_core.model.member import Member
 from dfs_core.model.placement import holders, ranked
+from dfs_core.model.surplus_copies import GracePeriod
 
 _MODULUS = 2**128
 
@@ -89,6 +91,8 @@ class ChunkCounts:
     absent: int = 0  # chunks without a counted copy, which a node that was not counted may still have
     lost: int = 0  # chunks without a copy although all nodes were counted
     surplus: int = 0
+    surplus_kept: int = 0  # of these, the copies in their grace period
+    surplus_unconfirmed: int = 0  # and those that stay because a proper holder has no copy that counts
     off_vaults: int = 0  # chunks without a counted copy on any vault; 0 if there are no vaults
     orphan_chunks: int = 0  # orphans: chunks that a node holds but nothing references
     orphan_bytes: int = 0
@@ -199,8 +203,18 @@ def audit_partition(
             for node in elsewhere:
                 advice.to_release.setdefault(node, []).append((address, number))
         finding.surplus += len(elsewhere)
+    finding.surplus_unconfirmed = finding.surplus - sum(map(len, advice.to_release.values()))
     _note_orphans(finding, expected, held)
     return finding, advice
+
+
+def keep_surplus(finding: Finding, advice: RepairAdvice, grace: GracePeriod, while_offline: Layout) -> None:
+    """Take the copies that are in their grace period out of `advice`, and count them in `finding`."""
+    for node, chunks in list(advice.to_release.items()):
+        released = advice.to_release[node] = [each for each in chunks if not grace.keeps(node, *each, while_offline)]
+        finding.surplus_kept += len(chunks) - len(released)
+        if not released:
+            del advice.to_release[node]
 
 
 def _repair_priority(copies: int, number: int, layout: Layout) -> int:
@@ -255,8 +269,13 @@ class Totals(ChunkCounts):
     left: int = 0  # copies still missing
     left_bytes: int = 0
     uncounted_partitions: int = 0
-    stored: bool = False  # the catalog contains a file; small files have no chunks
-    single_copy_folders: Sequence[str] = ()  # folders that are set to one copy, in printable form
+    stored: bool = False  # a file uses the setting `copies`; small files have no chunks
+    # The folders that have files and their own number of copies, in printable form.
+    folder_copies: Mapping[str, int] = field(default_factory=dict)
+
+    def most_copies(self, layout: Layout) -> int:
+        """Return the highest number of copies that applies to a file, or 0 if there are no files."""
+        return max([layout.copies if self.stored else 0, *self.folder_copies.values()])
 
     def add(self, finding: Finding) -> None:
         """Add the audit result of one partition."""
@@ -271,6 +290,8 @@ class Totals(ChunkCounts):
         self.absent += finding.absent
         self.lost += finding.lost
         self.surplus += finding.surplus
+        self.surplus_kept += finding.surplus_kept
+        self.surplus_unconfirmed += finding.surplus_unconfirmed
         self.off_vaults += finding.off_vaults
         self.orphan_chunks += finding.orphan_chunks
         self.orphan_bytes += finding.orphan_bytes
@@ -296,7 +317,9 @@ def cluster_health(
     lag behind the log, and `rejected` the nodes that the leader has rejected permanently. `add_command` adds a node.
     """
     state, reasons = HEALTHY, []
-    wanted, placed = layout.copies, len(layout.storing())
+    # Older versions and catalog snapshots may want more copies than any current file.
+    wanted = max([totals.most_copies(layout), *(of for _, of in totals.by_shortfall)])
+    placed = len(layout.storing())
     nodes = [each for each in layout.members if each.is_node]
     absent = [each for each in nodes if each.node not in reachable]
     if expected := [each.node for each in absent if each.node in layout.intermittent and each.node not in rejected]:
@@ -304,8 +327,8 @@ def cluster_health(
         reasons.append(with_advice(f"intermittent nodes that are offline, as expected: {_names(expected)}", *steps))
     out = [each.node for each in nodes if each.state == "out"]
     replaced = [each.node for each in absent if each.node in out]
-    if placed < wanted or totals.under_chunks or totals.uncounted_partitions:  # their copies are not all replaced
-        replaced = []
+    if placed < (wanted or layout.copies) or totals.under_chunks or totals.uncounted_partitions:
+        replaced = []  # their copies are not all replaced
     if away := [each for each in absent if each.node not in (*expected, *replaced)]:
         reasons += _unreachable_reasons([each.node for each in away], rejected)
         if any(each.stores_chunks for each in away):
@@ -319,8 +342,8 @@ def cluster_health(
     silent = [node for node in silent if node not in counting and node not in out]
     if totals.uncounted_partitions:
         state = _worse(state, DEGRADED)
-        counted = PARTITION_COUNT - totals.uncounted_partitions
-        reasons.append(f"copies are being counted: {counted:,} of {PARTITION_COUNT:,} partitions are done")
+        done = PARTITION_COUNT - totals.uncounted_partitions
+        reasons.append(f"copies are being counted: {done:,} of {PARTITION_COUNT:,} partitions are done")
     elif silent:
         state = _worse(state, DEGRADED)
         reasons.append(f"the leader has no list of stored chunks yet from {_names(silent)}")
@@ -334,24 +357,14 @@ def cluster_health(
     for copies, of in sorted(few for few in totals.by_shortfall if few[0]):
         state = _worse(state, AT_RISK if copies == 1 else DEGRADED)
         reasons.append(f"{_chunks(totals.by_shortfall[copies, of])} {copies} of {of} copies")
-    if totals.single_copy_folders:
-        more = len(totals.single_copy_folders) - _NAMES_MAX
-        folders = ", ".join(totals.single_copy_folders[:_NAMES_MAX]) + (" and others" if more > 0 else "")
+    if single := [path for path, copies in totals.folder_copies.items() if copies == 1]:
+        folders = ", ".join(single[:_NAMES_MAX]) + (" and others" if len(single) > _NAMES_MAX else "")
         reasons.append(f"these folders are set to 1 copy, so a disk failure loses files: {folders}")
     if without_space:
         reasons.append(with_advice(f"no free space for chunks on {_names(without_space)}", FREE_SPACE()))
-    if placed < wanted and (totals.under_chunks or totals.stored):
+    if placed < wanted:
         state = _worse(state, AT_RISK if placed <= 1 else DEGRADED)
-        storing_text = "1 node stores" if placed == 1 else f"{placed} nodes store"
-        draining = [each.node for each in nodes if each.state == "draining"]
-        besides = f", not counting {_names(draining)} (draining)" if draining else ""
-        reasons.append(
-            with_advice(
-                f"each chunk should have {wanted} copies, but only {storing_text} chunks{besides}",
-                _too_few_nodes_advice(layout, away, add_command),
-                UNDO_DRAIN(node=draining[0].short) if draining else "",
-            )
-        )
+        reasons.append(_too_few_nodes_reason(totals, layout, wanted, away, add_command))
     return state, reasons
 
 
@@ -370,16 +383,34 @@ def rejected_node_text(node: NodeId) -> str:
     return with_advice(fact, f"unless the current data directory still exists, {REJOIN(node=node.short)}")
 
 
-def _too_few_nodes_advice(layout: Layout, away: Sequence[Member], add_command: str) -> str:
-    """Return the advice for a cluster that has fewer storing nodes than its target number of copies.
+def _too_few_nodes_reason(totals: Totals, layout: Layout, wanted: int, away: Sequence[Member], add_command: str) -> str:
+    """Return the reason and the advice for a cluster that has fewer storing nodes than `wanted` copies.
 
     Lowering the target is suggested only if no node is out or draining, since it could otherwise delete existing
     copies.
     """
-    if missed := sum(each.stores_chunks for each in away):
-        return REPLACE(it=it(missed), add=add_command)
     placed = len(layout.storing())
-    return ADD_OR_FEWER(copies=placed) if 0 < placed == len(layout.possible_holders) else ADD(add=add_command)
+    folder = next((path for path, copies in totals.folder_copies.items() if copies == wanted), "")
+    if totals.stored and layout.copies > placed:
+        folder, wanted = "", layout.copies
+    is_setting = not folder and wanted == layout.copies
+    subject = folder or ("each chunk" if is_setting else "older versions and removed files")
+    draining = [each.node for each in layout.members if each.is_node and each.state == "draining"]
+    storing = "1 node stores" if placed == 1 else f"{placed} nodes store"
+    besides = f", not counting {_names(draining)} (draining)" if draining else ""
+    if missed := sum(each.stores_chunks for each in away):
+        advice = REPLACE(it=it(missed), add=add_command)
+    elif not 0 < placed == len(layout.possible_holders):
+        advice = ADD(add=add_command)
+    elif is_setting:
+        advice = ADD_OR_FEWER(copies=placed)
+    else:
+        advice = ADD_OR_FEWER_IN(copies=placed)
+    return with_advice(
+        f"{subject} should have {wanted} {'copy' if wanted == 1 else 'copies'}, but only {storing} chunks{besides}",
+        advice,
+        UNDO_DRAIN(node=draining[0].short) if draining else "",
+    )
 
 
 def _lagging_reasons(full: Collection[NodeId], behind: Collection[NodeId]) -> Iterator[str]:

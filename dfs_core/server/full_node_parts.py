@@ -233,6 +233,7 @@ def build_full_parts(
         )
         alerts = Alerts(context, info=info, state=local.state, health=health, out_s=lambda: settings.out_s)
     returns = ReturnGrace(context, local.state, kept_s=environment.spared_s)
+    replica.observe(returns)
     level_worker = FeatureLevelWorker(context, levels)
     audit = AuditService(
         context,
@@ -241,7 +242,7 @@ def build_full_parts(
         add_command=local_add_command(local.data_dir.path) or INVITE,
         sealed=partial(_snapshot_on_vaults, context, recovery, level_worker),
         drilled=lambda: drill.last if drill else Drilled(),
-        spares=lambda: returns.spares(chunk_service.reachable_reports),
+        grace=lambda: returns.current(chunk_service.reachable_reports),
     )
     gc = GcService(
         context,
@@ -319,7 +320,7 @@ def _write_quorum(context: FullContext, copies: int) -> int:
     layout = context.members.layout
     others = {member.node for member in layout.storing()} - {context.node}
     voters = {NodeId(voter) for voter in context.consensus.configuration.voters}
-    if layout.expected_copies() == 2 and voters & layout.witnesses and not others & context.peers.alive():
+    if layout.expected_copies(copies) == 2 and voters & layout.witnesses and not others & context.peers.alive():
         return 1
     return layout.durable_copies(copies)
 

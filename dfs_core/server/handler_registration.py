@@ -169,7 +169,9 @@ def _cluster_handlers(parts: NodeParts, full: FullParts, meter: NodeSpaceMeter) 
             forbidden=lambda: full.recovery.gc_pause_reason,
         ),
         full.reclaimer,
-        FolderCopiesApi(context, full.added_copies, levels),
+        FolderCopiesApi(
+            context, full.added_copies, levels, parts.chunk_service.chunks, parts.chunk_service.health_board.current
+        ),
         ChunkImportApi(context, parts.chunk_service.chunks),
         *(full.reservations, full.aborted_uploads, full.gc, full.recovery, full.audit, full.replica),
         *([full.alerts] if full.alerts else []),

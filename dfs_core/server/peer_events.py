@@ -80,6 +80,7 @@ class PeerEvents:
         self.context.events.record("info", f"connected to {node.short} at {address}")
         self.heartbeat.greet(node)
         self.chunk_service.pending_copies.peer_returned(node)
+        self.chunk_service.surplus.retry_now()  # their deletion may have waited for this node
 
     def lost(self, node: NodeId, reason: str) -> None:
         self.context.events.publish(PeerLost(str(node), reason))

@@ -22,7 +22,7 @@ from dfs_core.client import (
     LayoutFound,
     PeerUnreachable,
 )
-from dfs_core.client.change_preview_text import drain_targets
+from dfs_core.client.change_preview_text import drain_needs, drain_targets
 from dfs_core.client.connection import THE_NODE, with_reconnect
 from dfs_core.local import LocalCluster
 from dfs_core.util.format import short_id
@@ -80,7 +80,7 @@ class DrainMonitor:
             again = True
             with suppress(SourceError):
                 layout = await self._get_layout()
-                blocked = drain_targets(layout) < layout.copies
+                blocked = drain_targets(layout) < drain_needs(layout)
                 drains = tuple(
                     DrainReport(node.node, node.held_chunks if node.held_chunks >= 0 else node.chunks, blocked)
                     for node in layout.nodes

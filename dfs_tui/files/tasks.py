@@ -13,11 +13,11 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from dfs_core.client import DeletedPage, KeyDetail, KeyEntry, KeyPage, NotFound
-from dfs_core.client.change_preview_text import change_of_copies, no_files_note, verification_summary
+from dfs_core.client.change_preview_text import change_of_copies, disk_usage_notes, no_files_note, verification_summary
 from dfs_core.client.filename_key_mapping import FOLDER_PART, is_folder_key
 from dfs_core.client.folders.folder_transfer import copies_notices, numbers_of_copies
 from dfs_core.client.read_scope import confirmed_reads
-from dfs_core.util.format import counted, shell_word
+from dfs_core.util.format import counted, format_size, shell_word
 from dfs_tui.cluster.events import CopiesChosen, KeyRemoved, KeysListed
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import NoResponse, SourceError, fetch_folder_copies
@@ -206,6 +206,10 @@ class FileOperations:
             found = await self.bridge.source.call(lambda client: client.copies(path))
             if copies and (note := no_files_note(found.folders[0])):
                 action.message = f"{path} is now set to {target}, but {note}"
+            elif (folder := found.folders[0]).files and folder.actual_bytes >= 0:
+                sizes = f"{format_size(folder.actual_bytes)} on disk, target {format_size(folder.disk_bytes)}"
+                notes = disk_usage_notes(found) or ["copies are added or removed in the background"]
+                action.message = "; ".join([f"{path} is now set to {target}: {sizes}", *notes])
 
     async def verify(self, keys: Sequence[str]) -> None:
         """Verify `keys` one at a time by reading all their copies, and report each result."""

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from itertools import chain, islice
 from typing import TYPE_CHECKING
 
+from dfs_core.advice import ARROW
 from dfs_core.client import KeyEntry, NodeStatus
 from dfs_tui.cluster.trends import CounterId
 from dfs_tui.nodes.state import GONE, count_writable, node_rows
@@ -58,6 +59,15 @@ def repair_summary(report: NodeStatus, glyphs: Glyphs) -> Cell:
     total = max(report.repair.total, report.repair.left)
     bar = charts.bar(min((total - report.repair.left) / total, 0.999), _BAR_SHORT, glyphs)
     return (*warning, ("  ", ""), *bar, (f"  {_progress_text(report)}", ""))
+
+
+def surplus_lines(report: NodeStatus) -> list[Cell]:
+    """Return the number of surplus copies, why they still exist and the advice, or an empty list if there are none."""
+    if not report.surplus_copies:
+        return []
+    count = fmt.plural(report.surplus_copies, "surplus copy", "surplus copies")
+    why = fmt.printable(report.surplus_wait).replace(", ", ",\n").replace(ARROW, f"\n{ARROW.lstrip()}")
+    return [((count, "warn"),), *(((line, "dim"),) for line in why.splitlines())]
 
 
 def _progress_text(report: NodeStatus) -> str:

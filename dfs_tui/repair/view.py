@@ -19,6 +19,7 @@ from dfs_tui.repair.render import (
     histogram,
     outlook,
     repair_summary,
+    surplus_lines,
     under_replicated_cells,
 )
 from dfs_tui.repair.state import WORKER_COLUMNS, worker_cells, worker_rows, workers_empty
@@ -129,4 +130,5 @@ class RepairPane(Pane):
                 self.reach.size.width,
             ),
             *([line, *outlook(view_model, brackets=False)] if line else []),
+            *surplus_lines(newest.report),
         ]

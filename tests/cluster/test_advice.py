@@ -54,7 +54,7 @@ from dfs_tui.gateways.view import access_empty
 from dfs_tui.widgets.cells import text_of
 from tests.support.certificates import self_signed
 from tests.tui.worlds import view_of
-from tests.world import World, answer_when
+from tests.world import CHUNK, World, answer_when
 
 FILES = {f"file {number}": Random(number).randbytes(200_000) for number in range(3)}
 TABLE = {name: each for name, each in vars(advice).items() if isinstance(each, Advice)}
@@ -273,6 +273,39 @@ async def test_a_single_node_grows_as_it_is_advised(own_world):
         (let_vote,) = await until_advice(own_world, advice.LET_VOTE, "doctor")
         await run_command(own_world, let_vote)
         await until_output(own_world, "3 of 3 voters up", "status")
+
+
+@covers(advice.ADD_OR_FEWER_IN)
+async def test_a_folder_with_more_copies_than_nodes_is_named(own_world):
+    await own_world.client.store("Photos/a", FILES["file 1"])
+    await run_command(own_world, "dfs-core copies Photos 2 --yes")
+    (fewer,) = await until_advice(own_world, advice.ADD_OR_FEWER_IN)
+    await until_output(own_world, "Photos should have 2 copies, but only 1 node")
+    async with loses_no_copies(own_world):
+        await run_command(own_world, fewer.replace("FOLDER", "Photos"))
+        await until_output(own_world, "HEALTHY")  # the setting is 3, but applies to no file
+
+
+@covers(advice.FREE_COPIES)
+@pytest.mark.parametrize("lowered", ["copies Films 1", "settings copies 1"])
+async def test_copies_that_stood_in_for_a_node_stay_until_the_space_is_wanted(own_world, lowered):
+    """The node is marked out twice, which takes some seconds."""
+    await own_world.join("full")
+    folder = own_world.folders[(await own_world.join("full")).node_id]
+    for setting in ("copies 2", "out_ms 1000"):
+        await run_command(own_world, f"dfs-core settings {setting}")
+    await until_output(own_world, "3 of 3 voters up", "status")
+    await own_world.client.store("Films/a", Random(1).randbytes(32 * CHUNK))
+    node = own_world.nodes[next(node for node, name in own_world.folders.items() if name == folder)]
+    for left in (2, 1):
+        await own_world.end(node)
+        await until_output(own_world, "marked out, with their copies made up for")
+        node = await own_world.start(folder)
+        (free,) = await until_advice(own_world, advice.FREE_COPIES, "copies")
+        await until_output(own_world, r"4\.00 MiB +[45]\.(?!00)[^$]*surplus copies; they are kept until 20", "copies")
+        await run_command(own_world, free if left == 2 else f"dfs-core {lowered}")
+        await until(own_world, lambda left=left: set(copies(own_world).values()) == {left})
+    await until_output(own_world, r"2\.00 MiB +2\.00 MiB +2\.00 MiB\n", "copies")
 
 
 @covers(advice.LET_ANOTHER_VOTE, advice.SEE_STATUS)

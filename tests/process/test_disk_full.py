@@ -1,12 +1,17 @@
 """A node keeps working when its disk is full. The nodes run in the test's process, on real file systems."""
 
 import asyncio
+import shutil
 from contextlib import AsyncExitStack, suppress
 
+import pytest
+
 from dfs_core.client import Client
-from dfs_core.limits import GIB, MIB
+from dfs_core.limits import GIB, KIB, MIB
+from dfs_core.model.ids import Address
 from dfs_core.server.cluster_init import init
 from dfs_core.server.cluster_join import join
+from dfs_core.store.local_backend import FileChunkStore
 from tests.support.chunks_on_disk import chunks_on_disk
 
 from .helpers import addresses_of, content, eventually
@@ -53,3 +58,41 @@ async def test_a_node_with_a_full_disk_still_deletes_and_stores_again_with_free_
         await eventually(held)
         await eventually(client.health, lambda health: health.state == "HEALTHY")
         assert await full.retrieve("new") == new
+
+
+@pytest.mark.parametrize("size", [20 * KIB, MIB])
+async def test_packs_are_compacted_on_a_disk_without_a_free_block(mount, size):
+    """A few chunks are deleted, none of them at the end of the pack, so truncating alone frees nothing."""
+    disk = mount(100)
+    chunks = {Address.of(data): data for data in (content(str(number), size) for number in range(16 * MIB // size))}
+    store = await FileChunkStore.open(disk)
+    await store.put_many(list(chunks.items()))
+    with suppress(OSError), (disk / "ballast").open("wb", buffering=0) as file:
+        while file.write(bytes(MIB)):
+            pass
+    deleted = list(chunks)[1:-1:10]
+    assert all(await store.delete_many(deleted))
+    async with asyncio.timeout(30):
+        await store.reclaim()
+    assert shutil.disk_usage(disk).free > 0.9 * size * len(deleted)
+    await store.close()
+    store = await FileChunkStore.open(disk)
+    assert not (await store.usage()).dead_bytes and not any(await store.which(deleted))
+    assert all([await store.get(address) == chunks[address] for address in chunks.keys() - deleted])
+    await store.close()
+
+
+async def test_free_compacts_the_packs_of_all_nodes(tmp_path):
+    """A tenth of the data is deleted, which is too little for the nodes to compact by themselves."""
+    async with AsyncExitStack() as running:
+        await asyncio.to_thread(init, tmp_path / "1", listen="127.0.0.1:0", capacity=GIB, copies=2)
+        first = await run(running, tmp_path / "1")
+        await asyncio.to_thread(join, await first.invite("full", 60.0), tmp_path / "2", listen="127.0.0.1:0")
+        await run(running, tmp_path / "2")
+        client = await running.enter_async_context(Client.connect(str(first.ready_line["control"])))
+        for number in range(10):
+            await client.store(str(number), content(str(number), 256 * KIB), min_copies=2)
+        await client.remove(["4"], purge=True)
+        await client.free(["deleted"])
+        for node in "12":
+            assert 9 < sum(path.stat().st_size for path in (tmp_path / node).glob(f"packs/{'?' * 16}")) / 2**18 < 9.5

@@ -37,7 +37,7 @@ from dfs_core.cli.output import health_lines, names_of, out_fields, out_json, ou
 from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.run import NodeSelector, with_client
 from dfs_core.cli.terminal import StatusLine, confirmed, line_width, out, printable, say
-from dfs_core.client.change_preview_text import UNDRAIN_NOTE, changed_shares, drain_targets, effects_of
+from dfs_core.client.change_preview_text import UNDRAIN_NOTE, changed_shares, drain_needs, drain_targets, effects_of
 from dfs_core.client.unfinished_move_text import describe_move
 from dfs_core.errors import LOSES_MAJORITY, InvalidInput, Refused
 from dfs_core.limits import BAN_S_DEFAULT
@@ -465,10 +465,10 @@ def _why_not_removable(found: LayoutFound) -> str:
     Returns "" if there are enough.
     """
     others = drain_targets(found)
-    if others >= found.copies:
+    if others >= drain_needs(found):
         return ""
     left = counted(others, "other node")
-    reason = f"; these cannot be moved: the target is {found.copies} copies, but only {left} can store chunks"
+    reason = f"; these cannot be moved: the target is {drain_needs(found)} copies, but only {left} can store chunks"
     return with_advice(reason, ADD())
 
 

@@ -12,10 +12,10 @@ from dfs_core.cli.options import KEY, WholeNumber, json_option, with_node, yes_o
 from dfs_core.cli.output import out_json, out_table
 from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.terminal import confirmed, out, say
-from dfs_core.client.change_preview_text import change_of_copies, few_nodes, no_files_note
+from dfs_core.client.change_preview_text import change_of_copies, disk_usage_notes, few_nodes, no_files_note
 from dfs_core.errors import InvalidInput
 from dfs_core.limits import COPIES_MAX
-from dfs_core.util.format import format_size
+from dfs_core.util.format import command_line, format_size, suggest
 
 if TYPE_CHECKING:
     from dfs_core.client import Client, FolderCopies
@@ -36,6 +36,8 @@ async def copies(client: Client, folder: str, number: int | None, default: bool,
 
     A file uses the number of its nearest parent folder that has one, even if the file was moved or copied there. All
     other files use the setting 'copies'. Copies of existing files are added or removed in the background.
+
+    TARGET is the disk space that the files need with this number of copies, and ON DISK is the space that they use now.
     """
     if default and (number or not folder):
         raise InvalidInput("--default needs a folder and no number: 'dfs-core copies FOLDER --default'")
@@ -58,11 +60,26 @@ async def copies(client: Client, folder: str, number: int | None, default: bool,
     if as_json:
         out_json(*found.folders)
     else:
-        out_table(("FOLDER", "COPIES", "STORED", "ON DISK"), map(_row, found.folders), right=frozenset((1, 2, 3)))
+        out_table(
+            ("FOLDER", "COPIES", "STORED", "TARGET", "ON DISK"), map(_row, found.folders), right=frozenset((1, 2, 3, 4))
+        )
+    for note in disk_usage_notes(found):
+        say(note)
+    if not folder and (unused := [each.path for each in found.folders if each.chosen and not each.files]):
+        say(_unused_note(unused))
     if found.counting:
         say("the number of copies changed recently; copies are still being added or removed")
     return 0
 
 
-def _row(one: FolderCopies) -> tuple[str, str, str, str]:
-    return one.path or "(all other files)", str(one.copies), format_size(one.bytes), format_size(one.disk_bytes)
+def _row(one: FolderCopies) -> tuple[str, ...]:
+    actual = format_size(one.actual_bytes) if one.actual_bytes >= 0 else "?"  # older nodes do not measure it
+    return one.path or "(all other files)", str(one.copies), *map(format_size, (one.bytes, one.disk_bytes)), actual
+
+
+def _unused_note(paths: list[str]) -> str:
+    more = f" and {len(paths) - 1} more" if len(paths) > 1 else ""
+    reset = suggest(command_line(["copies", "--default"], paths[0]), "removes it")
+    return with_advice(
+        f"the number of {paths[0]}{more} applies to no current file, only to removed and new ones", reset
+    )

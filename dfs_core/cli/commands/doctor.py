@@ -222,7 +222,8 @@ def _check_copies(status: NodeStatus, members: list[MemberExamined]) -> Iterator
     if len(storing) < 2 or any(peer.member_state != "joined" or peer.liveness == "down" for peer in storing):
         return
     if status.wanted_copies == 1:
-        yield Finding("copies", "note", "each file is on one node only", MORE_COPIES(copies=min(len(storing), 3)))
+        text = "each file is on one node only" + (", unless its folder has more" if status.most_copies > 1 else "")
+        yield Finding("copies", "note", text, MORE_COPIES(copies=min(len(storing), 3)))
     elif len(storing) < status.wanted_copies and status.health == "HEALTHY":
         text = f"the target is {status.wanted_copies} copies of each chunk, but only {len(storing)} nodes store chunks"
         yield Finding("copies", "note", text, ADD_OR_FEWER(copies=len(storing)))

@@ -79,6 +79,7 @@ def health_fields(found: HealthFound) -> list[tuple[str, str]]:
     """Return the health report as (label, value) rows for printing. Counts of zero are omitted."""
     report = found.report
     spread = ", ".join(f"{chunks:,} with {copies}" for copies, chunks in enumerate(report.copies_found) if chunks)
+    misplaced = counted(report.surplus_copies, "copy"), report.surplus_wait
     fields = [
         *health_lines(found.state, found.reasons),
         ("counted", "not yet" if found.age_s < 0 else f"{format_duration(found.age_s)} ago"),
@@ -87,7 +88,7 @@ def health_fields(found: HealthFound) -> list[tuple[str, str]]:
         ("under-replicated", _amount_if_any(report.under_chunks, report.under_bytes)),
         ("unreachable", counted(report.absent_chunks, "chunk") if report.absent_chunks else ""),
         ("lost", counted(report.lost_chunks, "chunk") if report.lost_chunks else ""),
-        ("misplaced", counted(report.surplus_copies, "copy") if report.surplus_copies else ""),
+        ("misplaced", "; ".join(filter(None, misplaced)) if report.surplus_copies else ""),
         ("unreferenced", _amount_if_any(report.unknown_chunks, report.unknown_bytes)),
         ("repair", format_repair(report.repair)),
     ]

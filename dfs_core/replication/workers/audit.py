@@ -36,10 +36,12 @@ from dfs_core.model.health import (
     Totals,
     audit_partition,
     expected_copies,
+    keep_surplus,
     not_placed_on,
 )
 from dfs_core.model.ids import PARTITION_COUNT, Address, NodeId, partition_bounds, partition_of
 from dfs_core.model.layout import Layout
+from dfs_core.model.surplus_copies import GracePeriod, why_surplus_waits
 from dfs_core.replication.chunks.inventory_checksums import InventoryReports
 from dfs_core.replication.log.node_context import FullContext, NodeContext
 from dfs_core.replication.workers.worker import WorkerStats
@@ -224,18 +226,18 @@ class Audit:
         notices: RepairNotices,
         audited: Callable[[Audit], None],
         without_space: Callable[[], Collection[NodeId]] = tuple,
-        keeping_surplus: Callable[[], frozenset[NodeId]] = frozenset,
+        grace: Callable[[], GracePeriod] = GracePeriod,
     ) -> None:
         """`touched()` returns the partitions whose references have changed since it was last called.
 
         `audited` is called after each step. `without_space()` returns the nodes that have no free space for chunks.
-        `keeping_surplus()` returns the nodes that should keep their surplus copies for now.
+        `grace()` returns the grace period of surplus copies.
         """
         self._node, self._consensus, self._catalog = context.node, context.consensus, context.catalog
         self._members, self._peers, self._clock = context.members, context.peers, context.clock
         self._touched, self._reports, self._notices = touched, reports, notices
         self._audited, self._without_space = audited, without_space
-        self._keeping_surplus, self._surplus_keepers = keeping_surplus, keeping_surplus()
+        self._current_grace, self._grace = grace, grace()
         self.stats = WorkerStats()
         self._term = 0  # the Raft term that the results belong to; 0 if there are none
         self._reset()
@@ -254,8 +256,7 @@ class Audit:
         self._layout = self._members.layout  # as of the last pull; all results refer to it
         self._next_pull = 0.0
         self._cursor = 0
-        self._has_files = False  # whether any file exists; updated only while there are fewer nodes than copies
-        self._single_copy_folders: Sequence[str] = ()  # folders that are set to one copy
+        self._copies_in_use: Mapping[str, int] = {}
         self._reports.clear()
         self._notices.clear()
 
@@ -274,8 +275,8 @@ class Audit:
         if self._clock.now() >= self._next_pull:
             self._next_pull = self._clock.now() + PULL_S
             await self._pull()
-        before, self._surplus_keepers = self._surplus_keepers, self._keeping_surplus()
-        if before - self._surplus_keepers:
+        before, self._grace = self._grace, self._current_grace()
+        if before.keepers - self._grace.keepers or before.returned - self._grace.returned:
             self.recheck_all()
         worked = await self._check_due()
         now = self._clock.now()
@@ -309,10 +310,7 @@ class Audit:
         for partition in self._touched():
             self._stored_at[partition] = now
             self._schedule(partition, now + SETTLE_S)
-        if len(layout.storing()) < layout.copies:
-            self._has_files = await asyncio.to_thread(self._catalog.has_files)
-        single = await asyncio.to_thread(self._catalog.with_one_copy) if self._notices.has_folder_copies() else ()
-        self._single_copy_folders = [*map(escaped, single)]
+        self._copies_in_use = await asyncio.to_thread(self._catalog.copies_in_use)
         if counting != self._counting or layout.revision != self._layout.revision or self._unchecked == _ALL:
             self._counting, self._layout = counting, layout
             self._stored_at.clear()  # copies that are missing now are not just waiting for a deferred fsync
@@ -354,6 +352,7 @@ class Audit:
         self.stats.done += len(done)
         not_empty = expected.keys() | held.keys() | self._findings.keys()  # all others are and were empty
         without_space = self._without_space()
+        while_offline = self._grace.while_offline(layout) if self._grace.keepers else layout
         for partition in [partition for partition in done if partition in not_empty]:
             counting = self._counting_in(partition)
             all_count = len(counting) == storing  # no unreachable node can have a copy
@@ -361,8 +360,8 @@ class Audit:
             finding, advice[partition] = audit_partition(
                 each, layout, counting, held.get(partition, {}), all_count=all_count, without_space=without_space
             )
-            for node in self._surplus_keepers.intersection(advice[partition].to_release):
-                del advice[partition].to_release[node]
+            if self._grace.keepers:
+                keep_surplus(finding, advice[partition], self._grace, while_offline)
             if self._awaits_copies(partition, finding):
                 self._schedule(partition, self._stored_at[partition] + LATE_S)
             else:
@@ -557,8 +556,8 @@ class Audit:
         """Return the results of all partitions added up."""
         totals = Totals(
             uncounted_partitions=len(self._unchecked),
-            stored=self._has_files,
-            single_copy_folders=self._single_copy_folders,
+            stored="" in self._copies_in_use,
+            folder_copies={escaped(path): copies for path, copies in self._copies_in_use.items() if path},
         )
         for partition, finding in self._findings.items():
             totals.add(finding)
@@ -566,6 +565,19 @@ class Audit:
                 totals.left += left
                 totals.left_bytes += left_bytes
         return totals
+
+    def why_surplus_waits(self, totals: Totals) -> str:
+        """Return why the surplus copies in `totals` still exist, or "" if there are none."""
+        if not totals.surplus:
+            return ""
+        return why_surplus_waits(
+            self._layout,
+            self._peers.alive() | {self._node},
+            self._grace,
+            kept=totals.surplus_kept if self._grace.returned else 0,
+            unconfirmed=totals.surplus_unconfirmed,
+            has_folder_copies=self._notices.has_folder_copies(),
+        )
 
     def _left(self, partition: int) -> Iterator[tuple[int, int]]:
         """Yield, for each node with missing copies in `partition`, how many copies and bytes it still lacks.

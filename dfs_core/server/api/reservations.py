@@ -92,7 +92,9 @@ class SpaceReservations:
         self._uploads: set[ReservedSource] = set()
         self._batch_bytes = 0  # bytes of the small files that are being uploaded in batches
         self._written: deque[tuple[float, int]] = deque()
-        self._small_budget, self._checked_at = 0, -POLL_INTERVAL_S  # what small uploads may use until the next check
+        # The bytes that small uploads may use until the next check, by write quorum, which differs between folders.
+        self._small_budgets: dict[int, int] = {}
+        self._checked_at: dict[int, float] = {}
 
     def reserved_bytes(self) -> int:
         """Return the bytes that this node's uploads have reserved and not yet written.
@@ -207,11 +209,11 @@ class SpaceReservations:
 
     async def _is_plenty(self, size: int, copies: int) -> bool:
         now = self._clock.now()
-        if now - self._checked_at >= POLL_INTERVAL_S:
-            self._checked_at = now
-            self._small_budget = (await self._estimate_capacity(copies)).stored_bytes // 4 - self._needed()
-        self._small_budget -= size
-        return self._small_budget >= 0
+        if now - self._checked_at.get(copies, -POLL_INTERVAL_S) >= POLL_INTERVAL_S:
+            self._checked_at[copies] = now
+            self._small_budgets[copies] = (await self._estimate_capacity(copies)).stored_bytes // 4 - self._needed()
+        self._small_budgets[copies] = self._small_budgets.get(copies, 0) - size
+        return self._small_budgets[copies] >= 0
 
     # -- granting reservations, on the leader
 
@@ -303,7 +305,7 @@ class SpaceReservations:
     def _does_not_fit(self, request: PromiseRoom, estimate: CapacityEstimate, needed: int) -> NotEnoughCopies:
         missing = request.least - max(0, estimate.stored_bytes - needed)
         full, available, layout = sorted(estimate.full), self._available_nodes(), self._context.members.layout
-        wanted = min(request.wanted or layout.copies, layout.target_copies())
+        wanted = layout.target_copies(request.wanted)
         even = f", even with {request.copies} of {wanted} copies" if request.copies < wanted else ""
         if request.least < request.size:  # a stream of unknown size
             problem = f"the rest of the upload does not fit{even}: {_names(full)} would be full"

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 
+from dfs_core.encoding.admin_messages import HealthFound
 from dfs_core.encoding.commands import SetCopies
 from dfs_core.encoding.message_base import Done
 from dfs_core.encoding.space_messages import ChooseCopies, CopiesListed, FolderCopies, ListCopies
@@ -12,11 +13,13 @@ from dfs_core.errors import InvalidInput, Refused
 from dfs_core.limits import COPIES_MAX, LIST_PAGE_MAX
 from dfs_core.model.file_version import Version
 from dfs_core.model.folder_move import copies_at
-from dfs_core.model.ids import check_key, known_normal_form
+from dfs_core.model.ids import NodeId, check_key, known_normal_form
 from dfs_core.model.layout import LEVEL_FOLDER_COPIES, LEVEL_QUORUM_AFTER_PURGE
+from dfs_core.replication.chunks.chunk_transfer import ChunkManager
 from dfs_core.replication.files.copy_durability import AddedCopies
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
+from dfs_core.server.api.actual_copies import with_actual_bytes
 from dfs_core.server.api.dispatch import answers
 from dfs_core.transport.exchange import Exchange
 
@@ -26,8 +29,15 @@ ID_BYTES = 16
 class FolderCopiesApi:
     """Handles the requests to list and set the number of copies per folder. Each full node has one instance."""
 
-    def __init__(self, context: FullContext, added_copies: AddedCopies, levels: FeatureLevels) -> None:
-        self._added_copies = added_copies
+    def __init__(
+        self,
+        context: FullContext,
+        added_copies: AddedCopies,
+        levels: FeatureLevels,
+        chunks: ChunkManager,
+        health: Callable[[], HealthFound],
+    ) -> None:
+        self._added_copies, self._chunks, self._health = added_copies, chunks, health
         self._context, self._catalog, self._levels = context, context.catalog, levels
 
     @answers(ListCopies)
@@ -36,7 +46,11 @@ class FolderCopiesApi:
         path = await asyncio.to_thread(self._normal_form, request.path) if request.path else ""
         folders = await asyncio.to_thread(self._folders, path, sizes=request.sizes)
         counting = await asyncio.to_thread(self._catalog.is_recounting)
-        await exchange.respond(CopiesListed(folders, counting, stale))
+        uncounted: list[NodeId] = []
+        if request.sizes:
+            folders, uncounted = await with_actual_bytes(folders, self._catalog, self._chunks, counting=counting)
+        names = [self._context.events.name_nodes(node.short) for node in uncounted]
+        await exchange.respond(CopiesListed(folders, counting, stale, self._health().report.surplus_wait, names))
 
     @answers(ChooseCopies)
     async def _choose(self, exchange: Exchange, request: ChooseCopies) -> None:

@@ -15,6 +15,7 @@ from dfs_core.errors import InvalidInput, NotLeader
 from dfs_core.limits import LIST_PAGE_MAX
 from dfs_core.model.health import LatestSnapshot
 from dfs_core.model.ids import NodeId
+from dfs_core.model.surplus_copies import GracePeriod
 from dfs_core.replication.chunks.inventory_checksums import InventoryReports
 from dfs_core.replication.files.under_replicated import under_replicated_versions
 from dfs_core.replication.log.node_context import FullContext
@@ -46,13 +47,13 @@ class AuditService:
         add_command: str,
         sealed: Callable[[], LatestSnapshot] = LatestSnapshot,
         drilled: Callable[[], Drilled] = Drilled,
-        spares: Callable[[], frozenset[NodeId]] = frozenset,
+        grace: Callable[[], GracePeriod] = GracePeriod,
     ) -> None:
         """The callbacks supply what the audit cannot find out itself.
 
         - `sealed()` returns the newest catalog snapshot that the vaults know of.
         - `drilled()` returns the result of the last restore drill.
-        - `spares()` returns the nodes that keep their surplus copies for now.
+        - `grace()` returns the grace period of surplus copies.
 
         `add_command` is the command that the health report advises for adding a node.
         """
@@ -84,7 +85,7 @@ class AuditService:
             notices=notices,
             audited=sharer.share,
             without_space=chunk_service.without_space,
-            keeping_surplus=spares,
+            grace=grace,
         )
 
     @answers(AskItems)

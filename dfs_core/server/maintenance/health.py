@@ -25,6 +25,7 @@ from dfs_core.model.health import (
     restorable,
 )
 from dfs_core.model.ids import NodeId
+from dfs_core.model.surplus_copies import OLDER_LEADER_TEXT
 from dfs_core.replication.log.node_context import FullContext, NodeContext
 from dfs_core.replication.workers.audit import Audit, RepairProgress
 from dfs_core.server.api.dispatch import answers
@@ -77,7 +78,11 @@ class HealthBoard:
             self._report.state, self._report.reasons, silent_s, leaderless=self._why_leaderless(silent_s)
         )
         reasons = [self._events.name_nodes(reason) for reason in reasons]
-        return HealthFound(self._report, state, reasons, silent_s if has_report else -1.0)
+        report = self._report
+        if report.surplus_copies:
+            wait = self._events.name_nodes(report.surplus_wait or OLDER_LEADER_TEXT)
+            report = msgspec.structs.replace(report, surplus_wait=wait)
+        return HealthFound(report, state, reasons, silent_s if has_report else -1.0)
 
     @answers(GetHealth)
     async def _get_health(self, exchange: Exchange, _: GetHealth) -> None:
@@ -204,6 +209,8 @@ class HealthSharer:
             absent_chunks=totals.absent,
             lost_chunks=totals.lost,
             surplus_copies=totals.surplus,
+            surplus_wait=audit.why_surplus_waits(totals),
+            most_copies=totals.most_copies(self._members.layout),
             unknown_chunks=totals.orphan_chunks,
             unknown_bytes=totals.orphan_bytes,
             uncounted_buckets=totals.uncounted_partitions,

@@ -109,7 +109,12 @@ class SpaceSurvey:
         accounts = [self._account(member, known[member.node].account, census) for member in members]
         accounts.sort(key=lambda each: each.name)
         held = [HeldOn(each.node, each.used[HELD]) for each in accounts if HELD in each.used]
-        return FreeableFound(self._freeable(census, known, await asyncio.to_thread(self._expiries)), held, accounts)
+        kinds = self._freeable(census, known, await asyncio.to_thread(self._expiries))
+        absent = any(each.holds_secrets and each.state != "out" and each.node not in alive for each in members)
+        if absent and await asyncio.to_thread(context.catalog.folder_copies):
+            # Every full node must then approve the deletion of a surplus copy (`SurplusCopies`).
+            kinds[KINDS.index(COPIES)] = Freeable(COPIES, 0, 0, 0, "within 1 h, since a full node is offline")
+        return FreeableFound(kinds, held, accounts)
 
     async def _node_space(self, node: NodeId, *, walk: bool) -> NodeSpaceKnown:
         if walk:

@@ -75,9 +75,16 @@ class LayoutApi:
             for member in layout.members
             if member.is_node
         ]
+        copies, usable = layout.target_copies(), now.usable_before
+        most = max(copies, await self._folder_copies(layout))
         await exchange.respond(
-            LayoutFound(layout.revision, layout.target_copies(), nodes, now.usable_before, stored_bytes, stale, space)
+            LayoutFound(layout.revision, copies, nodes, usable, stored_bytes, stale, space, most_copies=most)
         )
+
+    async def _folder_copies(self, layout: Layout) -> int:
+        """Return the highest number of copies of a folder with files, as far as `layout` has nodes for it, or 0."""
+        in_use = await asyncio.to_thread(self._catalog.copies_in_use)
+        return max((layout.target_copies(copies) for path, copies in in_use.items() if path), default=0)
 
     async def _leader_counts(self) -> HeldBy:
         """Return a function that gives the number of chunks that a node holds, according to the leader.
@@ -154,6 +161,7 @@ class LayoutApi:
                 more_lost=any(each.key for each in lost) or sum(len(each.items) for each in lost) > LOST_FILES_MAX,
                 lost_unknown=self._info.names.in_text(strip_advice(unknown)),
                 removal_refused=refusal,
+                folder_copies=await self._folder_copies(before),
             )
         )
 

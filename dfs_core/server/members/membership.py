@@ -93,12 +93,14 @@ class RemovalCheck:
             ) from error
         if found.items or found.key:
             raise Refused("last_copies", with_advice(_lost_files_text(name, found), *self._ways_to_keep_files(node)))
-        if self._leaves_one(member) and await asyncio.to_thread(self._catalog.has_files):
+        if not self._leaves_one(member):
+            return
+        in_use = await asyncio.to_thread(self._catalog.copies_in_use)
+        if (target := max(in_use.values(), default=0)) > 1:
             raise Refused(
                 "one_copy",
                 with_advice(
-                    f"without {name}, only one copy of each file would be left, but the target is"
-                    f" {self._members.layout.copies}",
+                    f"without {name}, only one copy of each file would be left, but the target is {target}",
                     ADD(),
                 ),
             )
@@ -117,13 +119,13 @@ class RemovalCheck:
         return START(it="it"), FORCE_REMOVE(it="it")
 
     def _leaves_one(self, member: Member) -> bool:
-        """Return whether removing `member` would leave a single storage node although the target is several copies.
+        """Return whether removing `member` would leave a single storage node.
 
         Nodes that are out or draining do not count, because their copies are placed on other nodes.
         """
         layout = self._members.layout
         storing = [each for each in layout.members if each.stores_chunks and each.state == "joined"]
-        return layout.copies > 1 and member in storing and len(storing) == 2
+        return member in storing and len(storing) == 2
 
 
 def _lost_files_text(name: str, found: ItemsListed) -> str:

@@ -3,23 +3,27 @@
 When a node has been unreachable for long, it is marked out and its copies are recreated on other nodes. When it
 returns, the recreated copies are surplus. If they were deleted at once, a laptop's share of the data would be copied
 again every night. They therefore stay for some days, on nodes with enough free space.
+
+A user who lowers a number of copies wants the space, so that ends the grace period, as does `dfs-core free copies`.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 
 import msgspec
 
+from dfs_core.catalog.apply_context import ApplyResult, CopiesLowered
 from dfs_core.encoding.peer_messages import MembersKnown, NodeReport
 from dfs_core.errors import DfsError
 from dfs_core.model.ids import NodeId
+from dfs_core.model.surplus_copies import GracePeriod
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.store.node_state import NodeState
 
-DOCUMENT = "returns"
+DOCUMENT, ENDED_DOCUMENT = "returns", "returns_ended"
 RETURNS_MAX = 10  # remembered for each node
 OFTEN_RETURNS, OFTEN_S = 3, 14 * 86_400.0  # this many returns within this time mean that a node is often offline
 FREE_FRACTION_MIN = 0.2  # a node keeps surplus copies only while this fraction of its capacity is free
@@ -38,7 +42,8 @@ class ReturnGrace:
         `kept_s` is how long surplus copies stay after a return.
         """
         self._state, self._clock, self._kept_s = state, context.clock, kept_s
-        self._members, self._ended_at = context.members, 0.0
+        self._members, ended = context.members, state.get(ENDED_DOCUMENT)
+        self._ended_at = msgspec.msgpack.decode(ended, type=float) if ended else 0.0
         document = state.get(DOCUMENT)
         self._times: dict[str, list[float]] = (
             msgspec.msgpack.decode(document, type=dict[str, list[float]]) if document else {}
@@ -54,10 +59,19 @@ class ReturnGrace:
         for node in back:
             times = self._times.setdefault(node.hex(), [])
             self._times[node.hex()] = [*times, self._clock.wall()][-RETURNS_MAX:]
-        document = msgspec.msgpack.encode(self._times)
-        asyncio.get_running_loop().run_in_executor(None, self._state.put, DOCUMENT, document).add_done_callback(
-            _log_failure
-        )
+        self._save(DOCUMENT, self._times)
+
+    def _save(self, name: str, value: object) -> None:
+        saving = asyncio.get_running_loop().run_in_executor(None, self._state.put, name, msgspec.msgpack.encode(value))
+        saving.add_done_callback(_log_failure)
+
+    def applied(self, results: Sequence[ApplyResult]) -> None:
+        """End the grace period if one of these log entries has lowered a number of copies."""
+        if self._returns() and any(isinstance(change, CopiesLowered) for each in results for change in each.changes):
+            self.end_grace_period()
+
+    def reload_soon(self) -> None:
+        """Do nothing: a snapshot does not show whether a number of copies was lowered."""
 
     def is_often_offline(self, node: NodeId) -> bool:
         """Return whether `node` has recently been marked out and come back several times."""
@@ -67,28 +81,33 @@ class ReturnGrace:
     def end_grace_period(self) -> None:
         """End the grace period because the space is needed. The next return of a node starts a new one."""
         self._ended_at = self._clock.wall()
+        self._save(ENDED_DOCUMENT, self._ended_at)
 
     def left_s(self) -> float:
         """Return how much longer the grace period lasts, or 0 if it has ended."""
-        now = self._clock.wall()
-        newest = (times[-1] for times in self._times.values())
-        return max([0.0, *(at + self._kept_s - now for at in newest if self._ended_at < at <= now)])
+        return max((at + self._kept_s - self._clock.wall() for at in self._returns().values()), default=0.0)
 
-    def spares(self, reports: Callable[[], Mapping[NodeId, NodeReport]]) -> frozenset[NodeId]:
-        """Return the nodes that keep their surplus copies for now. Nodes that are being emptied never do."""
-        if not self.left_s():
-            return frozenset()
+    def current(self, reports: Callable[[], Mapping[NodeId, NodeReport]]) -> GracePeriod:
+        """Return the running grace period, or an empty one. Nodes that are being emptied keep no surplus copies."""
+        if not (returns := self._returns()):
+            return GracePeriod()
         placed = {member.node for member in self._members.layout.storing()}
-        return frozenset(
-            node
-            for node, each in reports().items()
-            if node in placed and each.free >= FREE_FRACTION_MIN * each.capacity
-        )
+        roomy = {node for node, each in reports().items() if each.free >= FREE_FRACTION_MIN * each.capacity}
+        return GracePeriod(frozenset(returns), frozenset(placed & roomy), max(returns.values()) + self._kept_s)
+
+    def _returns(self) -> dict[NodeId, float]:
+        """Return the nodes whose grace period is running, each with the time of its return."""
+        now, newest = self._clock.wall(), {node: times[-1] for node, times in self._times.items()}
+        return {
+            NodeId.parse(node): at
+            for node, at in newest.items()
+            if 0 <= now - at < self._kept_s and at > self._ended_at
+        }
 
 
 def _log_failure(done: asyncio.Future[None]) -> None:
     error = None if done.cancelled() else done.exception()
     if isinstance(error, DfsError):
-        _log.warning("cannot save the time at which an offline node came back: %s", error)
+        _log.warning("cannot save the grace period of surplus copies: %s", error)
     elif error is not None:
         raise error

@@ -12,6 +12,7 @@ from dfs_tui.repair.render import (
     next_limit,
     outlook,
     repair_summary,
+    surplus_lines,
     under_replicated_cells,
 )
 from dfs_tui.widgets.cells import ASCII, text_of
@@ -21,6 +22,13 @@ from tests.tui.worlds import WALL_S, healthy, index_of, local, picture_of, repor
 SHORT = replace(
     report("n1"), copies_found=(1, 0, 30, 60, 9), under_chunks=31, repair=Repair(100, 31, 31 << 20, 1 << 20, 31.0)
 )
+
+
+def test_surplus_copies_are_shown_with_the_reason_and_the_advice():
+    kept = replace(SHORT, surplus_copies=9, surplus_wait="they are kept until noon, in case n3 leaves → free them")
+    lines = ["9 surplus copies", "they are kept until noon,", "in case n3 leaves", "→ free them"]
+    assert [text_of(line) for line in surplus_lines(kept)] == lines
+    assert surplus_lines(SHORT) == []
 
 
 def test_the_short_form_names_missing_copies_even_before_repair_starts():

@@ -2,7 +2,7 @@
 
 import pytest
 
-from dfs_core.catalog.apply_context import MembersChanged, RecoveryChanged, SettingChanged
+from dfs_core.catalog.apply_context import CopiesLowered, MembersChanged, RecoveryChanged, SettingChanged
 from dfs_core.catalog.schema import MARKER, SCHEMA_VERSION
 from dfs_core.catalog.settings import SETTINGS, refusal, user_minimums, user_refusal
 from dfs_core.catalog.snapshot import check_snapshot, write_snapshot
@@ -108,7 +108,7 @@ def test_a_setting_applies_from_its_entry_on(ledger, drafts):
 
 def test_the_target_number_of_copies_is_part_of_the_layout(ledger, drafts):
     changes = ledger.changes(drafts.set_setting("copies", 2))
-    assert changes == (SettingChanged("copies", 2), MembersChanged(2, b""))
+    assert changes == (SettingChanged("copies", 2), CopiesLowered(), MembersChanged(2, b""))
     layout = ledger.reader.layout()
     assert (layout.revision, layout.copies) == (2, 2)
 

@@ -291,5 +291,5 @@ async def test_a_folder_with_one_copy_is_reported_only_while_it_has_files(world)
     await world.put("films/a", f"empty/{FOLDER_PART}", "empty0", "file")
     for name in ("films", "empty", "file"):
         await world.client.set_copies(world.key(name), 1)
-    listed = world.node.full.context.catalog.with_one_copy(1000)
+    listed = world.node.full.context.catalog.copies_in_use()
     assert [path for path in listed if path.startswith(world.key())] == [world.key("file"), world.key("films")]

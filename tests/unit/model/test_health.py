@@ -81,7 +81,7 @@ def test_a_cluster_with_all_nodes_and_copies_is_healthy_without_reasons():
         (counted({3: 9, 1: 1}, copies=2), AT_RISK, "1 chunk has 1 of 2 copies"),
         (counted({4: 9, 3: 1}, copies=4), DEGRADED, "1 chunk has 3 of 4 copies"),
         (
-            Totals(by_copies={1: 9}, single_copy_folders=["Films", "Podcasts"]),
+            Totals(by_copies={1: 9}, folder_copies={"Films": 1, "Photos": 2, "Podcasts": 1}),
             HEALTHY,
             "a disk failure loses files: Films, Podcasts",
         ),

@@ -37,6 +37,9 @@ class FakeCatalog:
         found = sorted((address, size) for address, size in self.references.items() if first <= address <= last)
         return found if limit < 0 else found[:limit]
 
+    def copies_in_use(self) -> dict[str, int]:
+        return {}
+
     def take_touched(self) -> set[int]:
         touched, self.touched = self.touched, set()
         return touched

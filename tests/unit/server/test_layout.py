@@ -1,6 +1,7 @@
 """The cluster's layout and settings, and per-folder numbers of copies."""
 
 import os
+import re
 
 import msgspec
 import pytest
@@ -141,6 +142,9 @@ async def test_a_folders_number_of_copies_also_applies_to_files_moved_into_it(ow
     await has("Photos/one", 3)
     found = {one.path: (one.copies, one.files, one.bytes, one.disk_bytes) for one in (await client.copies()).folders}
     assert found == {"": (3, 1, CHUNK, 3 * CHUNK), "Films": (1, 2, 2 * CHUNK, 2 * CHUNK)}
+    await answer_when(client.copies, lambda listed: not listed.counting)
+    _, shown = await world.run("copies")
+    assert re.search(r"Films +1 +128 KiB +128 KiB +256 KiB", shown) and "Films: 128 KiB stay on disk for files" in shown
     await client.move("Films/new", "Photos/new")
     await has("Photos/new", 3)
 
@@ -157,3 +161,17 @@ async def test_files_count_towards_the_nearest_folder_with_its_own_number_of_cop
     assert quick == {path: (one.copies, 0) for path, one in listed_in_full.items()}
     (one,) = (await world.client.copies(world.key("a/b"))).folders
     assert (one.copies, one.chosen, one.files, one.bytes) == (2, False, 1, 5)
+
+
+async def test_rules_about_copies_use_the_numbers_of_folders_that_have_files(own_world):
+    client, other = own_world.client, await own_world.join("full")
+    await client.change_setting("copies", 1)
+    for folder, copies in (("Photos", 2), ("Photos/empty", 5), ("gone", 4)):
+        await client.set_copies(folder, copies)
+    await client.store("Photos/a", b"a")
+    await client.store("gone!", b"next to the folder")
+    await answer_when(client.health, lambda found: found.state == "HEALTHY" and found.report.most_copies == 2)
+    assert (await client.layout()).most_copies == 2
+    code, output = await own_world.run("remove", other.node_id.short)
+    assert code and "only 1 of 2 copies per chunk possible" in output and "but the target is 2" in output
+    assert "the number of Photos/empty and 1 more applies to no current file" in (await own_world.run("copies"))[1]

@@ -85,7 +85,7 @@ def removal(only_on=None, *, copies=3, stored=True, others=(), needed=ME):
         context(
             node=ME,
             members=members,
-            catalog=SimpleNamespace(has_files=lambda: stored),
+            catalog=SimpleNamespace(copies_in_use=lambda: {"": copies} if stored else {}),
             consensus=SimpleNamespace(majority_alive=lambda without=None: without != needed),
             peers=SimpleNamespace(alive=lambda: frozenset({OTHER})),
         ),

@@ -14,8 +14,9 @@ from dfs_core.encoding.control_messages import SmallFile
 from dfs_core.encoding.space_messages import FreeSpace
 from dfs_core.errors import DfsError, NotEnoughCopies, Refused
 from dfs_core.limits import MIB
+from dfs_core.model.ids import UPLOADS
 from dfs_core.replication.files.writer import FileWriter
-from dfs_core.server.maintenance import aborted_uploads
+from dfs_core.server.maintenance import aborted_uploads, reclaimable
 from dfs_core.transport.mesh import Mesh
 from tests.world import CHUNK, status_when, until
 
@@ -167,3 +168,12 @@ async def test_the_chunks_of_many_failed_uploads_are_not_remembered(own_world, m
     kept = len(held)
     await begin(own_world, kept + 10)
     await until(lambda: len(held) == kept)
+
+
+async def test_free_deletes_abandoned_parts_but_not_the_state_of_a_gateway(own_world, monkeypatch):
+    monkeypatch.setattr(reclaimable, "ABANDONED_AFTER_MS", 0)
+    state = [f"{UPLOADS}~events/webhook", f"{UPLOADS}~lifecycle/turn"]
+    for key in (*state, f"{UPLOADS}bucket~1/00001"):
+        await own_world.client.store(key, b"1")
+    await own_world.client.free(["unfinished"])
+    assert [entry.key async for entry in own_world.client.keys(UPLOADS)] == state

@@ -17,6 +17,7 @@ from dfs_core.server.members.surplus_copy_grace import OFTEN_RETURNS, ReturnGrac
 from dfs_core.transport.hello import Hello
 from tests.support.clock import ManualClock
 from tests.support.context import context
+from tests.world import until
 
 ME, OTHER, THIRD, VAULT = (NodeId(letter * 32) for letter in (b"m", b"o", b"t", b"v"))
 NONCE = b"my own nonce 123"
@@ -222,7 +223,7 @@ class World:
         await asyncio.sleep(0.05)  # it is saved in a thread
 
     def spares(self, free=50):
-        return self.returns.spares(lambda: {NAS: SimpleNamespace(free=free, capacity=100)})
+        return self.returns.current(lambda: {NAS: SimpleNamespace(free=free, capacity=100)}).keepers
 
 
 async def test_surplus_copies_stay_for_some_time_after_a_return_where_there_is_space():
@@ -234,9 +235,15 @@ async def test_surplus_copies_stay_for_some_time_after_a_return_where_there_is_s
     placed, world.placed = world.placed, []
     assert world.spares() == frozenset(), "a draining node is emptied all the same"
     world.placed = placed
-    assert world.start().spares(lambda: {NAS: SimpleNamespace(free=50, capacity=100)}) == {NAS}, "also after a restart"
+    world.returns = world.start()
+    assert world.spares() == {NAS}, "also after a restart"
     world.clock.advance(DAY_S)
     assert world.spares() == frozenset()
+    await world.night()
+    world.returns.end_grace_period()
+    await until(lambda: len(world.kept) == 2)
+    world.returns = world.start()
+    assert world.spares() == frozenset(), "a restart does not revive a grace period that was ended"
 
 
 async def test_a_node_that_returns_repeatedly_counts_as_often_offline():

@@ -1,0 +1,75 @@
+"""Measure how many copies the files of a folder really have, by querying the nodes about a sample of their chunks.
+
+The result is exact for a small folder. Copies are added and deleted in the order of their addresses, which are hashes,
+so the first files of a large folder are a fair sample.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Collection, Sequence
+
+import msgspec
+
+from dfs_core.catalog.folder_copies_queries import key_ranges
+from dfs_core.catalog.query import CatalogReader
+from dfs_core.encoding.space_messages import FolderCopies
+from dfs_core.model.ids import Address, NodeId, split_addresses
+from dfs_core.model.placement import holders
+from dfs_core.replication.chunks.chunk_transfer import ChunkManager
+
+SAMPLE_CHUNKS = 4096  # for all folders of one request together
+CHUNKS_PER_FILE = 16  # at least; more in a folder with few files
+
+Sample = dict[Address, float]  # for how many bytes of files each chunk stands
+
+
+async def with_actual_bytes(
+    folders: Sequence[FolderCopies], catalog: CatalogReader, chunks: ChunkManager, *, counting: bool
+) -> tuple[list[FolderCopies], list[NodeId]]:
+    """Return `folders` with their actual disk usage, and the nodes whose copies could not be counted.
+
+    `counting` means that the catalog has not yet applied a changed number to all chunks.
+    """
+    samples = await asyncio.to_thread(_samples, catalog, [each.path for each in folders])
+    addresses, layout = sorted({address for sample in samples.values() for address in sample}), chunks.layout()
+    held = await chunks.held_by(addresses, layout.possible_holders & chunks.reachable(), 0, settle=True)
+    found = Counter(address for each in held.values() for address in each)
+    targets = await chunks.target_copies.for_chunks(addresses)
+
+    def measured(folder: FolderCopies) -> FolderCopies:
+        if not (sample := samples[folder.path]):  # its files are stored in the catalog
+            return msgspec.structs.replace(folder, actual_bytes=folder.disk_bytes)
+        scale, actual, shared, surplus = folder.bytes / sum(sample.values()), 0.0, 0.0, 0.0
+        for address, size in sample.items():
+            own = len(holders(address.digest, layout, folder.copies))
+            needed = own if counting else len(holders(address.digest, layout, targets.get(address, 0)))
+            actual += scale * size * found[address]
+            shared += scale * size * max(0, min(found[address], needed) - own)
+            surplus += scale * size * max(0, found[address] - max(own, needed))
+        return msgspec.structs.replace(
+            folder, actual_bytes=round(actual), shared_bytes=round(shared), surplus_bytes=round(surplus)
+        )
+
+    uncounted = sorted(layout.possible_holders - held.keys()) if addresses else []
+    return await asyncio.to_thread(lambda: [*map(measured, folders)]), uncounted
+
+
+def _samples(catalog: CatalogReader, paths: Collection[str]) -> dict[str, Sample]:
+    """Choose some chunks of the files to which the number of each of `paths` applies. Does blocking I/O."""
+    chunks_max = max(CHUNKS_PER_FILE, SAMPLE_CHUNKS // len(paths))
+    files: dict[str, list[tuple[bytes, int]]] = {path: [] for path in paths}
+    for path, first, end in key_ranges({*paths, *catalog.folder_copies()} - {""}):
+        if path in files:
+            files[path] += catalog.sample_versions(first, end, chunks_max // CHUNKS_PER_FILE - len(files[path]))
+    samples: dict[str, Sample] = {path: {} for path in paths}
+    for path, versions in files.items():
+        for version_id, size in versions:
+            for page in filter(None, catalog.first_pages([version_id])):  # None if it was deleted just now
+                chosen = [*zip(split_addresses(page.addresses), page.sizes(), strict=True)]
+                del chosen[chunks_max // len(versions) :]
+                scale = size / sum(chunk_bytes for _, chunk_bytes in chosen)
+                for digest, chunk_bytes in chosen:
+                    samples[path][Address(digest)] = samples[path].get(Address(digest), 0.0) + scale * chunk_bytes
+    return samples

@@ -1,0 +1,78 @@
+"""An upload whose node crashes: its space is found again and freed, while uploads in progress are left alone."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from random import Random
+
+import pytest
+
+from dfs_core.encoding.commands import Commit
+from dfs_core.limits import CHUNK_BYTES_MIN
+from dfs_core.replication.files import writer
+from dfs_core.server.maintenance import space_reclaimer
+from tests.cluster.gc_scenarios import ProposalGate, RaceSteps
+from tests.simulation.cluster import SimCluster, SimNode
+from tests.simulation.scenarios import run_scenario
+from tests.support.memory_folder import memory_folder
+
+CHUNKS = 5
+LOST, RUNNING = (Random(seed).randbytes(CHUNKS * CHUNK_BYTES_MIN) for seed in (1, 2))
+KEPT_S = 30.0
+
+
+@pytest.fixture(autouse=True)
+def short_pages_and_hours(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Make each upload record two manifest pages before its commit, and leave one chunk as an orphan."""
+    monkeypatch.setattr(writer, "PAGE_CHUNKS_MAX", 2)
+    monkeypatch.setattr(space_reclaimer, "KEPT_S", KEPT_S)
+    monkeypatch.setattr(space_reclaimer, "SWEEP_S", KEPT_S / 6)
+
+
+def leader_of(cluster: SimCluster) -> SimNode:
+    return next(node for node in cluster.nodes if node.ready.full.consensus.leads)
+
+
+async def until_commit(cluster: SimCluster, node: SimNode, content: bytes) -> tuple[ProposalGate, asyncio.Task]:
+    gate = ProposalGate(node, Commit)
+    storing = asyncio.create_task(RaceSteps(cluster).store(node, f"key {node.number}", content))
+    await gate.reached.wait()
+    return gate, storing
+
+
+def crash_during_an_upload(free: Callable[[SimCluster], Awaitable[None]], *, of_leader: bool) -> None:
+    async def scenario(cluster: SimCluster) -> None:
+        leader = leader_of(cluster)
+        follower, other = (node for node in cluster.nodes if node is not leader)
+        crashing = leader if of_leader else follower
+        _, lost = await until_commit(cluster, crashing, LOST)
+        gate, running = await until_commit(cluster, other, RUNNING)
+        await cluster.kill(crashing, silently=False)
+        await asyncio.gather(lost, return_exceptions=True)
+        await cluster.start(crashing)
+        await asyncio.sleep(10.0)
+        assert [len(node.stored) for node in cluster.nodes] == [2 * CHUNKS] * 3
+        await free(cluster)
+        assert [len(node.stored) for node in cluster.nodes] == [CHUNKS] * 3
+        gate.release.set()
+        catalog = other.ready.full.catalog
+        version = catalog.current((await running).key)
+        assert {address for address, _ in catalog.chunks_of(version.version_id)} == {
+            each.digest for each in other.stored
+        }
+
+    with memory_folder() as folder:
+        run_scenario(7, folder, scenario)
+
+
+@pytest.mark.parametrize("of_leader", [pytest.param(False, marks=pytest.mark.slow), True])
+def test_an_upload_that_needs_the_space_gets_it_at_once(of_leader):
+    async def make_room(cluster: SimCluster) -> None:
+        leader = leader_of(cluster)
+        await cluster.ask(leader, leader.ready.full.reclaimer.make_room(leader.node_id))
+
+    crash_during_an_upload(make_room, of_leader=of_leader)
+
+
+@pytest.mark.slow
+def test_the_space_is_freed_after_an_hour_without_any_request():
+    crash_during_an_upload(lambda _: asyncio.sleep(1.5 * KEPT_S), of_leader=True)
