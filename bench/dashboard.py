@@ -1,16 +1,20 @@
 """Benchmark the dashboard: startup time, key press latency (also with 100,000 keys), CPU, output and memory.
 
-    python -m bench.dashboard [ROUNDS]
+    python -m bench.dashboard [ROUNDS] [--keys N] [--nodes N] [--home DIR]
 
 The first part runs the real program in a pseudo-terminal. Startup, idle cost and killing a node are measured on three
 temporary local nodes. A busy cluster is replayed from a recording, so that the work of nodes does not affect the
 result. The second part, `bench.key_latency`, drives the app with 100,000 keys in a separate process.
+
+With `--keys` or `--nodes`, it measures the main figures on a cluster of that size instead (`bench.dashboard_at_scale`).
+`--home` keeps that cluster for the next run.
 
 Times are medians. The targets are the design's targets for an idle machine; each line shows whether its target is met.
 """
 
 from __future__ import annotations
 
+import argparse
 import asyncio
 import os
 import re
@@ -215,5 +219,22 @@ def main(rounds: int = ROUNDS) -> list[str]:
     return lines
 
 
+def from_command_line() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("rounds", nargs="?", type=int, default=ROUNDS)
+    parser.add_argument("--keys", type=int)
+    parser.add_argument("--nodes", type=int)
+    parser.add_argument("--home")
+    options = parser.parse_args()
+    if not options.keys and not options.nodes:
+        main(options.rounds)
+        return
+    from bench.dashboard_at_scale import measure  # it imports this module
+
+    with tempfile.TemporaryDirectory() as home:
+        for figure in measure(options.home or home, options.nodes or 3, options.keys or 1000, options.rounds):
+            print(figure, flush=True)
+
+
 if __name__ == "__main__":
-    main(int(sys.argv[1]) if len(sys.argv) > 1 else ROUNDS)
+    from_command_line()

@@ -1,0 +1,207 @@
+"""The dashboard agrees with `ls -l` and `status` on real nodes, through a seeded series of changes and failures.
+
+`make dashboards SEEDS=20` runs more seeds, and `DFS_DASHBOARD_SEEDS=7-7` selects seed 7 for pytest.
+"""
+
+import asyncio
+import json
+import os
+import random
+import time
+from collections import defaultdict
+
+import pytest
+
+from dfs_core.client import Client
+from dfs_core.encoding.control_messages import SmallFile
+from dfs_core.limits import EVENTS_PENDING_MAX, INLINE_BYTES_MAX, SMALL_FILES_MAX
+from dfs_core.local import LocalCluster
+from dfs_tui.cluster import key_feed
+from dfs_tui.cluster.live_source import LiveSource
+from dfs_tui.files import copy_counter, key_backlog, state
+from dfs_tui.files.folder_listing import PARENT
+from dfs_tui.repair.render import SHOWN_MAX
+from dfs_tui.widgets import charts
+from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.cells import UNICODE, text_of
+from tests.support.cli import Cli, draw_base_port
+from tests.support.fork_server import forked_clusters
+from tests.tui.app_driver import ClockOnTheWall, dashboard, screen_lines
+
+FIRST, _, LAST = os.environ.get("DFS_DASHBOARD_SEEDS", "1-1").partition("-")
+LIMITS = (state.TOMBSTONES_MAX, state.LOCATIONS_MAX, key_backlog.KEYS_MIN, key_feed.PAGE_KEYS, copy_counter.BATCH_KEYS)
+FILES = max(LIMITS) + 100
+PATIENCE_S = 120.0
+COPIES = 3
+
+
+def dots(copies):
+    """Return the copies as a row shows them, without the surplus, which comes and goes while nodes rebalance."""
+    return text_of(charts.copies(min(copies, COPIES), COPIES, UNICODE))
+
+
+class Scenario:
+    """The steps that change the cluster from outside the dashboard, and the comparison after each."""
+
+    def __init__(self, seed, home):
+        self.random, self.cli, self.cluster = random.Random(seed), Cli(home), LocalCluster(home / "local")
+        self.folders = []  # those that may be renamed or removed
+        self.dead = ""
+        self.done = []
+
+    async def command(self, *words):
+        return (await asyncio.to_thread(self.cli.ok, *words)).decode()
+
+    async def fill(self, folder, files, with_chunks):
+        """Store `files` files, of which the last `with_chunks` are too large for the catalog."""
+        sizes = [self.random.randrange(40) + (INLINE_BYTES_MAX + 1) * (files - n <= with_chunks) for n in range(files)]
+        made = [
+            SmallFile(f"{folder}/{n // 1000}/{n:05}", os.urandom(16), 0, 0o644, self.random.randbytes(size))
+            for n, size in enumerate(sizes)
+        ]
+        async with await Client.connect(self.random.choice(self.running()).control) as client:
+            for start in range(0, files, SMALL_FILES_MAX):
+                results = await client.store_files(made[start : start + SMALL_FILES_MAX])
+                assert not [result for result in results if isinstance(result, Exception)]
+
+    def running(self):
+        return [node for node in self.cluster.nodes() if node.state == "running"]
+
+    def new_name(self):
+        """Return a folder name that sorts before or after the large folder "many"."""
+        return f"{self.random.choice('az')}{len(self.done)}"
+
+    # -- steps
+
+    async def store(self):
+        self.folders.append(self.new_name())
+        await self.fill(self.folders[-1], self.random.randrange(40, 400), 30)
+
+    async def rename(self):
+        self.folders.append(self.new_name())
+        await self.command("mv", "-r", self.folders.pop(self.random.randrange(len(self.folders) - 1)), self.folders[-1])
+
+    async def remove_many(self):
+        """Remove more files at once than a node has room for in its queue of events."""
+        await self.command(
+            "rm", "-r", *(f"many/{n}" for n in self.random.sample(range(9), EVENTS_PENDING_MAX // 1000 + 1))
+        )
+
+    async def kill(self):
+        self.dead = self.random.choice(self.running()).name
+        await self.cluster.kill(self.dead)
+
+    async def start(self):
+        await self.cluster.start(self.dead)
+        self.dead = ""
+
+    async def join(self):
+        await self.cluster.add()
+
+    def steps(self):
+        """Return all steps in a random order. The killed node starts again after it was killed, or never."""
+        steps = [self.store, self.rename, self.remove_many, self.kill, self.join]
+        self.random.shuffle(steps)
+        if self.random.random() < 0.5:
+            steps.insert(self.random.randint(steps.index(self.kill) + 1, len(steps)), self.start)
+        return steps
+
+    # -- comparing
+
+    async def compare(self, drive):
+        """Wait until the dashboard agrees with the command line. Repair may change both in the meantime."""
+        end = time.monotonic() + PATIENCE_S
+        while True:
+            await self.settle(drive)
+            files = {  # `--json` prints the rows of `-l`, with exact sizes
+                one["key"]: one for one in map(json.loads, (await self.command("ls", "--json")).splitlines())
+            }
+            status = json.loads((await asyncio.to_thread(self.cli.run, "status", "--json")).stdout)
+            try:
+                await drive.look()
+                return await self.check(drive, files, status)
+            except AssertionError as error:
+                if time.monotonic() > end:
+                    raise AssertionError(f"after {self.done}:\n{drive.text}") from error
+
+    @staticmethod
+    async def settle(drive):
+        """Run the dashboard until its list has been complete, counted and unchanged for two seconds."""
+        keys, end, quiet, changes = drive.app.bridge.keys, time.monotonic() + PATIENCE_S / 4, 0, -1
+        while quiet < 8 and time.monotonic() < end:
+            await asyncio.sleep(0.25)
+            drive.app.pump()
+            quiet = (quiet + 1) * (changes == keys.changes and not keys.loading and -1 not in keys.by_copies)
+            changes = keys.changes
+
+    async def check(self, drive, files, status):
+        listed = {one.key: (one.size, min(one.copies, COPIES)) for one in drive.app.bridge.keys.entries.values()}
+        expected = {key: (one["size"], min(one["copies"], COPIES)) for key, one in files.items()}
+        differences = sorted(listed.items() ^ expected.items())
+        assert not differences[:6]
+        assert (status["keys"], status["logical_bytes"]) == (len(files), sum(one["size"] for one in files.values()))
+        headline = screen_lines(drive.app)[0]
+        assert f"files {status['keys']:,}  {fmt.size(status['logical_bytes'])}" in headline
+        assert status["health"] in headline
+        assert f"nodes {len(self.running())}/{len(status['peers'])}" in headline
+        for folder in ("", f"{self.folders[-1]}/0/"):
+            await self.check_folder(drive, folder, files)
+        await drive.press("7")
+        weak = sum(one["copies"] < COPIES for one in files.values())
+        summary = f"{SHOWN_MAX} of {weak:,} files" if weak > SHOWN_MAX else fmt.plural(weak, "file")
+        assert (f" {summary} " if weak else f"file has {COPIES} copies") in drive.text
+
+    @staticmethod
+    async def check_folder(drive, folder, files):
+        """Compare the rows of `folder`, and the text of those on screen."""
+        rows = defaultdict(list)
+        for key, one in files.items():
+            if key.startswith(folder):
+                rows[key[: key.find("/", len(folder)) + 1] or key].append(one)
+        await drive.press("4")
+        drive.app.folders.open(folder)
+        await drive.press("G")
+        table = drive.app.keys.pane.table
+        assert set(table.ids) - {PARENT} == set(rows)
+        area = table.region
+        lines = [line[area.x : area.right] for line in screen_lines(drive.app)[area.y + 2 : area.bottom]]
+        assert table.ids_on_screen
+        for row, line in zip(table.ids_on_screen, lines, strict=False):
+            if row != PARENT:
+                assert row.removeprefix(folder) in line
+                assert fmt.size(sum(one["size"] for one in rows[row])) in line
+                assert dots(min(one["copies"] for one in rows[row])) in line
+
+
+async def check_nothing_stays_green(drive):
+    """Watch every frame after one of three nodes has died: as soon as that is shown, no file has three copies."""
+    await drive.press("4")
+    await drive.until(lambda: "nodes 2/3" in drive.text)
+    assert COPIES not in drive.app.bridge.keys.by_copies
+    assert dots(COPIES) not in drive.text
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("seed", range(int(FIRST), int(LAST) + 1))
+async def test_rows_and_totals_agree_with_the_command_line_after_every_step(seed, tmp_path, monkeypatch):
+    """Takes about a minute, because it stores more files than any limit of the dashboard and waits for repairs."""
+    monkeypatch.setenv("DFS_HOME", str(tmp_path))
+    monkeypatch.setenv("DFS_MDNS", "off")
+    scenario, clock = Scenario(seed, tmp_path), ClockOnTheWall()
+    with forked_clusters():
+        try:
+            await scenario.cluster.up(COPIES, base_port=draw_base_port())
+            await scenario.fill("many", FILES, 60)
+            await scenario.store()
+            source = LiveSource(clock, "local", cluster=scenario.cluster, start=False)
+            async with dashboard(source=source, clock=clock, folders=True) as drive:
+                await scenario.compare(drive)
+                for step in scenario.steps():
+                    scenario.done.append(step.__name__)
+                    await step()
+                    if step == scenario.kill and len(scenario.running()) < COPIES:
+                        await check_nothing_stays_green(drive)
+                    await scenario.compare(drive)
+        finally:
+            await scenario.cluster.down()
