@@ -1,9 +1,9 @@
 """One table of all the dashboard's actions and their key bindings, from which the footer and the help are built.
 
 Keys that change the cluster are upper-case or use ctrl. The exceptions are `z`, `a` in the Home and Nodes views, and
-`c` in the Files view. Escape goes back one step and never quits. An action that is currently unavailable stays in the
-help, and pressing its key shows why. A view may give a key its own meaning (`s` follows the log in Logs and stores
-files elsewhere), but within a view every key does one thing.
+`c`, `p`, F2, F7 and Delete in the Files view. Escape goes back one step and never quits. An action that is currently
+unavailable stays in the help, and pressing its key shows why. A view may give a key its own meaning (`s` follows the
+log in Logs and stores files elsewhere), but within a view every key does one thing.
 """
 
 from __future__ import annotations
@@ -117,6 +117,11 @@ ACTIONS: tuple[Action, ...] = (
         ReadAction("retrieve", "r", "Retrieve", "download the marked files, or the selected one", hint=12),
         ReadAction("look", "i", "Preview", "show the file: text, an image, an archive's contents", _KEYS, 11),
         ReadAction("open_key", "l", "Open", "open the file in its default app; offer to upload edits", _KEYS, 36),
+        Action("new_name", "f2", "Rename", "give the selected file or folder a new name", _KEYS, 19),
+        Action("new_folder", "f7", "New folder", "create a folder in the open folder", _KEYS, 22),
+        Action("cut", "X ctrl+x", "Cut", "choose files to move; p then pastes them", _KEYS, 20),
+        Action("paste", "p ctrl+v", "Paste", "move the cut files into the open folder", _KEYS, 21),
+        ReadAction("file_actions", "x", "Actions", "list all actions for the selected files", _KEYS, 23),
         Action("rename", "M", "Move", "rename or move the marked files, or the selected one", _KEYS, 37),
         Action("duplicate", "C", "Duplicate", "copy the marked files, or the selected one, to a new name", _KEYS, 38),
         ReadAction("history", "h", "History", "list versions to compare, restore or retrieve", _KEYS, 16),
@@ -130,7 +135,7 @@ ACTIONS: tuple[Action, ...] = (
             5,
         ),
         Action("share", "L", "Share", "copy a URL that lets anyone download this file for 7 days", _KEYS, 17),
-        Action("remove", "ctrl+d", "Delete", "remove the marked files, or the selected one", _KEYS, 40),
+        Action("remove", "delete ctrl+d", "Delete", "remove the marked files, or the selected one", _KEYS, 40),
         Action("copies", "N", "Copies", "set the number of copies of a folder or file", _KEYS, 39),
         Action("verify", "V", "Verify", "check every copy and replace damaged ones", _KEYS, 9),
         Action("again", "r", "Again", "repeat this action, with the same confirmations", ("activity",), 12),
@@ -228,9 +233,11 @@ ACTIONS: tuple[Action, ...] = (
         ReadAction("mark", "space insert", "Mark", "mark or unmark this row", _MARKED, 24),
         ReadAction("range", "v", "Range", "start marking a range of rows, or end it here", _MARKED, 44),
         ReadAction("mark_to", "ctrl+@", "Mark to", "mark from the last marked row to here", _MARKED),
+        ReadAction("mark_all", "ctrl+a", "Mark all", "mark all rows", _MARKED),
         ReadAction("invert", "asterisk", "Invert", "invert the marks", _MARKED),
         ReadAction("folders", "e", "Flat list", "switch between folders and a flat list of all files", _KEYS, 32),
         ReadAction("leave", "backspace", "Leave", "go to the parent folder (or ←); enter or → opens one", _KEYS),
+        ReadAction("reveal", "J", "Go to folder", "jump from a search result to its folder (or ←)", _KEYS),
         ReadAction("moment", "a", "As of", "show the files as they were earlier; esc returns to now", _KEYS, 33),
         ReadAction("sort", "o", "Sort", "choose the column to sort by; or click a heading", _SORTED, 30),
         ReadAction("reverse", "O", "Reverse", "reverse the order", _SORTED),
@@ -321,6 +328,7 @@ MOVES: tuple[tuple[str, str], ...] = (
     ("j k ↓ ↑", "one row down or up"),
     ("g G home end", "first or last row"),
     ("pgdn pgup", "a page down or up; ctrl+f ctrl+b do the same"),
+    ("ctrl+u", "half a page up"),
     ("tab shift+tab →←", "next or previous list"),
 )
 
@@ -356,8 +364,8 @@ FIRST_HINTS: dict[str, tuple[str, ...]] = {
         "copy",
     ),
     "keys": (
-        *("retrieve", "look", "filter", "mark", "rename", "remove", "history", "machine", "folders", "moment", "sort"),
-        *("copy", "duplicate", "open_key"),
+        *("retrieve", "look", "filter", "new_name", "remove", "file_actions", "mark", "cut", "paste", "new_folder"),
+        *("undo", "share", "history", "machine", "folders", "moment", "sort", "rename", "copy", "duplicate"),
     ),
     "transfers": ("hold", "cancel", "retry", "filter", "tab_after", "clear", "mark", "open", "transfer_detail"),
     "logs": ("follow", "filter", "level", "node_lines", "wrap", "times", "place_mark", "window", "save_log", "copy"),
@@ -375,6 +383,7 @@ _NAMES |= {
     "less_than_sign": "<",
     "greater_than_sign": ">",
     "ctrl+@": "ctrl+space",
+    "delete": "del",
     "backslash": "\\",
 }
 
@@ -509,7 +518,8 @@ def markdown() -> str:
     lines = [
         "# Key bindings of the dashboard",
         "",
-        "Keys that change the cluster are upper-case or use ctrl, except `z`, `a` (Home, Nodes) and `c` (Files).",
+        "Keys that change the cluster are upper-case or use ctrl, except `z`, `a` (Home, Nodes), and",
+        "`c`, `p`, `f2`, `f7` and `del` (Files).",
         "Esc goes back one step.",
     ]
     for group in dict.fromkeys(action.group for action in ACTIONS):

@@ -145,8 +145,10 @@ class Commands(Controller):
                 self._run_retrieve_command(command)
             case "mv" | "cp":
                 keys, target = command.split_at("to")
+                if name == "mv" and keys and self.app.organize.finish_move(" ".join(keys), target):
+                    return
                 if target and self._choose_keys(" ".join(keys), keys):
-                    self.app.keys.move_or_copy(target, moves=name == "mv")
+                    self.app.organize.move_or_copy(target, moves=name == "mv")
             case "copies":
                 *path, number = words
                 copies = 0 if number == command_parser.INHERIT_COPIES else int(number)
@@ -206,10 +208,9 @@ class Commands(Controller):
             return True
         entries = self.bridge.keys.entries
         found = matching_keys(wanted, entries)
-        if not found and (found := matching_keys(f"{wanted}/", entries)):
-            wanted += "/"
-        if wanted.endswith("/") and found:
-            found = [wanted]  # the folder itself
+        folder = f"{wanted.removesuffix('/')}/"
+        if (wanted == folder or not found) and self.bridge.keys.has(folder):
+            wanted, found = folder, [folder]
         if not found:
             what = "No file matches" if is_pattern(wanted) else "There is no file"
             self.show_message(f"{what} {wanted}", Level.WARNING)

@@ -38,8 +38,10 @@ from dfs_tui.cluster.pane_base import Pane
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.state import Connection
 from dfs_tui.files.actions import KeyActions
+from dfs_tui.files.actions_menu import FileMenu
 from dfs_tui.files.folder_listing import PARENT
 from dfs_tui.files.navigation import FolderNavigation
+from dfs_tui.files.organize import OrganizeActions
 from dfs_tui.files.view import KeysPane
 from dfs_tui.gateways.actions import AccessPoller
 from dfs_tui.gateways.view import GatewaysPane
@@ -129,6 +131,8 @@ class DfsApp(App[None]):
         self.lists = ListActions(self)
         self.keys = KeyActions(self)
         self.folders = FolderNavigation(self)
+        self.organize = OrganizeActions(self)
+        self.file_menu = FileMenu(self)
         self.transfers = TransferActions(self)
         self.drops = DropHandler(self)
         self.local_pane = LocalPaneActions(self)
@@ -487,6 +491,8 @@ class DfsApp(App[None]):
                 self.folders.open(message.row)
             case "keys" if message.row == PARENT:
                 self.folders.leave()
+            case "parent":
+                self.folders.open(message.row)
             case "machine":
                 self.local_pane.choose(message.row)
             case "logs":

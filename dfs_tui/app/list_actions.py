@@ -97,6 +97,9 @@ class ListActions(Controller):
     def do_mark_to(self) -> None:
         self._mark(Marks.mark_up_to)
 
+    def do_mark_all(self) -> None:
+        self._mark(lambda marks, rows, _: marks.mark(rows))
+
     def do_invert(self) -> None:
         self._mark(lambda marks, rows, _: marks.invert(rows))
 

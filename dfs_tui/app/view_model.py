@@ -54,6 +54,7 @@ class ClusterData:
         None  # earlier or deleted files, which the Files view then shows instead of the current ones
     )
     marks: Marks = field(default_factory=Marks)
+    cut: frozenset[str] = frozenset()  # the files and folders that the next paste moves
     # By view name; includes `marks`, those of the Files view
     row_marks: Mapping[str, Marks] = field(default_factory=dict)
     key_detail: KeyDetail | str | None = None  # details of the key under the cursor, or an error message

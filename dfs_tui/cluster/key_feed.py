@@ -93,7 +93,7 @@ class KeyFeed:
         self._emit(events.KeysRestarted())
         after = ""
         while True:
-            page = await self._call(methodcaller("page_keys", after=after, limit=PAGE_KEYS), name)
+            page = await self._call(methodcaller("page_keys", after=after, limit=PAGE_KEYS, folders=True), name)
             self._emit(events.KeysListed(tuple(page.entries), complete=not page.after))
             if not (after := page.after):
                 return

@@ -19,7 +19,6 @@ from dfs_core.client import (
     EventRecorded,
     EventsDropped,
     KeyChanged,
-    KeyEntry,
     NodeStatus,
     NotAdmitted,
     NotAllowed,
@@ -230,10 +229,8 @@ class NodeLink:
                     self._nodes_changed()
             case WorkerReported(worker=worker):
                 self._emit(WorkersReported(self.name, (self._worker(worker),)))
-            case TransferReported(transfer=Transfer(key=key)) | KeyChanged(entry=KeyEntry(key=key)) if is_folder_key(
-                key
-            ):
-                pass  # a folder marker, which is not shown as a file
+            case TransferReported(transfer=Transfer(key=key)) if is_folder_key(key):
+                pass  # a folder entry, which is not shown as a file
             case TransferReported(transfer=transfer):
                 self._report_transfer(transfer)
             case KeyChanged(entry=entry) if entry.removed:

@@ -1,4 +1,4 @@
-"""Actions of the Files view: inspect, preview, share, rename, delete and restore files, and undo these changes.
+"""Actions of the Files view: inspect, preview, share, delete and restore files, and undo these changes.
 
 While the detail box is on screen, the key under the cursor is inspected as soon as the cursor stops moving, and again
 every few seconds. While the list is filtered by node (`node:n3`), the nodes are queried to find out which of them hold
@@ -21,8 +21,9 @@ from dfs_core.util.format import shell_word
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.shared_value_types import Level, with_defaults
 from dfs_tui.cluster.state import node_names
+from dfs_tui.files.detail import preview_height
 from dfs_tui.files.folder_listing import PARENT
-from dfs_tui.files.state import LOOKUPS_MAX, leaf_of, parent_of
+from dfs_tui.files.state import LOOKUPS_MAX
 from dfs_tui.files.version_list_and_diff import comparison_lines
 from dfs_tui.files.view import KeysPane
 from dfs_tui.widgets import filter as filters
@@ -66,6 +67,14 @@ class KeyActions(Controller):
         row = self.pane.table.cursor_id
         return sorted(self.bridge.marks.marked - {PARENT}) or ([row] if row not in ("", PARENT) else [])
 
+    def outermost_rows(self) -> list[str]:
+        """Return the selected rows, without those that are inside a selected folder."""
+        rows: list[str] = []
+        for row in self._selected_rows():  # sorted, so the content of a folder follows it directly
+            if not (rows and rows[-1].endswith("/") and row.startswith(rows[-1])):
+                rows.append(row)
+        return rows
+
     def selected(self) -> list[str]:
         """Return the selected files, including all keys below selected folders."""
         return self.pane.keys_of(self._selected_rows(), self.bridge.listed)
@@ -73,20 +82,24 @@ class KeyActions(Controller):
     def selected_entries(self) -> list[KeyEntry]:
         """Return an entry for each selected file and folder. A folder's entry has its total size and no version."""
         index, found = self.bridge.listed, []
-        for row in self._selected_rows():
+        for row in self.outermost_rows():
             if row in index.entries:
                 found.append(index.entries[row])
-            elif keys := index.below(row) if row.endswith("/") else []:
-                found.append(with_defaults(KeyEntry, key=row, size=sum(index.entries[key].size for key in keys)))
-        folders = tuple(entry.key for entry in found if entry.key.endswith("/"))
-        return [entry for entry in found if not entry.key.startswith(folders) or entry.key in folders]
+            elif keys := index.entries.below(row) if row.endswith("/") else ():
+                found.append(with_defaults(KeyEntry, key=row, size=sum(index.entries.column("size", keys))))
+        return found
 
-    def do_remove(self) -> None:
-        keys = self.selected()
+    def refuse_past(self) -> bool:
+        """Return whether the view lists past or deleted files. If so, tell the user that they cannot be changed."""
         if self.bridge.past is not None:
             self.show_message("Past and deleted files are read-only: esc shows the current files.", Level.WARNING)
-        elif keys:
-            self.ask_remove(keys, [entry.key for entry in self.selected_entries() if entry.key.endswith("/")])
+        return self.bridge.past is not None
+
+    def do_remove(self) -> None:
+        if self.refuse_past():
+            return
+        if rows := [row for row in self.outermost_rows() if self.bridge.keys.has(row)]:
+            self.ask_remove(self.selected(), [row for row in rows if row.endswith("/")])
         else:
             self.show_message("There is no file to delete.", Level.WARNING)
 
@@ -104,14 +117,17 @@ class KeyActions(Controller):
         The dialog lists each of `folders` as one line instead of naming its keys. `again` is an undone step that the
         user wants to redo. If it is given, confirming redoes that step instead of starting a new deletion.
         """
-        named = [*folders, *(key for key in keys if not key.startswith(tuple(folders)))]
-        entries = [self.bridge.keys.entries[key] for key in keys if key in self.bridge.keys.entries]
-        size_bytes = sum(entry.size for entry in entries)
+        prefixes, listed = tuple(folders), self.bridge.keys.entries
+        named = [*folders, *(key for key in keys if not key.startswith(prefixes))]
+        size_bytes = sum(entry.size for key in keys if (entry := listed.get(key)))
         its = "All of its versions stay in its history" if len(keys) == 1 else "Their versions stay in their histories"
-        text = [*self.key_lines(named), "", f"{its}; z restores {'it' if len(keys) == 1 else 'them'}."]
-        title = (
-            "Delete this file?" if len(keys) == 1 else f"Delete {fmt.count(len(keys))} files ({fmt.size(size_bytes)})?"
-        )
+        undo = f"z restores {'it' if len(keys or folders) == 1 else 'them'}."
+        text = [*self.key_lines(named), "", f"{its}; {undo}" if keys else undo]
+        title = f"Delete {fmt.plural(len(keys), 'file')} ({fmt.size(size_bytes)})?"
+        if not keys:
+            title = f"Delete {'this empty folder' if len(folders) == 1 else f'{len(folders):,} empty folders'}?"
+        elif len(keys) == 1 and not folders:
+            title = "Delete this file?"
 
         def remove() -> None:
             bridge = self.bridge
@@ -194,7 +210,8 @@ class KeyActions(Controller):
         This runs as a separate task, because it may take longer than fetching the key's details.
         """
         bridge, (width, height) = self.bridge, self._detail_size
-        preview = await bridge.files.preview(entry, width, height // 2, DETAIL_TEXT_BYTES, DETAIL_BYTES_MAX)
+        lines = preview_height(height, expanded=self.pane.is_expanded)
+        preview = await bridge.files.preview(entry, width, lines, DETAIL_TEXT_BYTES, DETAIL_BYTES_MAX)
         if bridge is self.bridge and entry.key == self._inspected_key:
             bridge.preview = preview
             if isinstance(preview, str):  # an error; retry at the next inspection, since the node may be back by then
@@ -299,68 +316,14 @@ class KeyActions(Controller):
         else:
             self.run(self.app.transfers.open_key(entry), "open")
 
-    # -- moving and copying
+    # -- questions
 
-    def do_rename(self) -> None:
-        self._prefill_command("mv")
-
-    def do_duplicate(self) -> None:
-        self._prefill_command("cp")
-
-    def _prefill_command(self, command: str) -> None:
-        """Open the command line, prefilled with a `mv` or `cp` command for the selected rows.
-
-        The proposed destination is the current name of a single row, or the parent folder if several rows are selected.
-        """
-        rows = self._selected_rows()
-        if len(rows) == 1:
-            name = shell_word(rows[0])
-            self.app.commands.begin(f"{command} {name} to {name}")
-        elif rows:
-            self.app.commands.begin(f"{command} to {shell_word(parent_of(rows[0]) or '/')}")
-        else:
-            self.show_message("There is no file to move or copy.", Level.WARNING)
-
-    def move_or_copy(self, target: str, *, moves: bool) -> None:
-        """Move the selected files and folders to `target`, or copy them if `moves` is false.
-
-        `target` is the new name, or the destination folder if it ends in a slash.
-        """
-        rows = self._selected_rows()
-        named: dict[str, str] = {}  # the source row for each new name
-        for row in rows:
-            into_folder = (
-                target.endswith("/") and target != row and (len(rows) > 1 or not row.endswith("/") or target == "/")
-            )
-            named[(f"{target}{leaf_of(row)}" if into_folder else target.rstrip("/")).lstrip("/")] = row
-        if self.bridge.past is not None:
-            self.show_message("Past and deleted files are read-only: esc shows the current files.", Level.WARNING)
-        elif len(rows) > 1 and not target.endswith("/"):
-            self.show_message(
-                "For several files, the destination must be a folder: end it with a slash.", Level.WARNING
-            )
-        elif len(named) < len(rows):
-            self.show_message("Some selected files have the same name and would overwrite each other.", Level.WARNING)
-        else:
-            of_rows = {new: (row, self.pane.keys_of([row], self.bridge.listed)) for new, row in named.items()}
-            targets = [
-                f"{new}/{key.removeprefix(row)}" if row.endswith("/") else new
-                for new, (row, keys) in of_rows.items()
-                for key in keys
-            ]
-
-            def transfer() -> None:
-                self.run(self.bridge.files.move_or_copy(of_rows, moves=moves), "rename")
-                self.app.lists.unmark()
-
-            self._confirm_overwrite([target for target in targets if target in self.bridge.keys.entries], transfer)
-
-    def _confirm_overwrite(self, taken: Sequence[str], operation: Callable[[], None]) -> None:
+    def confirm_overwrite(self, taken: Sequence[str], operation: Callable[[], None]) -> None:
         """Call `operation`. If `taken` lists keys that it would overwrite, first ask the user to confirm."""
         if not taken:
             operation()
             return
-        title = "Replace this file?" if len(taken) == 1 else f"Replace {len(taken)} files?"
+        title = "Replace this file?" if len(taken) == 1 else f"Replace {len(taken):,} files?"
         its = (
             "The replaced version stays in the history"
             if len(taken) == 1
@@ -374,9 +337,9 @@ class KeyActions(Controller):
     def do_copies(self) -> None:
         """Open the command line, prefilled with a `copies` command for the folder or file under the cursor."""
         row = self.pane.table.cursor_id
-        if self.bridge.past is not None:
-            self.show_message("Past and deleted files are read-only: esc shows the current files.", Level.WARNING)
-        elif row in ("", PARENT):
+        if self.refuse_past():
+            return
+        if row in ("", PARENT):
             self.show_message("No folder or file is selected.", Level.WARNING)
         else:
             self.app.commands.begin(f"copies {shell_word(row)} ")
@@ -411,12 +374,12 @@ class KeyActions(Controller):
             self.run(self.bridge.files.restore_from(keys, folders, past), "restore")
             self.app.lists.unmark()
 
-        self._confirm_overwrite([key for key in keys if key in now and now[key].version != then[key].version], restore)
+        self.confirm_overwrite([key for key in keys if key in now and now[key].version != then[key].version], restore)
 
     def key_lines(self, keys: Sequence[str]) -> list[str]:
         """Return the lines that list `keys` in a confirmation dialog: the first few names, then a count of the rest."""
         shown = [fmt.clip_middle(fmt.printable(key), 66, self.glyphs.ellipsis) for key in keys[:KEYS_NAMED]]
-        return [*shown, f"and {len(keys) - KEYS_NAMED} more"] if len(keys) > KEYS_NAMED else shown
+        return [*shown, f"and {len(keys) - KEYS_NAMED:,} more"] if len(keys) > KEYS_NAMED else shown
 
     # -- versions
 
@@ -495,7 +458,7 @@ class KeyActions(Controller):
             self.show_message(self.bridge.steps.busy_message, Level.WARNING)
         elif step is None:
             self.show_message("There is nothing to redo.", Level.WARNING)
-        elif step.only_made:  # repeating this step removes keys, so ask first
-            self.ask_remove([key for key in step.keys if not is_folder_key(key)], again=step)
+        elif step.only_made and (files := [key for key in step.keys if not is_folder_key(key)]):
+            self.ask_remove(files, again=step)  # repeating this step removes files, so ask first
         else:
             self.run(self.bridge.steps.redo(step), "redo")

@@ -5,6 +5,7 @@ from __future__ import annotations
 from array import array
 from collections.abc import Callable, Iterable, Sequence
 
+from dfs_tui.files.file_types import tone_of
 from dfs_tui.files.folder_rows import PARENT as PARENT
 from dfs_tui.files.folder_rows import Level, LevelRows, RowTotals, Totals
 from dfs_tui.files.key_index import KeyTable
@@ -16,7 +17,7 @@ from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, Tone, cell
 
 FOLDER_SORTS = ("key", "size", "keys", "copies", "age")
-NATURAL_ROWS_MAX = 50_000  # in a folder with more rows, names are in byte order: natural order would block the screen
+NATURAL_ROWS_MAX = 200_000  # in a list with more rows, names are in byte order: natural order would block the screen
 # For each column: whether it sorts in descending order by default, and how a folder's value follows from its files.
 _VALUES: dict[str, tuple[bool, Callable[[Iterable[int]], int], str]] = {
     "size": (True, sum, "size"),
@@ -48,6 +49,7 @@ class FolderList:
         self._rows: Sequence[str] = ()
         self._rows_basis: tuple[object, ...] = ()  # the arguments of the last computation of the rows
         self._totals_basis: tuple[object, ...] = ()
+        self._flat: tuple[Sequence[str], Sequence[str]] = ((), ())  # the last flat list, and its natural order
 
     def is_shown(self, index: KeyIndex) -> bool:
         """Return whether the view shows a single folder. It does not in flat mode or while a filter is active."""
@@ -60,25 +62,36 @@ class FolderList:
     def rows(self, index: KeyIndex) -> Sequence[str]:
         """Return the row ids of the files and subfolders in the open folder.
 
-        If the folder no longer has any keys, its nearest non-empty ancestor is opened instead.
+        If the folder no longer exists, its nearest existing ancestor is opened instead.
         """
         order = index.order if index.sorts_folders else self.order
-        while self.path and not index.loading and not index.entries.below(self.path):
+        while self.path and not index.loading and not index.has(self.path):
             self.path = parent_of(self.path)
         if self._totals_basis != (basis := (index, index.changes, self.target_copies)):
             self._totals_basis, self.totals = basis, RowTotals(index.entries, self.target_copies)
-        changes = index.changes if order.column == "copies" else index.key_changes
+        changes = index.changes if order.column == "copies" else index.key_changes, index.folders.changes
         if self._rows_basis != (index, changes, self.path, order):
             self._rows_basis = (index, changes, self.path, order)
             with index.computing():
                 level = Level(index.entries, self.path)
                 self.all = Totals(len(level.keys), index.entries.aggregate(sum, "size", level.keys))
-                self.largest, self._rows = level.largest(), _sorted(level, order)
+                empty = [row for row in index.folders.subfolders(self.path) if not index.entries.below(row)]
+                self.largest, self._rows = level.largest(), _sorted(level, order, empty)
         return self._rows
 
+    def flat_rows(self, index: KeyIndex) -> Sequence[str]:
+        """Return the row ids of the flat list or of the search results."""
+        if index.order.column != "key" or len(index.visible) > NATURAL_ROWS_MAX:
+            return index.visible
+        if self._flat[0] is not index.visible:  # `visible` is replaced by a new object after each change
+            with index.computing():
+                self._flat = index.visible, sorted_naturally(index.visible, reverse=index.order.reverse)
+        return self._flat[1]
 
-def _sorted(level: Level, order: Order) -> Sequence[str]:
-    """Return the ids of the rows of `level` in `order`. Rows with equal values are in the order of their names."""
+
+def _sorted(level: Level, order: Order, empty: Sequence[str]) -> Sequence[str]:
+    """Return the ids of the rows of `level` and its `empty` folders in `order`. Equal values are sorted by name."""
+    parent = [PARENT] if level.folder else []
     if order.column == "keys":
         descending, values = True, [*map(len, level.subfolders), *[1] * sum(map(len, level.files))]
     elif order.column in _VALUES:
@@ -91,29 +104,36 @@ def _sorted(level: Level, order: Order) -> Sequence[str]:
         if values:
             ranked = sorted(range(len(values)), key=values.__getitem__, reverse=reverse)
             positions = array("I", map(positions.__getitem__, ranked))
-        return LevelRows(level, positions)
-    names = level.names()
+        return LevelRows(level, positions, [*parent, *empty])
+    names = [*level.names(), *empty]
     rows = sorted_naturally(names, reverse=order.reverse)
     if values:
-        rows.sort(key=dict(zip(names, values, strict=True)).__getitem__, reverse=reverse)
-    return [*([PARENT] if level.folder else []), *(rows if values else folders_first(rows))]
+        rows.sort(key=dict(zip(names, [*values, *[0] * len(empty)], strict=True)).__getitem__, reverse=reverse)
+    return [*parent, *(rows if values else folders_first(rows))]
 
 
-_BAR_CELLS = 10
+_BAR_CELLS = 6
 FOLDER_COLUMNS = (
-    Column("key", "NAME", 20, flex=1),
+    Column("key", "NAME", 24, flex=3),
     Column("size", "SIZE", 9, align="right"),
-    Column("share", "", _BAR_CELLS, priority=4),
-    Column("keys", "FILES", 7, align="right", priority=3),
+    Column("share", "", _BAR_CELLS, flex=1, priority=2),
+    Column("keys", "FILES", 7, align="right", priority=4),
     Column("copies", "COPIES", 7, priority=1),
-    Column("age", "AGE", 6, align="right", priority=2),
+    Column("age", "AGE", 6, align="right", priority=3),
 )
 
 
-def folder_cells(row: str, folders: FolderList, wall_s: float, glyphs: Glyphs, *, stale: bool, width: int = 0) -> Row:
-    """Return the cells of a file or subfolder in the open folder. The bar shows its size relative to the largest
-    row.
-    """
+def folder_cells(
+    row: str,
+    folders: FolderList,
+    wall_s: float,
+    glyphs: Glyphs,
+    *,
+    stale: bool,
+    width: int = 0,
+    bar_width: int = _BAR_CELLS,
+) -> Row:
+    """Return the cells of a file or subfolder in the open folder. The bar compares its size with the largest row."""
     if row == PARENT:
         return {"key": cell("../", "dim")}
     totals = folders.totals[row]
@@ -121,37 +141,40 @@ def folder_cells(row: str, folders: FolderList, wall_s: float, glyphs: Glyphs, *
     is_folder = row.endswith("/")
     shown = fmt.clip_middle(name, width - is_folder, glyphs.ellipsis) if width else name
     quiet: Tone = "dim" if stale else ""
-    copies: Cell = charts.old_copies(totals.copies)
+    named = {"key": cell(shown + "/" * is_folder, quiet or tone_of(row)), "=key": cell(fmt.printable(row))}
+    if not totals.keys:
+        return {**named, "size": cell("empty", "dim")}
     return {
-        "key": cell(f"{shown}/", quiet or "strong") if is_folder else cell(shown, quiet),
-        "=key": cell(fmt.printable(row)),
+        **named,
         "size": cell(fmt.size(totals.size_bytes), quiet),
-        "share": charts.bar(totals.size_bytes / max(folders.largest, 1), _BAR_CELLS, glyphs, quiet or "accent"),
+        "share": _size_bar(totals.size_bytes / max(folders.largest, 1), bar_width, glyphs, quiet or "accent"),
         "keys": cell(fmt.count(totals.keys) if is_folder else "", "dim"),
-        "copies": copies if stale else charts.copies(totals.copies, totals.wanted, glyphs),
+        "copies": charts.old_copies(totals.copies) if stale else charts.copies(totals.copies, totals.wanted, glyphs),
         "age": cell(fmt.age(wall_s - totals.stored_s), "dim"),
     }
 
 
-def folder_detail(
-    row: str, folders: FolderList, wall_s: float, width: int, glyphs: Glyphs, *, changeable: bool = True
-) -> list[Cell]:
-    """Return the lines of the detail box for the folder `row`: its number of keys, size, newest file and copies."""
-    totals = folders.totals[row]
+def _size_bar(share: float, width: int, glyphs: Glyphs, tone: Tone) -> Cell:
+    """Return a bar with a resolution of half a cell. Unlike a progress bar, it is empty for a negligible share."""
+    whole, half = divmod(round(min(share, 1.0) * width * 2), 2)
+    return cell(glyphs.full * whole if glyphs.box == "ascii" else "━" * whole + "╸" * half, tone)
+
+
+def folder_summary(row: str, folders: FolderList, glyphs: Glyphs, *, stale: bool, changeable: bool) -> list[Cell]:
+    """Return the lines below the preview of the folder `row`: its number of files, size, newest file and copies."""
+    totals, targets = folders.totals[row], folders.target_copies
     share = fmt.percent(totals.size_bytes, folders.all.size_bytes, ended=totals.keys == folders.all.keys)
-    where = f"of {fmt.printable(folders.path)}" if folders.path else "of all data"
-    copies: Cell = (("copies  ", "dim"), *charts.copies(totals.copies, totals.wanted, glyphs), ("  at least", "dim"))
-    reason = fmt.clip_middle(fmt.printable(folders.target_copies.reason(row)), max(width - 12, 12), glyphs.ellipsis)
-    changes: Cell = (("N", "accent"), (" changes its number of copies", "dim"))
-    return [
-        cell(fmt.clip_middle(fmt.printable(row), width, glyphs.ellipsis), "strong"),
-        (),
+    where = f"of {fmt.printable(leaf_of(folders.path))}/" if folders.path else "of all data"
+    copies = charts.old_copies(totals.copies) if stale else charts.copies(totals.copies, totals.wanted, glyphs)
+    figures: list[Cell] = [
         (("files   ", "dim"), (fmt.count(totals.keys), "")),
         (("size    ", "dim"), (fmt.size(totals.size_bytes), ""), (f"  {share} {where}", "dim")),
         (("newest  ", "dim"), (fmt.when(totals.stored_s), "")),
-        *([copies] if totals.copies >= 0 else []),
-        (("target  ", "dim"), (str(folders.target_copies.of(row)), ""), (f"  {reason}", "dim")),
-        (),
-        (("enter", "accent"), (" opens it, ", "dim"), ("r", "accent"), (" retrieves all of it", "dim")),
-        *([changes] if changeable else []),
+        (("copies  ", "dim"), *copies),
+    ]
+    changes: Cell = (("  N", "accent"), (" copies", "dim")) if changeable else ()
+    return [
+        *(figures if totals.keys else []),
+        (("target  ", "dim"), (str(targets.of(row)), ""), (f"  {fmt.printable(targets.reason(row))}", "dim")),
+        (("enter", "accent"), (" open  ", "dim"), ("r", "accent"), (" retrieve", "dim"), *changes),
     ]

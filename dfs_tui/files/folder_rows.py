@@ -105,10 +105,10 @@ class Level:
 
 
 class LevelRows(Sequence[str]):
-    """A lazy sequence of the row ids of `level` at `positions`, after the link to the parent folder if there is one."""
+    """A lazy sequence of the row ids of `level` at `positions`, after the rows `leading`, which have no keys."""
 
-    def __init__(self, level: Level, positions: Sequence[int]) -> None:
-        self._level, self._positions, self._first = level, positions, int(bool(level.folder))
+    def __init__(self, level: Level, positions: Sequence[int], leading: Sequence[str]) -> None:
+        self._level, self._positions, self._leading, self._first = level, positions, leading, len(leading)
 
     def __len__(self) -> int:
         return self._first + len(self._positions)
@@ -121,11 +121,11 @@ class LevelRows(Sequence[str]):
         if isinstance(at, slice):
             return [self[each] for each in range(len(self))[at]]
         at = range(len(self))[at]
-        return self._level.row_at(self._positions[at - self._first]) if at >= self._first else PARENT
+        return self._level.row_at(self._positions[at - self._first]) if at >= self._first else self._leading[at]
 
     def __contains__(self, row: object) -> bool:
-        if row == PARENT:
-            return bool(self._first)
+        if row in self._leading:
+            return True
         level = self._level
         return isinstance(row, str) and (at := level.table.position(row)) in level.keys and level.row_at(at) == row
 
@@ -133,4 +133,6 @@ class LevelRows(Sequence[str]):
         """Return the index of `row`. Raises ValueError if it is not in this sequence."""
         if row not in self:
             raise ValueError(row)
-        return 0 if row == PARENT else self._first + self._positions.index(self._level.table.position(row))
+        if row in self._leading:
+            return self._leading.index(row)
+        return self._first + self._positions.index(self._level.table.position(row))

@@ -104,16 +104,24 @@ class FolderNavigation(Controller):
         self.show_message("The list shows the current files again.")
         return True
 
+    def do_reveal(self) -> None:
+        """Leave a search or the flat list for the folder of the file under the cursor."""
+        row = self.app.keys.pane.table.cursor_id
+        if self.bridge.folders.is_shown(self.bridge.listed):
+            self.show_message("This folder is open already. After a search (/), J opens the folder of a result.")
+        elif not row:
+            self.show_message("No file is selected.", Level.WARNING)
+        else:
+            self.app.local_pane.follow_cluster(self.bridge.folders.path, parent_of(row))
+            self.bridge.folders.flat, self.bridge.folders.path = False, parent_of(row)
+            self.app.keys.filter_by("")
+            self._select(row)
+
     def do_leave(self) -> None:
-        if self.leave():
-            return
-        flat = not self.bridge.folders.is_shown(self.bridge.listed)
-        self.show_message(
-            "There is no parent folder: this list shows the files of all folders."
-            if flat
-            else "This is the top level.",
-            Level.WARNING,
-        )
+        if not self.bridge.folders.is_shown(self.bridge.listed):
+            self.do_reveal()
+        elif not self.leave():
+            self.show_message("This is the top level.", Level.WARNING)
 
     def do_folders(self) -> None:
         """Toggle between the folder listing and the flat list of all keys, keeping the cursor on its key."""

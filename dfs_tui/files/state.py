@@ -20,8 +20,10 @@ from dfs_tui.cluster.events import (
     KeysRestarted,
     KeyStored,
 )
+from dfs_tui.files.folder_entries import FolderEntries
 from dfs_tui.files.key_index import KeySequence, KeyTable
 from dfs_tui.files.target_copies_lookup import TargetCopies
+from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.filter import Filter, Ordering
 
 COLUMNS = ("key", "size", "copies", "age")
@@ -38,6 +40,15 @@ def parent_of(key: str) -> str:
     """Return the parent folder of a key or folder, with a trailing slash, or "" at the top level."""
     folder, slash, _ = key.rstrip("/").rpartition("/")
     return folder + slash
+
+
+def describe_rows(rows: Sequence[str]) -> str:
+    """Return up to two files or folders by name, and more by their number, such as "1 folder and 2 files"."""
+    if len(rows) <= 2:
+        return " and ".join(rows)
+    folders = sum(row.endswith("/") for row in rows)
+    counts = ((folders, "folder"), (len(rows) - folders, "file"))
+    return " and ".join(fmt.plural(count, noun) for count, noun in counts if count)
 
 
 class Order(Ordering, frozen=True):
@@ -137,6 +148,7 @@ class KeyIndex:
 
     def __init__(self) -> None:
         self.entries = KeyTable()
+        self.folders = FolderEntries()
         self.visible: Sequence[str] = ()
         self.filter = Filter()
         self.order = Order()
@@ -184,7 +196,7 @@ class KeyIndex:
     def apply(self, events: Iterable[KeyEvent], wall_s: float) -> bool:
         """Apply `events` and return whether the screen may need a redraw. Call `refresh` before reading `visible`."""
         changed = False
-        for event in events:
+        for event in map(self.folders.extract, events):
             changed = True
             match event:
                 case KeysRestarted():
@@ -368,6 +380,12 @@ class KeyIndex:
             return False
         self._needs_filter = True
         return True
+
+    def has(self, row: str) -> bool:
+        """Return whether the file `row` exists, or the folder if `row` ends in a slash."""
+        if row.endswith("/"):
+            return bool(self.entries.below(row)) or row in self.folders
+        return row in self.entries
 
     def below(self, folder: str) -> list[str]:
         """Return the sorted keys below `folder`, which ends in a slash, or all keys if `folder` is ""."""

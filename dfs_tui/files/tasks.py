@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Container, Mapping, Sequence
 from datetime import UTC, datetime
 from functools import partial
 from operator import methodcaller
@@ -12,24 +11,24 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from dfs_core.client import DeletedPage, KeyDetail, KeyEntry, KeyPage, NotFound
+from dfs_core.client import DeletedPage, KeyDetail, KeyEntry, KeyPage
 from dfs_core.client.change_preview_text import change_of_copies, disk_usage_notes, no_files_note, verification_summary
-from dfs_core.client.filename_key_mapping import FOLDER_PART, is_folder_key
-from dfs_core.client.folders.folder_transfer import copies_notices, numbers_of_copies
+from dfs_core.client.filename_key_mapping import FOLDER_PART, folder_key, is_folder_key
 from dfs_core.client.read_scope import confirmed_reads
 from dfs_core.util.format import counted, format_size, shell_word
 from dfs_tui.cluster.events import CopiesChosen, KeyRemoved, KeysListed
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import NoResponse, SourceError, fetch_folder_copies
-from dfs_tui.files.state import PastListing
-from dfs_tui.files.undo import CONCURRENCY, COPY_TIMEOUT_S, Group, folder_transfers, made, removed, run_for_each
+from dfs_tui.files.move_task import MovePlan, MoveTask
+from dfs_tui.files.state import PastListing, describe_rows
+from dfs_tui.files.undo import CONCURRENCY, current_entry, made, removed, run_for_each
 from dfs_tui.files.version_list_and_diff import TEXT_BYTES_MAX, Comparison, compare
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.shell_commands import operands
 
 if TYPE_CHECKING:
     from dfs_core.client import Client
-    from dfs_tui.app.event_bridge import Bridge, RunningAction
+    from dfs_tui.app.event_bridge import Bridge
     from dfs_tui.files.preview import FilePreview, PieceMissing
 
 MAPPED_CHUNKS_MAX = 4096  # the copies of each chunk are fetched only up to this many chunks; more do not fit the map
@@ -95,9 +94,12 @@ class FileOperations:
 
     async def _inspect(self, key: str, version: int) -> KeyDetail:
         found = await self.bridge.source.call(lambda client: client.stat(key, version))
-        if not 0 < found.entry.chunks <= MAPPED_CHUNKS_MAX:
-            return found
-        return await self.bridge.source.call(lambda client: client.stat(key, version, chunk_list=True))
+        if 0 < found.entry.chunks <= MAPPED_CHUNKS_MAX:
+            found = await self.bridge.source.call(lambda client: client.stat(key, version, chunk_list=True))
+        if any(one.renamed_from for one in found.history):  # the earlier versions are under the file's former names
+            page = await self.bridge.source.call(lambda client: client.page_history(key, follow=True))
+            found = replace(found, history=page.entries)
+        return found
 
     async def load_past(self, past: PastListing) -> str:
         """Load the listing of past or deleted files into `past.keys`. Return an error message, or "" on success."""
@@ -230,16 +232,20 @@ class FileOperations:
         `seen` maps keys to the current versions that the caller already knows; the others are looked up. Undo restores
         these versions.
         """
-        names, one, seen = fmt.names_or_count(keys), len(keys) == 1, {**(seen or {})}
-        again = f":rm {shell_word(keys[0])}" if one else "To repeat it, mark the files in Files (4), then press ctrl+d."
+        named = keys or folders  # empty folders have no keys
+        names, one, seen = describe_rows(named), len(named) == 1, {**(seen or {})}
+        line = f"dfs-core rm {_quoted(keys)}" if keys else f"dfs-core rm -r {_quoted([row[:-1] for row in folders])}"
+        again = (
+            f":rm {shell_word(named[0])}" if one else "To repeat it, mark the files in Files (4), then press ctrl+d."
+        )
         error_prefix = f"{names} {'was' if one else 'were'} not removed"
         with (
             self.bridge.steps.record_changes(f"deletion of {names}") as changes,
-            self.bridge.track_action(f"dfs-core rm {_quoted(keys)}", error_prefix, again) as action,
+            self.bridge.track_action(line, error_prefix, again) as action,
         ):
             wanted = [*keys]
             for folder in folders:
-                found = await self._folder_entries(folder)
+                found = await self.folder_entries(folder)
                 seen |= found
                 wanted += found
             await self._look_up([key for key in wanted if key not in seen], seen)
@@ -262,7 +268,7 @@ class FileOperations:
             gone = sum(not is_folder_key(key) for group in changes for key in group)
             action.outcome = f"{fmt.plural(gone, 'file')} removed"
             action.message = f"{names} {'was' if one else 'were'} already removed"
-            if gone:
+            if gone or (changes and not keys):
                 action.message = f"Removed {names}; z restores {'it' if one else 'them'}"
 
     async def _look_up(self, keys: Sequence[str], seen: dict[str, int]) -> None:
@@ -278,77 +284,35 @@ class FileOperations:
 
         await run_concurrently(as_async(keys), one, CONCURRENCY)
 
-    async def move_or_copy(self, named: Mapping[str, tuple[str, Sequence[str]]], *, moves: bool) -> None:
-        """Move keys and folders as one undoable step, or copy them if `moves` is false.
+    async def move_or_copy(self, plan: MovePlan, *, moves: bool, replaces: Container[str] = ()) -> None:
+        """Move files and folders as one undoable step, or copy them if `moves` is false.
 
-        `named` maps each new name to a pair: the old name, and the keys to move (for a folder, all keys below it).
+        Only the keys in `replaces` may be overwritten.
         """
-        did = f"{'move' if moves else 'copy'} of {fmt.names_or_count([old for old, _ in named.values()])}"
-        folders: list[tuple[str, str]] = []
-        with self.bridge.steps.record_changes(did, folders) as changes:
-            await asyncio.gather(*(self._transfer(new, *old, moves, changes, folders) for new, old in named.items()))
+        await MoveTask(self.bridge, plan, moves=moves, replaces=replaces).run()
 
-    async def _transfer(
-        self, new: str, old: str, keys: Sequence[str], moves: bool, changes: list[Group], folders: list[tuple[str, str]]
-    ) -> None:
-        """Move or copy one key or folder. Append each completed change to `changes`, even if other keys fail.
+    async def create_folder(self, path: str) -> None:
+        """Create the empty folder `path` as an undoable step, by storing its folder entry."""
+        from dfs_core.client.tree import FOLDER_MODE  # imported here for a faster start
 
-        `folders` receives the folders that an undo must move back, as in `Step`.
-        """
-        folder, source = old.endswith("/"), old.rstrip("/")
-        command, did = ("mv", "moved") if moves else ("cp", "copied")
-        arguments = "-r " * folder + operands(source, new)
-        line = f"dfs-core mv {arguments}" if moves else f"dfs-core cp {arguments}"
-        with self.bridge.track_action(
-            line, f"{old} was not {did}", f":{command} {shell_word(old)} to {shell_word(new)}"
-        ) as action:
-            if not new or f"{new}/".startswith(old if folder else f"{old}/") or f"{new}/" == old:
-                raise SourceError("the destination is the same as the source, or inside it")
-            names = [*keys, *(await self._folder_entries(old))] if folder else [old]
-            targets = {name: f"{new}/{name.removeprefix(old)}" if folder else new for name in names}
-            before = after = await self.bridge.source.call(numbers_of_copies)
-            merges = folder and moves and bool(self.bridge.keys.below(f"{new}/"))
-            folders += [(source, new)] * (folder and moves)
-            async with folder_transfers(self.bridge, [(source, new)] * folder, move=moves):
-                await self._transfer_keys(action, targets, changes, f"{old} was {did} to {new}", moves=moves)
-            with suppress(SourceError):  # the files have arrived, even if this query fails
-                after = await self.bridge.source.call(numbers_of_copies)
-            if merges:  # the target has its own files and number, so only the numbers that have moved go back
-                folders.remove((source, new))
-                gone = (path for path in before.keys() - after.keys() if f"{path}/".startswith(old))
-                folders += [(path, new + path.removeprefix(source)) for path in gone]
-            action.outcome = f"{fmt.plural(len(keys), 'file')} {did}"
-            action.message = f"{did.capitalize()} {old} to {new}{'/' * folder}; z undoes it"
-            for notice in copies_notices(before, after, targets, move=moves):
-                action.message, action.level = f"{action.message}; {notice}", Level.WARNING
-
-    async def _transfer_keys(
-        self, action: RunningAction, targets: Mapping[str, str], changes: list[Group], result: str, *, moves: bool
-    ) -> None:
-        """Move or copy each key in `targets` to its new key. `result` describes success, as in "a was moved to b"."""
-        unanswered: dict[str, int] = {}  # keys whose request is unanswered, with the version that a move removes
-
-        async def one(client: Client, name: str) -> None:
-            replaced = await _current(client, targets[name])
-            unanswered[name] = await _current(client, name) if moves else 0
-            stored = await (client.move if moves else client.copy)(name, targets[name])
-            before = unanswered.pop(name)
-            changes.append({name: removed(before)} if moves else {})
-            changes[-1][targets[name]] = made(stored.version, replaced)
-
-        try:
-            did = "moved" if moves else "copied"
-            await run_for_each(self.bridge, action, did, [*targets], one, wait_s=COPY_TIMEOUT_S)
-        except NoResponse:
-            changes += [{name: removed(version)} for name, version in unanswered.items() if version]
-            if unanswered:
-                then = (
-                    "z restores the old key but does not remove the new one" if moves else "z does not remove the copy"
+        key, again = folder_key(path), "z undoes, Z redoes. To create another folder, press f7 in Files (4)."
+        with (
+            self.bridge.steps.record_changes(f"creation of {path}/") as changes,
+            self.bridge.track_action(
+                f"# create the folder {shell_word(path)}", f"{path}/ was not created", again
+            ) as action,
+        ):
+            try:
+                stored = await self.bridge.source.call(
+                    lambda client: client.store(key, b"", mode=FOLDER_MODE, expects=0)
                 )
-                action.error_prefix = f"It is not known whether {result}; {then}"
-            raise
+            except NoResponse:
+                action.error_prefix = f"It is not known whether {path}/ was created"
+                raise
+            changes.append({key: made(stored.version)})
+            action.message = f"Created {path}/; z undoes it"
 
-    async def _folder_entries(self, folder: str, past: PastListing | None = None) -> dict[str, int]:
+    async def folder_entries(self, folder: str, past: PastListing | None = None) -> dict[str, int]:
         """Return the folder entries below `folder`, as a mapping from key to version.
 
         A folder entry is a key that only records a folder's permissions, or that an empty folder exists. With `past`,
@@ -399,7 +363,7 @@ class FileOperations:
             self.bridge.track_action(line, f"The restore of {names} did not complete", again) as action,
         ):
             for folder in folders:
-                wanted |= await self._folder_entries(folder, past)
+                wanted |= await self.folder_entries(folder, past)
             unsafe, last = await self._leave_out(wanted, folders) if past.deleted and folders else ([], set())
             for key in unsafe:
                 del wanted[key]
@@ -473,12 +437,8 @@ async def _folders_after(client: Client, folder: str, after: str, past: PastList
 
 async def _current(client: Client, key: str) -> int:
     """Return the number of the current version of `key`, or 0 if the key does not exist or is deleted."""
-    try:
-        with confirmed_reads():
-            newest = (await client.page_history(key, limit=1)).entries[0]
-    except NotFound:
-        return 0
-    return 0 if newest.removed else newest.version
+    entry = await current_entry(client, key)
+    return entry.version if entry else 0
 
 
 async def _remove(client: Client, keys: Sequence[str]) -> Sequence[str]:

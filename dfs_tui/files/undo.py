@@ -202,6 +202,16 @@ class Reversal:
                     group[key] = change._replace(now=self.copied.get((key, change.now), change.now))
 
 
+async def current_entry(client: Client, key: str) -> KeyEntry | None:
+    """Return the current version of `key`, or None if the key does not exist or is deleted."""
+    try:
+        with confirmed_reads():
+            newest = (await client.page_history(key, limit=1)).entries[0]
+    except NotFound:
+        return None
+    return None if newest.removed else newest
+
+
 async def _history(client: Client, key: str, down_to: int) -> list[KeyEntry]:
     """Return the versions of `key`, newest first, going back until one is older than the version `down_to`.
 

@@ -1,29 +1,35 @@
-"""The Files view (tab 4): a folder listing or a flat list of all keys, and the details of the key under the cursor."""
+"""The Files view (tab 4): the parent folder, the open folder or a flat list, and a preview of the selected row."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import TYPE_CHECKING, ClassVar
 
+from textual import events
 from textual.binding import Binding, BindingType
 
 from dfs_tui.cluster.pane_base import Pane
 from dfs_tui.cluster.state import Connection
-from dfs_tui.files.folder_listing import FOLDER_COLUMNS, PARENT, folder_cells, folder_detail
-from dfs_tui.files.render import KEY_COLUMNS, key_cells, key_detail, keys_empty
-from dfs_tui.files.state import KeyIndex
+from dfs_tui.files.detail import key_detail, key_preview, stacked
+from dfs_tui.files.folder_listing import FOLDER_COLUMNS, PARENT, folder_cells, folder_summary
+from dfs_tui.files.render import KEY_COLUMNS, key_cells, keys_empty
+from dfs_tui.files.side_columns import ParentColumn, ShortListingCache, content_lines
+from dfs_tui.files.state import KeyIndex, leaf_of
 from dfs_tui.widgets import format as fmt
-from dfs_tui.widgets.cells import Cell, Row, cell
+from dfs_tui.widgets.cells import Cell, Column, Row, cell, text_of
 from dfs_tui.widgets.input_events import ActionRequested
 from dfs_tui.widgets.row_marks import Marks
 from dfs_tui.widgets.table import VirtualTable
-from dfs_tui.widgets.text_lines import Lines
+from dfs_tui.widgets.text_lines import BoxTitles, Lines
 
 if TYPE_CHECKING:
+    from dfs_tui.app.dashboard import DfsApp
     from dfs_tui.app.view_model import ViewModel
     from dfs_tui.local_pane.view import LocalTable
 
 
+THREE_COLUMNS_WIDTH = 120
 _NO_SELECTION = (cell("Details of the selected file appear here.", "dim"),)
 
 
@@ -64,6 +70,7 @@ class KeysPane(Pane):
     view = "keys"
     from_catalog = True
     table: KeysTable
+    app: DfsApp
 
     def __init__(self) -> None:
         super().__init__(KeysTable("keys", KEY_COLUMNS, sorts="app"), Lines("key-detail", classes="panel"))
@@ -71,6 +78,25 @@ class KeysPane(Pane):
         self.local_table: LocalTable | None = None
         self._marked_cache_key: tuple[int, frozenset[str]] = (-1, frozenset())  # cache key of `_marked_bytes`
         self._marked_bytes = 0
+        self.parent_column = ParentColumn()
+        self.boxes.insert(0, self.parent_column)
+        self._previewed_folder = ShortListingCache()
+        self._awaited = ("", 0.0)  # a row to select once it is listed, and when the last key was pressed
+
+    @property
+    def is_expanded(self) -> bool:
+        """Whether the user has enlarged the detail box, which then shows all details of a file before its content."""
+        return self.app.views.detail_size > 0
+
+    def boxes_with_node_data(self) -> tuple[Sequence[BoxTitles], Sequence[BoxTitles]]:
+        return (self.table,), (self.detail,)
+
+    def select_when_listed(self, row: str) -> None:
+        """Move the cursor to `row` as soon as the list has it, unless the user presses a key before that."""
+        self._awaited = row, self.app.key_at
+
+    def on_resize(self, event: events.Resize) -> None:
+        self.set_class(event.size.width >= THREE_COLUMNS_WIDTH, "-three-columns")
 
     def main_table(self) -> VirtualTable:
         """Return the table of local files if it is shown and has the focus, otherwise the table of keys."""
@@ -89,30 +115,40 @@ class KeysPane(Pane):
         wanted = folders.target_copies = view_model.wanted
         stale = view_model.view.connection is not Connection.LIVE
         one_folder = folders.is_shown(index)
-        rows = folders.rows(index) if one_folder else index.visible
+        rows = folders.rows(index) if one_folder else folders.flat_rows(index)
+        self.set_class(not one_folder, "-flat")
         self.table.marked = view_model.marks
-        columns = FOLDER_COLUMNS if one_folder else KEY_COLUMNS
+        order = folders.order_of(index)
+        columns = _keeping(FOLDER_COLUMNS if one_folder else KEY_COLUMNS, order.column)
         local_table = self.local_table if self.local_table is not None and self.local_table.display else None
         self.table.set_columns(local_table.cluster_columns(columns) if local_table is not None else columns)
-        wide = self.table.column_width("key")
+        wide, bar = self.table.column_width("key"), self.table.column_width("share")
 
         def cells(row: str) -> Row:
             if one_folder:
-                found = folder_cells(row, folders, view_model.wall_s, view_model.glyphs, stale=stale, width=wide)
+                found = folder_cells(
+                    row, folders, view_model.wall_s, view_model.glyphs, stale=stale, width=wide, bar_width=bar
+                )
             else:
                 found = key_cells(
                     index.entries[row], wanted.of(row), view_model.wall_s, view_model.glyphs, stale=stale, width=wide
                 )
             if view_model.past is not None and view_model.past.deleted:  # their copies are not counted
                 found = {**found, "copies": ()}
+            if row in view_model.cut and view_model.past is None:
+                found = {**found, "key": cell(text_of(found["key"]), "dim"), "size": cell("cut", "accent")}
             return found if local_table is None else {**found, **local_table.cluster_cells(row)}
 
-        order = folders.order_of(index)
         self.table.ordering = order.shown
         self.table.set_title(
             self._heading(view_model, one_folder=one_folder), self._subtitle(view_model, one_folder=one_folder)
         )
         self.table.set_rows(rows, cells, empty=keys_empty(view_model))
+        awaited, key_at = self._awaited
+        if awaited and (key_at != self.app.key_at or (index.has(awaited) and self.table.select(awaited))):
+            self._awaited = "", 0.0
+        if self.parent_column.display:
+            self.parent_column.show(index, folders.path)
         if local_table is not None:
             local_table.show(view_model)
         self.show_detail(view_model)
@@ -121,21 +157,28 @@ class KeysPane(Pane):
         """Fill the detail box for the row under the cursor, unless the box is hidden."""
         if not self.detail.display or not self.detail.size.width:
             return
-        lines = self._detail(view_model, self.table.cursor_id, *self.detail.size)
-        self.detail.set_title("Detail" if lines else "")
+        row, width = self.table.cursor_id, self.detail.size.width
+        lines = self._detail(view_model, row, *self.detail.size)
+        name = fmt.printable(leaf_of(row)) + "/" * row.endswith("/") if lines else ""
+        preview = view_model.preview if row in view_model.listed.entries and not self.is_expanded else None
+        self.detail.set_title(
+            "Details" if lines and self.is_expanded else fmt.clip_middle(name, width - 4, view_model.glyphs.ellipsis),
+            "" if preview is None or isinstance(preview, str) else preview.what,
+        )
         self.detail.set_lines(lines or _NO_SELECTION)
 
-    @staticmethod
-    def _detail(view_model: ViewModel, row: str, width: int, height: int) -> list[Cell]:
-        entry = view_model.listed.entries.get(row)
-        if entry is not None:
-            return key_detail(entry, view_model, width, height)
-        if row not in view_model.folders.totals:
+    def _detail(self, view_model: ViewModel, row: str, width: int, height: int) -> list[Cell]:
+        index, glyphs = view_model.listed, view_model.glyphs
+        if (entry := index.entries.get(row)) is not None:
+            return (key_detail if self.is_expanded else key_preview)(entry, view_model, width, height)
+        if not row.endswith("/") or not index.has(row):
             return []
+        stale = view_model.view.connection is not Connection.LIVE
         changeable = view_model.changeable and view_model.past is None
-        return folder_detail(
-            row, view_model.folders, view_model.wall_s, width, view_model.glyphs, changeable=changeable
-        )
+        summary = folder_summary(row, view_model.folders, glyphs, stale=stale, changeable=changeable)
+        listing = self._previewed_folder.get(index, row)
+        content = content_lines(listing, index, width, height - len(summary) - 1, glyphs)
+        return stacked(content, summary, width, height, glyphs)
 
     def keys_of(self, rows: Sequence[str], index: KeyIndex) -> list[str]:
         """Return the keys that the table `rows` represent, without duplicates. A folder row represents all keys below
@@ -161,12 +204,15 @@ class KeysPane(Pane):
         marked = (
             f"{dot}{fmt.count(len(marks))} marked{dot}{fmt.size(self._marked_size(index, marks))}" if len(marks) else ""
         )
+        if view_model.cut:
+            marked += f"{dot}{fmt.count(len(view_model.cut))} cut: p pastes"
         if marks.anchor:
             marked += f"{dot}range: v ends it"
         if index.filter:
             text = fmt.clip(fmt.printable(index.filter.text), 40, view_model.glyphs.ellipsis)
+            jump = f"{dot}J opens its folder" if index.visible and not marked else ""
             unknown = f"{dot}{fmt.count(len(index.unlocated))} unknown" if index.unlocated else ""
-            return f"{fmt.count(len(index.visible))} of {total}{dot}/{text}{unknown}{marked}"
+            return f"{fmt.count(len(index.visible))} of {total}{dot}/{text}{unknown}{marked}{jump}"
         if index.loading and index.entries:
             return f"loading, {total} so far{marked}"
         if not index.entries:
@@ -178,9 +224,15 @@ class KeysPane(Pane):
 
     def _marked_size(self, index: KeyIndex, marks: Marks) -> int:
         """Return the total size of the marked files. The result is cached, because many keys may be marked."""
-        if self._marked_cache_key != (index.changes, marks.marked):
-            marks.marked = frozenset(row for row in marks.marked if row in index.entries or row.endswith("/"))
-            self._marked_cache_key = index.changes, marks.marked
-            keys = self.keys_of(list(marks.marked), index)
+        if self._marked_cache_key != (index.key_changes, marks.marked):
+            rows = [row for row in sorted(marks.marked) if index.has(row)]  # lookups in order are much faster
+            marks.marked = frozenset(rows)
+            self._marked_cache_key = index.key_changes, marks.marked
+            keys = self.keys_of(rows, index)
             self._marked_bytes = sum(index.entries[key].size for key in keys)
         return self._marked_bytes
+
+
+def _keeping(columns: Sequence[Column], name: str) -> list[Column]:
+    """Return `columns`, changed so that a narrow table hides the column `name` last."""
+    return [replace(each, priority=min(each.priority, 1)) if each.name == name else each for each in columns]

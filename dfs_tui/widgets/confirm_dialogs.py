@@ -79,16 +79,18 @@ class AskDialog(Dialog[Result]):
         field: Input | None = None,
         danger: bool = False,
         invalid_message: str = "",
+        cursor: int | None = None,
     ) -> None:
         """Create a dialog that prompts for one line of text.
 
         `parse` converts the typed text to the dialog's result, or returns None if the text is not valid. `preview`
         returns the lines to show below the field for the typed text. `invalid_message` is shown if the user presses
-        enter on invalid text; leave it empty if the preview already explains the problem.
+        enter on invalid text; leave it empty if the preview already explains the problem. `cursor` is the initial
+        position in the field, by default its end.
         """
         super().__init__(glyphs)
         self.heading, self._danger, self._invalid_message = title, danger, invalid_message
-        self._parse, self._preview = parse, preview
+        self._parse, self._preview, self._cursor = parse, preview, cursor
         self.input_field = field or Field(id="answer", compact=True, select_on_focus=False)
         self._above, self._below = [Prose("answer-above", above)] if above else [], Prose("answer-below")
         self._row = self.field(label, self.input_field) if label else self.input_field
@@ -98,7 +100,7 @@ class AskDialog(Dialog[Result]):
 
     def on_mount(self) -> None:
         self.input_field.focus()
-        self.input_field.cursor_position = len(self.input_field.value)
+        self.input_field.cursor_position = len(self.input_field.value) if self._cursor is None else self._cursor
         self.update_preview()
 
     def on_input_changed(self, event: Input.Changed) -> None:
@@ -121,6 +123,38 @@ def ask_text(title: str, prompt: str, glyphs: Glyphs) -> AskDialog[str]:
     """Return a dialog that prompts for arbitrary text."""
     buttons = Dialog.buttons([("enter", "Continue"), ("esc", "Cancel")])
     return AskDialog(title, "", str, lambda _: [buttons], glyphs, above=[prompt])
+
+
+def ask_file_name(
+    title: str,
+    name: str,
+    folder: str,
+    problem: Callable[[str], str],
+    glyphs: Glyphs,
+    *,
+    verb: str = "Rename",
+    has_extension: bool = False,
+) -> AskDialog[str]:
+    """Return a dialog that prompts for the name of a file or folder in `folder`, starting with `name`.
+
+    `problem` returns why a name cannot be used, or "". With `has_extension`, the cursor starts before the extension.
+    """
+
+    def trimmed(typed: str) -> str:
+        return typed if typed == name else typed.strip().removesuffix("/")
+
+    def parse(typed: str) -> str | None:
+        return trimmed(typed) if trimmed(typed) and not problem(trimmed(typed)) else None
+
+    def preview(typed: str) -> Sequence[Cell]:
+        why_not = problem(trimmed(typed)) if trimmed(typed) else ""
+        where = cell(f"in {fmt.clip_middle(fmt.printable(folder or '/'), 64, glyphs.ellipsis)}", "dim")
+        buttons = Dialog.buttons([("enter", verb), ("esc", "Cancel")])
+        return [cell(fmt.printable(why_not), "warn") if why_not else where, (), buttons]
+
+    field = Field(name, id="answer", compact=True, select_on_focus=False)
+    stem = name.rpartition(".")[0].removesuffix(".tar") if has_extension else ""
+    return AskDialog(title, "", parse, preview, glyphs, field=field, cursor=len(stem) or None)
 
 
 def ask_name(name: str, text: Sequence[str | Cell], glyphs: Glyphs, *, verb: str = "Remove") -> AskDialog[str]:

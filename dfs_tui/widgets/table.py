@@ -112,6 +112,7 @@ class VirtualTable(LazyStyles, CachedScrollView, BoxTitles):  # type: ignore[mis
         Binding("G,end", "edge(1)", show=False),
         Binding("ctrl+f,pagedown", "page(1)", show=False),
         Binding("ctrl+b,pageup", "page(-1)", show=False),
+        Binding("ctrl+u", "page(-0.5)", show=False),
         Binding("enter", "choose", show=False),
         Binding("right", "app.focus_next", show=False),
         Binding("left", "app.focus_previous", show=False),
@@ -329,8 +330,8 @@ class VirtualTable(LazyStyles, CachedScrollView, BoxTitles):  # type: ignore[mis
     def action_move(self, rows: int) -> None:
         self._move_cursor_to(self._row + rows)
 
-    def action_page(self, pages: int) -> None:
-        self._move_cursor_to(self._row + pages * max(self.size.height - 2, 1))
+    def action_page(self, pages: float) -> None:
+        self._move_cursor_to(self._row + int(pages * max(self.size.height - 2, 1)))
 
     def action_edge(self, end: int) -> None:
         self._move_cursor_to(len(self.ids) - 1 if end else 0)

@@ -14,12 +14,13 @@ from dfs_core.cli.options import KEY, WholeNumber, node_options
 from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.run import NodeSelector, exit_code_of_all, with_client
 from dfs_core.cli.terminal import out, printable, say
-from dfs_core.client import Client, DfsError, FileStored, KeyEntry, NotFound, Problem, Refused, VersionChanged
+from dfs_core.client import Client, DfsError, FileStored, KeyEntry, NotFound, Problem, Refused
 from dfs_core.client.connection import is_node_unreachable
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.folders.batch_listing_and_hashing import PER_FILE_ERRORS, as_async, pages, run_concurrently
 from dfs_core.client.folders.folder_transfer import (
     copies_notices,
+    move_unless_newer,
     numbers_of_copies,
     target_keys,
     transfer_folder,
@@ -158,23 +159,6 @@ def _say_overwritten(keys: Sequence[str], *, move: bool) -> None:
         say("to get both files back, first move KEY back to its old name, then restore its older version")
 
 
-async def _move_unless_newer(
-    client: Client, source: str, target: str, existing: KeyEntry | None, began_ms: int
-) -> FileStored:
-    """Move one file of an interrupted folder move. `existing` is the file that was listed at `target`.
-
-    Raises Refused if a file was stored at `target` after the folder move began, at `began_ms`.
-    """
-    if existing is None or existing.stored_ms < began_ms:
-        with contextlib.suppress(VersionChanged):
-            return await client.move(source, target, expects=existing.version if existing else 0)
-    problem = f"not moved, because {target} was stored after the move began"
-    newest = (await client.page_history(target, limit=1, follow=True)).entries[0]
-    if newest.renamed_from == source:
-        problem = f"{source} was not moved: it is a new file, stored after the earlier one had moved to {target}"
-    raise Refused("newer", f"{problem}; both files are unchanged, so remove or rename one of them")
-
-
 async def _transfer_folder(
     client: Client, keys: Sequence[str], transfer: Transfer, old: str, new: str, *, move: bool
 ) -> int:
@@ -191,7 +175,7 @@ async def _transfer_folder(
     async def one(key: str) -> None:
         try:
             if resumed and not is_folder_key(key):
-                moving = _move_unless_newer(client, key, targets[key], existing.get(targets[key]), resumed.started_ms)
+                moving = move_unless_newer(client, key, targets[key], existing.get(targets[key]), resumed.started_ms)
             else:
                 moving = transfer(key, targets[key])
             await with_wait_notice(client, moving)

@@ -19,14 +19,14 @@ from dfs_core.advice import KEEP_COPIES, with_advice
 from dfs_core.client.connection import is_node_unreachable, with_reconnect
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.read_scope import confirmed_reads
-from dfs_core.errors import DfsError, PeerTooOld
+from dfs_core.errors import DfsError, PeerTooOld, Refused, VersionChanged
 from dfs_core.model.folder_move import check_folders, copies_at
 from dfs_core.model.ids import check_key, normal_forms
 from dfs_core.util.format import counted, shell_word
 
 if TYPE_CHECKING:
     from dfs_core.client.client import Client
-    from dfs_core.encoding.control_messages import UnfinishedMove
+    from dfs_core.encoding.control_messages import FileStored, KeyEntry, UnfinishedMove
 
 _FORGET_TIMEOUT_S = 5.0  # the move may have failed because the node does not respond
 
@@ -79,6 +79,23 @@ async def unfinished_move(client: Client, source: str, target: str) -> Unfinishe
     sources, targets = normal_forms(source), normal_forms(target)
     moves = (await client.status()).unfinished_moves
     return next((one for one in moves if one.source in sources and one.target in targets), None)
+
+
+async def move_unless_newer(
+    client: Client, source: str, target: str, existing: KeyEntry | None, began_ms: int
+) -> FileStored:
+    """Move one file of an interrupted folder move. `existing` is the file that was listed at `target`.
+
+    Raises Refused if a file was stored at `target` after the folder move began, at `began_ms`.
+    """
+    if existing is None or existing.stored_ms < began_ms:
+        with contextlib.suppress(VersionChanged):
+            return await client.move(source, target, expects=existing.version if existing else 0)
+    problem = f"not moved, because {target} was stored after the move began"
+    newest = (await client.page_history(target, limit=1, follow=True)).entries[0]
+    if newest.renamed_from == source:
+        problem = f"{source} was not moved: it is a new file, stored after the earlier one had moved to {target}"
+    raise Refused("newer", f"{problem}; both files are unchanged, so remove or rename one of them")
 
 
 async def _forget_if_nothing_moved(client: Client, source: str, target: str) -> None:

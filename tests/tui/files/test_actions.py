@@ -399,7 +399,7 @@ async def test_keys_with_the_same_name_are_not_moved_over_each_other():
         await drive.press("4")
         await drive.until(lambda: "b/same" in drive.app.bridge.keys.entries)
         drive.app.bridge.marks.mark(["a/same", "b/same"])
-        drive.app.keys.move_or_copy("c/", moves=True)
+        drive.app.organize.move_or_copy("c/", moves=True)
         assert "Some selected files have the same name" in drive.message
         drive.app.folders.open("a/")
         drive.app.bridge.marks.reset()

@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from dfs_core.client import KeyEntry
 from dfs_tui.cluster.events import KeyRemoved, KeyStored
 from dfs_tui.files import folder_listing
-from dfs_tui.files.folder_listing import FOLDER_SORTS, PARENT, FolderList, folder_cells, folder_detail
+from dfs_tui.files.folder_listing import FOLDER_SORTS, PARENT, FolderList, folder_cells, folder_summary
 from dfs_tui.files.state import KeyIndex, Order
 from dfs_tui.files.target_copies_lookup import TargetCopies
 from dfs_tui.widgets import filter as filters
@@ -18,6 +18,10 @@ from tests.tui.worlds import WALL_S, index_of
 
 def entry(key: str, size: int = 10, copies: int = 3, age_s: float = 60.0) -> KeyEntry:
     return entry_of(key, 1, size, WALL_S - age_s, copies)
+
+
+def summary(row, folders):
+    return folder_summary(row, folders, ASCII, stale=False, changeable=True)
 
 
 def made() -> tuple[FolderList, KeyIndex]:
@@ -83,7 +87,7 @@ def test_a_row_shows_the_name_in_the_folder_and_the_detail_says_what_is_in_it():
     row = folder_cells("a/y/", folders, WALL_S, ASCII, stale=False, width=20)
     assert [text_of(row[name]) for name in ("key", "size", "keys", "age")] == ["y/", "101 B", "2", "9 s"]
     assert text_of(folder_cells(PARENT, folders, WALL_S, ASCII, stale=False)["key"]) == "../"
-    said = "\n".join(text_of(line) for line in folder_detail("a/y/", folders, WALL_S, 40, ASCII))
+    said = "\n".join(text_of(line) for line in summary("a/y/", folders))
     assert "95% of a/" in said
     assert "enter opens it" in said
 
@@ -102,12 +106,12 @@ def test_copies_are_compared_with_the_target_of_the_nearest_folder():
     assert shown(a=2, a_y_1=3)["a/"] == "##.", "a single file"
     assert shown(a0=1) == {"a/": "##.", "a0": "#+2", "b/": "###"}
     folders.target_copies = TargetCopies(3, {"a": 2})
-    said = ["".join(map(text_of, folder_detail(row, folders, WALL_S, 40, ASCII))) for row in ("a/", "b/")]
+    said = ["".join(map(text_of, summary(row, folders))) for row in ("a/", "b/")]
     assert "target  2  set here" in said[0]
     assert "target  3  cluster setting" in said[1]
     folders.path = "a/"
     folders.rows(index)
-    assert "target  2  from a/" in "".join(map(text_of, folder_detail("a/y/", folders, WALL_S, 40, ASCII)))
+    assert "target  2  from a/" in "".join(map(text_of, summary("a/y/", folders)))
 
 
 @pytest.mark.parametrize("order", [Order(), Order("key", reverse=True), Order("size"), Order("age", reverse=True)])

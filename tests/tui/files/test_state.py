@@ -10,8 +10,9 @@ from dfs_core.client import KeyDetail, KeyEntry
 from dfs_tui.app.view_model import ViewModel
 from dfs_tui.cluster.events import KeyEvent, KeyRemoved, KeysListed, KeysRestarted, KeyStored
 from dfs_tui.files import state
+from dfs_tui.files.detail import chunk_map, key_detail
 from dfs_tui.files.preview import FilePreview
-from dfs_tui.files.render import chunk_map, key_cells, key_detail
+from dfs_tui.files.render import key_cells
 from dfs_tui.files.state import COLUMNS, KeyIndex, KeyLocations, Order
 from dfs_tui.widgets import filter as filters
 from dfs_tui.widgets.cells import ASCII, cell, text_of

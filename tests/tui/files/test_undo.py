@@ -98,10 +98,10 @@ async def test_all_steps_on_the_same_names_are_undone_and_redone(bridge, source)
     for change in (
         bridge.files.move_or_copy({"b": ("a", ["a"])}, moves=True),
         bridge.files.move_or_copy({"c": ("b", ["b"])}, moves=True),
-        bridge.files.move_or_copy({"t": ("c", ["c"])}, moves=False),
-        bridge.files.move_or_copy({"t": ("z", ["z"])}, moves=False),
+        bridge.files.move_or_copy({"t": ("c", ["c"])}, moves=False, replaces=["t"]),
+        bridge.files.move_or_copy({"t": ("z", ["z"])}, moves=False, replaces=["t"]),
         bridge.files.remove(["t"]),
-        bridge.files.move_or_copy({"t": ("z", ["z"])}, moves=True),
+        bridge.files.move_or_copy({"t": ("z", ["z"])}, moves=True, replaces=["t"]),
         bridge.files.restore("t", source.cluster.past.of("t")[-1].version),
         bridge.files.remove(["c", "t"]),
     ):
@@ -207,7 +207,7 @@ async def test_an_undo_brings_back_no_older_version_if_the_right_one_is_no_longe
     put(source, k=1, other=3)
     put(source, k=2)
     if did == "copied":
-        await bridge.files.move_or_copy({"k": ("other", ["other"])}, moves=False)
+        await bridge.files.move_or_copy({"k": ("other", ["other"])}, moves=False, replaces=["k"])
     elif did == "restored":
         await bridge.files.restore("k", source.cluster.past.of("k")[-1].version)
     else:
@@ -332,7 +332,7 @@ async def test_an_undo_or_redo_that_failed_can_be_tried_again(did, bridge, sourc
 @pytest.mark.parametrize("target", ["new", "taken"])
 async def test_a_moved_file_has_a_name_at_any_moment_of_an_undo(target, bridge, source, monkeypatch):
     put(source, moved=11, taken=22)
-    await bridge.files.move_or_copy({target: ("moved", ["moved"])}, moves=True)
+    await bridge.files.move_or_copy({target: ("moved", ["moved"])}, moves=True, replaces=[target])
     seen = []
     for name in ("compose", "mark_removed", "move"):
         act = getattr(GeneratedClient, name)

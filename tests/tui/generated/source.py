@@ -24,6 +24,7 @@ from dfs_tui.files.target_copies_lookup import TargetCopies
 from dfs_tui.transfers.progress import FolderDownloadTracker, UploadTracker
 from tests.tui.generated.cluster import TOO_FEW, content, held, preview, proposal
 from tests.tui.generated.content import CHUNK_BYTES, COPIES, GATEWAY
+from tests.tui.values import status_of
 
 WORDS = " ".join(["demod", "emode", "modem", "odemo"] * 2)
 SHEET = "\n  ".join(["dfs recovery sheet of cluster demo, epoch 1", "dfsr1-", *[WORDS] * 4])
@@ -301,11 +302,15 @@ class GeneratedClient:
         made = self._cluster.restore(parts.key, parts.version)
         return with_defaults(api.FileStored, key=key, version=made)
 
-    async def copy(self, source, target):
+    async def copy(self, source, target, *, expects=-1):
+        self._expect(target, expects)
         found = self._found(source)
         return with_defaults(
             api.FileStored, key=target, version=self._cluster.hold(target, found.size, found.stored_by)
         )
+
+    async def status(self):
+        return status_of(node="")
 
     async def prepare_folder_copy(self, source, target, **_):
         """Do nothing: a generated cluster has no limit on space, and keeps no record of folder moves."""

@@ -1,0 +1,226 @@
+"""Actions of the Files view that give files new places: rename, move, copy, cut and paste, and create folders.
+
+`_begin` checks every move or copy against the list, and asks the user before anything is replaced.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from dfs_core.client import InvalidInput
+from dfs_core.client.filename_key_mapping import FOLDER_PART, check_key, folder_key
+from dfs_core.util.format import shell_word
+from dfs_tui.cluster.controller_base import Controller
+from dfs_tui.cluster.shared_value_types import Level
+from dfs_tui.files.move_task import MovePlan, target_of
+from dfs_tui.files.state import describe_rows, leaf_of, parent_of
+from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.confirm_dialogs import ask_file_name
+
+
+class OrganizeActions(Controller):
+    """The controller that renames, moves and copies the selected files and folders, and creates folders."""
+
+    def _selection(self, verb: str) -> list[str]:
+        """Return the selected rows if they can be changed. Otherwise show why not, and return an empty list."""
+        rows = self.app.keys.outermost_rows()
+        if self.app.keys.refuse_past():
+            return []
+        if not rows:
+            self.show_message(f"There is no file to {verb}.", Level.WARNING)
+        return rows
+
+    def _open_folder(self) -> str | None:
+        """Return the folder that receives new entries. If there is none, show why and return None."""
+        if self.app.keys.refuse_past():
+            return None
+        if not self.bridge.folders.is_shown(self.bridge.keys):
+            self.show_message("This list shows all folders: press J to open the folder of a file.", Level.WARNING)
+            return None
+        return self.bridge.folders.path
+
+    # -- names
+
+    def do_new_name(self) -> None:
+        rows = self._selection("rename")
+        if len(rows) > 1:
+            self.show_message("Rename works on one file or folder; esc clears the marks.", Level.WARNING)
+        elif rows:
+            (row,), folder = rows, parent_of(rows[0])
+            dialog = ask_file_name(
+                "Rename",
+                leaf_of(row),
+                folder,
+                lambda name: _invalid_name(folder, name) or self._name_clash(row, folder + name),
+                self.glyphs,
+                has_extension=not row.endswith("/"),
+            )
+            self.ask(dialog, lambda name: name == leaf_of(row) or self._begin({folder + name: row}, moves=True))
+
+    def do_new_folder(self) -> None:
+        if (folder := self._open_folder()) is None:
+            return
+
+        def problem(name: str) -> str:
+            index, path = self.bridge.keys, folder + name
+            is_taken = index.has(path) or index.has(f"{path}/")
+            return _invalid_name(folder, name) or (f"{name} exists already." if is_taken else "")
+
+        def create(name: str) -> None:
+            self.run(self.bridge.files.create_folder(folder + name), "mkdir")
+            self.app.keys.pane.select_when_listed(f"{folder}{name}/")
+
+        self.ask(ask_file_name("New folder", "", folder, problem, self.glyphs, verb="Create"), create)
+
+    # -- cut and paste
+
+    def do_cut(self) -> None:
+        if not (rows := self._selection("cut")):
+            return
+        if self.bridge.cut == frozenset(rows):
+            self.bridge.cut = frozenset()
+            self.show_message("Nothing is cut any more.")
+        else:
+            self.bridge.cut = frozenset(rows)
+            self.show_message(f"Cut {describe_rows(rows)}: open another folder, then press p to paste.")
+        self.app.lists.unmark()
+
+    def do_paste(self) -> None:
+        if (folder := self._open_folder()) is None:
+            return
+        rows = [row for row in sorted(self.bridge.cut) if self.bridge.keys.has(row)]
+        moving = [row for row in rows if parent_of(row) != folder]
+        if moving:
+            self._begin_into(folder, moving, moves=True)
+        elif rows:
+            self.show_message("What you have cut is in this folder already.", Level.WARNING)
+        else:
+            self.bridge.cut = frozenset()
+            self.show_message("There is nothing to paste: X cuts files and folders.", Level.WARNING)
+
+    # -- the commands `mv` and `cp`
+
+    def do_rename(self) -> None:
+        self._prefill_command("mv")
+
+    def do_duplicate(self) -> None:
+        self._prefill_command("cp")
+
+    def _prefill_command(self, command: str) -> None:
+        """Open the command line, prefilled with a `mv` or `cp` command for the selected rows.
+
+        The proposed destination is the current name of a single row, or the parent folder if several rows are selected.
+        """
+        rows = self._selection("move or copy")
+        if len(rows) == 1:
+            name = shell_word(rows[0])
+            self.app.commands.begin(f"{command} {name} to {name}")
+        elif rows:
+            self.app.commands.begin(f"{command} to {shell_word(parent_of(rows[0]) or '/')}")
+
+    def move_or_copy(self, target: str, *, moves: bool) -> None:
+        """Move the selected files and folders to `target`, or copy them if `moves` is false.
+
+        A single folder takes the name `target`. Anything else goes into `target` if that is a folder or ends in a slash.
+        """
+        if not (rows := self._selection("move or copy")):
+            return
+        name = target.strip("/")
+        if len(rows) == 1 and rows[0].endswith("/") and name:
+            self._begin({name: rows[0]}, moves=moves)
+        elif target.endswith("/") or self.bridge.keys.has(f"{name}/"):
+            self._begin_into(f"{name}/".lstrip("/"), rows, moves=moves)
+        elif len(rows) == 1:
+            self._begin({name: rows[0]}, moves=moves)
+        else:
+            self.show_message(
+                "For several files, the destination must be a folder: end it with a slash.", Level.WARNING
+            )
+
+    def finish_move(self, source: str, target: str) -> bool:
+        """Finish the interrupted move of the folder `source` to `target`. Returns False if there is no such move.
+
+        The folder need not exist any more, because a move can be interrupted after its last file.
+        """
+        row = f"{source.strip('/')}/"
+        for new in (target.strip("/"), f"{target.strip('/')}/{leaf_of(row)}".lstrip("/")):
+            if self._interrupted_ms(row, new):
+                self._begin({new: row}, moves=True)
+                return True
+        return False
+
+    def _interrupted_ms(self, row: str, new: str) -> int:
+        """Return when the unfinished move of the folder `row` to `new` began, or 0 if the nodes report none."""
+        newest = self.bridge.view.freshest
+        moves = newest.report.unfinished_moves if newest is not None else ()
+        return next((move.started_ms for move in moves if (f"{move.source}/", move.target) == (row, new)), 0)
+
+    # -- checks and questions
+
+    def _name_clash(self, row: str, new: str) -> str:
+        """Return a message if giving `row` the name `new` would put a file and a folder of one name side by side."""
+        is_folder = row.endswith("/")
+        if new != row.rstrip("/") and self.bridge.keys.has(new if is_folder else f"{new}/"):
+            return f"There is a {'file' if is_folder else 'folder'} named {leaf_of(new)} already."
+        return ""
+
+    def _begin_into(self, folder: str, rows: Sequence[str], *, moves: bool) -> None:
+        named = {folder + leaf_of(row): row for row in rows}
+        if len(named) < len(rows):
+            self.show_message("Some selected files have the same name and would overwrite each other.", Level.WARNING)
+        else:
+            self._begin(named, moves=moves)
+
+    def _begin(self, named: Mapping[str, str], *, moves: bool) -> None:
+        """Move or copy each row in `named` to its new name, which is its key in the mapping."""
+        index = self.bridge.keys
+        for new, row in named.items():
+            is_inside = f"{new}/".startswith(f"{row.rstrip('/')}/")
+            inside = f"{row} was not {'moved' if moves else 'copied'}: the destination is the same, or inside it."
+            if problem := inside if is_inside else self._name_clash(row, new):
+                self.show_message(problem, Level.WARNING)
+                return
+        plan = {new: (row, index.below(row) if row.endswith("/") else [row]) for new, row in named.items()}
+        taken = self._taken(plan, moves=moves)
+
+        def transfer() -> None:
+            self.run(self.bridge.files.move_or_copy(plan, moves=moves, replaces=frozenset(taken)), "rename")
+            if moves:
+                self.bridge.cut = self.bridge.cut.difference(named.values())
+            new, row = next(iter(named.items()))
+            self.app.keys.pane.select_when_listed(new + "/" * row.endswith("/"))
+            self.app.lists.unmark()
+
+        merged = [
+            f"{new}/"
+            for new, row in named.items()
+            if row.endswith("/") and index.has(f"{new}/") and not self._interrupted_ms(row, new)
+        ]
+        if merged and not taken:
+            title = "Merge into this folder?" if len(merged) == 1 else f"Merge into {fmt.count(len(merged))} folders?"
+            text = [*self.app.keys.key_lines(merged), "", "A folder of this name exists. No file in it is replaced."]
+            self.confirm(title, text, ("m", "Merge", transfer))
+        else:
+            self.app.keys.confirm_overwrite(taken, transfer)
+
+    def _taken(self, plan: MovePlan, *, moves: bool) -> list[str]:
+        """Return the files that `plan` would replace. A resumed move never replaces files that are newer than it."""
+        entries, taken = self.bridge.keys.entries, []
+        for new, (row, keys) in plan.items():
+            began_ms = self._interrupted_ms(row, new) if moves and row.endswith("/") else 0
+            found = (entries.get(target_of(key, row, new)) for key in keys)
+            taken += [entry.key for entry in found if entry is not None and not 0 < began_ms <= entry.stored_ms]
+        return taken
+
+
+def _invalid_name(folder: str, name: str) -> str:
+    """Return why `name` cannot be the name of a file or folder in `folder`, or "" if it can."""
+    if "/" in name:
+        return "A name cannot contain a slash."
+    if name in (".", "..", FOLDER_PART):
+        return f"The name {name} is reserved."
+    try:
+        check_key(folder_key(folder + name))
+    except InvalidInput as error:
+        return f"This name cannot be used: {error}."
+    return ""
