@@ -4,17 +4,32 @@ from __future__ import annotations
 
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.files.state import describe_rows
+from dfs_tui.keymap import key_name
 from dfs_tui.widgets.cells import MenuItem
 from dfs_tui.widgets.confirm_dialogs import MenuDialog
 
-# The actions in the order of the menu, each with what it needs: one file, any selection, or nothing.
-_CURRENT = (
-    *(("retrieve", "rows"), ("look", "file"), ("open_key", "file"), ("reveal", "search"), ("new_name", "row")),
-    *(("cut", "rows"), ("paste", "cut"), ("rename", "rows"), ("duplicate", "rows"), ("remove", "rows")),
-    *(("share", "file"), ("history", "file"), ("copies", "row"), ("verify", "rows"), ("copy", "rows")),
-    *(("new_folder", "folder"), ("store", "")),
-)
-_PAST = (("restore", "rows"), ("retrieve", "rows"), ("look", "file"), ("reveal", "search"), ("history", "file"))
+# For each action, in the order of the menu: when it applies (see `do_file_actions`), and its description.
+_ITEMS = {
+    "restore": ("past", "bring these files back"),
+    "retrieve": ("rows", "download to this machine"),
+    "look": ("file", "show the content on the whole screen"),
+    "open_key": ("file", "open in the default application"),
+    "reveal": ("result", "open the folder that has this file"),
+    "new_name": ("row", "type a new name"),
+    "cut": ("rows", "then paste into another folder"),
+    "paste": ("cut", "move the cut files into the open folder"),
+    "rename": ("rows", "type the destination"),
+    "duplicate": ("rows", "copy to another name"),
+    "remove": ("rows", "z undoes it"),
+    "share": ("file", "create a link to this file"),
+    "history": ("file", "compare, restore or retrieve versions"),
+    "copies": ("row", "set the number of copies"),
+    "verify": ("rows", "check every copy"),
+    "copy": ("rows", "copy the name to the clipboard"),
+    "new_folder": ("folder", "create a folder in the open folder"),
+    "store": ("always", "upload files of this machine"),
+}
+_FOR_PAST_FILES = ("restore", "retrieve", "look", "reveal", "history", "copy")
 
 
 class FileMenu(Controller):
@@ -25,15 +40,17 @@ class FileMenu(Controller):
         in_folder = bridge.folders.is_shown(bridge.listed)
         is_one = rows == [self.app.keys.pane.table.cursor_id]
         met = {
-            "": True,
+            "always": True,
+            "past": bool(rows) and bridge.past is not None,
             "rows": bool(rows),
             "row": is_one,
             "file": is_one and not rows[0].endswith("/"),
             "folder": in_folder,
-            "search": is_one and not in_folder,
+            "result": is_one and not in_folder,
             "cut": in_folder and bool(bridge.cut),
         }
-        items = [self._item(name) for name, needs in (_CURRENT if bridge.past is None else _PAST) if met[needs]]
+        names = _ITEMS if bridge.past is None else _FOR_PAST_FILES
+        items = [self._item(name) for name in names if met[_ITEMS[name][0]]]
         if items:
             title = describe_rows(rows) or bridge.folders.path or "Files"
             self.ask(MenuDialog(title, items, self.glyphs), self.app.perform)
@@ -43,4 +60,4 @@ class FileMenu(Controller):
     def _item(self, name: str) -> MenuItem:
         action = self.app.settings.table.by_id[name]
         why_not = "" if self.app.is_available(name) else "disabled by --read-only"
-        return MenuItem(name, action.keys[0] if action.keys else "", action.label, action.text, why_not)
+        return MenuItem(name, key_name(action.keys[0]) if action.keys else "", action.label, _ITEMS[name][1], why_not)

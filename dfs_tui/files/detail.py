@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from dfs_tui.app.view_model import ViewModel
 
 _SUMMARY_LINES = 5  # with the rule above the summary
+_DETAILS_WIDTH = 48  # a narrower box would cut the lines of the details
 _BAR = 20
 _MAP_ROWS = 4
 _VERSIONS = 6
@@ -41,7 +42,7 @@ def key_preview(entry: KeyEntry, view_model: ViewModel, width: int, height: int)
     else:
         content = [_centred(line, width) for line in preview.lines] if preview.is_image else [*preview.lines[:height]]
     below = _summary(entry, known, view_model)
-    if known is not None and preview is not None:
+    if known is not None and preview is not None and width >= _DETAILS_WIDTH:
         every = [*_facts(entry, known, view_model), *_sections(known, view_model, width)]
         below = every if len(content) + len(every) + 1 <= height else below
     return stacked(content, below, width, height, view_model.glyphs)

@@ -6,7 +6,7 @@ from dfs_tui.widgets.cells import FileKind, Tone
 
 # `mimetypes` is not used because it reads the machine's own tables, so colours would differ between machines.
 _EXTENSIONS: dict[FileKind, str] = {
-    "image": "arw avif bmp cr2 cr3 dng gif heic heif ico jpeg jpg jxl nef orf png psd raf raw rw2 svg tif tiff webp xcf",
+    "image": "arw avif bmp cr2 cr3 dng gif heic heif ico jpeg jpg jxl nef orf png psd raf raw rw2 svg tif tiff webp",
     "video": "3gp avi flv m2ts m4v mkv mov mp4 mpeg mpg mts webm wmv",
     "audio": "aac aiff flac m4a m4b mid mp3 oga ogg opus wav wma",
     "archive": "7z bz2 deb dmg gz img iso jar lz4 qcow2 rar rpm tar tgz whl xz zip zst",

@@ -1,7 +1,7 @@
 """Move or copy files and folders within the cluster, as one step that can be undone.
 
-A file is replaced only if the user has agreed to that. Every request names the version that it expects at its target, so
-a file that another client stores there in the meantime is not overwritten either.
+A file is replaced only if the user has agreed to that. Every request names the version that it expects at its target,
+so a file that another client stores there in the meantime is not overwritten either.
 """
 
 from __future__ import annotations

@@ -121,7 +121,7 @@ class OrganizeActions(Controller):
     def move_or_copy(self, target: str, *, moves: bool) -> None:
         """Move the selected files and folders to `target`, or copy them if `moves` is false.
 
-        A single folder takes the name `target`. Anything else goes into `target` if that is a folder or ends in a slash.
+        A single folder takes the name `target`. Other rows go into `target` if it is a folder or ends in a slash.
         """
         if not (rows := self._selection("move or copy")):
             return

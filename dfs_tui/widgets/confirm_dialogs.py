@@ -8,6 +8,7 @@ from textual import events
 from textual.app import ComposeResult
 from textual.widgets import Input
 
+from dfs_tui.keymap import key_name
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Column, Glyphs, MenuItem, Row, cell
 from dfs_tui.widgets.dialog import Dialog, Prose, Result
@@ -232,7 +233,7 @@ class MenuDialog(ListDialog[str]):
 
     def on_key(self, event: events.Key) -> None:
         for item in self._items.values():
-            if item.key and (event.key == item.key or event.character == item.key):
+            if item.key and item.key in (key_name(event.key), event.character):
                 event.stop()
                 self.choose(item.id)
                 return
