@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Container, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
+from itertools import islice
 from typing import TYPE_CHECKING
 
 from dfs_core.client.filename_key_mapping import is_folder_key
@@ -24,6 +25,7 @@ from dfs_tui.cluster.source import NoResponse, SourceError
 from dfs_tui.files.state import describe_rows, parent_of
 from dfs_tui.files.undo import COPY_TIMEOUT_S, Group, current_entry, folder_transfers, made, removed, run_for_each
 from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.shell_commands import operands
 
 if TYPE_CHECKING:
     from dfs_core.client import Client
@@ -79,10 +81,9 @@ class MoveTask:
 
     def _command_line(self) -> str:
         """Return the equivalent `dfs-core` commands, for the first few names."""
-        shown = "; ".join(
-            f"dfs-core {self._command} {'-r ' * old.endswith('/')}{shell_word(old.rstrip('/'))} {shell_word(new)}"
-            for _, (new, (old, _)) in zip(range(COMMANDS_SHOWN), self._plan.items(), strict=False)
-        )
+        first = islice(self._plan.items(), COMMANDS_SHOWN)
+        arguments = ("-r " * old.endswith("/") + operands(old.rstrip("/"), new) for new, (old, _) in first)
+        shown = "; ".join(f"dfs-core mv {each}" if self._moves else f"dfs-core cp {each}" for each in arguments)
         more = len(self._plan) - COMMANDS_SHOWN
         return f"{shown}  # and {more:,} more" if more > 0 else shown
 

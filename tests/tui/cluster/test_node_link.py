@@ -70,7 +70,8 @@ async def test_a_node_is_connected_and_its_events_are_reported(world):
         await heard.has(events.Noted)
         await heard.until(lambda: moves["nodes"] == 2)
         assert heard[0] == events.LinkOpened("n1")
-        (stored,) = heard.of(events.KeyStored)
+        stored, *folder_entries = heard.of(events.KeyStored)
+        assert len(folder_entries) == 2, "the list of files needs them for its empty folders"
         assert (stored.entry.key, stored.entry.stored_ms / 1000) == ("a", 1_700_000_000.0)
         assert heard.of(events.KeyRemoved) == [events.KeyRemoved("a", 2)]
         assert events.Noted(Level.WARNING, "lost n7: reset", "n1", 1.0) in heard

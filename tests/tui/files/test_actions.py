@@ -169,9 +169,9 @@ async def test_the_content_of_a_key_is_read_once_the_cursor_rests_on_it_and_agai
     assert drive.app.bridge.key_detail is None
     monkeypatch.setattr(key_module, "DEBOUNCE_S", 0.001)
     await drive.press("j")
-    await drive.sees("CONTENT no answer within 30 s")
+    await drive.sees("no answer within 30 s")
     await drive.sees(content(drive.app.keys.pane.table.cursor_id, 0).splitlines()[0][:30])
-    assert "COPIES  3 of 3" in drive.text
+    assert "3 of 3 complete" in drive.text
 
 
 async def test_a_file_is_previewed_and_the_arrows_switch_to_adjacent_files(drive):
@@ -212,7 +212,7 @@ async def test_a_filter_by_node_asks_which_keys_it_holds_and_counts_those_that_a
     assert f"{len(wanted)} of 40 · /node:n3" in drive.text
     assert "unknown" not in drive.text
     await drive.press("escape")
-    assert "40 keys" in drive.text
+    assert "40 files" in drive.text
 
 
 async def test_folders_are_opened_and_left_and_the_flat_list_is_a_key_away():
@@ -239,8 +239,8 @@ async def test_folders_are_opened_and_left_and_the_flat_list_is_a_key_away():
         assert table.cursor_id == key
         assert list(table.ids) == sorted(keys)
         await drive.press("backspace")
-        assert "shows the files of all folders" in drive.message
-        await drive.press("e", "backspace", "backspace")
+        assert (drive.app.folders.current, table.cursor_id) == (folder, key)
+        await drive.press("backspace", "backspace")
         assert "This is the top" in drive.message
         await drive.press("escape", "escape")
         assert drive.app.view_name == "keys", "in Home, ctrl+d removes a node"

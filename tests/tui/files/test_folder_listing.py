@@ -89,7 +89,7 @@ def test_a_row_shows_the_name_in_the_folder_and_the_detail_says_what_is_in_it():
     assert text_of(folder_cells(PARENT, folders, WALL_S, ASCII, stale=False)["key"]) == "../"
     said = "\n".join(text_of(line) for line in summary("a/y/", folders))
     assert "95% of a/" in said
-    assert "enter opens it" in said
+    assert "enter open" in said
 
 
 def test_copies_are_compared_with_the_target_of_the_nearest_folder():

@@ -10,7 +10,7 @@ from dfs_core.client import KeyDetail, KeyEntry
 from dfs_tui.app.view_model import ViewModel
 from dfs_tui.cluster.events import KeyEvent, KeyRemoved, KeysListed, KeysRestarted, KeyStored
 from dfs_tui.files import state
-from dfs_tui.files.detail import chunk_map, key_detail
+from dfs_tui.files.detail import chunk_map, key_detail, key_preview
 from dfs_tui.files.preview import FilePreview
 from dfs_tui.files.render import key_cells
 from dfs_tui.files.state import COLUMNS, KeyIndex, KeyLocations, Order
@@ -261,23 +261,19 @@ def test_a_cell_for_several_chunks_shows_the_worst_of_them():
 
 def test_a_file_stored_in_the_catalog_lacks_no_copies():
     text = said(facts_of(ENTRY.key, CURRENT, 0))
-    assert "in the catalog, which the full nodes replicate" in text
+    assert "on every full node" in text
     assert "complete" not in text
     assert "CHUNKS" not in text
 
 
-def test_the_preview_takes_half_of_a_short_detail_box_and_the_rest_of_a_tall_one():
+def test_the_preview_comes_first_and_all_details_follow_only_if_there_is_room():
     looked = FilePreview("40 lines", [cell(f"line {number}") for number in range(40)])
     picture = replace(picture_of(healthy()), key_detail=FACTS, preview=looked)
-
-    def shown(height: int) -> list[str]:
-        return [text_of(line) for line in key_detail(ENTRY, picture, 48, height)]
-
-    assert sum(line.startswith("line ") for line in shown(20)) == 10
-    assert any("1 of 3 complete" in line for line in shown(20))
-    high = shown(50)
-    assert len(high) == 50
-    assert sum(line.startswith("line ") for line in high) > 20
+    for height, content in ((20, 15), (70, 40)):
+        lines = [text_of(line) for line in key_preview(ENTRY, picture, 48, height)]
+        assert (len(lines), lines[:content]) == (height, [f"line {number}" for number in range(content)])
+        assert any("1 of 3 complete" in line for line in lines)
+        assert any("HISTORY" in line for line in lines) == (height == 70)
 
 
 @pytest.mark.parametrize("whole", [True, False])

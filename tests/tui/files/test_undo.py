@@ -137,7 +137,7 @@ async def test_what_is_stored_at_the_moment_of_an_undo_stays(did, bridge, source
     if did == "removed":
         await bridge.files.remove(["b", "other"])
     else:
-        await bridge.files.move_or_copy({"b": ("a", ["a"]), "c": ("other", ["other"])}, moves=False)
+        await bridge.files.move_or_copy({"b": ("a", ["a"]), "c": ("other", ["other"])}, moves=False, replaces=["b"])
     take(monkeypatch, source, "b")
     await bridge.steps.undo()
     assert now(source) == {"a": 1, "b": 9, "other": 5}
@@ -281,7 +281,7 @@ async def test_a_restored_version_whose_response_was_lost_does_not_stop_the_undo
 
     monkeypatch.setattr(demo_cluster, "content_hash", same_for_same_size)
     put(source, a=1, b=2)
-    await bridge.files.move_or_copy({"b": ("a", ["a"])}, moves=False)
+    await bridge.files.move_or_copy({"b": ("a", ["a"])}, moves=False, replaces=["b"])
     await bridge.files.remove(["b"])
     with monkeypatch.context() as patch:
         patch.setattr(GeneratedClient, "compose", unanswered(GeneratedClient.compose))
@@ -358,7 +358,7 @@ async def test_a_folder_that_was_moved_in_part_says_so(bridge, source, monkeypat
 
     monkeypatch.setattr(GeneratedClient, "move", refuse_first)
     await bridge.files.move_or_copy({"old": ("photos/", keys)}, moves=True)
-    assert said(bridge) == "photos/ was not moved: 1 of 3 failed: no majority"
+    assert said(bridge) == "photos/ was moved to old only in part (z undoes that): 1 of 3 failed: no majority"
     assert [*now(source)] == ["old/2", "old/3", "photos/1"]
     await bridge.steps.undo()
     assert [*now(source)] == keys
