@@ -22,6 +22,7 @@ from dfs_tui.cluster.state import reduce
 from dfs_tui.cluster.trends import copy_counts
 from dfs_tui.files.copy_counter import CopyCounter
 from dfs_tui.files.key_backlog import KeyBacklog
+from dfs_tui.files.list_check import ListCheck
 from dfs_tui.files.tasks import FileOperations
 from dfs_tui.files.undo import UndoStack
 from dfs_tui.keymap import MACHINE, NEWEST
@@ -81,6 +82,7 @@ class Bridge(ClusterData):
         self.files = FileOperations(self)
         self.counter = CopyCounter(self)
         self._backlog = KeyBacklog(self.keys)
+        self._list_check = ListCheck()
         self.steps = UndoStack(self)
         self.own_transfers = OwnTransfers(self)
         nodes = Marks()  # shared with the home screen
@@ -252,6 +254,8 @@ class Bridge(ClusterData):
             if self.tap is not None:
                 self.tap(reset)
             changed = self.keys.apply([reset], wall_s)
+        if self.source.counts_on_request and self._list_check.is_listing_due(self.keys, self.view.reference, now):
+            self.source.refresh()
         if changed:
             self.keys.refresh(wall_s)
         return changed

@@ -31,11 +31,12 @@ _NAME, _WRITER = attrgetter("key"), attrgetter("stored_by")
 class _Page:
     """Up to 2 * PAGE_KEYS consecutive keys: their names joined by NUL characters, and an array per numeric field."""
 
-    __slots__ = ("aggregates", "numbers", "text", "writers")
+    __slots__ = ("aggregates", "counts", "numbers", "text", "writers")
 
     def __init__(self, text: str, numbers: dict[str, array[int]], writers: list[str]) -> None:
         self.text, self.numbers, self.writers = text, numbers, writers
         self.aggregates: dict[tuple[Aggregate, str], int] = {}  # a cache, which every change must clear
+        self.counts: Counter[int] | None = None  # likewise: the number of keys by their number of copies
 
     def __len__(self) -> int:
         return len(self.writers)
@@ -46,8 +47,13 @@ class _Page:
             found = self.aggregates[function, name] = function(self.numbers[name])
         return found
 
+    def forget(self) -> None:
+        """Clear all cached values."""
+        self.aggregates, self.counts = {}, None
+
     def forget_copies(self) -> None:
         """Clear the cached values of the column "copies", which changes more often than the others."""
+        self.counts = None
         self.aggregates.pop((min, "copies"), None)
         self.aggregates.pop((max, "copies"), None)
 
@@ -104,7 +110,7 @@ class KeyTable(MutableMapping[str, KeyEntry]):
             self.add([entry])
             return
         page, names = self._pages[number], self._names(number)
-        page.aggregates.clear()
+        page.forget()
         if at >= 0:
             for name, column in page.numbers.items():
                 column[at] = min(getattr(entry, name), _INT64_MAX)
@@ -128,7 +134,7 @@ class KeyTable(MutableMapping[str, KeyEntry]):
         if at < 0:
             raise KeyError(key)
         page, names = self._pages[number], self._names(number)
-        page.aggregates.clear()
+        page.forget()
         del names[at], page.writers[at]
         for column in page.numbers.values():
             del column[at]
@@ -233,10 +239,9 @@ class KeyTable(MutableMapping[str, KeyEntry]):
 
     def aggregate(self, function: Aggregate, name: str, positions: range) -> int:
         """Return the `sum`, `min` or `max` of the field `name` in a range of positions, which must not be empty."""
-        return function(
-            page.aggregate(function, name) if end - start == len(page) else function(page.numbers[name][start:end])
-            for page, start, end in self._parts(positions)
-        )
+        whole, edges = self._cover(positions)
+        values = [page.aggregate(function, name) for page in whole]
+        return function([*values, *(function(page.numbers[name][start:end]) for page, start, end in edges)])
 
     def newest(self, count: int) -> list[str]:
         """Return the `count` keys that were stored last, newest first."""
@@ -279,12 +284,12 @@ class KeyTable(MutableMapping[str, KeyEntry]):
 
     def count_by_copies(self, positions: range) -> Counter[int]:
         """Return how many keys in a range of positions have each number of copies."""
-        found = Counter[int]()
-        for page, start, end in self._parts(positions):
-            if (least := page.aggregate(min, "copies")) == page.aggregate(max, "copies"):
-                found[least] += end - start
-            else:
-                found.update(page.numbers["copies"][start:end])
+        whole, edges = self._cover(positions)
+        found = Counter(chain.from_iterable(page.numbers["copies"][start:end] for page, start, end in edges))
+        for page in whole:
+            page.counts = page.counts or Counter(page.numbers["copies"])
+            for copies, keys in page.counts.items():
+                found[copies] += keys
         return found
 
     def with_copies(self, wanted: range, positions: range, *, chunked: bool = False) -> Iterator[int]:
@@ -301,8 +306,13 @@ class KeyTable(MutableMapping[str, KeyEntry]):
 
     # -- searching
 
-    def search(self, words: Sequence[str]) -> Sequence[int]:
-        """Return the positions of the keys that contain all of `words`, which must be normalised with `plain`."""
+    def search(self, words: Sequence[str], accepts: Sequence[Callable[[str], object]] = ()) -> Sequence[int]:
+        """Return the positions of the keys that contain all of `words` and pass all tests in `accepts`.
+
+        Both are applied to the `search_form` of a key.
+        """
+        if not words and not accepts:
+            return range(len(self))
         found = array("I")
         for start, page in zip(self._page_starts, self._pages, strict=False):
             text = search_form(page.text)
@@ -311,6 +321,8 @@ class KeyTable(MutableMapping[str, KeyEntry]):
                 here: Sequence[int] = range(len(names))
                 for word in words:
                     here = [at for at in here if word in names[at]]
+                for test in accepts:
+                    here = [at for at in here if test(names[at])]
                 found.extend([start + at for at in here])
         return found
 
@@ -329,6 +341,15 @@ class KeyTable(MutableMapping[str, KeyEntry]):
         while positions and number < len(self._pages) and (start := starts[number]) < stop:
             yield self._pages[number], max(first - start, 0), min(stop, starts[number + 1]) - start
             number += 1
+
+    def _cover(self, positions: range) -> tuple[list[_Page], list[tuple[_Page, int, int]]]:
+        """Return the pages that lie within `positions`, and the parts of the pages at its two ends, as in `_parts`."""
+        starts = self._page_starts
+        first, end = bisect_left(starts, positions.start), bisect_right(starts, positions.stop) - 1
+        if first >= end:
+            return [], list(self._parts(positions))
+        edges = range(positions.start, starts[first]), range(starts[end], positions.stop)
+        return self._pages[first:end], [part for edge in edges for part in self._parts(edge)]
 
     def _names(self, number: int) -> list[str]:
         page = self._pages[number]

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import operator
 import re
+from array import array
 from collections.abc import Callable, Sequence
 from fnmatch import translate
 from typing import TYPE_CHECKING, Self, TypeVar
@@ -117,17 +118,25 @@ class Filter(msgspec.Struct, frozen=True):
 
     def select(self, entries: KeyTable, wall_s: float) -> Sequence[int]:
         """Return the positions of the matching entries. `wall_s` is the current time, for age comparisons."""
-        found = entries.search([*self.words, *(part for pattern in self.patterns for part in pattern.required)])
+        found = entries.search(
+            [*self.words, *(part for pattern in self.patterns for part in pattern.required)],
+            [
+                *map(_lacks, self.without),
+                *(pattern.search for pattern in self.fuzzy),
+                *(pattern.accepts for pattern in self.patterns),
+            ],
+        )
         for column, test in self.tests:
-            values = list(entries.column(column))
-            found = [at for at in found if test(values[at], wall_s)]
-        if self.without or self.fuzzy or self.patterns:
-            names = list(entries)
-            found = [at for at in found if self.matches_words(names[at])]
+            values = array("q", entries.column(column))
+            found = array("I", (at for at in found if test(values[at], wall_s)))
         return found
 
     def __bool__(self) -> bool:
         return bool(self.words or self.without or self.fuzzy or self.patterns or self.tests or self.nodes)
+
+
+def _lacks(word: str) -> Callable[[str], bool]:
+    return lambda text: word not in text
 
 
 def parse(text: str) -> Filter:
