@@ -6,7 +6,6 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, ClassVar
 
-from textual import events
 from textual.binding import Binding, BindingType
 
 from dfs_tui.cluster.pane_base import Pane
@@ -95,8 +94,13 @@ class KeysPane(Pane):
         """Move the cursor to `row` as soon as the list has it, unless the user presses a key before that."""
         self._awaited = row, self.app.key_at
 
-    def on_resize(self, event: events.Resize) -> None:
-        self.set_class(event.size.width >= THREE_COLUMNS_WIDTH, "-three-columns")
+    def _arrange(self, *, one_folder: bool) -> None:
+        """Choose the columns of the view. After a change, lay them out at once, because drawing needs their widths."""
+        before = self.classes
+        self.set_class(self.app.size.width >= THREE_COLUMNS_WIDTH, "-three-columns")
+        self.set_class(not one_folder, "-flat")
+        if self.classes != before:
+            self.app.main_screen.lay_out()
 
     def main_table(self) -> VirtualTable:
         """Return the table of local files if it is shown and has the focus, otherwise the table of keys."""
@@ -116,7 +120,7 @@ class KeysPane(Pane):
         stale = view_model.view.connection is not Connection.LIVE
         one_folder = folders.is_shown(index)
         rows = folders.rows(index) if one_folder else folders.flat_rows(index)
-        self.set_class(not one_folder, "-flat")
+        self._arrange(one_folder=one_folder)
         self.table.marked = view_model.marks
         order = folders.order_of(index)
         columns = _keeping(FOLDER_COLUMNS if one_folder else KEY_COLUMNS, order.column)

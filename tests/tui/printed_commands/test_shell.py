@@ -128,12 +128,18 @@ async def _files(user):
         lambda: files.remove([KEY, OTHER]),
         lambda: files.move_or_copy({"-new": (KEY, [KEY])}, moves=True),
         lambda: files.move_or_copy({"-new": (f"{FOLDER}/", [KEY, OTHER])}, moves=False),
+        lambda: files.move_or_copy({"-new/1": (KEY, [KEY]), "-new/2": (OTHER, [OTHER])}, moves=True),
     ):
         line, expected = await user.shown_for(act()), await user.keys()
         await user.reset()
         await user.run(line)
         assert await user.keys() == expected, line
         await user.reset()
+    await files.create_folder("-empty")
+    line = await user.shown_for(files.remove([], ["-empty/"]))
+    await files.create_folder("-empty")
+    await user.run(line)
+    assert not (await user.client.page_keys("-empty/", folders=True)).entries
 
 
 async def _restore(user):
