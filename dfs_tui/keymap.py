@@ -39,6 +39,7 @@ SIDE_VIEWS = (  # tabs that appear only while open
     ("timeline", "t", "Timeline"),
     ("activity", "at", "Activity"),
     ("clusters", "w", "Clusters"),
+    ("space", "u", "Space"),
 )
 VIEW_NAMES = tuple(name for name, _, _ in (*VIEWS, *SIDE_VIEWS))
 VIEW_TITLES = {name: title for name, _, title in (*VIEWS, *SIDE_VIEWS)}
@@ -285,6 +286,11 @@ ACTIONS: tuple[Action, ...] = (
         Action("remove_folder", "ctrl+d", "Remove", "stop syncing the selected folder", _FOLDERS, 13),
     ),
     *_group(
+        "Space",
+        Action("free_space", "F", "Free up", "free up space now, after showing what you would lose", ("space",), 10),
+        Action("free_selected", "ctrl+d", "Free this", "free the space of the selected row", ("space",), 11),
+    ),
+    *_group(
         "Views",
         ReadAction("view_cluster", "1", "Home", "show the nodes, files and transfers at a glance"),
         ReadAction("view_nodes", "2", "Nodes", "list the nodes with their space and load"),
@@ -300,6 +306,7 @@ ACTIONS: tuple[Action, ...] = (
         ReadAction(
             "view_clusters", "w", "Clusters", "list all clusters with health and space; enter opens one", hint=65
         ),
+        ReadAction("view_space", "u", "Space", "show disk usage: files, old versions, deleted files, copies", hint=63),
         ReadAction("go_back", "left_square_bracket", "Back", "go back to the previous view"),
         ReadAction("go_forward", "right_square_bracket", "Forward", "go forward to the next view"),
         ReadAction("last", "minus", "Last", "switch between the last two views"),
@@ -374,6 +381,7 @@ FIRST_HINTS: dict[str, tuple[str, ...]] = {
     "timeline": ("filter", "copy", "command"),
     "activity": ("copy", "undo", "filter", "sort", "command"),
     "gateways": ("copy", "filter", "sort", "command"),
+    "space": ("free_space", "free_selected", "command"),
     "clusters": ("filter", "sort", "command"),
 }
 _NAMES = {"slash": "/", "question_mark": "?", "escape": "esc", "asterisk": "*", "plus": "+", "underscore": "_"}

@@ -64,7 +64,7 @@ def notes(found: FreeableFound) -> list[str]:
     accounts, names = found.accounts, {each.node: each.name for each in found.accounts}
     remarks = {
         "unreachable, so the last report is shown": [each.name for each in accounts if not each.reachable],
-        "only chunks are counted, since measuring a directory needs dfs 0.10.0 and up to five minutes": [
+        "only chunks are counted; the node is older than 0.10.0, or did not finish measuring its directory": [
             each.name for each in accounts if each.reachable and not each.complete
         ],
         "the chunks are in object storage": [each.name for each in accounts if each.object_storage],

@@ -74,6 +74,7 @@ COMMANDS: tuple[CommandSpec, ...] = (  # descriptions have at most 40 characters
     CommandSpec("scrub", "scrub [NODE]", "check all chunks for damage now", "node"),
     CommandSpec("recovery", "recovery", "show and confirm the recovery sheet"),
     CommandSpec("collect", "collect", "run garbage collection now"),
+    CommandSpec("space", "space", "show what uses the disk space"),
     CommandSpec("free", "free", "free up space: see what can be deleted"),
     CommandSpec("verify", "verify [KEY]", "check every copy of a file for damage", "key"),
     CommandSpec("demo", "demo", "open a temporary cluster of five nodes"),

@@ -67,6 +67,8 @@ from dfs_tui.peers.actions import PeerActions
 from dfs_tui.peers.view import PeersPane
 from dfs_tui.repair.actions import RepairActions
 from dfs_tui.repair.view import RepairPane
+from dfs_tui.space.actions import SpaceActions
+from dfs_tui.space.view import SpacePane
 from dfs_tui.sync.actions import SyncedFolders
 from dfs_tui.sync.view import SyncedPane
 from dfs_tui.transfers.actions import TransferActions
@@ -89,7 +91,7 @@ QUIET_S = 40  # the app is idle after this long without events or keys; longer t
 IDLE_REDRAW_S = 5  # interval of full redraws while the app is idle
 PANES = (
     *(ClusterPane, NodesPane, PeersPane, KeysPane, TransfersPane, LogsPane, RepairPane),
-    *(TimelinePane, ActivityPane, ClustersPane, GatewaysPane, SyncedPane),
+    *(TimelinePane, ActivityPane, ClustersPane, GatewaysPane, SyncedPane, SpacePane),
 )
 WIDTH_MIN, HEIGHT_MIN = 60, 16
 
@@ -142,6 +144,7 @@ class DfsApp(App[None]):
         self.repair = RepairActions(self)
         self.logs = LogActions(self)
         self.access = AccessPoller(self)
+        self.space = SpaceActions(self)
         self.synced = SyncedFolders(self)
         self.chaos = Chaos(self)
         self.clusters = Clusters(self)
@@ -263,6 +266,8 @@ class DfsApp(App[None]):
         if "clusters" in (view, self.view_name):
             self.clusters.poll_others(on_screen=view == "clusters")
         self.views.enter(view, row)
+        if view == "space":
+            self.space.measure_soon()
         if view == "keys":
             self.keys.inspect_soon()
 
@@ -296,6 +301,7 @@ class DfsApp(App[None]):
         self.keys.inspect_when_due()
         self.access.poll_when_due()
         self.synced.poll_when_due()
+        self.space.poll_when_due()
         self.local_pane.reload_when_due()
         self.preferences.advance_guide()
 

@@ -90,6 +90,7 @@ class ViewSwitcher(Controller):
         self.app.action_repaint()
         self.bridge.source.refresh()
         self.app.local_pane.reload()
+        self.app.space.measure_soon()
         self.show_message("Reloading all data.")
 
     def do_freeze(self) -> None:

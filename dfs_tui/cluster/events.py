@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import msgspec
 
-from dfs_core.client import AccessEntry, KeyEntry, NodeStatus, OperatorStatus, WorkerStatus
+from dfs_core.client import AccessEntry, FreeableFound, KeyEntry, NodeStatus, OperatorStatus, WorkerStatus
 from dfs_core.client import Transfer as NodeTransfer
 from dfs_tui.cluster.shared_value_types import Direction, DrainReport, Level, LocalNode, TransferState
 
@@ -96,6 +96,13 @@ class AccessListed(msgspec.Struct, frozen=True):
     keys: tuple[AccessEntry, ...] | str
 
 
+class SpaceMeasured(msgspec.Struct, frozen=True):
+    """The space of the nodes was measured at the time `wall_s`. `found` is an error message if that failed."""
+
+    found: FreeableFound | str
+    wall_s: float
+
+
 class OperatorsListed(msgspec.Struct, frozen=True):
     """The cluster's operators were listed. Each entry identifies the inviter by name."""
 
@@ -180,6 +187,7 @@ ClusterEvent = (
     | RepairLimitAsked
     | AccessListed
     | OperatorsListed
+    | SpaceMeasured
     | CopiesChosen
 )
 TransferEvent = (

@@ -126,6 +126,7 @@ class ClusterView(msgspec.Struct, frozen=True, dict=True):
     requested_limit: RequestedLimit = RequestedLimit()
     access: tuple[AccessEntry, ...] | str | None = None  # S3 access keys, or an error message
     operators: tuple[OperatorStatus, ...] = ()
+    space: events.SpaceMeasured | None = None
     copies_chosen: Mapping[str, int] = {}  # number of copies by folder or key, where it overrides the setting
 
     @property
@@ -276,6 +277,8 @@ def reduce(view: ClusterView, event: events.ClusterEvent, now: float) -> Cluster
             return replace(view, requested_limit=RequestedLimit(event.bytes_s, now))
         case events.AccessListed():
             return replace(view, access=event.keys)
+        case events.SpaceMeasured():
+            return replace(view, space=event)
         case events.OperatorsListed():
             return replace(view, operators=event.operators)
         case events.CopiesChosen():

@@ -7,8 +7,7 @@ from collections.abc import Awaitable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
-from dfs_core.client import Freeable, WorkerStatus
-from dfs_core.client.change_preview_text import FREEABLE, HARMLESS
+from dfs_core.client import WorkerStatus
 from dfs_tui.cluster.connect import is_remote
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.events import RepairLimitAsked
@@ -118,29 +117,6 @@ class RepairActions(Controller):
         else:
             self._set(action, workers, everywhere=everywhere)
 
-    async def _free(self) -> None:
-        """Show what can be deleted to free up space, and delete it if the user confirms."""
-        found = await self.bridge.result_or_error(self.bridge.source.call(lambda client: client.free()))
-        if isinstance(found, str):
-            self.show_message(found, Level.WARNING)
-            return
-        available = [each for each in found.kinds if each.count]
-        harmless = [each for each in available if each.kind in HARMLESS]
-        if not available:
-            self.show_message("Nothing can be deleted to free up space.")
-            return
-        lines = [
-            f"{each.kind}: {fmt.size(each.bytes)}. You would lose: {FREEABLE[each.kind][1]}." for each in available
-        ]
-
-        def delete(chosen: Sequence[Freeable]) -> None:
-            kinds, size = [each.kind for each in chosen], sum(each.bytes for each in chosen)
-            self.run(free(self.bridge, kinds, size), "free")
-
-        answers = [("F", "Free without losing files", partial(delete, harmless))] if harmless else []
-        answers += [("A", "Free all", partial(delete, available))] if len(harmless) < len(available) else []
-        self.confirm("Free up space?", lines, *answers, danger=True, accepts_yes=bool(harmless))
-
     def run_worker_command(self, name: str, words: tuple[str, ...]) -> None:
         """Run the command `:workers ACTION WORKER [NODE]`, `:scrub [NODE]`, `:collect` or `:free`."""
         if not self.app.is_available("pause_worker"):
@@ -148,7 +124,7 @@ class RepairActions(Controller):
         elif name == "collect":
             self.run(collect(self.bridge), "collect")
         elif name == "free":
-            self.run(self._free(), "free")
+            self.app.space.do_free_space()
         elif name == "scrub":
             nodes = [node for node in worker_nodes(self.bridge.view) if not words or words[0] == node[1]]
             if nodes:
@@ -324,13 +300,6 @@ async def collect(bridge: Bridge) -> None:
         waiting = found.pending.chunks - found.pending.condemned_chunks
         waits = f"; {fmt.plural(waiting, 'more')} still in the grace period" if waiting else ""
         action.message = f"Cannot collect garbage now: {found.off}" if found.off else f"{amount} are being freed{waits}"
-
-
-async def free(bridge: Bridge, kinds: Sequence[str], size: int) -> None:
-    """Delete the given kinds of `Freeable` data. `size` is their total in bytes, for the message."""
-    with bridge.track_action(f"dfs-core free {' '.join(kinds)}", "no space was freed", ":free") as action:
-        await bridge.source.call(lambda client: client.free(kinds))
-        action.message = f"{fmt.size(size)} will be freed within a minute"
 
 
 async def _collect_failures(calls: Sequence[tuple[str, Awaitable[object]]]) -> dict[str, str]:

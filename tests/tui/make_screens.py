@@ -105,6 +105,8 @@ async def screens(size):
             await _dialogs(drive, tree, keep)
             await _repair(drive, keep)
             await _lost(drive, keep)
+        async with dashboard(size=size) as drive:
+            await _space(drive, keep)
         async with dashboard(size=size, keys=0) as drive:
             for key, name in (("1", "empty-cluster"), ("4", "empty-keys"), ("5", "empty-transfers")):
                 await drive.press(key)
@@ -206,6 +208,12 @@ async def _views(drive, keep):
     drive.app.bridge.note(Level.WARNING, "a name with \x1b[31m, [b]markup[/b] and \u202ebidi in it")
     await keep("keys-detail", drive)
     await drive.press("underscore")
+
+
+async def _space(drive, keep):
+    await drive.press("u")
+    await _settle(drive, lambda: "Old versions" in drive.text)
+    await keep("space", drive)
 
 
 async def _clusters(drive, keep):

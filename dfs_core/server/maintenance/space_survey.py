@@ -168,9 +168,9 @@ class SpaceSurvey:
         return {
             DELETED: f"within {kept['grace_ms']}",
             UNFINISHED: f"after {kept['upload_silence_ms']} without progress",
-            COPIES: f"in {format_duration(surplus_s)}, since a node was away" if surplus_s > 0 else "now",
+            COPIES: f"in {format_duration(surplus_s)}, as a node was away" if surplus_s > 0 else "now",
             REMOVED: f"{kept['removed_ms']} after their removal",
-            VERSIONS: f"after {kept['history_ms']}" + (f", but a file keeps {newest} versions" if newest > 1 else ""),
+            VERSIONS: f"after {kept['history_ms']}" + (f", except the newest {newest}" if newest > 1 else ""),
         }
 
     # -- chunks of uploads in progress, which the catalog does not know yet

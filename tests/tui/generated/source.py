@@ -23,7 +23,7 @@ from dfs_tui.cluster.source import Source, SourceError, to_source_error
 from dfs_tui.files.target_copies_lookup import TargetCopies
 from dfs_tui.transfers.progress import FolderDownloadTracker, UploadTracker
 from tests.tui.generated.cluster import TOO_FEW, content, held, preview, proposal
-from tests.tui.generated.content import CHUNK_BYTES, COPIES, GATEWAY
+from tests.tui.generated.content import CAPACITY_BYTES, CHUNK_BYTES, COPIES, GATEWAY
 from tests.tui.values import status_of
 
 WORDS = " ".join(["demod", "emode", "modem", "odemo"] * 2)
@@ -385,11 +385,24 @@ class GeneratedClient:
     async def collect(self):
         return with_defaults(api.CollectReported, pending=api.PendingFree())
 
+    async def space(self):
+        old = {"deleted": ("orphans", 12), "versions": ("versions", 5)}
+        left = {kind: each for kind, each in old.items() if kind not in self._cluster.freed}
+        stored = {name: sum(held(self._cluster, name)) for name in self._cluster.nodes}
+        expiry = {"deleted": "within 1 d", "versions": "after 30 d, except the newest 10"}
+        kinds = [
+            api.Freeable(kind, count, count * CHUNK_BYTES, count * CHUNK_BYTES * len(stored), expiry[kind])
+            for kind, (_, count) in left.items()
+        ]
+        used = {category: count * CHUNK_BYTES for category, count in left.values()} | {"metadata": 3 * CHUNK_BYTES}
+        accounts = [
+            api.SpaceAccount(name, name, "full", {"current": size, **used}, free=CAPACITY_BYTES - size, complete=True)
+            for name, size in stored.items()
+        ]
+        return api.FreeableFound(kinds, [], accounts)
+
     async def free(self, kinds=()):
-        old = [api.Freeable("deleted", 12, 12 * CHUNK_BYTES), api.Freeable("versions", 5, 5 * CHUNK_BYTES)]
-        left = [each for each in old if each.kind not in self._cluster.freed]
         self._cluster.freed.update(kinds)
-        return api.FreeableFound(left, [])
 
     async def copies(self, path="", *, sizes=True):
         """Return the number of copies of the folder `path`, or by default of the root and all folders with their own

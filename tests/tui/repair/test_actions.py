@@ -249,12 +249,3 @@ async def test_a_synced_folder_is_listed_as_an_ongoing_transfer(drive):
     await drive.press("enter")
     assert "/srv/photos" in drive.text
     assert "to the cluster" in drive.text
-
-
-async def test_freeing_space_can_be_limited_to_what_loses_no_file(drive):
-    await drive.command("free")
-    await drive.sees("Free up space?")
-    assert "versions: 5.00 MiB. You would lose: files can no longer be" in drive.text
-    await drive.press("F")
-    await drive.sees("will be freed within a minute")
-    assert drive.cluster.freed == {"deleted"}

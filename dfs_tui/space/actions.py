@@ -1,0 +1,109 @@
+"""Measure the space while the Space view is open, and free space on request."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+from typing import TYPE_CHECKING
+
+from dfs_core.client import Freeable, FreeableFound
+from dfs_core.client.change_preview_text import FREEABLE, HARMLESS
+from dfs_core.client.space_text import available, freed_text
+from dfs_tui.cluster.controller_base import Controller
+from dfs_tui.cluster.events import SpaceMeasured
+from dfs_tui.cluster.shared_value_types import Level
+from dfs_tui.space.state import GROUPS, fingerprint
+
+if TYPE_CHECKING:
+    from dfs_tui.app.event_bridge import Bridge
+
+# A measurement reads all chunk references and walks all data directories. It is therefore repeated only after a
+# change, and only after a pause that is a multiple of its duration.
+PAUSE_S_MIN, PAUSE_FACTOR = 2.0, 20
+WAIT_S = 600.0  # millions of chunks take minutes
+RETRY_S = 5.0  # after a failed measurement
+UNCHANGED_S = 60.0  # the pause after which it is repeated anyway, since some changes show in no report
+
+
+class SpaceActions(Controller):
+    """The controller of the Space view."""
+
+    def prepare(self) -> None:
+        self._measuring: Bridge | None = None
+        self._measured: object = None  # the `fingerprint` at the start of the last measurement
+        self._measured_on: Bridge | None = None
+        self._ended_at = self._pause_s = 0.0
+
+    def measure_soon(self) -> None:
+        """Measure at the next `poll_when_due`, even if nothing seems to have changed."""
+        self._measured, self._pause_s = None, 0.0
+
+    def poll_when_due(self) -> None:
+        """Start a measurement if the Space view is open and its figures may be out of date."""
+        if not self.app.is_drawn or self.app.view_name != "space" or self._measuring is self.bridge:
+            return
+        state, waited_s = fingerprint(self.bridge.view), self.bridge.now() - self._ended_at
+        pause_s = self._pause_s + (UNCHANGED_S if state == self._measured else 0.0)
+        if state is not None and (waited_s >= pause_s or self._measured_on is not self.bridge):
+            self._measuring = self.bridge
+            self.run(self._measure(), "space", "space", exclusive=True)
+
+    async def _measure(self) -> FreeableFound | str:
+        """Measure the space, and post the result or the error message as a `SpaceMeasured` event."""
+        bridge = self._measuring = self.bridge
+        state, begun = fingerprint(bridge.view), bridge.now()
+        try:
+            found = await bridge.result_or_error(bridge.source.call(lambda client: client.space(), wait_s=WAIT_S))
+        finally:
+            if self._measuring is bridge:
+                self._measuring = None
+        self._measured, self._measured_on, self._ended_at = state, bridge, bridge.now()
+        self._pause_s = max(PAUSE_S_MIN, PAUSE_FACTOR * (self._ended_at - begun))
+        if isinstance(found, str):
+            self._measured, self._pause_s = None, RETRY_S
+        bridge.receive(SpaceMeasured(found, bridge.wall()))
+        self.app.draw_soon()
+        return found
+
+    def do_free_space(self) -> None:
+        """Open the Space view, and offer to delete everything that can be deleted."""
+        self.app.enter("space")
+        self._measuring = self.bridge
+        self.run(self._offer([group.kind for group in GROUPS]), "free")
+
+    def do_free_selected(self) -> None:
+        group = next((each for each in GROUPS if each.name == self.app.pane.main_table().cursor_id), None)
+        if group is None or not group.kind:
+            self.show_message("This row cannot be freed here; select one with a size under FREEABLE.", Level.WARNING)
+        else:
+            self.run(self._offer([group.kind]), "free")
+
+    async def _offer(self, kinds: Sequence[str]) -> None:
+        """Measure again, so that the question names current sizes, and delete `kinds` if the user confirms."""
+        found = await self._measure()
+        if isinstance(found, str):
+            self.show_message(found, Level.WARNING)
+            return
+        offered = [each for each in available(found) if each.kind in kinds]
+        if not offered:
+            self.show_message("Nothing can be deleted to free up space." if len(kinds) > 1 else "Nothing to free here.")
+            return
+        names = {group.kind: group.name for group in GROUPS}
+        lines = [
+            f"{names[each.kind]}: {freed_text([each])}. You would lose: {FREEABLE[each.kind][1]}." for each in offered
+        ]
+        harmless = [each for each in offered if each.kind in HARMLESS]
+        answers = [("F", "Free without losing files", partial(self._delete, harmless))] if harmless else []
+        label = "Free all" if len(offered) > 1 else f"Purge all {names[offered[0].kind].lower()}"
+        answers += [("A", label, partial(self._delete, offered))] if len(harmless) < len(offered) else []
+        self.confirm("Free up space?", lines, *answers, danger=True, accepts_yes=bool(harmless))
+
+    def _delete(self, chosen: Sequence[Freeable]) -> None:
+        self.run(self._free(self.bridge, chosen), "free")
+
+    async def _free(self, bridge: Bridge, chosen: Sequence[Freeable]) -> None:
+        kinds = [each.kind for each in chosen]
+        with bridge.track_action(f"dfs-core free {' '.join(kinds)}", "no space was freed", ":free") as action:
+            await bridge.source.call(lambda client: client.free(kinds), wait_s=WAIT_S)
+            action.message = f"{freed_text(chosen)} will be freed within a minute"
+        self.measure_soon()

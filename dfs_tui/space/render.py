@@ -1,0 +1,129 @@
+"""The texts and bars of the Space view."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from dfs_core.client import FreeableFound, NodeStatus, SpaceAccount
+from dfs_core.client.change_preview_text import FREEABLE
+from dfs_core.client.space_text import categories_in, count_text, freed_text, is_known, notes, total_text
+from dfs_tui.cluster.events import SpaceMeasured
+from dfs_tui.space.state import GROUPS, Group, freeable
+from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, Span, Tone, cell
+from dfs_tui.widgets.charts import bar
+
+_ON_EVERY_NODE = [group for group in GROUPS if group.is_always_shown]
+GROUP_COLUMNS = (
+    Column("name", "WHAT", 16),
+    Column("size", "ON DISK", 9, align="right"),
+    Column("share", "SHARE", 16, flex=2, priority=2),
+    Column("freeable", "FREEABLE", 9, align="right", priority=1),
+    Column("count", "", 16, priority=3),
+    Column("expiry", "DELETED AUTOMATICALLY", 34, flex=1),
+)
+ACCOUNT_COLUMNS = (
+    Column("name", "NODE", 14),
+    Column("used", "ON DISK", 10, align="right"),
+    *(
+        Column(each.name, each.name.upper(), max(9, len(each.name)), align="right", priority=number)
+        for number, each in enumerate(_ON_EVERY_NODE, 1)
+    ),
+    Column("bar", "", 16, flex=1),
+    Column("free", "FREE", 9, align="right"),
+    Column("note", "", 11),
+)
+
+
+def usage_bar(accounts: Sequence[SpaceAccount], free_bytes: int, width: int, glyphs: Glyphs) -> Cell:
+    """Return a bar with one segment for each group, followed by the free space."""
+    sizes = [group.size_in(accounts) for group in GROUPS]
+    total = max(1, sum(sizes) + max(0, free_bytes))
+    spans: list[Span] = []
+    drawn = summed = 0
+    for group, size in zip(GROUPS, sizes, strict=True):
+        summed += size
+        end = max(round(width * summed / total), 1 if summed else 0)
+        if end > drawn:
+            spans.append((glyphs.full * (end - drawn), group.tone))
+            drawn = end
+    return (*spans, (glyphs.rest * (width - drawn), "dim"))
+
+
+def measured_text(measured: SpaceMeasured | None) -> str:
+    """Return when the figures were measured, or "" if there are none."""
+    if measured is None or isinstance(measured.found, str):
+        return ""
+    return f"measured at {fmt.clock(measured.wall_s)}{', without a majority' if measured.found.stale else ''}"
+
+
+def summary_lines(found: FreeableFound, status: NodeStatus | None, width: int, glyphs: Glyphs) -> list[Cell]:
+    """Return the totals of the cluster, and a bar that divides its used space into the groups."""
+    used = sum(each.used_bytes for each in found.accounts)
+    bound = "" if all(each.complete for each in found.accounts) else ">"
+    parts = [((bound + fmt.size(used), "strong"), (" used", ""))] if found.accounts else []
+    if status is not None and status.room.free_bytes >= 0:
+        parts.append(((fmt.size(status.room.free_bytes), "strong"), (" free for files", "")))
+    if kinds := [each for group in GROUPS if (each := freeable(found, group))]:
+        parts.append(((freed_text(kinds), "strong"), (" freeable", "")))
+    line = tuple(span for part in parts for span in ((f"  {glyphs.dot}  ", "dim"), *part))[1:]
+    return [line, usage_bar(found.accounts, 0, width, glyphs)]
+
+
+def group_cells(found: FreeableFound, group: Group, share_width: int, glyphs: Glyphs) -> Row:
+    """Return the cells of one row in the table of groups."""
+    size, total = group.size_in(found.accounts), sum(each.used_bytes for each in found.accounts)
+    deletable, share = freeable(found, group), size / max(1, total)
+    expiry = next((each.expiry for each in found.kinds if each.kind == group.kind), "")
+    if "held" in group.categories:
+        expiry = "when the deletion hold ends"
+    return {
+        "name": ((f"{glyphs.full} ", group.tone), (group.name, "strong" if size else "")),
+        "size": cell(fmt.size(size)) if size else cell(glyphs.dash if found.accounts else "?", "dim"),
+        "share": (*bar(share, share_width - 5, glyphs, group.tone), (f"{share:5.0%}", "dim")) if size else (),
+        "freeable": cell(freed_text([deletable]), "accent") if deletable else (),
+        "count": cell(count_text(deletable), "dim") if deletable and deletable.count else (),
+        "expiry": cell(fmt.printable(expiry), "") if size or deletable else (),
+    }
+
+
+def account_cells(account: SpaceAccount, bar_width: int, glyphs: Glyphs) -> Row:
+    """Return the cells of one row in the table of nodes. The figures of an unreachable node are dim."""
+    tone: Tone = "" if account.reachable else "dim"
+    note = cell("" if account.role == "full" else account.role, "dim")
+    if not account.complete:
+        note = cell("chunks only", "dim") if account.reachable else cell("unreachable", "warn")
+    has_chunks = account.free >= 0 and account.role != "witness"
+    return {
+        "name": cell(fmt.printable(account.name), "strong" if account.reachable else "dim"),
+        "used": cell(total_text(account), tone),
+        "bar": usage_bar([account], account.free, bar_width, glyphs) if has_chunks else (),
+        "free": cell(fmt.size(account.free), tone) if has_chunks else cell(glyphs.dash, "dim"),
+        "note": note,
+        **{group.name: _size_cell(account, group, glyphs) for group in _ON_EVERY_NODE},
+    }
+
+
+def _size_cell(account: SpaceAccount, group: Group, glyphs: Glyphs) -> Cell:
+    if not all(is_known(account, category) for category in group.categories):
+        return cell("?", "dim")
+    size = group.size_in([account])
+    return cell(fmt.size(size), group.tone) if size else cell(glyphs.dash, "dim")
+
+
+def detail_lines(found: FreeableFound, group: Group, width: int) -> list[Cell]:
+    """Return the explanation of a group, followed by the reasons why figures are missing or old."""
+    texts = [group.means]
+    if len(group.categories) > 1 and found.accounts:
+        sizes = [
+            f"{name} {fmt.size(sum(each.used.get(category, 0) for each in found.accounts))}"
+            for category, name in categories_in(found.accounts)
+            if category in group.categories
+        ]
+        texts += [f"Of this: {', '.join(sizes)}."] if sizes else []
+    if deletable := freeable(found, group):
+        texts.append(f"If you free it, you lose: {FREEABLE[group.kind][1]}.")
+    if group.kind and (deletable.disk_bytes if deletable else 0) < group.size_in(found.accounts) and found.accounts:
+        texts.append("Data that is on a vault, locked, in use, or shared with another row is not counted as freeable.")
+    lines = [cell(line) for text in texts for line in fmt.wrap(text, width)]
+    return lines + [cell(line, "warn") for note in notes(found) for line in fmt.wrap(fmt.printable(note), width)]
