@@ -135,7 +135,7 @@ ACTIONS: tuple[Action, ...] = (
             (PAST,),
             5,
         ),
-        Action("share", "L", "Share", "copy a URL that lets anyone download this file for 7 days", _KEYS, 17),
+        Action("share", "L", "Share", "make a link to this file, as text and QR code", _KEYS, 17),
         Action("remove", "delete ctrl+d", "Delete", "remove the marked files, or the selected one", _KEYS, 40),
         Action("copies", "N", "Copies", "set the number of copies of a folder or file", _KEYS, 39),
         Action("verify", "V", "Verify", "check every copy and replace damaged ones", _KEYS, 9),
@@ -291,6 +291,13 @@ ACTIONS: tuple[Action, ...] = (
         Action("free_selected", "ctrl+d", "Free this", "free the space of the selected row", ("space",), 11),
     ),
     *_group(
+        "Sharing",
+        Action("add_access", "A", "New access key", "create an access key for an S3 client", ("gateways",), 10),
+        Action(
+            "revoke", "delete ctrl+d", "Revoke", "revoke the key, or stop this dashboard's gateway", ("gateways",), 11
+        ),
+    ),
+    *_group(
         "Views",
         ReadAction("view_cluster", "1", "Home", "show the nodes, files and transfers at a glance"),
         ReadAction("view_nodes", "2", "Nodes", "list the nodes with their space and load"),
@@ -380,7 +387,7 @@ FIRST_HINTS: dict[str, tuple[str, ...]] = {
     "folders": ("add_folder", "pause_folder", "run_folder", "remove_folder", "filter", "sort", "command"),
     "timeline": ("filter", "copy", "command"),
     "activity": ("copy", "undo", "filter", "sort", "command"),
-    "gateways": ("copy", "filter", "sort", "command"),
+    "gateways": ("add_access", "revoke", "copy", "filter", "sort", "command"),
     "space": ("free_space", "free_selected", "command"),
     "clusters": ("filter", "sort", "command"),
 }

@@ -14,6 +14,7 @@ from dfs_core.gateway.authorization import Authorizer
 from dfs_core.gateway.bucket_stubs import BucketStubs
 from dfs_core.gateway.buckets import READABLE, Buckets
 from dfs_core.gateway.errors import S3Error, not_implemented
+from dfs_core.gateway.key_mapping import SIGNER, TOP_LEVEL
 from dfs_core.gateway.lifecycle import Lifecycle
 from dfs_core.gateway.listing import Listings
 from dfs_core.gateway.multipart import MultipartUploads
@@ -22,7 +23,7 @@ from dfs_core.gateway.objects import Objects
 from dfs_core.gateway.operation_table import ACTIONS, BUCKET, OBJECT, SETTABLE
 from dfs_core.gateway.public_access import PublicAccess
 from dfs_core.gateway.request import Operation, S3Request, S3Response, access_denied
-from dfs_core.gateway.request_object_scope import scope_of, scoped_client, set_scope
+from dfs_core.gateway.request_object_scope import Scope, scope_of, scoped_client, set_scope
 
 _MINIO_HEADERS = ("x-minio-force-delete", "x-minio-extract")  # MinIO: recursive delete; read inside zip files
 _FROM_CACHE = ("", "delete", "location", "uploads", "versions")  # subresources that may use a cached bucket
@@ -117,6 +118,8 @@ class S3Dispatcher:
             if method != "GET" or subresource:
                 raise not_implemented(f"{method} /{subresource and '?' + subresource}")
             return await self.buckets.list_all(request)
+        if request.bucket == TOP_LEVEL:
+            return await self._get_top_level(request)
         kind = OBJECT if request.key else BUCKET
         operation = self.operations.get((kind, method, subresource))
         if operation is None or (kind, method, subresource) not in ACTIONS:
@@ -131,6 +134,19 @@ class S3Dispatcher:
         if (headers := with_acl(request.headers)) is not request.headers:
             request = dataclasses.replace(request, headers=headers)
         return await operation(await self._authorizer.authorize(request, subresource))
+
+    async def _get_top_level(self, request: S3Request) -> S3Response:
+        """Serve the shared URL of a file that is in no folder, and therefore in no bucket.
+
+        Only the access key that signs shared URLs may read such a file, and only its current version. A key with a
+        slash is refused, because it would bypass the policy of its bucket.
+        """
+        is_plain_read = request.method in ("GET", "HEAD") and not request.subresource
+        is_top_level = bool(request.key) and "/" not in request.key and "versionId" not in request.query
+        if not (is_plain_read and is_top_level and request.user == SIGNER and request.key_allows("")):
+            raise access_denied()
+        set_scope(Scope(reads=[request.key]))
+        return await self._objects.get_top_level(request)
 
     # -- operations that can also change public access
 

@@ -118,6 +118,12 @@ class Objects:
                 return await self._respond(request, bucket, entry, opened, content)
             return await self._respond(request, bucket, await self.find(bucket, key, version_id), opened)
 
+    async def get_top_level(self, request: S3Request) -> S3Response:
+        """Handle GET and HEAD for a file that is in no bucket. `request.key` is its dfs key."""
+        entry, _ = await self._client.find(request.key)
+        async with AsyncExitStack() as opened:
+            return await self._respond(request, Bucket(request.bucket, 0), entry, opened)
+
     async def _respond(
         self,
         request: S3Request,

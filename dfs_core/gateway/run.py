@@ -17,7 +17,7 @@ from dfs_core.advice import REMOVE_PASSWORD, with_advice
 from dfs_core.client import Client, ConfigError, InvalidInput
 from dfs_core.client.gateway_sync_registration import keep_announced
 from dfs_core.gateway.notifications import EventNotifier
-from dfs_core.gateway.server import S3Gateway
+from dfs_core.gateway.server import S3Gateway, connection_to
 from dfs_core.util.format import shell_word
 
 _CLOSE_TIMEOUT_S = 10.0
@@ -123,7 +123,7 @@ async def serve(
     await client.gather()
     gateway = S3Gateway(client, domains, allow_stale_reads=allow_stale_reads)
     server = web.Server(gateway.handle)
-    listening = await loop.create_server(lambda: gateway.connection(server), host, port, ssl=tls, backlog=128)
+    listening = await loop.create_server(lambda: connection_to(server), host, port, ssl=tls, backlog=128)
     at = listening.sockets[0].getsockname()
     url = f"{'https' if tls else 'http'}://{f'[{at[0]}]' if ':' in at[0] else at[0]}:{at[1]}"
     announcing = asyncio.create_task(keep_announced(lambda: client.announce_gateway(url)), name="announce")

@@ -111,6 +111,19 @@ class Connection(web.RequestHandler):
         return response
 
 
+def connection_to(server: web.Server) -> Connection:
+    """Return the asyncio protocol for a new connection. `server` tracks all connections and calls their handler."""
+    return Connection(
+        server,
+        loop=asyncio.get_running_loop(),
+        access_log=None,  # type: ignore[arg-type] # no access log
+        keepalive_timeout=IDLE_MAX_S,
+        read_bufsize=_READ_BUFFER_BYTES,
+        auto_decompress=False,
+        lingering_time=2.0,
+    )
+
+
 class S3Gateway:
     """The HTTP request handler of the S3 gateway. It serves a cluster's files to S3 clients through one `Client`."""
 
@@ -123,18 +136,6 @@ class S3Gateway:
         self._confirmed, self._unconfirmed = _Responder(client, domains), _Responder(client, domains)
         self._in_flight = 0
         self.lifecycle = self._confirmed.dispatcher.lifecycle
-
-    def connection(self, server: web.Server) -> Connection:
-        """Return the asyncio protocol for a new connection. `server` tracks all connections and calls `handle`."""
-        return Connection(
-            server,
-            loop=asyncio.get_running_loop(),
-            access_log=None,  # type: ignore[arg-type] # no access log
-            keepalive_timeout=IDLE_MAX_S,
-            read_bufsize=_READ_BUFFER_BYTES,
-            auto_decompress=False,
-            lingering_time=2.0,
-        )
 
     async def handle(self, request: BaseRequest) -> web.StreamResponse:
         """Handle one HTTP request and return its response. A client that disconnects is not treated as an error."""

@@ -3,17 +3,27 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Iterable
+from enum import IntEnum
 from ipaddress import ip_address
 from urllib.parse import urlsplit
 
-from dfs_core.client import AccessKey, Client, InvalidInput, Refused, confirmed_reads
-from dfs_core.gateway.key_mapping import object_key
+from dfs_core.client import AccessKey, Client, InvalidInput, PeerStatus, Refused, confirmed_reads
+from dfs_core.client.filename_key_mapping import is_folder_key
+from dfs_core.client.folders.batch_listing_and_hashing import release_of
+from dfs_core.gateway.key_mapping import SIGNER, TOP_LEVEL, can_be_bucket, dfs_key, object_key
 from dfs_core.gateway.signing import EXPIRES_MAX_S, presigned
-from dfs_core.util.format import shell_line
 
-SIGNER = "links"  # the name of the access key that signs all shared URLs
+TOP_LEVEL_RELEASE = (0, 10)  # the first release whose gateways serve files that are in no folder
 _DEFAULT_PORT = {"http": ":80", "https": ":443"}
-_OTHERS, _UNKNOWN, _THIS_MACHINE = range(3)  # who can connect to a gateway, best first
+
+
+class Reach(IntEnum):
+    """Who can connect to a gateway, best first. It is UNKNOWN for a wildcard address."""
+
+    OTHERS = 0
+    UNKNOWN = 1
+    THIS_MACHINE = 2
 
 
 async def link_to(client: Client, key: str, for_s: float = EXPIRES_MAX_S, endpoint: str = "") -> str:
@@ -22,39 +32,64 @@ async def link_to(client: Client, key: str, for_s: float = EXPIRES_MAX_S, endpoi
     `endpoint` is the S3 gateway's URL as recipients reach it. If it is empty, a running gateway is chosen. Raises
     NoMajority if no leader confirms that the file and the signing key still exist.
     """
-    if not 1 <= for_s <= EXPIRES_MAX_S:
-        raise InvalidInput("a presigned URL must be valid for between 1 second and 7 days")
-    given = _normalise_url(endpoint) if endpoint else ""
+    check_duration(for_s)
+    given = normalise_url(endpoint) if endpoint else ""
     with confirmed_reads():
         found = (await client.stat(key, holders=False)).entry
-    bucket, slash, _ = key.partition("/")
-    if not slash:
-        move = shell_line(["dfs-core", "mv", key, f"FOLDER/{key}"])
-        raise InvalidInput(f"only files in a folder can be shared: move the file with '{move}'")
-    url = given or _normalise_url(_best_gateway([one for peer in await client.peers() for one in peer.gateways]))
+    path = _path_of(found.key)
+    url = given or normalise_url(_best_gateway(await client.peers(), key))
     with confirmed_reads():
         signer = await _signer(client)
-    path = f"{bucket}/{object_key(found.key)}"
     return presigned(url, path, signer.access_key_id, signer.secret_access_key, expires_s=int(for_s), now_s=time.time())
+
+
+def check_duration(for_s: float) -> float:
+    """Return `for_s`. Raises InvalidInput if a link cannot be valid for that many seconds."""
+    if not 1 <= for_s <= EXPIRES_MAX_S:
+        raise InvalidInput("a presigned URL must be valid for between 1 second and 7 days")
+    return for_s
+
+
+def _path_of(key: str) -> str:
+    """Return the BUCKET/KEY under which a gateway serves the file `key`, and nothing else.
+
+    Raises InvalidInput if there is no such path. The path of a folder entry, for example, would list its bucket.
+    """
+    bucket, slash, _ = key.partition("/")
+    if not slash:
+        return f"{TOP_LEVEL}/{key}"
+    name = object_key(key)
+    if is_folder_key(key) or not can_be_bucket(bucket) or dfs_key(bucket, name) != key:
+        raise InvalidInput(f"{key!r} cannot be shared, because dfs reserves a part of this name")
+    return f"{bucket}/{name}"
+
+
+def gateways_for(peers: Iterable[PeerStatus], key: str) -> list[str]:
+    """Return the URLs of the running gateways that can serve the file `key`, the most widely reachable first."""
+    able = (peer for peer in peers if "/" in key or release_of(peer.version) >= TOP_LEVEL_RELEASE)
+    urls = (url for peer in able for url in peer.gateways)
+    return sorted(urls, key=lambda url: (reach_of(url), not url.startswith("https:")))
 
 
 def advice(link: str) -> str:
     """Return a warning if the presigned URL `link` works only on this machine, or else ""."""
-    if _reachability(link) != _THIS_MACHINE:
+    if reach_of(link) != Reach.THIS_MACHINE:
         return ""
     return "this URL works on this machine only; others need an S3 gateway with a certificate ('serve s3 --help')"
 
 
-def _best_gateway(gateways: list[str]) -> str:
-    """Return the most widely reachable gateway URL, preferring HTTPS. Raises InvalidInput if `gateways` is empty."""
-    if not gateways:
+def _best_gateway(peers: list[PeerStatus], key: str) -> str:
+    """Return the first of `gateways_for`. Raises InvalidInput if there is none."""
+    if found := gateways_for(peers, key):
+        return found[0]
+    if any(peer.gateways for peer in peers):
         raise InvalidInput(
-            "no S3 gateway is running: start one with 'dfs-core serve s3', or give its URL with --endpoint"
+            "only an S3 gateway of dfs 0.10 or later serves a file that is in no folder: upgrade its node"
         )
-    return min(gateways, key=lambda url: (_reachability(url), not url.startswith("https:")))
+    raise InvalidInput("no S3 gateway is running: start one with 'dfs-core serve s3', or give its URL with --endpoint")
 
 
-def _normalise_url(endpoint: str) -> str:
+def normalise_url(endpoint: str) -> str:
     """Normalise a gateway URL so that its host is spelled as browsers send it, because the host is signed.
 
     Raises InvalidInput if it is not an HTTP or HTTPS URL, or if its host is a wildcard address such as 0.0.0.0.
@@ -68,7 +103,7 @@ def _normalise_url(endpoint: str) -> str:
     if not parts.hostname:
         raise InvalidInput(f"--endpoint must be a URL like https://s3.example.org, not {endpoint!r}")
     url = f"{parts.scheme}://{parts.netloc.lower().removesuffix(usual)}{parts.path.rstrip('/')}"
-    if _reachability(url) == _UNKNOWN:
+    if reach_of(url) == Reach.UNKNOWN:
         example = f"{parts.scheme}://HOST{'' if port is None else f':{port}'}"
         raise InvalidInput(
             f"the S3 gateway listens on all addresses of its machine: choose one with --endpoint {example}"
@@ -76,14 +111,14 @@ def _normalise_url(endpoint: str) -> str:
     return url
 
 
-def _reachability(url: str) -> int:
-    """Return who can connect to the gateway at `url`: _OTHERS, _THIS_MACHINE, or _UNKNOWN for a wildcard address."""
+def reach_of(url: str) -> Reach:
+    """Return who can connect to the gateway at `url`."""
     host = urlsplit(url).hostname or ""
     try:
         address = ip_address("127.0.0.1" if host == "localhost" else host)
     except ValueError:
-        return _OTHERS
-    return _UNKNOWN if address.is_unspecified else _THIS_MACHINE if address.is_loopback else _OTHERS
+        return Reach.OTHERS
+    return Reach.UNKNOWN if address.is_unspecified else Reach.THIS_MACHINE if address.is_loopback else Reach.OTHERS
 
 
 async def _signer(client: Client) -> AccessKey:

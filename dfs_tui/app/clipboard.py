@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from dfs_core.client import AccessEntry, KeyEntry
-from dfs_tui.gateways.view import Gateway
+from dfs_tui.gateways.state import Gateway
 from dfs_tui.logs.action_history import ActivityEntry
 from dfs_tui.logs.state import LogLine
 from dfs_tui.nodes.state import NodeRow

@@ -151,6 +151,7 @@ class Clusters(Controller):
     async def switch(self, label: str) -> None:
         """Switch to the cluster `label`. Nodes that this dashboard started keep running; quitting asks about them."""
         await self.app.chaos.end()
+        await self.app.shares.gateways.stop()
         if self.bridge.source.started_here:
             self.earlier_sources.append(self.bridge.source)
         self.app.workers.cancel_group(self.app, "watch")
@@ -226,6 +227,8 @@ class Clusters(Controller):
         if running_transfers:
             again = "" if self.location == DEMO else " Repeating an upload sends only what is missing."
             text += ["", f"{fmt.plural(running_transfers, 'transfer')} will be cancelled.{again}"]
+        if self.app.shares.gateways.listed():
+            text += ["", "The links that this dashboard serves will stop working."]
         if self.bridge.steps.busy_message:
             half = "the change may stay half done. To undo it later, you will need each key's history (h)."
             text += ["", f"Files are still being changed. If you quit now, {half}"]
@@ -278,6 +281,7 @@ class Clusters(Controller):
     async def _close_sources(self, *, stop_nodes: bool) -> None:
         """Close the sources of all clusters."""
         await self.app.chaos.end(restore=not stop_nodes)
+        await self.app.shares.gateways.stop()
         self.app.workers.cancel_group(self.app, "transfers")
         if stop_nodes:
             self.app.workers.cancel_group(self.app, "nodes")  # do not wait for a node that is still being created

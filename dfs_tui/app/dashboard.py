@@ -43,7 +43,8 @@ from dfs_tui.files.folder_listing import PARENT
 from dfs_tui.files.navigation import FolderNavigation
 from dfs_tui.files.organize import OrganizeActions
 from dfs_tui.files.view import KeysPane
-from dfs_tui.gateways.actions import AccessPoller
+from dfs_tui.gateways.actions import AccessActions, AccessPoller
+from dfs_tui.gateways.share_actions import ShareActions
 from dfs_tui.gateways.view import GatewaysPane
 from dfs_tui.keymap import (
     BASE_VIEW,
@@ -145,6 +146,8 @@ class DfsApp(App[None]):
         self.logs = LogActions(self)
         self.access = AccessPoller(self)
         self.space = SpaceActions(self)
+        self.access_keys = AccessActions(self)
+        self.shares = ShareActions(self)
         self.synced = SyncedFolders(self)
         self.chaos = Chaos(self)
         self.clusters = Clusters(self)

@@ -12,7 +12,7 @@ from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.files.folder_listing import FOLDER_SORTS
 from dfs_tui.files.state import COLUMNS, Order
-from dfs_tui.gateways.view import gateways
+from dfs_tui.gateways.view import GatewaysPane
 from dfs_tui.keymap import MACHINE, NEWEST
 from dfs_tui.local_pane.state import SORTS
 from dfs_tui.logs.render import line_of
@@ -304,11 +304,7 @@ class ListActions(Controller):
             case "activity":
                 return bridge.activity.entries.get(row)
             case "gateways":
-                focused, access = self.app.focused, bridge.view.access
-                if isinstance(focused, VirtualTable) and focused is not self.app.pane.main_table():
-                    keys = access if isinstance(access, tuple) else ()
-                    return next((key for key in keys if key.access_key_id == focused.cursor_id), None)
-                return next((each for each in gateways(bridge.view) if each.id == row), None)
+                return self.app.main_widget(GatewaysPane, "#gateways").selected()
             case "peers":
                 return next((link for link in peer_links(bridge.view) if link.id == row), None)
         if transfer := bridge.transfers.get(self.app.pane.selected_transfer()):

@@ -1,4 +1,4 @@
-"""Actions of the Files view: inspect, preview, share, delete and restore files, and undo these changes.
+"""Actions of the Files view: inspect, preview, delete and restore files, and undo these changes.
 
 While the detail box is on screen, the key under the cursor is inspected as soon as the cursor stops moving, and again
 every few seconds. While the list is filtered by node (`node:n3`), the nodes are queried to find out which of them hold
@@ -285,22 +285,7 @@ class KeyActions(Controller):
         entry = self.bridge.listed.entries.get(self.pane.table.step_to_file(step))
         return None if entry is None else (entry.key, partial(self.bridge.files.preview, entry))
 
-    # -- sharing and opening
-
-    def do_share(self) -> None:
-        key = self.pane.table.cursor_id
-        if key.endswith("/"):
-            self.show_message("A folder cannot be shared: open it and select a file.", Level.WARNING)
-        elif key not in self.bridge.listed.entries:
-            self.show_message("There is no file to share.", Level.WARNING)
-        elif "/" not in key:  # the advice of `link_to` is a command, which does not fit on the message line
-            self.show_message("Only files in a folder can be shared: press M to move this one.", Level.WARNING)
-        else:
-            self.run(self._share(key), "share")
-
-    async def _share(self, key: str) -> None:
-        if link := await self.bridge.files.share(key):
-            self.app.lists.copy_text(link)
+    # -- opening
 
     def do_open_key(self) -> None:
         row = self.pane.table.cursor_id

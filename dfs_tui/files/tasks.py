@@ -174,17 +174,6 @@ class FileOperations:
             return detail.entry, None
         return detail.entry, await self.bridge.source.call(lambda client: client.retrieve(key, version=version.version))
 
-    async def share(self, key: str) -> str:
-        """Return a presigned URL from which anyone can download the file for 7 days, or "" after reporting an error."""
-        from dfs_core.gateway.share_links import advice, link_to  # imported here: few sessions share files
-
-        with self.bridge.track_action(f"dfs-core share {operands(key)}", f"{key} was not shared") as action:
-            link = await self.bridge.source.call(lambda client: link_to(client, key))
-            note = advice(link) or "for 7 days it serves whatever is stored under this key"
-            action.message, action.outcome = f"URL copied; {note}", "link created"
-            return link
-        return ""
-
     async def change_of_copies(self, path: str, copies: int) -> str | None:
         """Describe how setting the number of copies of `path` to `copies` would affect existing files.
 

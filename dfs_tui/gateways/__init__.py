@@ -1,1 +1,1 @@
-"""The Sharing view: S3 gateways and their access keys."""
+"""Sharing: links to files, the S3 gateways that serve them, and access keys."""

@@ -1,12 +1,20 @@
-"""Poll for access keys and operators, which are not part of the nodes' regular reports."""
+"""Actions of the Sharing view, and polling for access keys and operators, which the nodes do not report."""
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING
 
+from dfs_core.client import AccessEntry, AccessKey
+from dfs_core.util.format import shell_line
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.events import AccessListed
+from dfs_tui.cluster.shared_value_types import Level
+from dfs_tui.cluster.source import SourceError
+from dfs_tui.gateways.state import Gateway, NewAccessKey, Permission
+from dfs_tui.gateways.view import GatewaysPane
 from dfs_tui.nodes.actions import list_operators
+from dfs_tui.widgets.confirm_dialogs import ask_name
 
 if TYPE_CHECKING:
     from dfs_tui.app.event_bridge import Bridge
@@ -20,6 +28,10 @@ class AccessPoller(Controller):
     def prepare(self) -> None:
         self._due_at: dict[str, float] = {}  # by view
 
+    def poll_now(self) -> None:
+        self._due_at.clear()
+        self.poll_when_due()
+
     def poll_when_due(self) -> None:
         """Reload the current view's access keys or operators if they were last requested `POLL_S` or more ago."""
         view = self.app.view_name
@@ -27,6 +39,70 @@ class AccessPoller(Controller):
         if self.app.is_drawn and fetch is not None and self.bridge.now() >= self._due_at.get(view, 0.0):
             self._due_at[view] = self.bridge.now() + POLL_S
             self.run(fetch(self.bridge), "access", "access", exclusive=True)
+
+
+class AccessActions(Controller):
+    """The controller that creates and revokes access keys, and stops the dashboard's own gateways."""
+
+    def do_add_access(self) -> None:
+        from dfs_tui.gateways.access_key_dialog import AccessKeyDialog  # imported on first use, for a faster start
+
+        dialog = AccessKeyDialog(partial(create_access, self.bridge), self.glyphs)
+        self.show_dialog(dialog, lambda _: self.app.access.poll_now())
+
+    def do_revoke(self) -> None:
+        row = self.app.main_widget(GatewaysPane, "#gateways").selected()
+        if isinstance(row, AccessEntry):
+            dialog = ask_name(row.name, [_effect_of_revoking(row)], self.glyphs, verb="Revoke")
+            self.ask(dialog, lambda _: self.run(revoke_access(self.bridge, row), "revoke"))
+        elif isinstance(row, Gateway) and row.own:
+            stop = ("s", "Stop it", lambda: self.run(self._stop_gateway(row.address), "stop gateway"))
+            self.confirm(f"Stop the gateway at {row.address}?", ["Its links will never work again."], stop)
+        else:
+            other = "This dashboard did not start this gateway. " * (row is not None)
+            self.show_message(f"{other}Select an access key to revoke; tab switches lists.", Level.WARNING)
+
+    async def _stop_gateway(self, address: str) -> None:
+        await self.app.shares.gateways.stop(address)
+        self.bridge.note(Level.INFO, f"Stopped the gateway at {address}; its links no longer work")
+
+
+def _effect_of_revoking(key: AccessEntry) -> str:
+    from dfs_core.gateway.key_mapping import SIGNER
+
+    if key.name == SIGNER:
+        return "All links that were ever shared from this cluster stop working within a second. This cannot be undone."
+    who = "Everyone loses this public access" if key.public else "Programs that use this access key lose their access"
+    return f"{who} within a second. This cannot be undone."
+
+
+async def create_access(bridge: Bridge, new: NewAccessKey) -> AccessKey | str:
+    """Create an access key, and return it or an error message. No event carries the secret: events can be recorded."""
+    read_only, deletes = new.permission is Permission.READ, new.permission is not Permission.ADD
+    options = (
+        ["--read-only"] * read_only + ["--no-delete"] * (not deletes) + ["--bucket", new.bucket] * bool(new.bucket)
+    )
+    line, failure = shell_line(["dfs-core", "access", "create", new.name, *options]), ""
+    with bridge.track_action(line, f"The access key {new.name} was not created") as action:
+        try:
+            key = await bridge.source.call(
+                lambda client: client.create_access(new.name, read_only, new.bucket, deletes=deletes)
+            )
+        except SourceError as error:
+            failure = str(error)
+            raise
+        action.message = f"Created the access key {new.name}"
+        return key
+    return failure
+
+
+async def revoke_access(bridge: Bridge, key: AccessEntry) -> None:
+    """Revoke an access key, and list the remaining ones."""
+    line = shell_line(["dfs-core", "access", "revoke", key.access_key_id])
+    with bridge.track_action(line, f"The access key {key.name} was not revoked") as action:
+        await bridge.source.call(lambda client: client.revoke_access(key.access_key_id))
+        action.message = f"Revoked the access key {key.name}"
+    await list_access(bridge)
 
 
 async def list_access(bridge: Bridge) -> None:

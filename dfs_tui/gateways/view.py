@@ -2,43 +2,29 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
-import msgspec
+from typing import TYPE_CHECKING, cast
 
 from dfs_core.advice import MAKE_KEY
 from dfs_core.client import AccessEntry
 from dfs_core.client.change_preview_text import describe_access
 from dfs_tui.cluster.empty_view_placeholders import why_empty
 from dfs_tui.cluster.pane_base import Pane
-from dfs_tui.cluster.state import ClusterView
-from dfs_tui.nodes.state import node_rows
+from dfs_tui.gateways.state import Gateway, gateways
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Column, Row, cell
 from dfs_tui.widgets.table import VirtualTable
 
 if TYPE_CHECKING:
+    from dfs_tui.app.dashboard import DfsApp
     from dfs_tui.app.view_model import ViewModel
 
 
-class Gateway(msgspec.Struct, frozen=True):
-    """An S3 gateway and the node that it uses. `node` is that node's row id in the Nodes view, and `name` its name."""
-
-    address: str
-    node: str
-    name: str
-
-    @property
-    def id(self) -> str:
-        return f"{self.node} {self.address}"
-
-
-def gateways(view: ClusterView) -> list[Gateway]:
-    """Return all S3 gateways that the nodes report, in the order of the node table."""
-    return [Gateway(address, row.id, row.name) for row in node_rows(view) for address in row.gateways]
-
-
-GATEWAY_COLUMNS = (Column("address", "ADDRESS", 24, flex=1), Column("node", "NODE", 12), Column("kind", "PROTOCOL", 8))
+GATEWAY_COLUMNS = (
+    Column("address", "ADDRESS", 28, flex=1),
+    Column("node", "NODE", 14),
+    Column("kind", "SERVES", 10),
+    Column("ends", "ENDS", 19, priority=1),
+)
 ACCESS_COLUMNS = (
     Column("name", "NAME", 12, flex=1),
     Column("id", "ACCESS KEY ID", 20),
@@ -52,8 +38,9 @@ def gateway_cells(gateway: Gateway) -> Row:
     """Return the cells of one row in the table of S3 gateways."""
     return {
         "address": cell(fmt.printable(gateway.address), "strong"),
-        "node": cell(fmt.printable(gateway.name)),
-        "kind": cell("S3", "dim"),
+        "node": cell("this dashboard" if gateway.own else fmt.printable(gateway.name)),
+        "kind": cell("S3, links" if gateway.serves_s3 else "links only", "dim"),
+        "ends": cell("with this dashboard" if gateway.own else "", "warn"),
     }
 
 
@@ -73,7 +60,8 @@ def gateways_empty() -> list[Cell]:
     """Return the placeholder text for when no S3 gateway is running."""
     return [
         cell("No S3 gateway is running.", "strong"),
-        cell("Run 'dfs-core serve s3' on a node's machine to serve rclone, restic and other S3 clients."),
+        cell("L on a file in Files (4) makes a link, and starts a gateway for it."),
+        cell("Run 'dfs-core serve s3' on a node's machine for rclone, restic and others."),
     ]
 
 
@@ -85,7 +73,7 @@ def access_empty(keys: tuple[AccessEntry, ...] | str | None) -> list[Cell]:
         return [cell("Loading the access keys ...", "dim")]
     if isinstance(keys, str):
         return [cell(f"Could not list the access keys: {fmt.printable(keys)}", "warn")]
-    return [cell(f"There are no access keys. {MAKE_KEY()}.")]
+    return [cell("There are no access keys. Press A to create one."), cell(f"In a shell, {MAKE_KEY()}.", "dim")]
 
 
 class GatewaysPane(Pane):
@@ -100,15 +88,31 @@ class GatewaysPane(Pane):
         super().__init__(VirtualTable("gateways", GATEWAY_COLUMNS, sorts="rows", noun="gateway"))
         self.keys = VirtualTable("access", ACCESS_COLUMNS, sorts="rows", noun="access key")
         self.boxes.append(self.keys)
+        self._gateways: dict[str, Gateway] = {}
+        self._access: dict[str, AccessEntry] = {}
+
+    def selected(self) -> Gateway | AccessEntry | None:
+        """Return the row under the cursor of the list that has the focus. Without gateways, that is an access key."""
+        if self.app.focused is self.keys or not self._gateways:
+            return self._access.get(self.keys.cursor_id)
+        return self._gateways.get(self.table.cursor_id)
+
+    def _listed(self, view_model: ViewModel) -> list[Gateway]:
+        """Return the dashboard's own gateways, then the others that the nodes report."""
+        own = cast("DfsApp", self.app).shares.gateways
+        listed = own.listed()
+        addresses = {gateway.address for gateway in listed}
+        reported = gateways(view_model.view)
+        return listed + [each for each in reported if each.address not in addresses and not own.has_ended(each.address)]
 
     def show(self, view_model: ViewModel) -> None:
         absent = why_empty(view_model, "Gateways")
-        found = {gateway.id: gateway for gateway in gateways(view_model.view)}
-        self.nodes_by_row = {row: (gateway.node,) for row, gateway in found.items()}
-        self.table.set_title("Gateways", "for S3 clients")
+        found = self._gateways = {gateway.id: gateway for gateway in self._listed(view_model)}
+        self.nodes_by_row = {row: (gateway.node,) for row, gateway in found.items() if gateway.node}
+        self.table.set_title("Gateways", "for links and S3 clients")
         self.table.set_rows(list(found), lambda row: gateway_cells(found[row]), empty=absent or gateways_empty())
         listed = view_model.view.access
-        keys = {key.access_key_id: key for key in listed} if isinstance(listed, tuple) else {}
+        keys = self._access = {key.access_key_id: key for key in listed} if isinstance(listed, tuple) else {}
         self.keys.set_title("Access keys", fmt.plural(len(keys), "access key") if keys else "")
         self.keys.set_rows(
             list(keys), lambda row: access_cells(keys[row]), empty=[] if absent else access_empty(listed)

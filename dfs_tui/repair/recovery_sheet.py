@@ -5,28 +5,22 @@ It shows the sheet and its QR code on request, and lets the user confirm that th
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable
 
-from rich.segment import Segment
-from rich.style import Style
 from textual import events
 from textual.app import ComposeResult
 from textual.containers import Horizontal
-from textual.strip import Strip
-from textual.widget import Widget
 
 from dfs_tui.cluster.shared_value_types import Sheet
 from dfs_tui.widgets.cells import Cell, Glyphs, cell
 from dfs_tui.widgets.dialog import MARGIN, Dialog
 from dfs_tui.widgets.format import printable
+from dfs_tui.widgets.qr_code import Code, QrCode, size_of
 from dfs_tui.widgets.text_lines import Lines
 
-Code = Sequence[Sequence[bool]]
 CLOSED_WIDTH, TEXT_WIDTH, GAP = 70, 52, 2  # text width with the sheet hidden and shown; gap before the QR code
 FRAME_LINES, BUTTON_LINES, SAFE_LINES = 4, 2, 3
 WIDEST, HIGHEST = 0.96, 0.92  # maximum size as a fraction of the screen, as in the style sheet
-_QR_STYLE = Style(color="#000000", bgcolor="#ffffff")  # scanners need dark modules on a light background
-_HALVES = {(False, False): " ", (True, False): "▀", (False, True): "▄", (True, True): "█"}
 _ABOUT = (
     "With this sheet and a vault node, the cluster can be restored after all full nodes are lost. Anyone who has it "
     "can read every stored file."
@@ -34,35 +28,6 @@ _ABOUT = (
 _KEEP_SAFE = "Print it or write it down, and keep it away from these machines."
 _EXPORT = "'dfs-core recovery export sheet.png' saves the QR code to a file."
 _BROWSER = "The sheet is never sent to a browser. Run 'dfs-core recovery show' in a terminal."
-
-
-class QrCode(Widget):
-    """A widget that draws a QR code with half-block characters, so that each line of text holds two rows of the
-    code.
-    """
-
-    def __init__(self) -> None:
-        super().__init__(id="qr-code")
-        self._code: Code = ()
-
-    def set_code(self, code: Code) -> None:
-        """Show the QR code `code`, or hide the widget if `code` is empty."""
-        self._code = code
-        self.display = bool(code)
-        self.styles.width, self.styles.height = size_of(code)
-        self.refresh(layout=True)
-
-    def render_line(self, y: int) -> Strip:
-        rows = self._code[2 * y : 2 * y + 2]
-        if not rows:
-            return Strip.blank(self.size.width, self.rich_style)
-        below = rows[1] if len(rows) > 1 else [False] * len(rows[0])
-        return Strip([Segment("".join(_HALVES[pair] for pair in zip(rows[0], below, strict=True)), _QR_STYLE)])
-
-
-def size_of(code: Code) -> tuple[int, int]:
-    """Return the size of a QR code on screen, as (columns, lines)."""
-    return (len(code[0]) if code else 0), -(-len(code) // 2)
 
 
 class SheetDialog(Dialog[str]):

@@ -16,7 +16,7 @@ from dfs_tui.web.access import PASSWORD_LENGTH_MIN, AccessControl, ListenAddress
 from dfs_tui.web.server import WebServer, listening
 
 PORT = 7470  # below the S3 gateway's 7480, so that both can run
-PORTS = 10  # how many following ports to try if the user did not specify one
+PORTS = 9  # how many following ports to try if the user did not specify one; the tenth would be 7480
 PASSWORD = "DFS_WEB_PASSWORD"
 
 

@@ -20,14 +20,9 @@ from dfs_core.server.api.status import NodeInfo
 from dfs_core.server.config import NodeConfig
 from dfs_core.transport.discovery import Announcement, Discovery, cluster_tag, interfaces_of, node_tag
 from dfs_core.transport.listener import check_tcp, describe_listen_error
+from dfs_core.util.machine_addresses import machine_addresses
 
 _FAMILIES = {"0.0.0.0": socket.AF_INET, "::": socket.AF_INET6}  # wildcard hosts, which listen on all interfaces
-
-# Used to look up the default route. These addresses are reserved for documentation, and nothing is sent to them.
-_ROUTE_PROBES = {socket.AF_INET: "192.0.2.1", socket.AF_INET6: "2001:db8::1"}
-
-# Name prefixes of container and VM interfaces. On other machines, their addresses lead to different hosts.
-_VIRTUAL_INTERFACES = ("docker", "br-", "veth", "virbr", "vmnet", "vboxnet", "lxc", "lxd", "podman", "cni", "flannel")
 
 RECORDS_SHARED_MAX = 128
 
@@ -46,10 +41,8 @@ def own_addresses(listen: str, port: int, advertise: Sequence[str]) -> tuple[str
     family = _FAMILIES.get(host)
     if family is None:
         return (_join(host, port),)
-    routed = source_address(_ROUTE_PROBES[family], family)
-    found = dict.fromkeys((*([routed] if routed else []), *_interface_addresses(family)))
     loopback = "127.0.0.1" if family == socket.AF_INET else "::1"
-    return tuple(_join(address, port) for address in list(found)[:ADDRESSES_MAX] or [loopback])
+    return tuple(_join(address, port) for address in machine_addresses(family)[:ADDRESSES_MAX] or [loopback])
 
 
 def announced_addresses(listen: str, port: int, advertise: Sequence[str]) -> tuple[str, ...]:
@@ -76,34 +69,6 @@ def check_listening(listen: str) -> None:
 
 def _join(host: str, port: int) -> str:
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
-
-
-def source_address(target: str, family: socket.AddressFamily) -> str:
-    """Return the local address from which this machine would reach `target`, or "" if there is no route.
-
-    No packet is sent: connecting a datagram socket only selects a route.
-    """
-    try:
-        with socket.socket(family, socket.SOCK_DGRAM) as probe:
-            probe.connect((target, 9))
-            return str(probe.getsockname()[0])
-    except OSError:
-        return ""
-
-
-def _interface_addresses(family: socket.AddressFamily) -> list[str]:
-    """Return the addresses of this machine's interfaces. Container networks are used only if there are no others."""
-    import ifaddr  # only needed for nodes that listen on all addresses
-
-    found: dict[bool, list[str]] = {False: [], True: []}
-    for adapter in ifaddr.get_adapters():
-        for each in adapter.ips:
-            if each.is_IPv4 != (family == socket.AF_INET):
-                continue
-            address = ipaddress.ip_address(each.ip if isinstance(each.ip, str) else each.ip[0])
-            if not (address.is_loopback or address.is_link_local):
-                found[str(adapter.name).startswith(_VIRTUAL_INTERFACES)].append(str(address))
-    return found[False] or found[True]
 
 
 class AddressBook:

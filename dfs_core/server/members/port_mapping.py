@@ -18,7 +18,7 @@ from urllib.parse import urlsplit
 
 from dfs_core.clock import Clock
 from dfs_core.errors import ConfigError
-from dfs_core.server.members.addresses import source_address
+from dfs_core.util.machine_addresses import source_address
 
 if TYPE_CHECKING:
     from async_upnp_client.client import UpnpService

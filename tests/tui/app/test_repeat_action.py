@@ -8,6 +8,8 @@ from dfs_core.client import IfExists
 from dfs_core.client.excludes import Excluded
 from dfs_tui.app.command_parser import parse_command
 from dfs_tui.app.event_bridge import Bridge
+from dfs_tui.gateways.actions import create_access
+from dfs_tui.gateways.state import NewAccessKey, Permission
 from dfs_tui.logs.action_history import CannotRepeat, repeating_command
 from dfs_tui.nodes import actions as nodes
 from dfs_tui.peers import actions as links
@@ -65,7 +67,10 @@ async def test_an_action_with_a_key_is_repeated_by_its_command(act, verb, words)
     [
         (lambda bridge: bridge.files.remove([KEY, "other"]), "mark the files"),
         (lambda bridge: bridge.files.restore(KEY, 3), "h on a file"),
-        (lambda bridge: bridge.files.share(KEY), "cannot repeat this action"),
+        (
+            lambda bridge: create_access(bridge, NewAccessKey("laptop", Permission.READ, "")),
+            "cannot repeat this action",
+        ),
     ],
 )
 async def test_an_action_without_a_command_says_what_to_do(act, why):

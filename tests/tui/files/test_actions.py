@@ -5,7 +5,6 @@ import tempfile
 import time
 from contextlib import nullcontext
 from pathlib import Path
-from unittest import mock
 
 import pytest
 from textual.events import AppBlur, AppFocus
@@ -372,24 +371,10 @@ async def test_a_rename_can_be_undone_and_replaces_a_file_only_after_a_question(
     assert drive.cluster.past.of("a/two")[0].size == 1
 
 
-async def test_sharing_copies_a_presigned_url_or_shows_the_error(drive, monkeypatch):
-    drive.cluster.hold("top", 1, "")
-    await drive.press("4", "L")
-    await drive.sees("was not shared: a generated cluster cannot do this")
-    await drive.until(lambda: drive.app.keys.pane.table.select("top"))
-    await drive.press("L")
-    await drive.sees("Only files in a folder can be shared: press M to move this one.")
+async def test_the_history_of_a_missing_file_shows_the_error(drive):
+    await drive.press("4")
     drive.app.keys.show_history("never")
     await drive.sees("Cannot load the history: no such key: never")
-    monkeypatch.setattr(drive.app.bridge.files, "share", mock.AsyncMock(return_value="https://s3.example.org/a"))
-    await drive.press("g", "L")
-    await drive.until(lambda: drive.app.clipboard == "https://s3.example.org/a")
-
-
-async def test_sharing_says_that_the_url_was_copied_and_who_can_use_it(drive, monkeypatch):
-    monkeypatch.setattr("dfs_core.gateway.share_links.link_to", mock.AsyncMock(return_value="http://127.0.0.1:1/a"))
-    await drive.press("4", "L")
-    await drive.sees("URL copied; this URL works on this machine only")
 
 
 async def test_keys_with_the_same_name_are_not_moved_over_each_other():

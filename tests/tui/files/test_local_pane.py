@@ -276,6 +276,7 @@ async def test_enter_during_the_sync_preview_starts_the_sync_unless_it_needs_a_r
 
     async with beside(world) as drive:
         monkeypatch.setattr(tasks, "nearest_directory", slow)
+        await drive.until(lambda: not drive.app.transfers.why_not_store())
         await drive.press("ctrl+s")
         await drive.sees("comparing ...")
         await drive.press("enter")

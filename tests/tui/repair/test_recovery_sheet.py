@@ -4,7 +4,6 @@ import os
 from unittest import mock
 
 import pytest
-import zxingcpp
 
 from dfs_core.crypto.recovery import RecoverySheet
 from dfs_core.crypto.secrets import ClusterSecrets
@@ -14,28 +13,14 @@ from dfs_tui.cluster.shared_value_types import Sheet
 from dfs_tui.repair.recovery_sheet import SheetDialog
 from dfs_tui.widgets.cells import ASCII, UNICODE
 from tests.tui.dialog_host import Shown, shown
+from tests.tui.qr_scanner import scanned
 
 REAL = RecoverySheet(ClusterId(bytes(16)), ClusterSecrets.generate(os.urandom))
 SHEET = Sheet(REAL.text(), tuple(map(tuple, qr_matrix(REAL.qr_text()))))
-HALVES = {" ": (False, False), "▀": (True, False), "▄": (False, True), "█": (True, True)}
-SCALE = 4
 
 
 async def read() -> Sheet | str:
     return SHEET
-
-
-def scanned(text: str) -> str:
-    """What a camera reads from the screen."""
-    width = len(SHEET.code[0])
-    lines = [line for line in text.splitlines() if any(half in line for half in "▀▄█")]
-    left = min(min(line.find(half) for half in "▀▄█" if half in line) for line in lines) - 4
-    cells = [line.ljust(200)[left : left + width] for line in lines]
-    blank = [(False,) * width] * 4
-    rows = [*blank, *(tuple(HALVES[half][low] for half in line) for line in cells for low in (0, 1)), *blank]
-    pixels = b"".join(bytes(0 if dark else 255 for dark in row for _ in range(SCALE)) * SCALE for row in rows)
-    (found,) = zxingcpp.read_barcodes(memoryview(pixels).cast("B", shape=[len(rows) * SCALE, width * SCALE]))
-    return str(found.text)
 
 
 def shows_letters(dialog: Shown) -> bool:

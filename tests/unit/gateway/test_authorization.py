@@ -15,7 +15,7 @@ from dfs_core.gateway.dispatch import S3Dispatcher
 from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.operation_table import ACTIONS, BUCKET, OBJECT
 from dfs_core.gateway.request import GrantedAccess, S3Request
-from dfs_core.gateway.server import S3Gateway
+from dfs_core.gateway.server import S3Gateway, connection_to
 from tests.support.rights_model import FOLDERS, Ask, Requests, Rights, Who, may_itself, policy_of, request_of
 
 REQUESTS = 200
@@ -27,7 +27,7 @@ async def listening(endpoint):
     """Send raw bytes to the gateway, and return its complete response."""
     server = web.Server(endpoint.handle)
     loop = asyncio.get_running_loop()
-    socket = await loop.create_server(lambda: endpoint.connection(server), "127.0.0.1", 0)
+    socket = await loop.create_server(lambda: connection_to(server), "127.0.0.1", 0)
     port = socket.sockets[0].getsockname()[1]
 
     async def send(request: bytes) -> bytes:

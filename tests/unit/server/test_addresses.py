@@ -58,7 +58,7 @@ def test_a_node_on_all_addresses_announces_those_of_its_networks(monkeypatch):
             for name, ips in machine.adapters.items()
         ]
 
-    monkeypatch.setattr(addresses_module, "source_address", lambda target, family: machine.routes[family])
+    monkeypatch.setattr("dfs_core.util.machine_addresses.source_address", lambda target, family: machine.routes[family])
     monkeypatch.setattr(ifaddr, "get_adapters", adapters)
 
     def told():

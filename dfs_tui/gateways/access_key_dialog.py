@@ -1,0 +1,83 @@
+"""The dialog that creates an access key and shows its secret once. The secret exists nowhere else in the dashboard."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine
+from typing import Any
+
+from textual import events
+from textual.app import ComposeResult
+
+from dfs_core.client import AccessKey
+from dfs_core.gateway.key_mapping import SIGNER
+from dfs_tui.gateways.form_dialog import FormDialog
+from dfs_tui.gateways.render import unbroken
+from dfs_tui.gateways.state import NewAccessKey, Permission
+from dfs_tui.widgets.cells import Glyphs, cell
+from dfs_tui.widgets.fields import Field
+from dfs_tui.widgets.text_lines import Lines
+
+
+class AccessKeyDialog(FormDialog[Permission, AccessKey]):
+    """A dialog that asks for the name and permissions of an access key. `create` returns it or an error message."""
+
+    heading = "New access key"
+
+    def __init__(self, create: Callable[[NewAccessKey], Coroutine[Any, Any, AccessKey | str]], glyphs: Glyphs) -> None:
+        super().__init__(tuple(Permission), Permission.WRITE, glyphs)
+        self._create = create
+        self._key_name = Field(id="name", compact=True, placeholder="the program or machine that will use it")
+        self._bucket = Field(id="bucket", compact=True, placeholder="all, or one top-level folder")
+        self._rows = self.field("name", self._key_name), self.field("bucket", self._bucket)
+        self._text = Lines("access-key-text")
+        self._hidden, self._copied = False, ""
+
+    def compose(self) -> ComposeResult:
+        yield self.frame(self.heading, *self._rows, self._text)
+
+    def on_unmount(self) -> None:
+        self.outcome = None
+
+    def hide_secrets(self) -> None:
+        self._hidden = True
+        self.draw()
+
+    def submit(self) -> Coroutine[Any, Any, AccessKey | str] | None:
+        name = self._key_name.value.strip()
+        if name and name != SIGNER:
+            return self._create(NewAccessKey(name, self.choice, self._bucket.value.strip().strip("/")))
+        self.error = f"The name {SIGNER} is reserved for the access key that signs links." if name else "Type a name."
+        return None
+
+    def on_key(self, event: events.Key) -> None:
+        if self.outcome is None or event.key not in ("i", "c", "s"):
+            return
+        event.stop()
+        if event.key == "s":
+            self._hidden = False
+        else:
+            is_id = event.key == "i"
+            self.app.copy_to_clipboard(self.outcome.access_key_id if is_id else self.outcome.secret_access_key)
+            self._copied = f"Copied the {'id' if is_id else 'secret'}, if the terminal allows clipboard access."
+        self.draw()
+
+    def draw(self) -> None:
+        for row in self._rows:
+            row.display = self.outcome is None
+        if self.outcome is not None:
+            self._draw_secret(self.outcome)
+            return
+        buttons = self.buttons([("enter", "Create"), ("tab", "Next field"), ("up down", "May"), ("esc", "Cancel")])
+        self._text.set_lines([*self.choice_lines("may"), *self.status_lines(), (), buttons])
+
+    def _draw_secret(self, key: AccessKey) -> None:
+        width = self.line_width
+        secret = (
+            [cell("hidden for a screenshot: press s", "dim")]
+            if self._hidden
+            else unbroken(key.secret_access_key, width)
+        )
+        lines = [cell("access key id", "dim"), *unbroken(key.access_key_id, width), cell("secret access key", "dim")]
+        notes = [cell("Save the secret now: it will not be shown again.", "warn"), cell(self._copied, "dim")]
+        buttons = self.buttons([("i", "Copy the id"), ("c", "Copy the secret"), ("esc", "Close")])
+        self._text.set_lines([*lines, *secret, (), *self.paragraphs(notes, width), buttons])

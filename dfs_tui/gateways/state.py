@@ -1,0 +1,77 @@
+"""The gateways that are running, and the choices and results of sharing a file or creating an access key."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+
+import msgspec
+
+from dfs_tui.cluster.state import ClusterView
+from dfs_tui.nodes.state import node_rows
+
+LOOPBACK = "127.0.0.1"
+
+
+class Gateway(msgspec.Struct, frozen=True):
+    """An S3 gateway and the node that it uses. `node` is that node's row id in the Nodes view, and `name` its name.
+
+    A gateway that runs inside this dashboard is `own`, and uses any node.
+    """
+
+    address: str
+    node: str = ""
+    name: str = ""
+    own: bool = False
+    serves_s3: bool = True
+
+    @property
+    def id(self) -> str:
+        return f"{self.node} {self.address}"
+
+
+def gateways(view: ClusterView) -> list[Gateway]:
+    """Return all S3 gateways that the nodes report, in the order of the node table."""
+    return [Gateway(address, row.id, row.name) for row in node_rows(view) for address in row.gateways]
+
+
+class Audience(StrEnum):
+    """The people for whom a link is meant. The values are the labels in the Share dialog."""
+
+    MACHINE = "this machine"
+    NETWORK = "my network"
+    ANYBODY = "anybody, through a gateway"
+
+
+class Route(msgspec.Struct, frozen=True):
+    """How a link reaches its audience: through the running gateway at `endpoint`, or through the dashboard's own
+    gateway on the address `host`. `problem` is the reason why neither is possible, or "".
+    """
+
+    endpoint: str = ""
+    host: str = ""
+    starts: bool = False  # the dashboard's own gateway is not running yet
+    problem: str = ""
+
+
+class SharedLink(msgspec.Struct, frozen=True):
+    """A link to a file. `expires_s` is a Unix time."""
+
+    url: str
+    route: Route
+    expires_s: float
+
+
+class Permission(StrEnum):
+    """What a new access key may do. The values are the labels in the dialog."""
+
+    WRITE = "read, write"
+    ADD = "read, add (for backups: nothing can be deleted)"
+    READ = "read"
+
+
+class NewAccessKey(msgspec.Struct, frozen=True):
+    """An access key to create. An empty `bucket` means all buckets."""
+
+    name: str
+    permission: Permission
+    bucket: str

@@ -1,0 +1,107 @@
+"""Links and access keys, made in the dashboard on a real node and used over HTTP."""
+
+import re
+from contextlib import asynccontextmanager
+
+import aiohttp
+import pytest
+from yarl import URL
+
+from dfs_tui.cluster.connect import attached
+from dfs_tui.gateways.render import terms
+from dfs_tui.gateways.state import Route
+from dfs_tui.widgets.cells import text_of
+from tests.tui.app_driver import ClockOnTheWall, dashboard
+from tests.tui.qr_scanner import scanned
+
+
+@asynccontextmanager
+async def on(world, size):
+    """Yield a dashboard of `world`, and the list of all events, which --record would write to a file."""
+    source, events = attached(ClockOnTheWall(), control=str(world.control)), []
+    async with dashboard(source=source, clock=ClockOnTheWall(), size=size) as drive:
+        drive.app.bridge.tap = events.append
+        try:
+            yield drive, events
+        finally:
+            await drive.app.shares.gateways.stop()
+
+
+async def fetch(url):
+    async with aiohttp.request("GET", URL(url, encoded=True)) as response:
+        return await response.read()
+
+
+async def test_share_starts_a_gateway_on_loopback_and_its_link_ends_with_it(own_world):
+    """It takes over a second because it drives a whole dashboard on a real node."""
+    await own_world.client.store("my holiday.txt", b"sun")
+    async with on(own_world, (80, 24)) as (drive, events):
+        await drive.press("4")
+        await drive.sees("my holiday.txt")
+        await drive.press("L")
+        await drive.sees("Enter starts a gateway on 127.0.0.1")
+        await drive.enter("8d")
+        assert "between 1 second and 7 days" in drive.text
+        assert not drive.app.shares.gateways.listed()
+        await drive.enter("2h", instead=True)
+        await drive.sees("The link was copied")
+        link = drive.app.clipboard
+        assert re.fullmatch(r"http://127\.0\.0\.1:\d+/[\w-]{22}/my%20holiday\.txt", link)
+        for text in (link, "only people on this machine", "the link ends for good when this"):
+            assert text in drive.text
+        assert await fetch(link) == b"sun"
+        await drive.press("q")
+        assert scanned(drive.text) == link
+        await drive.press("escape", "q")
+        await drive.sees("The links that this dashboard serves will stop working.")
+        await drive.press("escape", "9")
+        await drive.sees("with this dashboard")
+        await drive.press("ctrl+d", "s")
+        await drive.sees("No S3 gateway is running.")
+        with pytest.raises(aiohttp.ClientConnectionError):
+            await fetch(link)
+        assert link.split("/")[3] not in repr(events)
+
+
+async def test_an_access_key_is_created_and_revoked_and_its_secret_is_only_in_the_dialog(own_world):
+    """It takes over a second because it drives a whole dashboard on a real node."""
+    client = own_world.client
+    async with on(own_world, (80, 24)) as (drive, events):
+        await drive.press("9")
+        await drive.sees("There are no access keys")
+        await drive.press("A")
+        await drive.type("nas")
+        await drive.press("down", "tab")
+        await drive.enter("backups/")
+        await drive.sees("it will not be shown again")
+        (listed,) = await client.list_access()
+        assert (listed.name, listed.bucket, listed.can, listed.read_only) == ("nas", "backups", "add", False)
+        secret = (await client.find_access(listed.access_key_id)).secret_access_key
+        await drive.press("enter", "c")
+        assert secret in drive.text
+        assert drive.app.clipboard == secret
+        assert secret not in drive.app.export_screenshot()
+        await drive.press("escape")
+        await drive.sees("read, add")
+        await drive.press("ctrl+d")
+        await drive.enter("nas")
+        await drive.sees("There are no access keys")
+        assert await client.list_access() == []
+        assert "access create nas --no-delete --bucket backups" in repr(events)
+        assert secret not in repr(events)
+
+
+@pytest.mark.parametrize(
+    ("route", "said", "unsaid"),
+    [
+        (Route(host="192.168.1.5"), "can connect to 192.168.1.5; the link and the file travel unencrypted", "public"),
+        (Route(host="8.8.8.8"), "which is a public internet address", "only people"),
+        (Route(endpoint="https://s3.example.org"), "whenever the gateway at https://s3.example.org runs", "dashboard"),
+        (Route(endpoint="http://s3.example.org"), "unencrypted", "only people"),
+        (Route(endpoint="http://localhost:7480"), "only people on this machine", "dashboard"),
+    ],
+)
+def test_the_terms_of_a_link_say_who_can_use_it_and_when_it_ends(route, said, unsaid):
+    text = " ".join(map(text_of, terms(route, 0.0, 200)))
+    assert said in text
+    assert unsaid not in text

@@ -1,0 +1,19 @@
+"""Read a QR code from the text of a screen."""
+
+import zxingcpp
+
+HALVES = {" ": (False, False), "▀": (True, False), "▄": (False, True), "█": (True, True)}
+SCALE = 4
+
+
+def scanned(text: str) -> str:
+    """What a camera reads from the screen."""
+    lines = [line for line in text.splitlines() if any(half in line for half in "▀▄█")]
+    left = min(min(line.find(half) for half in "▀▄█" if half in line) for line in lines) - 4
+    width = max(line.rfind(half) for line in lines for half in "▀▄█") + 5 - left
+    cells = [line.ljust(200)[left : left + width] for line in lines]
+    blank = [(False,) * width] * 4
+    rows = [*blank, *(tuple(HALVES[half][low] for half in line) for line in cells for low in (0, 1)), *blank]
+    pixels = b"".join(bytes(0 if dark else 255 for dark in row for _ in range(SCALE)) * SCALE for row in rows)
+    (found,) = zxingcpp.read_barcodes(memoryview(pixels).cast("B", shape=[len(rows) * SCALE, width * SCALE]))
+    return str(found.text)
