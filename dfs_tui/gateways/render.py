@@ -20,7 +20,7 @@ def terms(route: Route, expires_s: float | None, width: int) -> list[Cell]:
         return lines
     until = f"until {fmt.when(expires_s)}"
     if route.host:
-        ends = f"{until}, but the link ends for good when this dashboard quits or switches to another cluster"
+        ends = f"{until}, but the link ends permanently when this dashboard quits or switches to another cluster"
         return lines + _labelled("works", ends, "", width)
     return lines + _labelled("works", f"{until}, whenever the gateway at {route.endpoint} runs", "", width)
 

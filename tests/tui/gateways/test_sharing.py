@@ -47,7 +47,7 @@ async def test_share_starts_a_gateway_on_loopback_and_its_link_ends_with_it(own_
         await drive.sees("The link was copied")
         link = drive.app.clipboard
         assert re.fullmatch(r"http://127\.0\.0\.1:\d+/[\w-]{22}/my%20holiday\.txt", link)
-        for text in (link, "only people on this machine", "the link ends for good when this"):
+        for text in (link, "only people on this machine", "but the link ends permanently"):
             assert text in drive.text
         assert await fetch(link) == b"sun"
         await drive.press("q")
@@ -55,7 +55,7 @@ async def test_share_starts_a_gateway_on_loopback_and_its_link_ends_with_it(own_
         await drive.press("escape", "q")
         await drive.sees("The links that this dashboard serves will stop working.")
         await drive.press("escape", "9")
-        await drive.sees("with this dashboard")
+        await drive.sees("this dashboard  S3, links")
         await drive.press("ctrl+d", "s")
         await drive.sees("No S3 gateway is running.")
         with pytest.raises(aiohttp.ClientConnectionError):
