@@ -15,6 +15,7 @@ from dfs_tui.gateways.state import Gateway, NewAccessKey, Permission
 from dfs_tui.gateways.view import GatewaysPane
 from dfs_tui.nodes.actions import list_operators
 from dfs_tui.widgets.confirm_dialogs import ask_name
+from dfs_tui.widgets.shell_commands import operands
 
 if TYPE_CHECKING:
     from dfs_tui.app.event_bridge import Bridge
@@ -82,7 +83,7 @@ async def create_access(bridge: Bridge, new: NewAccessKey) -> AccessKey | str:
     options = (
         ["--read-only"] * read_only + ["--no-delete"] * (not deletes) + ["--bucket", new.bucket] * bool(new.bucket)
     )
-    line, failure = shell_line(["dfs-core", "access", "create", new.name, *options]), ""
+    line, failure = f"dfs-core access create {operands(new.name, options=shell_line(options))}", ""
     with bridge.track_action(line, f"The access key {new.name} was not created") as action:
         try:
             key = await bridge.source.call(
@@ -98,7 +99,7 @@ async def create_access(bridge: Bridge, new: NewAccessKey) -> AccessKey | str:
 
 async def revoke_access(bridge: Bridge, key: AccessEntry) -> None:
     """Revoke an access key, and list the remaining ones."""
-    line = shell_line(["dfs-core", "access", "revoke", key.access_key_id])
+    line = f"dfs-core access revoke {operands(key.access_key_id)}"
     with bridge.track_action(line, f"The access key {key.name} was not revoked") as action:
         await bridge.source.call(lambda client: client.revoke_access(key.access_key_id))
         action.message = f"Revoked the access key {key.name}"

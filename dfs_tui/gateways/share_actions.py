@@ -15,6 +15,7 @@ from dfs_tui.cluster.source import SourceError
 from dfs_tui.gateways.own_gateways import OwnGateways
 from dfs_tui.gateways.state import LOOPBACK, Audience, Route, SharedLink
 from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.shell_commands import operands
 
 if TYPE_CHECKING:
     from dfs_tui.app.event_bridge import Bridge
@@ -87,28 +88,31 @@ class ShareActions(Controller):
         )
 
     async def _make_link(self, bridge: Bridge, key: str, route: Route, for_s: float) -> SharedLink | str:
-        """Make a link and copy it, or return an error message. The link grants access, so it is never logged."""
-        from dfs_core.gateway.share_links import link_to
+        link = await make_link(bridge, self.gateways, key, route, for_s)
+        if isinstance(link, SharedLink):
+            self.app.copy_to_clipboard(link.url)
+        return link
 
-        endpoint = ["--endpoint", route.endpoint] if route.endpoint else []
-        line = shell_line(["dfs-core", "share", key, "--for", f"{for_s:.0f}s", *endpoint])
-        failure = ""
-        with bridge.track_action(
-            line, f"{key} was not shared", "To make another link, press L in Files (4)."
-        ) as action:
-            try:
-                if route.host:
-                    url = await self.gateways.link(bridge.source, route.host, key, for_s)
-                else:
-                    url = await bridge.source.call(lambda client: link_to(client, key, for_s, route.endpoint))
-            except SourceError as error:
-                failure = str(error)
-                raise
-            link = SharedLink(url, route, bridge.wall() + for_s)
-            self.app.copy_to_clipboard(url)
-            action.outcome = f"link through {route.endpoint or route.host} until {fmt.when(link.expires_s)}"
-            return link
-        return failure
+
+async def make_link(bridge: Bridge, own: OwnGateways, key: str, route: Route, for_s: float) -> SharedLink | str:
+    """Return a link to the file `key`, or an error message. The link grants access, so it is never logged."""
+    from dfs_core.gateway.share_links import link_to
+
+    options = shell_line(["--for", f"{for_s:.0f}s", *["--endpoint", route.endpoint] * bool(route.endpoint)])
+    line, failure = f"dfs-core share {operands(key, options=options)}", ""
+    with bridge.track_action(line, f"{key} was not shared", "To make another link, press L in Files (4).") as action:
+        try:
+            if route.host:
+                url = await own.link(bridge.source, route.host, key, for_s)
+            else:
+                url = await bridge.source.call(lambda client: link_to(client, key, for_s, route.endpoint))
+        except SourceError as error:
+            failure = str(error)
+            raise
+        link = SharedLink(url, route, bridge.wall() + for_s)
+        action.outcome = f"link through {route.endpoint or route.host} until {fmt.when(link.expires_s)}"
+        return link
+    return failure
 
 
 def _route_through(endpoint: str) -> Route:

@@ -68,7 +68,18 @@ def test_every_key_is_bound_and_only_quitting_works_in_fields():
 
 
 def test_actions_that_change_the_cluster_need_upper_case_ctrl_or_an_answer():
-    asks = {"store", "store_these", "add", "again", "actions", "worker_actions", "new_name", "new_folder", "remove"}
+    asks = {
+        "store",
+        "store_these",
+        "add",
+        "again",
+        "actions",
+        "worker_actions",
+        "revoke",
+        "new_name",
+        "new_folder",
+        "remove",
+    }
     seen = {"limit_less", "limit_more", "undo", "paste"}  # they say what they do, and another key takes it back
     for action in ACTIONS:
         if not action.reads and action.id not in asks | seen:

@@ -25,6 +25,10 @@ from dfs_tui.app.config import default_settings_text
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster import events
 from dfs_tui.files.state import PastListing
+from dfs_tui.gateways import actions as sharing
+from dfs_tui.gateways.own_gateways import OwnGateways
+from dfs_tui.gateways.share_actions import make_link
+from dfs_tui.gateways.state import NewAccessKey, Permission, Route
 from dfs_tui.local_pane import tasks as local_tasks
 from dfs_tui.local_pane.state import Comparison
 from dfs_tui.peers import actions as peers
@@ -207,6 +211,16 @@ async def _cluster(user):
     await user.run(allow)  # fails unless the node is banned
 
 
+async def _access_keys(user):
+    create = await user.shown_for(sharing.create_access(user.bridge, NewAccessKey("-my nas", Permission.ADD, "box")))
+    (made,) = await user.client.list_access()
+    await user.shown_for(sharing.revoke_access(user.bridge, made))
+    await user.run(create)
+    (again,) = await user.client.list_access()
+    assert (again.name, again.can, again.bucket) == (made.name, made.can, made.bucket)
+    await user.client.revoke_access(again.access_key_id)
+
+
 async def _incomplete(user):
     """Run the commands that a sentence only names, or that keep running, with the arguments that a user would add."""
     listen = "--listen 127.0.0.1:0"
@@ -219,8 +233,7 @@ async def _incomplete(user):
         user.running("dfs-core sync --watch", "watched/", more=" all watched"),
         user.running("dfs-core serve s3", "http://", more=f" {listen}"),
     ):
-        await user.client.store("photos/a b", b"content")
-        await user.repeat(user.bridge.files.share("photos/a b"))
+        await user.repeat(make_link(user.bridge, OwnGateways(), KEY, Route(endpoint="http://127.0.0.1:1"), 60))
 
 
 async def _fixed(user):
@@ -238,7 +251,17 @@ async def test_every_shell_command_of_the_dashboard_runs(own_world, tmp_path, mo
     monkeypatch.setattr(folder_service, "ensure_running", lambda: "")  # a test must not install a service
     monkeypatch.setattr(folder_service, "end", lambda: None)
     user = User(own_world, tmp_path)
-    for case in (_clipboard, _files, _restore, _transfers, _synced_folders, _incomplete, _fixed, _cluster):
+    for case in (
+        _access_keys,
+        _clipboard,
+        _files,
+        _restore,
+        _transfers,
+        _synced_folders,
+        _incomplete,
+        _fixed,
+        _cluster,
+    ):
         await user.reset()
         await case(user)
     assert_all_were_run("shell", user.lines)
