@@ -96,7 +96,8 @@ class ClusterPane(Pane):
         return super().nodes_of(row) if self.main_table() is self.table else ()
 
     def select_node(self, node: str) -> None:
-        self.table.select(node)
+        if node != self.table.cursor_id:
+            self.table.select(node)
 
     def selected_transfer(self) -> str:
         return self.transfers.cursor_id.removesuffix(ACTIVITY_ROW) if self.transfers.has_focus else ""
@@ -153,7 +154,8 @@ class ClusterPane(Pane):
         connections = self.table.show(rows, view_model)
         # A healthy cluster names the overload in its line of health.
         full = overload_summary(rows) if live and health_tone(view_model) != "good" else ""
-        self.table.set_title("Cluster", marked or full or (connections if live else ""))
+        both = f" {view_model.glyphs.dot} ".join(filter(None, (full, connections * live)))
+        self.table.set_title("Cluster", marked or (both if cell_len(both) <= self.table.size.width - 4 else full))
 
     def _show_transfers(self, view_model: ViewModel) -> None:
         summary = summarise(view_model.transfers.values(), view_model.now)

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import lru_cache
 from itertools import pairwise
+from math import dist
 
 import msgspec
 
@@ -69,6 +70,8 @@ def diagram(
     for path, shown in drawn:
         points = _points(path)
         _draw_line(canvas, points, shown, glyphs, frame)
+        if shown.state in (PairState.BROKEN, PairState.SUSPECT):
+            _draw_break(canvas, path, shown, glyphs)
         for index, (end, neighbour) in ((path.start, points[:2]), (path.end, points[:-3:-1])):
             if shown.state is not PairState.BROKEN and (joints := _JOINTS.get(canvas.at(*end))):
                 canvas.put(*end, joints[_STEPS.index(_step(end, neighbour))], cards[index].border)
@@ -105,12 +108,14 @@ def _draw_line(canvas: Canvas, points: list[Point], shown: Wire, glyphs: Glyphs,
             canvas.put(*here, glyphs.arrows[_STEPS.index(_step(here, after))], "strong")
         else:
             canvas.put(*here, pieces[piece], "faint" if shown.state is PairState.BROKEN else tone)
-    if shown.state in (PairState.BROKEN, PairState.SUSPECT):
-        middle = len(points) // 2
-        for x, y in points[max(middle - 1, 1) : min(middle + 2, len(points) - 1)]:
-            if y == points[middle][1] and canvas.at(x, y) == pieces[0]:
-                canvas.put(x, y, " ", "")
-        canvas.put(*points[middle], glyphs.down if shown.state is PairState.BROKEN else "?", tone)
+
+
+def _draw_break(canvas: Canvas, path: Path, shown: Wire, glyphs: Glyphs) -> None:
+    """Interrupt a line in the middle of its longest straight part."""
+    (x, y), (to_x, to_y) = max(pairwise(path.corners), key=lambda ends: dist(*ends))
+    sign = glyphs.down if shown.state is PairState.BROKEN else "?"
+    gap = " " * (abs(to_x - x) > 3)
+    canvas.write((x + to_x) // 2 - len(gap), (y + to_y) // 2, cell(gap + sign + gap, PAIR_TONES[shown.state]))
 
 
 def _draw_label(canvas: Canvas, path: Path, shown: Wire) -> None:

@@ -6,15 +6,15 @@ from typing import TYPE_CHECKING
 
 from rich.cells import cell_len
 
-from dfs_core.advice import ADD_VAULT
+from dfs_core.advice import ADD_VAULT, advice_in, strip_advice
 from dfs_core.client import NodeStatus, UnfinishedMove
 from dfs_core.client.unfinished_move_text import finish_advice
 from dfs_tui.cluster.empty_view_placeholders import brief
 from dfs_tui.cluster.state import Connection
 from dfs_tui.nodes.load_graphs import overload_summary
-from dfs_tui.nodes.state import NodeState, node_rows
+from dfs_tui.nodes.state import GONE, UNRESPONSIVE, NodeState, node_rows
 from dfs_tui.peers.render import describe_bans
-from dfs_tui.repair.render import histogram, outlook, repair_summary
+from dfs_tui.repair.render import histogram, outlook, repair_progress
 from dfs_tui.repair.state import describe_paused
 from dfs_tui.widgets import charts
 from dfs_tui.widgets import format as fmt
@@ -39,12 +39,25 @@ def health_tone(view_model: ViewModel) -> Tone:
 
 def health_lines(view_model: ViewModel, width: int, most: int) -> list[Cell]:
     """Return one line if all is well, and otherwise up to `most` lines about the problems, the gravest first."""
-    view, glyphs, tone = view_model.view, view_model.glyphs, health_tone(view_model)
+    view, glyphs = view_model.view, view_model.glyphs
     if (report := view.reference) is None:
         return brief(view, "Details")
     if view.connection is not Connection.LIVE:
         age = fmt.age(view.age_s(view_model.now))
         return [cell(f"{glyphs.suspect} Health is unknown: the last report is {age} old.", "dim")]
+
+    for advised in (True, False):  # the problems come before the advice on them
+        problems = _problems(view_model, report, width, advised=advised)
+        if sum(map(len, problems)) <= most:
+            break
+    return _first_lines(problems, most, width, glyphs.ellipsis)
+
+
+def _problems(view_model: ViewModel, report: NodeStatus, width: int, *, advised: bool) -> list[list[Cell]]:
+    """Return the lines of each problem, with the node's advice on it if `advised` is true, or the line of a healthy
+    cluster.
+    """
+    glyphs, tone = view_model.glyphs, health_tone(view_model)
 
     def wrapped(text: str, tone: Tone = "warn") -> list[Cell]:
         parts = fmt.wrap_to(text, width - 2, _LINES_EACH, glyphs.ellipsis)
@@ -53,14 +66,20 @@ def health_lines(view_model: ViewModel, width: int, most: int) -> list[Cell]:
     if tone == "dim":
         problems = [[cell(f"{glyphs.starting} Nodes are starting.", "accent")]]
     else:
-        first, *others = [wrapped(reason, "warn" if tone == "good" else tone) for reason in report.reasons] or [
-            [_summary(view_model, report, width)]
-        ]
-        progress = repair_summary(report, glyphs)
+        texts = [_own_advice(reason, view_model) if advised else strip_advice(reason) for reason in report.reasons]
+        reasons = [wrapped(text, "warn" if tone == "good" else tone) for text in texts]
+        first, *others = reasons or [[_summary(view_model, report, width)]]
+        progress = repair_progress(report, glyphs)
         advice = [(("  ", ""), *line) for line in outlook(view_model)] if view_model.incident is not None else []
-        problems = [first, [progress] if progress else [], advice, *others]
-    problems += [wrapped(text) for text in _warnings(view_model, report)]
-    return _first_lines([problem for problem in problems if problem], most, width, glyphs.ellipsis)
+        problems = [first, [progress] if progress else [], *others[:1], advice, *others[1:]]
+    return [*filter(None, problems), *map(wrapped, _warnings(view_model, report))]
+
+
+def _own_advice(reason: str, view_model: ViewModel) -> str:
+    """Return `reason` without the advice to check the network, if the missing nodes were stopped on this machine."""
+    states = {row.state for row in node_rows(view_model.view)} & (GONE | UNRESPONSIVE)
+    stopped_here = states and states <= {NodeState.KILLED, NodeState.STOPPED}
+    return strip_advice(reason) if stopped_here and "check the network" in advice_in(reason) else reason
 
 
 def _first_lines(problems: list[list[Cell]], most: int, width: int, ellipsis: str) -> list[Cell]:

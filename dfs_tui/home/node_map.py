@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import cache
+from itertools import groupby
 from math import comb
+from operator import attrgetter
 from typing import TYPE_CHECKING
 
 from textual import events
@@ -37,15 +39,14 @@ def connection_strip(row: NodeRow, rows: Sequence[NodeRow], pairs: Pairs, width:
     """
     each = -(-len(rows) // max(width, 1))
     space = " " * (2 * len(rows) - 1 <= width)
+    found = [None if other.id == row.id else pairs.outline(row, other) for other in rows]
+    if each > 1:
+        groups = (filter(None, found[start : start + each]) for start in range(0, len(found), each))
+        found = [max(group, key=attrgetter("state"), default=None) for group in groups]
     spans: list[Span] = []
-    for start in range(0, len(rows), each):
-        found = [pairs.between(row, other) for other in rows[start : start + each] if other.id != row.id]
-        pair = max(found, key=lambda pair: pair.state, default=None)
-        sign, tone = (_sign(pair, glyphs), PAIR_TONES[pair.state]) if pair is not None else (" ", "")
-        if spans and spans[-1][1] == tone:
-            spans[-1] = (spans[-1][0] + space + sign, spans[-1][1])
-        else:
-            spans.append((space * bool(spans) + sign, tone))
+    for pair, run in groupby(found):
+        signs = space.join((" " if pair is None else _sign(pair, glyphs)) * len([*run]))
+        spans.append((space * bool(spans) + signs, "" if pair is None else PAIR_TONES[pair.state]))
     return tuple(spans)
 
 
@@ -68,6 +69,8 @@ class NodeMap(VirtualTable):
         self._by_id: dict[str, NodeRow] = {}
         self._pairs: Pairs | None = None
         self._frame, self._frame_at = 0, 0.0
+        self._drawn_focused = False
+        self._strips: dict[int, tuple[Cell, Strip]] = {}  # the painted lines of the diagram, by position
 
     def show(self, rows: Sequence[NodeRow], view_model: ViewModel) -> str:
         """Show the nodes `rows`, and return a text that says how many of their connections work."""
@@ -117,7 +120,7 @@ class NodeMap(VirtualTable):
 
     def _draw_cards(self) -> Sequence[Cell]:
         """Return the lines of the diagram, or none if the nodes are shown as a table."""
-        size = self.size
+        size, self._drawn_focused = self.size, self.styled_focused
         self._cards = None if self.filter else lay_out(len(self.ids), size.width, size.height)
         if self._cards is None or self._pairs is None:
             return ()
@@ -142,8 +145,9 @@ class NodeMap(VirtualTable):
         return diagram(self._cards, cards, wires, (size.width, size.height), self.glyphs, self._frame * moving)
 
     def _move_cursor_to(self, row: int) -> None:
+        before = self.cursor_id
         super()._move_cursor_to(row)
-        if self._diagram:
+        if self._diagram and self.cursor_id != before:
             self.refresh_rows()
 
     def _scroll_to_cursor(self) -> None:
@@ -152,10 +156,15 @@ class NodeMap(VirtualTable):
 
     def watch_has_focus(self, has_focus: bool) -> None:
         super().watch_has_focus(has_focus)
-        self.call_later(self.refresh_rows)
+        self.call_later(self._show_focus)
+
+    def _show_focus(self) -> None:
+        if self.styled_focused != self._drawn_focused:
+            self.refresh_rows()
 
     def on_resize(self) -> None:
-        self.refresh_rows()
+        if self.size != self._drawn_size:  # the event also arrives when the map is merely shown again
+            self.refresh_rows()
 
     def on_click(self, event: events.Click) -> None:
         if self._cards is None:
@@ -170,4 +179,12 @@ class NodeMap(VirtualTable):
         if not self._diagram:
             return super().render_line(y)
         spans = self._diagram[y] if y < len(self._diagram) else ()
-        return line(self, spans, self.size.width, base_style(self), self.glyphs.ellipsis)
+        drawn, strip = self._strips.get(y, (None, None))
+        if strip is None or drawn != spans:
+            strip = line(self, spans, self.size.width, base_style(self), self.glyphs.ellipsis)
+            self._strips[y] = spans, strip
+        return strip
+
+    def notify_style_update(self) -> None:
+        self._strips = {}
+        super().notify_style_update()

@@ -88,7 +88,7 @@ class _Measure(msgspec.Struct, frozen=True):
     - `differs` is true if the value can differ between the nodes on one machine.
     """
 
-    title: str
+    name: str
     value: Callable[[Load], float]
     labels: Callable[[Load, Glyphs], Sequence[str]]
     brief: Callable[[Load], str]
@@ -114,14 +114,14 @@ MEASURES = (
         lambda load: _percent(load.own_processor),
     ),
     _Measure(
-        "MEMORY",
+        "memory",
         lambda load: load.memory,
         lambda load, _: (_percent(load.memory), f"dfs {fmt.size(load.own_memory_bytes)}"),
         lambda load: _percent(load.memory),
         lambda load: fmt.size(load.own_memory_bytes),
     ),
     _Measure(
-        "DISK BUSY",
+        "disk busy",
         lambda load: load.disk,
         lambda load, glyphs: (
             _percent(load.disk) or glyphs.dash,
@@ -133,7 +133,7 @@ MEASURES = (
         differs=True,
     ),
     _Measure(
-        "NETWORK",
+        "network",
         _network_rate,
         lambda load, glyphs: (
             f"{glyphs.store} {fmt.rate(load.sent_bytes_s)}",
@@ -148,7 +148,7 @@ MEASURES = (
 def overload_summary(rows: Sequence[NodeRow]) -> str:
     """Return a summary of the overloaded machines, such as "n1: memory 95 %", or an empty string if there are none."""
     found = [
-        f"{fmt.printable(name)}: {measure.title.lower()} {round(measure.value(load))} %"
+        f"{fmt.printable(name)}: {measure.name} {round(measure.value(load))} %"
         for machine in _by_load(machines(rows))
         for measure in MEASURES
         for name, load in _at_limit(measure, machine)
@@ -215,7 +215,7 @@ def load_lines(
     label_width = _LABEL_WIDTH_BRIEF if brief else _LABEL_WIDTH
     heads: list[Span] = [(heading.ljust(_NAME_WIDTH), "dim")]
     for measure in MEASURES:
-        heads.append((measure.title.ljust(slot_width), "dim"))
+        heads.append((measure.name.upper().ljust(slot_width), "dim"))
     lines: list[Cell] = [tuple(heads)]
     found = _samples(shown, history, now, slot_width)
     top = _network_scale(found)
@@ -277,7 +277,7 @@ def node_load_lines(
     lines: list[Cell] = []
     for measure in MEASURES:
         current, *others = measure.labels(row.load, glyphs)
-        title = measure.title.ljust(_LABEL_WIDTH_BRIEF)
+        title = measure.name.upper().ljust(_LABEL_WIDTH_BRIEF)
         while len("  ".join([title + current, *others])) > width and others:
             others.pop()
         lines.append(((title, "dim"), (current, "strong"), ("  ".join(["", *others]), "dim")))

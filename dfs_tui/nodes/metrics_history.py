@@ -16,6 +16,7 @@ from dfs_tui.cluster.state import ClusterView, ReceivedReport
 SAMPLE_S = 2.0  # the interval at which nodes measure their load
 SHOWN_S = 600.0  # no graph shows a longer history
 ROUND_TRIPS_MAX = 120
+BUSY_BYTES_S = 32 << 10  # on one connection; heartbeats and status reports stay well below this
 FLOW_S = 1.5  # the shortest time over which the rate of a connection is measured
 FLOW_SHOWN_S = 4.0  # an older report says nothing about the present rate
 
@@ -67,6 +68,7 @@ class Traffic:
         self._flows: dict[tuple[str, str], tuple[deque[float], deque[float]]] = {}
         self._rates: dict[str, NodeRates] = {}
         self._counters: dict[str, deque[tuple[float, dict[str, PeerStatus]]]] = {}  # recent reports, by node and peer
+        self._busy: dict[str, set[str]] = {}  # by reporting node: its peers whose connections carry data
         self.load = LoadHistory()
 
     def observe(self, view: ClusterView) -> None:
@@ -82,6 +84,7 @@ class Traffic:
         counters.append((received.at, {peer.node: peer for peer in report.peers}))
         while len(counters) > 2 and counters[1][0] <= received.at - FLOW_S:
             counters.popleft()
+        busy = self._busy[report.node] = set()
         for peer in report.peers:
             # A node's own report is fresher than its peers'
             if peer.liveness == "self" or peer.node not in self._rates:
@@ -97,6 +100,8 @@ class Traffic:
                 sent, got = self._flow(report.node, peer.node, received.at) or (0.0, 0.0)
                 flows[0].append(sent)
                 flows[1].append(got)
+                if max(sent, got) >= BUSY_BYTES_S:
+                    busy.add(peer.node)
         before = self._rates.get(report.node)
         if before is None:
             taken = Rate.begin(received.at, report.stored_bytes)
@@ -104,6 +109,10 @@ class Traffic:
         else:
             taken = before.received.observe(received.at, report.stored_bytes)
             self._rates[report.node] = NodeRates(taken, before.sent.observe(received.at, report.served_bytes))
+
+    def may_be_busy(self, node: str, peer: str) -> bool:
+        """Return whether either node's last report showed data on their connection. This is cheaper than `flow`."""
+        return peer in self._busy.get(node, ()) or node in self._busy.get(peer, ())
 
     def flow(self, node: str, peer: str, now: float) -> tuple[float, float]:
         """Return the bytes per second from `node` to `peer` and back (both node ids), or zeros if neither reports."""

@@ -8,16 +8,15 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from enum import IntEnum
-from itertools import combinations
+from itertools import chain, combinations, product
+from math import comb
 
 import msgspec
 
 from dfs_core.client import PeerStatus
 from dfs_tui.cluster.state import ClusterView
-from dfs_tui.nodes.metrics_history import Traffic
-from dfs_tui.nodes.state import GONE, NodeRow, NodeState
-
-BUSY_BYTES_S = 32 << 10  # heartbeats and status reports stay well below this
+from dfs_tui.nodes.metrics_history import BUSY_BYTES_S, Traffic
+from dfs_tui.nodes.state import GONE, NodeRow, NodeState, node_rows
 
 
 class PairState(IntEnum):
@@ -47,7 +46,7 @@ class Pair(msgspec.Struct, frozen=True):
         return self.state <= PairState.BUSY
 
 
-_UNKNOWN, _SUSPECT, _BROKEN = Pair(PairState.UNKNOWN), Pair(PairState.SUSPECT), Pair(PairState.BROKEN)
+_PLAIN = {state: Pair(state) for state in PairState}
 
 
 class Pairs:
@@ -58,12 +57,22 @@ class Pairs:
         self._seen = {each.report.node: {peer.node: peer for peer in each.report.peers} for each in view.live}
         newest = view.freshest
         self._members = self._seen.get(newest.report.node, {}) if newest is not None else {}
+        doubted = {
+            peer.node
+            for each in view.live
+            for peer in each.report.peers
+            if peer.liveness not in ("up", "self") or peer.banned_s or peer.unheard_by
+        }
+        # All connections among these nodes work, so most pairs of a large cluster need no closer look.
+        self._sound = {
+            row.node for row in node_rows(view) if row.state is NodeState.UP
+        } & self._members.keys() - doubted
 
     def between(self, one: NodeRow, other: NodeRow) -> Pair:
         """Return the connection between two nodes, with its traffic."""
         state = self._state(one, other)
         if state is not PairState.IDLE:
-            return _BROKEN if state is PairState.BROKEN else _SUSPECT if state is PairState.SUSPECT else _UNKNOWN
+            return _PLAIN[state]
         ends = self._ends(one, other)
         there, back = self._traffic.flow(one.node, other.node, self._now)
         busy = max(there, back) >= BUSY_BYTES_S
@@ -76,7 +85,19 @@ class Pairs:
 
     def count_working(self, rows: Sequence[NodeRow]) -> int:
         """Return how many of the connections between these nodes are known to work."""
-        return sum(self._state(one, other) is PairState.IDLE for one, other in combinations(rows, 2))
+        sound, others = ([row for row in rows if (row.node in self._sound) is wanted] for wanted in (True, False))
+        doubtful = chain(combinations(others, 2), product(others, sound))
+        return comb(len(sound), 2) + sum(self._state(one, other) is PairState.IDLE for one, other in doubtful)
+
+    def outline(self, one: NodeRow, other: NodeRow) -> Pair:
+        """Return the connection between two nodes, as `between` does, but faster: an idle one lacks its details."""
+        if (
+            one.node in self._sound
+            and other.node in self._sound
+            and not self._traffic.may_be_busy(one.node, other.node)
+        ):
+            return _PLAIN[PairState.IDLE]
+        return self.between(one, other)
 
     def _ends(self, one: NodeRow, other: NodeRow) -> list[PeerStatus]:
         """Return what each of the two nodes reports about the other, if the dashboard watches it."""

@@ -7,8 +7,7 @@ from collections.abc import Callable, Sequence
 from rich.cells import cell_len
 
 from dfs_tui.cluster.state import ClusterView
-from dfs_tui.nodes.metrics_history import Traffic
-from dfs_tui.peers.pairs import BUSY_BYTES_S
+from dfs_tui.nodes.metrics_history import BUSY_BYTES_S, Traffic
 from dfs_tui.peers.state import PeerLink, Reachability, peer_links
 from dfs_tui.widgets import charts
 from dfs_tui.widgets import format as fmt

@@ -70,6 +70,17 @@ def surplus_lines(report: NodeStatus) -> list[Cell]:
     return [((count, "warn"),), *(((line, "dim"),) for line in why.splitlines())]
 
 
+def repair_progress(report: NodeStatus, glyphs: Glyphs) -> Cell:
+    """Return a line with the progress of the repair, or an empty cell if there is nothing to repair."""
+    repair = report.repair
+    if not repair.left:
+        return ()
+    total = max(repair.total, repair.left)
+    bar = charts.bar(min((total - repair.left) / total, 0.999), 2 * _BAR_SHORT, glyphs)
+    share = fmt.percent(total - repair.left, total)
+    return ((f"{glyphs.repair} repairing ", "accent"), *bar, (f" {share}  ", "strong"), (_progress_text(report), ""))
+
+
 def _progress_text(report: NodeStatus) -> str:
     repair = report.repair
     parts = [fmt.size(repair.left_bytes)]

@@ -46,14 +46,14 @@ def traffic_lines(view_model: ViewModel, width: int, height: int) -> tuple[list[
         rate_tone: Tone = "strong" if now and live else "dim"
         graph = charts.columns(means, (columns, rows), top, glyphs, tone)
         if headed:
-            peak = f"peak {fmt.rate(max(means))}" if any(means) else ""
+            peak = f"peak {fmt.rate(max(values[-len(means) * each :]))}" if any(means) else ""
             spare = width - len(f"{sign} {name} {rate}")
             peak = peak.rjust(spare) if len(peak) < spare else ""
             lines += [((f"{sign} ", tone), (f"{name} ", "dim"), (rate, rate_tone), (peak, "dim")), *graph]
         else:
             lines.append(((f"{sign} ", tone), (rate.ljust(_RATE_WIDTH - 2), rate_tone), *graph[0]))
     seconds = round(columns * each * SAMPLE_S, -1)
-    return lines, "last 2 min" if seconds >= 110 else f"last {seconds:.0f} s"
+    return lines, "last 2 min" if seconds >= SAMPLES * SAMPLE_S else f"last {seconds:.0f} s"
 
 
 def _means(values: Sequence[float], each: int, partial: int) -> list[float]:

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-from itertools import groupby
-
 from rich.cells import cell_len
 
-from dfs_tui.widgets.cells import Cell, SpanStyle
+from dfs_tui.widgets.cells import Cell, Span, SpanStyle
 
 
 class Canvas:
@@ -46,10 +44,15 @@ class Canvas:
 
     def lines(self) -> list[Cell]:
         """Return the contents, one `Cell` per line."""
-        return [
-            tuple(
-                ("".join([char for char, _ in run]), tone)
-                for tone, run in groupby(zip(chars, tones, strict=True), key=lambda pair: pair[1])
-            )
-            for chars, tones in zip(self._chars, self._tones, strict=True)
-        ]
+        return [_spans(chars, tones) for chars, tones in zip(self._chars, self._tones, strict=True)]
+
+
+def _spans(chars: list[str], tones: list[SpanStyle]) -> Cell:
+    """Join cells into spans. A blank joins the span before it, because each span makes painting slower."""
+    spans: list[Span] = []
+    start, current = 0, tones[0]
+    for at, tone in enumerate(tones):
+        if tone != current and chars[at] != " ":
+            spans.append(("".join(chars[start:at]), current))
+            start, current = at, tone
+    return (*spans, ("".join(chars[start:]), current))

@@ -2,6 +2,7 @@
 
 import pytest
 
+from dfs_core.advice import START, with_advice
 from dfs_core.encoding.control_messages import UnfinishedMove, VaultCover
 from dfs_tui.cluster import events
 from dfs_tui.cluster.shared_value_types import ProcessState
@@ -38,6 +39,14 @@ def test_nothing_is_promised_before_the_copies_are_counted_or_while_no_node_answ
 def test_problems_that_do_not_fit_are_counted():
     view = reporting(health="AT RISK", reasons=["no majority can be reached: start n2", "second", "third", "fourth"])
     assert health(view, 30) == ["! no majority can be reached:", "  start n2", "! second  +2 more"]
+
+
+def test_a_node_that_was_killed_here_is_no_reason_to_check_the_network():
+    view = reporting(health="DEGRADED", reasons=[with_advice("1 node cannot be reached: n2", START(it="it"))])
+    assert "check the network" in health(view, 120)[0]
+    assert health(view, 40, most=1) == ["! 1 node cannot be reached: n2"]
+    view = reduce(view, events.LocalNodesListed((local("n1"), local("n2", ProcessState.KILLED), local("n3"))), 1.0)
+    assert health(view, 120) == ["! 1 node cannot be reached: n2"]
 
 
 def test_nodes_that_are_starting_are_not_a_problem():

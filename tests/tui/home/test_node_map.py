@@ -59,7 +59,7 @@ def test_each_state_of_a_line_has_its_own_shape_and_arrows_move_with_the_data():
         return two_nodes(*how)[1][16:32]
 
     assert line(Wire(PairState.IDLE)) == "-" * 16
-    assert line(Wire(PairState.BROKEN)) == "....... X ......"
+    assert line(Wire(PairState.BROKEN)) == "...... X ......."
     assert [line(Wire(PairState.BUSY), frame) for frame in (0, 1)] == ["=====>=====>====", ">=====>=====>==="]
     assert line(Wire(PairState.BUSY, backwards=True), 1) == "===<=====<=====<"
 
