@@ -47,7 +47,7 @@ def row_heights(height: int, nodes: int, *, three: bool) -> list[int]:
     below = 2 if three else 1
     wanted = height * 11 // 20 if three else height - 6
     if nodes > CARDS_MAX:
-        wanted = max(wanted, min(nodes + 3, height - 6 * below))
+        wanted = min(max(nodes + 3, height * 2 // 5), height - 6 * below)
     elif nodes:
         wanted = max(wanted, height_for(nodes, HEIGHT_MIN + 1) + 2)
     first = max(min(wanted, height - (_ROW_MIN + three) * below), _ROW_MIN)

@@ -78,7 +78,8 @@ def repair_progress(report: NodeStatus, glyphs: Glyphs) -> Cell:
     total = max(repair.total, repair.left)
     bar = charts.bar(min((total - repair.left) / total, 0.999), 2 * _BAR_SHORT, glyphs)
     share = fmt.percent(total - repair.left, total)
-    return ((f"{glyphs.repair} repairing ", "accent"), *bar, (f" {share}  ", "strong"), (_progress_text(report), ""))
+    name = "repairing" if repair.rate > 0 or repair.left < total else "to repair"
+    return ((f"{glyphs.repair} {name} ", "accent"), *bar, (f" {share}  ", "strong"), (_progress_text(report), ""))
 
 
 def _progress_text(report: NodeStatus) -> str:
