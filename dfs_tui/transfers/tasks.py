@@ -244,7 +244,11 @@ class OwnTransfers:
             self.bridge.receive(events.TransferEnded(name, TransferState.FAILED, request))
             self.bridge.note(Level.ERROR, f"{pending.name} was not stored: {request}")
             return None
-        if skipped := request.plan.skipped:  # the dialog would have listed them
+        plan = request.plan  # the dialog would have shown its totals and the skipped files
+        totals = f"{fmt.plural(len(plan.files), 'file')}, {fmt.size(plan.size_bytes)}"
+        exist = f"; {fmt.count(plan.existing)} already in the cluster" if plan.existing else ""
+        self.bridge.note(Level.INFO, f"Storing {plan.name}: {totals}{exist}")
+        if skipped := plan.skipped:
             more = f" and {fmt.count(len(skipped) - 1)} more" if len(skipped) > 1 else ""
             self.bridge.note(Level.WARNING, f"Skipped {fmt.tilde(skipped[0].path)} ({skipped[0].why}){more}")
         return request
