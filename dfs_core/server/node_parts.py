@@ -180,6 +180,7 @@ async def build_node_parts(
         digests=full.catalog_digests if full else list,
         coming=full.reservations.reserved_bytes if full else int,
         reservations=full.reservations.largest if full else list,
+        refuses_files=replica.admission.refusal if replica else bool,
         left_over=full.aborted_upload_bytes if full else int,
         abandoned_files=full.recovery.abandoned_files.counts_by_node if full else dict,
         awaited=renewal.awaited if renewal else 0,

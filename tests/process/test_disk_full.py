@@ -1,12 +1,14 @@
 """A node keeps working when its disk is full. The nodes run in the test's process, on real file systems."""
 
 import asyncio
+import os
 import shutil
 from contextlib import AsyncExitStack, suppress
+from pathlib import Path
 
 import pytest
 
-from dfs_core.client import Client
+from dfs_core.client import Client, NotEnoughCopies, SmallFile
 from dfs_core.limits import GIB, KIB, MIB
 from dfs_core.model.ids import Address
 from dfs_core.server.cluster_init import init
@@ -18,6 +20,51 @@ from .helpers import addresses_of, content, eventually
 from .test_space import mount, run
 
 __all__ = ("mount",)
+
+
+def fill_with_other_data(disk: Path) -> None:
+    with suppress(OSError), (disk / "ballast").open("ab", buffering=0) as file:
+        while file.write(bytes(MIB)):
+            pass
+
+
+async def store_small_files_until_refused(client: Client) -> None:
+    for number in range(100):
+        keys = (f"mail{number % 2}/{os.urandom(8).hex()}" for _ in range(250))
+        await client.store_files([SmallFile(key, os.urandom(16), 0, 0o644, os.urandom(4000)) for key in keys])
+
+
+@pytest.mark.slow
+async def test_small_files_leave_space_for_every_way_of_deleting(mount, tmp_path):
+    """Takes several seconds, because thousands of files fill the first half of the reserve."""
+    disk = mount(100)
+    await asyncio.to_thread(init, disk / "node", listen="127.0.0.1:0", capacity=GIB, chunk_bytes=MIB)
+    async with AsyncExitStack() as running:
+        node = await run(running, disk / "node")
+        client = await running.enter_async_context(Client.connect(str(node.ready_line["control"])))
+        film = await client.store("film", content("film", 16 * MIB))
+        await client.store("photo", content("photo", MIB))
+        with pytest.raises(NotEnoughCopies, match="reserved for deleting"):
+            await store_small_files_until_refused(client)
+        assert len((await client.remove("mail0", prefix=True)).removed) > 1000
+
+        fill_with_other_data(disk)
+        status = await eventually(client.status, lambda status: "full of other data" in str(status.alarms))
+        assert "no files can be added" in str(status.alarms)
+        for add in (client.store("a", b"x"), client.copy("film", "b"), client.move("film", "c"), node.store("d", b"")):
+            with pytest.raises(NotEnoughCopies, match="reserved for deleting"):
+                await add
+        await client.move("film", "‛uploads/conditional deletion", film.version)
+    fill_with_other_data(disk)  # also the space that the node has released
+    async with AsyncExitStack() as running:
+        node = await run(running, disk / "node")
+        client = await running.enter_async_context(Client.connect(str(node.ready_line["control"])))
+        await client.remove("photo")
+        assert len((await client.remove("mail1", prefix=True, purge=True)).removed) > 1000
+        await client.free(["removed", "deleted"])
+        (disk / "ballast").unlink()
+        await eventually(client.status, lambda status: "no files can be added" not in str(status.alarms))
+        await client.store("a", b"x")
 
 
 async def test_a_node_with_a_full_disk_still_deletes_and_stores_again_with_free_space(mount, tmp_path):
@@ -42,9 +89,7 @@ async def test_a_node_with_a_full_disk_still_deletes_and_stores_again_with_free_
         await eventually(client.health, lambda health: health.state == "HEALTHY")
         assert await held()
 
-        with suppress(OSError), (disk / "ballast").open("wb", buffering=0) as file:
-            while file.write(bytes(MIB)):
-                pass
+        fill_with_other_data(disk)
         await eventually(full.status, lambda status: not status.free and status.reasons)
         await client.store("new", new)
         await full.store("through the full node", b"x" * 200_000)

@@ -22,7 +22,7 @@ from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.errors import NO_ROOM, NotEnoughCopies
 from dfs_core.limits import REPORT_LAG_S
 from dfs_core.model.fullness import has_room
-from dfs_core.model.ids import NodeId, is_hidden
+from dfs_core.model.ids import Address, NodeId, is_hidden
 from dfs_core.replication.log.node_context import NodeContext
 
 # Estimates of the disk space that the log and the catalog need together, including indexes and partly filled pages.
@@ -35,7 +35,7 @@ def added_bytes(command: AnyCommand) -> int:
     if isinstance(command, Commit):
         if command.moves and is_hidden(command.key):  # a conditional deletion
             return 0
-        listed = sum(len(page.addresses) for page in command.pages) // 32
+        listed = sum(len(page.addresses) for page in command.pages) // Address.size
         return COMMAND_BYTES + 4 * len(command.key) + 5 * len(command.head) // 2 + listed * CHUNK_BYTES
     return COMMAND_BYTES if isinstance(command, KeepSnapshot | BeginMove) else 0
 

@@ -160,6 +160,7 @@ class StatusSource:
         digests: Callable[[], list[CatalogDigest]],
         coming: Callable[[], int],
         reservations: Callable[[], list[Reservation]] = list,
+        refuses_files: Callable[[], object] = bool,
         left_over: Callable[[], int],
         abandoned_files: Callable[[], dict[NodeId, int]],
         awaited: int,
@@ -173,6 +174,7 @@ class StatusSource:
         - `awaited` is 0, unless this node has lost its catalog. Then it is the log index that a new catalog must reach.
         - `witnessed()` returns the Raft voters, if this node is a vault that votes.
         - `awaited_voters()` returns the nodes that this node must reach before it votes.
+        - `refuses_files()` is true while the log of a full node has no room for new files.
         - Each function in `alarms` returns the problems of one part of the node.
         - `abandoned_files()` returns, by node, the number of lost files that its old catalogs list.
         - `met_voters`, `digests`, `coming`, `reservations` and `left_over` supply these fields of NodeReport.
@@ -184,7 +186,7 @@ class StatusSource:
         self._health, self._pending, self._awaited, self._witnessed = health, pending, awaited, witnessed
         self._met_voters, self._alarms, self._digests = met_voters, alarms, digests
         self._coming, self._left_over, self._abandoned_files = coming, left_over, abandoned_files
-        self._awaited_voters, self._reservations = awaited_voters, reservations
+        self._awaited_voters, self._reservations, self._refuses_files = awaited_voters, reservations, refuses_files
 
     @property
     def applied_index(self) -> int:
@@ -285,6 +287,8 @@ class StatusSource:
         counts, moves = await asyncio.to_thread(_counts_and_moves, self._catalog) if self._catalog else (None, ())
         reports = info.all_reports()  # read once, so that the free space and the node list are consistent
         room = await asyncio.to_thread(cluster_capacity, layout, reports)
+        if self._refuses_files():
+            room = msgspec.structs.replace(room, free_bytes=0)
         health, missing, named = self._health(), self._broken_links(), info.names.in_text
         return NodeStatus(
             node=str(info.node),

@@ -13,9 +13,11 @@ from dfs_core.encoding.commands import SetMember
 from dfs_core.encoding.control_messages import SmallFile
 from dfs_core.encoding.space_messages import FreeSpace
 from dfs_core.errors import DfsError, NotEnoughCopies, Refused
+from dfs_core.gateway.request import s3_error
 from dfs_core.limits import MIB
 from dfs_core.model.ids import UPLOADS
 from dfs_core.replication.files.writer import FileWriter
+from dfs_core.server.api import reserved_source
 from dfs_core.server.maintenance import aborted_uploads, reclaimable
 from dfs_core.transport.mesh import Mesh
 from tests.world import CHUNK, status_when, until
@@ -72,6 +74,78 @@ async def test_content_that_is_already_stored_needs_no_space(own_world):
         await own_world.client.store("other film", film[::-1])
     with pytest.raises(NotEnoughCopies):
         await own_world.client.store_files([small(photo[:8].hex(), photo[::-1]) for photo in photos])
+    with pytest.raises(NotEnoughCopies, match="do not fit"):
+        await own_world.node.store("embedded", film[::-1])
+    await own_world.client.store_files([small(f"more/{each[:8].hex()}", each) for each in (*photos, os.urandom(CHUNK))])
+
+
+async def test_an_upload_that_begins_like_a_stored_file_takes_no_reserved_space(own_world):
+    await fill(own_world)
+    film = os.urandom(9 * MIB)
+    await own_world.client.store("film", film)
+    other = asyncio.create_task(own_world.client.store_stream(parts(0), "other", size=8 * MIB))
+    await status_when(own_world.client, lambda status: status.reservations)
+    await own_world.client.store("edited", film[:-1] + b"edit")
+    with pytest.raises(NotEnoughCopies, match="the rest of the upload does not fit"):
+        await own_world.client.store("mostly new", film[:MIB] + os.urandom(8 * MIB))
+    other.cancel()
+    await asyncio.gather(other, return_exceptions=True)
+
+
+async def test_a_slow_upload_is_named_and_then_keeps_only_what_it_can_use_soon(own_world, monkeypatch):
+    await fill(own_world)
+    client, vault = own_world.client, await own_world.join("vault")
+    await client.change_setting("copies", 1)
+    await client.change_layout(MemberChange(str(vault.node_id), capacity=CAPACITY))
+    slow = asyncio.create_task(client.store_stream(parts(0), "secret", size=CAPACITY * 3 // 2))
+    await status_when(client, lambda status: [each.key for each in status.reservations] == ["secret"])
+    assert "30.0 MiB for the upload of secret on" in (await own_world.run("status"))[1]
+    with pytest.raises(NotEnoughCopies, match=r"need 30\.0 MiB \(the largest: 'secret' on .*: 30\.0 MiB\)") as refused:
+        await client.store("film", bytes(CAPACITY))
+    assert "secret" not in s3_error(refused.value).text
+    assert not (await (await own_world.client_of(vault)).status()).reservations, "a vault must not learn keys"
+    monkeypatch.setattr(reserved_source, "FULL_CLAIM_S", 0.0)
+    await client.store("film", os.urandom(CAPACITY))
+    assert not slow.done()
+    slow.cancel()
+    await asyncio.gather(slow, return_exceptions=True)
+
+
+@pytest.mark.slow
+async def test_more_copies_of_a_folder_are_refused_if_they_do_not_fit(own_world):
+    """Takes seconds, because it waits for the reports of two nodes."""
+    client, second = own_world.client, await own_world.join("vault")
+    await client.change_layout(MemberChange(str(second.node_id), capacity=CAPACITY))
+    await fill(own_world)
+    await client.set_copies("films", 1)
+    for name in "abc":
+        await client.store(f"films/{name}", os.urandom(8 * MIB))
+    await status_when(client, lambda status: sum(peer.bytes for peer in status.peers) >= 24 * MIB)
+    with pytest.raises(NotEnoughCopies, match=r"films needs 2 copies, and the additional 24\.\d MiB do not fit"):
+        await client.set_copies("films", 2)
+    assert (await client.copies("films")).folders[0].copies == 1
+
+
+@pytest.mark.slow
+async def test_a_node_without_room_is_sent_no_chunks_until_it_has_some(own_world):
+    """Takes two seconds, because repair must have had time to try."""
+    client, _, small_node = own_world.client, await own_world.join("vault"), await own_world.join("vault")
+    await client.change_setting("chunk_bytes", MIB)
+    await client.change_layout(MemberChange(str(small_node.node_id), capacity=MIB * 3 // 2))
+
+    def peer(status):
+        return next(each for each in status.peers if each.node == str(small_node.node_id))
+
+    await status_when(client, lambda status: 0 < peer(status).free < 2 * MIB)
+    await client.store("first", os.urandom(MIB))
+    before = peer(await status_when(client, lambda status: peer(status).full)).sent_bytes
+    await client.store("film", os.urandom(4 * MIB))
+    await client.store("note", os.urandom(CHUNK))
+    await status_when(client, lambda status: status.under_chunks == 4 and "no free space" in str(status.reasons))
+    await asyncio.sleep(1)
+    assert peer(await client.status()).sent_bytes - before < MIB
+    await client.change_layout(MemberChange(str(small_node.node_id), capacity=CAPACITY))
+    await status_when(client, lambda status: peer(status).chunks >= 6)
 
 
 async def test_the_last_free_space_is_reserved_only_once(own_world):

@@ -193,10 +193,11 @@ async def test_files_stored_without_the_gateway_get_the_default_retention(own_wo
     await here.store("ledger/‛folder", b"", mode=0o755, attributes=attributes)
     await here.store_files(SmallFile("ledger/short", new_upload_id(), 0, 0, b"x"))
     await here.store("ledger/long", b"x" * 300_000)
+    await own_world.node.store("ledger/embedded", b"x")
     await here.copy("free/a", "ledger/copied")
     await here.move("free/b", "ledger/moved")
     await here.store("ledger/by an endpoint", b"x", attributes={"etag": "0" * 32})
     modes = {entry.key: (await here.find_lock(entry.version)).mode async for entry in here.keys("")}
-    locked = {f"ledger/{way}" for way in ("short", "long", "copied", "moved")}
+    locked = {f"ledger/{way}" for way in ("short", "long", "embedded", "copied", "moved")}
     assert modes.keys() > locked
     assert modes == {key: "governance" if key in locked else "" for key in modes}
