@@ -96,6 +96,7 @@ async def _run(config: NodeConfig) -> int:
                 await _serve(config, node, stop_requested)
             finally:
                 await node.stop()
+                await asyncio.to_thread(DiskReserve(config.data_dir).refill)
             return 0
         except (DfsError, RestartRequired) as error:
             cause = restart_cause(error)

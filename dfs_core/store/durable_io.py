@@ -13,6 +13,7 @@ import os
 import secrets
 import sys
 from collections.abc import Iterable
+from contextlib import suppress
 from pathlib import Path
 
 from dfs_core.disk.damage_tolerant_open import open_file
@@ -194,9 +195,10 @@ class DiskReserve:
         Raises StoreError if the disk is unusable.
         """
         with translate_os_errors(self._path):
-            free_bytes, exists = self._free_bytes(), self._is_allocated()
-            if exists and free_bytes < self._size_bytes // _RELEASED_BELOW:
-                os.truncate(self._path, self._size_bytes // _KEPT_FOR_LOG)
+            free_bytes, exists = self._free_bytes(), self._allocated_bytes() == self._size_bytes
+            kept_bytes = self._size_bytes // _KEPT_FOR_LOG
+            if free_bytes < self._size_bytes // _RELEASED_BELOW and self._allocated_bytes() > kept_bytes:
+                os.truncate(self._path, kept_bytes)
                 return False
             self._checks_left = max(0, self._checks_left - 1)
             if not exists and free_bytes > _RESTORED_ABOVE * self._size_bytes and not self._checks_left:
@@ -208,9 +210,7 @@ class DiskReserve:
         with translate_os_errors(self._path):
             if self._free_bytes() > _RESTORED_ABOVE * self._size_bytes:  # the disk has space, so a quota was hit
                 self._checks_left = _CHECKS_SKIPPED
-            try:
-                size_bytes = self._path.lstat().st_size
-            except FileNotFoundError:
+            if not (size_bytes := self._allocated_bytes()):
                 return False
             kept_bytes = min(size_bytes - self._size_bytes // _STEPS, self._size_bytes // _KEPT_FOR_LOG)
             if kept_bytes > 0:
@@ -219,15 +219,28 @@ class DiskReserve:
                 self._path.unlink(missing_ok=True)
         return True
 
+    def refill(self) -> None:
+        """Grow a reserve file that was released in part, as far as the disk allows. Never raises an error.
+
+        Call this after the node has stopped. The databases have then deleted their write-ahead logs, and need that
+        space again at the next start.
+        """
+        with suppress(OSError):
+            missing = self._size_bytes - self._allocated_bytes()
+            if 0 < missing < self._size_bytes:
+                with self._path.open("ab", buffering=0) as file:
+                    while missing > 0:
+                        missing -= file.write(secrets.token_bytes(min(missing, MIB)))
+
     def _free_bytes(self) -> int:
         disk = os.statvfs(self._data_dir)
         return disk.f_bavail * disk.f_frsize
 
-    def _is_allocated(self) -> bool:
+    def _allocated_bytes(self) -> int:
         try:
-            return self._path.lstat().st_size == self._size_bytes
+            return self._path.lstat().st_size
         except FileNotFoundError:
-            return False
+            return 0
 
     def _create(self) -> bool:
         """Create the reserve file. Return False if there is not enough space."""

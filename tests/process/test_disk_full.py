@@ -49,13 +49,11 @@ async def test_small_files_leave_space_for_every_way_of_deleting(mount, tmp_path
         assert len((await client.remove("mail0", prefix=True)).removed) > 1000
 
         fill_with_other_data(disk)
-        status = await eventually(client.status, lambda status: "full of other data" in str(status.alarms))
-        assert "no files can be added" in str(status.alarms)
+        await eventually(client.status, lambda status: "reserved for deleting → delete other" in str(status.alarms))
         for add in (client.store("a", b"x"), client.copy("film", "b"), client.move("film", "c"), node.store("d", b"")):
             with pytest.raises(NotEnoughCopies, match="reserved for deleting"):
                 await add
         await client.move("film", "‛uploads/conditional deletion", film.version)
-    fill_with_other_data(disk)  # also the space that the node has released
     async with AsyncExitStack() as running:
         node = await run(running, disk / "node")
         client = await running.enter_async_context(Client.connect(str(node.ready_line["control"])))

@@ -69,7 +69,7 @@ class LogCompactor:
         return True
 
     async def _bytes_to_keep(self) -> int:
-        size_bytes = self._log.size_bytes
+        size_bytes: int = self._log.size_bytes
         if size_bytes > 2 * self._bytes_kept:
             return self._bytes_kept
         if self.may_grow or size_bytes <= 2 * KEPT_BYTES_MIN:

@@ -101,6 +101,15 @@ def test_the_reserve_is_released_on_a_full_disk_and_allocated_again_later(tmp_pa
     assert kept.adjust()
 
 
+def test_a_stopped_node_takes_back_the_space_that_it_has_released(tmp_path, free):
+    kept = DiskReserve(tmp_path, SIZE)
+    assert kept.adjust()
+    free[0] = 0
+    assert not kept.adjust()
+    kept.refill()
+    assert (tmp_path / RESERVE_NAME).stat().st_blocks * 512 >= SIZE
+
+
 def allocate_a_hole(file: int, offset: int, size_bytes: int) -> None:
     """What ZFS does: the file has its size, and no blocks."""
     os.ftruncate(file, offset + size_bytes)
