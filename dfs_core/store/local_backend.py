@@ -33,6 +33,7 @@ _HERE = "this node"
 _BATCH_BYTES = 8 * MIB  # the size of a batch that shares one fsync; exceeded only by a single larger call
 _PAUSE_FACTOR = 2.0  # each compaction step is followed by a pause of this multiple of its duration
 _LOW_SPACE_FACTOR = 4  # compact more aggressively if free space is below this multiple of the reclaimable space
+_QUIET_S, _QUIET_WAITS = 0.2, 50  # compaction waits for so long a gap between deletions, at most this often
 _HURRY_S = 60.0  # after `reclaim`, compaction runs without pauses for this long
 RETRY_S = 10.0  # after a failed compaction step
 
@@ -59,6 +60,8 @@ class FileChunkStore(ChunkStore):
         self._writer: asyncio.Task[None] | None = None
         self._compacting: asyncio.Task[None] | None = None
         self._compact_again = False  # chunks were deleted, or `reclaim` was called, during the last compaction step
+        self._deleting = 0  # calls in progress
+        self._deleted_at = -_QUIET_S
         self._hurry_until = 0.0  # compaction does not pause before this time
 
     @classmethod
@@ -162,17 +165,28 @@ class FileChunkStore(ChunkStore):
         return await finish_in_thread(self._chunks.packs.in_order, after, limit)
 
     async def delete(self, address: Address) -> bool:
-        was_here = await finish_in_thread(self._chunks.delete, address)
-        self.compact_soon()
-        return was_here
+        with self._compacting_afterwards():
+            return await finish_in_thread(self._chunks.delete, address)
 
     async def delete_many(self, addresses: Sequence[Address]) -> list[bool]:
-        were_packed = await finish_in_thread(self._chunks.delete_packed, addresses)
-        others = iter(
-            await super().delete_many([each for each, was in zip(addresses, were_packed, strict=True) if not was])
-        )
-        self.compact_soon()
+        with self._compacting_afterwards():
+            were_packed = await finish_in_thread(self._chunks.delete_packed, addresses)
+            files = [each for each, was in zip(addresses, were_packed, strict=True) if not was]
+            others = iter(await super().delete_many(files))
         return [was or next(others) for was in were_packed]
+
+    @contextlib.contextmanager
+    def _compacting_afterwards(self) -> Iterator[None]:
+        """Hold back compaction while the block deletes chunks, and start it afterwards."""
+        self._deleting += 1
+        try:
+            yield
+        finally:
+            self._deleting, self._deleted_at = self._deleting - 1, asyncio.get_running_loop().time()
+        self.compact_soon()
+
+    def _is_deleting(self) -> bool:
+        return self._deleting > 0 or asyncio.get_running_loop().time() - self._deleted_at < _QUIET_S
 
     async def quarantine(self, address: Address) -> bool:
         return await finish_in_thread(self._chunks.quarantine, address)
@@ -229,9 +243,13 @@ class FileChunkStore(ChunkStore):
 
     async def _compact(self) -> None:
         """Compact packs until there is nothing left to do, pausing between steps and retrying after errors."""
-        loop, last_error = asyncio.get_running_loop(), ""
+        loop, last_error, waits = asyncio.get_running_loop(), "", _QUIET_WAITS
         while True:
             try:
+                # A step would slow down a series of deletions, and move the chunks that are deleted next.
+                while waits and self._is_deleting():
+                    waits -= 1
+                    await asyncio.sleep(_QUIET_S)
                 begun, self._compact_again = loop.time(), False
                 if not await self.compact_step() and not self._compact_again:
                     return
