@@ -48,12 +48,22 @@ def cluster_capacity(layout: Layout, reports: Reports) -> Room:
     storing = {each.node for each in layout.storing() if each.node in spaces}
     if not storing:
         return Room()
-    estimate = estimate_capacity(layout, spaces, copies=min(layout.target_copies(), len(storing - layout.intermittent)))
-    offered = [space for node, space in spaces_if_empty(layout, reports, layout).items() if node in storing]
+    permanent = storing - layout.intermittent
+    copies = min(layout.target_copies(), len(permanent))
+    estimate = estimate_capacity(layout, spaces, copies)
+    if_empty = {node: space for node, space in spaces_if_empty(layout, reports, layout).items() if node in storing}
+    free_bytes = estimate.stored_bytes
+    if copies and (left_over := sum(report.left_over for report in reports.values())):
+        # The chunks of failed uploads are deleted when their space is needed. But an upload may have gone on after the
+        # smallest disk was full, so no more is gained than the empty cluster holds beside the other data.
+        sizes = [reports[node].bytes for node in permanent]
+        other_bytes = max(0, max(*sizes, sum(sizes) // copies) - left_over)
+        most_bytes = estimate_capacity(layout, if_empty, copies).stored_bytes - other_bytes
+        free_bytes = max(free_bytes, min(free_bytes + left_over, most_bytes))
     is_uneven = estimate.left_bytes > 0
     return Room(
-        free_bytes=estimate.stored_bytes + sum(report.left_over for report in reports.values()),
-        offered_bytes=offered_bytes(offered),
+        free_bytes=free_bytes,
+        offered_bytes=offered_bytes(if_empty.values()),
         full=sorted(map(str, estimate.full)) if is_uneven else [],
         left_bytes=estimate.left_bytes,
     )

@@ -65,6 +65,8 @@ SYNONYMS: Mapping[str, str] = {
     "view_keys": "keys ls browse list explorer",
     "view_transfers": "progress queue jobs",
     "view_folders": "folders conflicts",
+    "view_space": "disk usage du df storage quota full",
+    "free_space": "clean cleanup prune reclaim purge",
     "view_gateways": "gateways s3 credentials",
     "larger": "details info properties",
     "refresh": "reload",

@@ -61,12 +61,13 @@ def summary_lines(found: FreeableFound, status: NodeStatus | None, width: int, g
     """Return the totals of the cluster, and a bar that divides its used space into the groups."""
     used = sum(each.used_bytes for each in found.accounts)
     bound = "" if all(each.complete for each in found.accounts) else ">"
-    parts = [((bound + fmt.size(used), "strong"), (" used", ""))] if found.accounts else []
+    parts: list[Cell] = [((bound + fmt.size(used), "strong"), (" used", ""))] if found.accounts else []
     if status is not None and status.room.free_bytes >= 0:
         parts.append(((fmt.size(status.room.free_bytes), "strong"), (" free for files", "")))
     if kinds := [each for group in GROUPS if (each := freeable(found, group))]:
         parts.append(((freed_text(kinds), "strong"), (" freeable", "")))
-    line = tuple(span for part in parts for span in ((f"  {glyphs.dot}  ", "dim"), *part))[1:]
+    dot = cell(f"  {glyphs.dot}  ", "dim")
+    line = tuple(span for part in parts for span in (*dot, *part))[1:]
     return [line, usage_bar(found.accounts, 0, width, glyphs)]
 
 

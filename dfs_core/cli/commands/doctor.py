@@ -365,7 +365,7 @@ def _check_free_space(data_dir: Path, status: NodeStatus | None) -> Iterator[Fin
     elif free < LOW_SPACE_FRACTION * total:
         yield Finding("room", "note", text, FREE_SPACE())
     else:
-        yield Finding("room", "ok", text)
+        yield Finding("room", "ok", text + (f"; {format_size(status.free)} left for chunks" if status else ""))
 
 
 def _check_fsync(data_dir: Path) -> Iterator[Finding]:

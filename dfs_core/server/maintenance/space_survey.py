@@ -109,11 +109,12 @@ class SpaceSurvey:
         accounts = [self._account(member, known[member.node].account, census) for member in members]
         accounts.sort(key=lambda each: each.name)
         held = [HeldOn(each.node, each.used[HELD]) for each in accounts if HELD in each.used]
-        kinds = self._freeable(census, known, await asyncio.to_thread(self._expiries))
+        kinds = self._freeable(census, known, await self._expiries())
         absent = any(each.holds_secrets and each.state != "out" and each.node not in alive for each in members)
-        if absent and await asyncio.to_thread(context.catalog.folder_copies):
+        folder_copies = await asyncio.to_thread(context.catalog.folder_copies)
+        if absent and folder_copies:
             # Every full node must then approve the deletion of a surplus copy (`SurplusCopies`).
-            kinds[KINDS.index(COPIES)] = Freeable(COPIES, 0, 0, 0, "within 1 h, since a full node is offline")
+            kinds[KINDS.index(COPIES)] = Freeable(COPIES, 0, 0, 0, "within 1 h, as a node is offline")
         return FreeableFound(kinds, held, accounts)
 
     async def _node_space(self, node: NodeId, *, walk: bool) -> NodeSpaceKnown:
@@ -156,9 +157,9 @@ class SpaceSurvey:
             for kind in KINDS
         ]
 
-    def _expiries(self) -> Mapping[str, str]:
-        """Return for each kind when such data is deleted automatically. Does blocking I/O."""
-        cluster = self._context.catalog.cluster()
+    async def _expiries(self) -> Mapping[str, str]:
+        """Return for each kind when such data is deleted automatically."""
+        cluster = await asyncio.to_thread(self._context.catalog.cluster)
         if cluster is None:
             return {}
         if self._forbidden():

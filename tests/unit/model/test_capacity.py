@@ -90,3 +90,15 @@ def test_a_full_quota_does_not_make_the_other_nodes_of_a_pool_full(is_pool, expe
         for each, free in zip(layout.members, (0, 8 * GIB, 8 * GIB), strict=True)
     }
     assert cluster_capacity(layout, reports).free_bytes == pytest.approx(expected, rel=0.02)
+
+
+def test_a_failed_upload_frees_no_more_than_the_smallest_disk_gains():
+    """All nodes hold 1 GiB of files. An upload of 5 GiB has failed, after it had filled the node that offers 3."""
+    layout = Layout(7, (member(0, 3 * GIB), member(1), member(2)), 3)
+    reports = {
+        each.node: NodeReport(b"", 1, "", 0.0, "full", "ready", 0, b"", 0, 0, used, each.capacity, each.capacity - used)
+        for each, used in zip(layout.members, (3 * GIB, 6 * GIB, 6 * GIB), strict=True)
+    }
+    uploader = layout.members[1].node
+    reports[uploader] = replace(reports[uploader], left_over=5 * GIB)
+    assert cluster_capacity(layout, reports).free_bytes == pytest.approx(2 * GIB, rel=0.02)
