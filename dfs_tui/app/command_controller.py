@@ -207,6 +207,8 @@ class Commands(Controller):
         if not words:
             return True
         entries = self.bridge.keys.entries
+        if wanted not in entries and self.app.keys.refuse_incomplete([""]):
+            return False
         found = matching_keys(wanted, entries)
         folder = f"{wanted.removesuffix('/')}/"
         if (wanted == folder or not found) and self.bridge.keys.has(folder):

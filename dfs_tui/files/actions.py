@@ -8,7 +8,7 @@ each key.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -53,6 +53,7 @@ class KeyActions(Controller):
     def prepare(self) -> None:
         self._inspected_key = ""
         self._inspected_at = 0.0
+        self._inspected_copies = -1  # as the row showed them at that time
         self._detail_size = Size()
         self._previewed: tuple[str, int, Size] | None = None  # key, version and box size of the last preview
         self._debounce_timer: Timer | None = None
@@ -95,8 +96,18 @@ class KeyActions(Controller):
             self.show_message("Past and deleted files are read-only: esc shows the current files.", Level.WARNING)
         return self.bridge.past is not None
 
+    def refuse_incomplete(self, rows: Iterable[str]) -> bool:
+        """Return whether a folder in `rows` is still being listed, so that an action would miss some of its files.
+
+        If so, tell the user. The row "" stands for all files.
+        """
+        refused = any(not self.bridge.listed.is_complete(row) for row in rows if row.endswith("/") or not row)
+        if refused:
+            self.show_message("The files are still being listed: try again in a moment.", Level.WARNING)
+        return refused
+
     def do_remove(self) -> None:
-        if self.refuse_past():
+        if self.refuse_past() or self.refuse_incomplete(self._selected_rows()):
             return
         if rows := [row for row in self.outermost_rows() if self.bridge.keys.has(row)]:
             self.ask_remove(self.selected(), [row for row in rows if row.endswith("/")])
@@ -104,6 +115,8 @@ class KeyActions(Controller):
             self.show_message("There is no file to delete.", Level.WARNING)
 
     def do_verify(self) -> None:
+        if self.refuse_incomplete(self._selected_rows()):
+            return
         keys = self.selected()
         if not keys:
             self.show_message("There is no file to verify.", Level.WARNING)
@@ -178,12 +191,14 @@ class KeyActions(Controller):
         has_new_version = version not in (0, self.bridge.listed.entries[key].version)
         size = self.pane.detail.size
         unchanged = key == self._inspected_key and not has_new_version and size == self._detail_size
-        if unchanged and self.bridge.now() - self._inspected_at < REFRESH_S:
+        copies = self.bridge.listed.entries[key].copies
+        if unchanged and copies == self._inspected_copies and self.bridge.now() - self._inspected_at < REFRESH_S:
             return
         if not unchanged:
             self.bridge.preview = self._previewed = None
-        if key != self._inspected_key:
+        if key != self._inspected_key or copies < self._inspected_copies:  # never show more copies than the row
             self.bridge.key_detail = None
+        self._inspected_copies = copies
         self._detail_size = size
         self._inspected_key, self._inspected_at = key, self.bridge.now()
         then = self.bridge.listed.entries[key].version if self.bridge.past is not None else 0
@@ -348,6 +363,8 @@ class KeyActions(Controller):
 
     def do_restore(self) -> None:
         """Restore the selected rows while the Files view lists deleted files or an earlier point in time."""
+        if self.refuse_incomplete(self._selected_rows()):
+            return
         past, keys = self.bridge.past, self.selected()
         if past is None or not keys:
             self.show_message("There is no file to restore.", Level.WARNING)

@@ -121,9 +121,7 @@ def _sections(known: KeyDetail, view_model: ViewModel, width: int) -> list[Cell]
 def _copies(detail: KeyDetail, view_model: ViewModel) -> Cell:
     if not detail.entry.chunks:
         return cell("on every full node")
-    # Different chunks may be on different nodes, so the number of complete copies is the minimum over all chunks.
-    held = sum(detail.holders.values())
-    whole = min((len(chunk.holders) for chunk in detail.chunks), default=held // detail.entry.chunks)
+    whole = detail.entry.copies
     wanted, key = view_model.wanted, detail.entry.key
     why = f"  {fmt.printable(wanted.reason(key))}" if wanted.source(key) else ""
     target = wanted.of(key)
@@ -179,7 +177,7 @@ def chunk_map(detail: KeyDetail, wanted: int, glyphs: Glyphs, width: int) -> lis
 def _history(key: str, history: Sequence[KeyEntry]) -> list[Cell]:
     if not history:
         return []
-    more = f"  h lists all {len(history)}" if len(history) > _VERSIONS else "  h compares and restores"
+    more = "  h lists all" if len(history) > _VERSIONS else "  h compares and restores"
     lines: list[Cell] = [(("HISTORY", "accent"), (more, "dim"))]
     for version in history[:_VERSIONS]:
         size = "renamed" if version.renamed_to else "removed" if version.removed else fmt.size(version.size)

@@ -174,6 +174,8 @@ class OrganizeActions(Controller):
     def _begin(self, named: Mapping[str, str], *, moves: bool) -> None:
         """Move or copy each row in `named` to its new name, which is its key in the mapping."""
         index = self.bridge.keys
+        if self.app.keys.refuse_incomplete(named.values()):
+            return
         for new, row in named.items():
             is_inside = f"{new}/".startswith(f"{row.rstrip('/')}/")
             inside = f"{row} was not {'moved' if moves else 'copied'}: the destination is the same, or inside it."

@@ -387,6 +387,10 @@ class KeyIndex:
             return bool(self.entries.below(row)) or row in self.folders
         return row in self.entries
 
+    def is_complete(self, folder: str) -> bool:
+        """Return whether the listing has passed all keys below `folder`, which ends in a slash or is ""."""
+        return not self.loading or (bool(folder) and (self._listed_to or "") >= f"{folder[:-1]}0")  # "0" follows "/"
+
     def below(self, folder: str) -> list[str]:
         """Return the sorted keys below `folder`, which ends in a slash, or all keys if `folder` is ""."""
         return self.entries.names(self.entries.below(folder))

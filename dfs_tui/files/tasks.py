@@ -149,10 +149,16 @@ class FileOperations:
 
     async def history(self, key: str) -> list[KeyEntry] | str:
         """Return the versions of the file `key` under all its names, newest first, or an error message."""
-        found = await self.bridge.result_or_error(
-            self.bridge.source.call(lambda client: client.page_history(key, follow=True))
-        )
-        return found if isinstance(found, str) else found.entries
+        found: list[KeyEntry] = []
+        before, is_last = 0, False
+        while not is_last:
+            request = methodcaller("page_history", key, before, follow=True)
+            page = await self.bridge.result_or_error(self.bridge.source.call(request))
+            if isinstance(page, str):
+                return page
+            found += page.entries
+            before, is_last = page.before, not page.before
+        return found
 
     async def compare(self, key: str, old: KeyEntry, new: KeyEntry) -> Comparison | str:
         """Compare two versions of `key`. Returns an error message if one of them cannot be read."""

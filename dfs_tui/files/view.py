@@ -232,8 +232,12 @@ class KeysPane(Pane):
             rows = [row for row in sorted(marks.marked) if index.has(row)]  # lookups in order are much faster
             marks.marked = frozenset(rows)
             self._marked_cache_key = index.key_changes, marks.marked
-            keys = self.keys_of(rows, index)
-            self._marked_bytes = sum(index.entries[key].size for key in keys)
+            table, self._marked_bytes, end = index.entries, 0, 0
+            for row in rows:
+                keys = table.below(row) if row.endswith("/") else range(table.position(row), table.position_after(row))
+                if keys.start >= end:  # otherwise the row is inside a marked folder
+                    self._marked_bytes += table.aggregate(sum, "size", keys)
+                    end = keys.stop
         return self._marked_bytes
 
 

@@ -66,6 +66,8 @@ class PaneCopy(Controller):
         if not found.files and not found.skipped:
             self.show_message("There is no file to copy.", Level.WARNING)
             return
+        if self.app.keys.refuse_incomplete([folder]):  # otherwise existing files would be replaced without asking
+            return
         there = bridge.keys.entries
         made = plan(found, folder, there)
         copies, free_bytes = self.app.transfers.free_space(folder)

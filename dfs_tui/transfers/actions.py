@@ -81,6 +81,8 @@ class TransferActions(Controller):
             self.show_message(why_not, Level.WARNING)
             return
         folder = folder or self.app.folders.current
+        if self.bridge.keys.entries and not self.bridge.keys.is_complete(folder):
+            self.show_message("The files are still being listed: this may replace some without asking.", Level.WARNING)
         dialog = StoreDialog(
             paths,
             scan=lambda *what: self.bridge.result_or_error(scan.scan(*what)),

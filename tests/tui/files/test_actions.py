@@ -12,6 +12,7 @@ from textual.events import AppBlur, AppFocus
 from dfs_tui.__main__ import last_message
 from dfs_tui.app.command_prompt import PromptDialog
 from dfs_tui.app.dashboard import DfsApp
+from dfs_tui.cluster.events import KeysListed, KeysRestarted
 from dfs_tui.cluster.state import ClusterView
 from dfs_tui.files import actions as key_module
 from dfs_tui.files.actions import REFRESH_S
@@ -20,6 +21,7 @@ from dfs_tui.widgets import format as fmt
 from tests.tui.app_driver import Drive, dashboard
 from tests.tui.generated.cluster import content
 from tests.tui.generated.source import GeneratedClient
+from tests.tui.values import entry_of
 
 
 def with_a_past(drive: Drive) -> str:
@@ -492,3 +494,16 @@ async def test_the_list_has_the_focus_after_a_dialog_that_opened_behind_another_
     assert table.cursor_id == table.ids[1]
     await drive.press("Z")
     assert "There is nothing to redo." in drive.message
+
+
+async def test_a_folder_is_not_deleted_until_the_listing_has_passed_it():
+    async with dashboard(keys=0, folders=True) as drive:
+        first, rest = (entry_of(key, 1, 5, 0.0, 3) for key in ("a/1", "b"))
+        for event in (KeysRestarted(), KeysListed((first,), complete=False)):
+            drive.app.bridge.receive(event)
+        await drive.press("4", "ctrl+d")
+        assert "still being listed" in drive.message
+        drive.app.bridge.receive(KeysListed((rest,), complete=False))
+        await drive.look()
+        await drive.press("ctrl+d")
+        assert len(drive.app.screen_stack) == 2, drive.text

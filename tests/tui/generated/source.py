@@ -239,6 +239,7 @@ class GeneratedClient:
         up = {node.node for node in nodes.values() if node.state is ProcessState.RUNNING}
         held = {node: count if node in up else 0 for node, count in placed.items()}
         copies = [api.ChunkHolders("", CHUNK_BYTES, [""] * known.entry.copies, [])] if known and chunk_list else []
+        entry = changed(entry, copies=known.entry.copies) if known else entry
         return api.KeyDetail(entry, held, placed, copies * entry.chunks, self._cluster.past.of(key), False)
 
     async def page_history(self, key, before=0, limit=1000, hashes=False, *, follow=False):
