@@ -96,7 +96,7 @@ def _statistics(view_model: ViewModel) -> list[Cell]:
         cells.append(((f"{glyphs.store} ", "accent"), (fmt.rate(moving.store_rate), figure)))
         cells.append(((f"{glyphs.retrieve} ", "accent"), (fmt.rate(moving.retrieve_rate), figure)))
     if not view.copies_chosen:
-        cells.append(((f"keeps {fmt.plural(newest.report.copies, 'copy', 'copies')}", "dim"),))
+        cells.append(((f"target {fmt.plural(newest.report.copies, 'copy', 'copies')}", "dim"),))
     return cells
 
 

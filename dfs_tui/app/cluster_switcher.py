@@ -230,7 +230,7 @@ class Clusters(Controller):
         if self.app.shares.gateways.listed():
             text += ["", "The links that this dashboard serves will stop working."]
         if self.bridge.steps.busy_message:
-            half = "the change may stay half done. To undo it later, you will need each key's history (h)."
+            half = "the change may stay half done. To undo it later, you will need each file's history (h)."
             text += ["", f"Files are still being changed. If you quit now, {half}"]
         stop = partial(self._leave, stop_nodes=True)
         answers: list[Answer] = [("q", "Quit", stop if nodes and self.nodes_on_exit == "stop" else self._leave)]

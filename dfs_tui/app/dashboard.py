@@ -57,6 +57,7 @@ from dfs_tui.keymap import (
     TWO_PANES,
     VIEWS,
     in_view,
+    key_name,
 )
 from dfs_tui.local_pane.actions import LocalPaneActions
 from dfs_tui.local_pane.copy import PaneCopy
@@ -367,10 +368,10 @@ class DfsApp(App[None]):
     def action_press(self, key: str) -> None:
         """Run the action that is bound to `key` in the current view, if there is one."""
         if (action := self.settings.table.action_for(key, self.key_context)) is not None:
-            self.perform(action.id)
+            self.perform(action.id, key)
 
-    def perform(self, action: str) -> None:
-        """Run the action with the id `action`, or show why it is not available in the current view."""
+    def perform(self, action: str, key: str = "") -> None:
+        """Run the action with the id `action`, or show why it is not available here. `key` is the key pressed."""
         self.preferences.note_action(action)
         if action.startswith("view_"):
             self.enter(action.removeprefix("view_"))
@@ -384,7 +385,8 @@ class DfsApp(App[None]):
             )
         elif not in_view(known, self.key_context):
             where = self.settings.table.describe_other_views(known, self.key_context)
-            self.status.show_message(f"{known.label} works only {where}.", Level.WARNING)
+            pressed = f"{key_name(key)} does nothing here; " if key else ""
+            self.status.show_message(f"{pressed}{known.label} works only {where}.", Level.WARNING)
         else:
             self.do(action)
 

@@ -452,7 +452,7 @@ class KeyActions(Controller):
         elif self.bridge.steps.next_undo():
             self.run(self.bridge.steps.undo(), "undo")
         else:
-            self.show_message("There is nothing to undo; h shows a key's history.", Level.WARNING)
+            self.show_message("There is nothing to undo; h shows a file's history.", Level.WARNING)
 
     def do_redo(self) -> None:
         step = self.bridge.steps.next_redo()

@@ -91,7 +91,9 @@ class MoveTask:
         """State in the error message what was done. `result` describes success, as in "a was moved to b"."""
         if isinstance(error, NoResponse) and self._unanswered:
             self._changes += [{key: removed(version)} for key, version in self._unanswered.items() if version]
-            then = "restores the old key but does not remove the new one" if self._moves else "does not remove the copy"
+            then = (
+                "restores the old file but does not remove the new one" if self._moves else "does not remove the copy"
+            )
             action.error_prefix = f"It is not known whether {result}; z {then}"
         elif self._changes:
             action.error_prefix = f"{result} only in part (z undoes that)"

@@ -76,7 +76,7 @@ class RepairActions(Controller):
         whose = chosen[0].worker + (
             f" on {chosen[0].node}" if len(chosen) == 1 else f" and others ({len(chosen)} in all)"
         )
-        dialog = MenuDialog(f"Pace of {whose}: idle time / work time", pace_items(), self.glyphs, chosen=f"{now:g}")
+        dialog = MenuDialog(f"Throttle {whose}: idle time / work time", pace_items(), self.glyphs, chosen=f"{now:g}")
 
         def after(pace: str) -> None:
             self._set("pace", chosen, float(pace), everywhere=everywhere)

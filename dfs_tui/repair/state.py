@@ -182,10 +182,10 @@ def worker_items(at: WorkerAt, *, paused: bool, nodes: int) -> list[MenuItem]:
     why_not_all = "" if nodes > 1 else "the dashboard is connected to only one node"
     return [
         MenuItem("resume" if paused else "pause", "P", "Resume" if paused else "Pause", f"{at.worker} on {at.node}"),
-        MenuItem("pace", "W", "Pace", f"throttle {at.worker} on {at.node}"),
+        MenuItem("pace", "W", "Throttle", f"{at.worker} on {at.node}"),
         MenuItem("pause_every", "a", "Pause on all", f"{at.worker}, on {nodes} nodes", why_not_all),
         MenuItem("resume_every", "u", "Resume on all", f"{at.worker}, on {nodes} nodes", why_not_all),
-        MenuItem("pace_every", "e", "Pace on all", f"throttle {at.worker} on {nodes} nodes", why_not_all),
+        MenuItem("pace_every", "e", "Throttle on all", f"{at.worker}, on {nodes} nodes", why_not_all),
         MenuItem("scrub", "s", "Scrub now", f"read and verify all chunks on {at.node}"),
         MenuItem("scrub_every", "S", "Scrub on all", f"read and verify all chunks on {nodes} nodes", why_not_all),
         MenuItem("collect", "c", "Collect now", "garbage-collect unreferenced chunks"),

@@ -10,6 +10,8 @@ FIRST = {
     "upload": "Store",
     "download": "Retrieve",
     "downl": "Retrieve",
+    "rename": "Rename",
+    "mkdir": "New folder",
     "share": "Share",
     "link": "Share",
     "edit": "Open",

@@ -29,7 +29,7 @@ async def test_a_command_that_names_a_node_or_a_key_asks_the_same_question(drive
     await drive.until(lambda: isinstance(drive.app.screen, ConfirmDialog))
     await drive.press("escape")
     await drive.command("rm no such key")
-    await drive.sees("There is no key no such key")
+    await drive.sees("There is no file no such key")
 
 
 async def test_an_invalid_command_is_reported_and_can_be_corrected(drive):
@@ -83,7 +83,7 @@ async def test_commands_limit_repair_and_verify_a_key(drive):
 async def test_a_command_accepts_a_pattern_of_keys_and_a_target(tmp_path, drive):
     keys = sorted(key for key in drive.cluster.keys if key.startswith("photos/"))
     await drive.command(f"retrieve photos/* to {tmp_path}/")
-    await drive.sees(f"Retrieve {len(keys)} keys")
+    await drive.sees(f"Retrieve {len(keys)} files")
     assert drive.app.screen.input_field.value == f"{tmp_path}/"
     await drive.press("escape")
     await drive.command("rm nothing/*")
@@ -183,7 +183,7 @@ async def test_an_action_that_cannot_be_repeated_shows_the_reason(drive):
     await drive.press("4", "space", "space", "ctrl+d", "d")
     await to_activity(drive, "dfs-core rm")
     await drive.press("r")
-    assert "To repeat it, mark the keys" in drive.message
+    assert "To repeat it, mark the files" in drive.message
     drive.app.read_only = True
     await drive.press("r")
     assert "--read-only" in drive.message

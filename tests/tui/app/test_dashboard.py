@@ -57,9 +57,9 @@ async def test_ascii_mode_draws_only_ascii():
 
 async def test_an_action_of_another_view_names_that_view(drive):
     await drive.press("3", "K")
-    assert "Kill works only in Home and Nodes." in drive.message
-    await drive.press("4", "x")
-    assert "Actions works only in Home, Nodes and Repair." in drive.message
+    assert "K does nothing here; Kill works only in Home and Nodes." in drive.message
+    await drive.press("x")
+    assert "Actions works only in Files, Home, Nodes and Repair." in drive.message
     await drive.press("3")
     await drive.press("ctrl+p")
     await drive.type("halve repair limit")
@@ -67,7 +67,7 @@ async def test_an_action_of_another_view_names_that_view(drive):
     await drive.press("enter")
     assert "Slower works only in Home while a node is offline." in drive.message
     await drive.press("r")
-    assert "Choose a key" in drive.message
+    assert "Choose a file" in drive.message
     assert drive.app.view_name == "keys"
 
 

@@ -20,7 +20,7 @@ async def test_keys_are_filtered_while_typing_and_letters_trigger_no_command(dri
     assert drive.app.focused is drive.app.pane.main_table()
     assert drive.app.bridge.keys.filter.text == "notes !todo"
     await drive.press("escape")
-    assert "40 keys" in drive.text
+    assert "40 files" in drive.text
     await drive.press("4", "slash")
     await drive.type("qKtaS")
     assert drive.app.is_running
@@ -252,7 +252,7 @@ async def test_keys_their_hashes_and_commands_can_be_copied(drive):
     await drive.press("escape")
     assert await copied(drive, "k") == key
     assert f"Copied {key}" in drive.message
-    assert await copied(drive, "l") == f"dfs-core retrieve {key} ."
+    assert await copied(drive, "l") == f"dfs-core retrieve {key}"
     facts = drive.app.bridge.key_detail
     assert await copied(drive, "h") == facts.entry.hash
     await drive.press("4", "space", "space")

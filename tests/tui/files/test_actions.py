@@ -284,7 +284,7 @@ async def test_folders_are_sorted_filtered_copied_retrieved_and_deleted_like_key
         await drive.sees("Retrieved")
         assert sorted(str(path.relative_to(tmp_path)) for path in tmp_path.rglob("*.md")) == below
         await drive.press("ctrl+d")
-        assert f"Delete {len(below)} keys" in drive.text
+        assert f"Delete {len(below)} files" in drive.text
         await drive.press("d")
         await drive.until(lambda: not any(key in drive.cluster.keys for key in below))
         await drive.press("z")

@@ -191,7 +191,7 @@ async def test_shortcuts_for_cluster_files_do_nothing_in_the_local_pane(here):
         await drive.sees("There is no file to copy.")
         assert len(drive.app.screen_stack) == 1
         await drive.press("tab", "e", "tab", "c")
-        assert "The cluster pane lists all keys" in drive.text
+        assert "The cluster pane lists all files" in drive.text
         await drive.press("tab", "e", "tab", "escape", "ctrl+d")
         await drive.sees("Delete")
         assert len(drive.app.screen_stack) == 2

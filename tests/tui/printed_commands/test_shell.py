@@ -24,6 +24,7 @@ from dfs_tui.app.clipboard import items_of
 from dfs_tui.app.config import default_settings_text
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster import events
+from dfs_tui.cluster.connect import attached
 from dfs_tui.files.state import PastListing
 from dfs_tui.gateways import actions as sharing
 from dfs_tui.gateways.own_gateways import OwnGateways
@@ -42,7 +43,7 @@ from dfs_tui.transfers.state import DownloadRequest, UploadRequest
 from dfs_tui.transfers.tasks import retrieve_line, store_line
 from dfs_tui.transfers.upload_plan import plan
 from dfs_tui.widgets.shell_commands import with_node_options
-from tests.tui.app_driver import ClockOnTheWall
+from tests.tui.app_driver import ClockOnTheWall, dashboard
 from tests.tui.printed_commands.templates import FIELD, assert_all_were_run, fixed, not_run, templates, templates_in
 from tests.tui.worlds import RealSource, index_of, view_of
 
@@ -265,6 +266,17 @@ async def test_every_shell_command_of_the_dashboard_runs(own_world, tmp_path, mo
         await user.reset()
         await case(user)
     assert_all_were_run("shell", user.lines)
+
+
+@pytest.mark.asyncio(loop_scope="module")
+async def test_a_copied_command_selects_the_cluster_on_screen(world):
+    await world.client.store("a.txt", b"a")
+    clock, directory = ClockOnTheWall(), str(world.place / "n1")
+    async with dashboard(source=attached(clock, data_dir=directory), clock=clock) as drive:
+        await drive.press("4")
+        await drive.sees("a.txt")
+        await drive.press("y", "l")
+        assert drive.app.clipboard == f"dfs-core retrieve --data-dir {shell_word(directory)} a.txt"
 
 
 def test_the_source_spells_out_the_name_of_each_command():

@@ -109,7 +109,7 @@ async def test_marked_workers_are_changed_together_with_a_chosen_pace(drive):
     assert "marked" not in drive.text
     await on_worker(drive, "n4/scrub")
     await drive.press("W")
-    assert "Pace of scrub on n4" in drive.text
+    assert "Throttle scrub on n4" in drive.text
     await drive.press("t")
     await drive.sees("now idles 20 times as long")
     assert drive.cluster.nodes["n4"].paces == {"scrub": 20.0}

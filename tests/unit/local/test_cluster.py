@@ -126,6 +126,26 @@ async def test_up_replaces_a_node_that_was_removed_from_the_cluster(cluster, wor
     assert told[0][0] == "n2" and "was removed" in told[0][1]
 
 
+async def test_without_a_number_up_finishes_the_creation_and_then_keeps_the_size(cluster, stand_ins, world):
+    stand_ins.refuse.add("n2")
+    with pytest.raises(NodeFailed):
+        await cluster.up(2)
+    stand_ins.refuse.clear()
+    assert len(await cluster.up(None, replace_removed=False)) == 2
+    world.answers[RemoveMember] = Done()
+    await cluster.remove("n2")
+    assert len(await cluster.up(None)) == 1
+
+
+@pytest.mark.parametrize(("replace_removed", "names"), [(True, ["n1", "n3"]), (False, ["n1"])])
+async def test_a_removed_node_is_replaced_only_on_request(cluster, replace_removed, names):
+    await cluster.up(2)
+    await cluster.stop("n2")
+    removed = msgspec.structs.replace(state.load(cluster.root).nodes[1], node_id="cd" * 32)
+    state.change(cluster.root, lambda known: known.with_node(removed))
+    assert [node.name for node in await cluster.up(None, replace_removed=replace_removed)] == names
+
+
 async def test_the_next_up_repeats_only_the_failed_join(cluster, stand_ins):
     stand_ins.refuse.add("n2")
     with pytest.raises(NodeFailed, match="n2: not today"):
