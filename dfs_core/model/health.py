@@ -361,7 +361,7 @@ def cluster_health(
         folders = ", ".join(single[:_NAMES_MAX]) + (" and others" if len(single) > _NAMES_MAX else "")
         reasons.append(f"these folders are set to 1 copy, so a disk failure loses files: {folders}")
     if without_space:
-        reasons.append(with_advice(f"no free space for chunks on {_names(without_space)}", FREE_SPACE()))
+        reasons.append(with_advice(f"no room for another chunk on {_names(without_space)}", FREE_SPACE()))
     if placed < wanted:
         state = _worse(state, AT_RISK if placed <= 1 else DEGRADED)
         reasons.append(_too_few_nodes_reason(totals, layout, wanted, away, add_command))

@@ -56,7 +56,7 @@ class DiskSpaceMonitor:
         """Return a warning if the disk is full, otherwise an empty list."""
         if self._info.crowded:
             return [with_advice("the disk or quota of this node is full of other data", FREE_DISK())]
-        return ["this node has no free space for chunks; new chunks go to other nodes"] if self._full else []
+        return ["this node has no room for another chunk; new chunks go to other nodes"] if self._full else []
 
     async def run(self) -> None:
         """Check the free space every second until cancelled."""

@@ -141,7 +141,7 @@ async def test_a_node_without_room_is_sent_no_chunks_until_it_has_some(own_world
     before = peer(await status_when(client, lambda status: peer(status).full)).sent_bytes
     await client.store("film", os.urandom(4 * MIB))
     await client.store("note", os.urandom(CHUNK))
-    await status_when(client, lambda status: status.under_chunks == 4 and "no free space" in str(status.reasons))
+    await status_when(client, lambda status: status.under_chunks == 4 and "no room" in str(status.reasons))
     await asyncio.sleep(1)
     assert peer(await client.status()).sent_bytes - before < MIB
     await client.change_layout(MemberChange(str(small_node.node_id), capacity=CAPACITY))
