@@ -22,7 +22,7 @@ from dfs_tui.widgets.cells import Cell, Glyphs, cell
 from dfs_tui.widgets.input_events import RowChosen
 from dfs_tui.widgets.text_lines import Lines
 
-ROWS_MAX = 2000
+ROWS_MAX = 5000
 THROTTLE_ROWS, THROTTLE_S = 200, 2.0  # a listing with more rows is read again only after this time
 
 
@@ -61,7 +61,9 @@ def _read(index: KeyIndex, folder: str, including: str) -> ShortListing:
         at = entries.below(row).stop if row.endswith("/") else at + 1
     with_entries = [*islice(index.folders.subfolders(folder), ROWS_MAX)]
     rows.update(with_entries, filter(None, [including]))
-    return ShortListing(folders_first(sorted_naturally(rows)), at >= positions.stop and len(with_entries) < ROWS_MAX)
+    complete = at >= positions.stop and len(with_entries) < ROWS_MAX
+    # The rows were read in byte order, so a part of them would have gaps in natural order.
+    return ShortListing(folders_first(sorted_naturally(rows) if complete else sorted(rows)), complete)
 
 
 class ParentColumn(Lines):

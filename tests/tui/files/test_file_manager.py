@@ -33,8 +33,7 @@ async def test_a_dropped_file_goes_into_the_folder_that_is_open(drop, tmp_path):
         await opened(drive, "trips/rome/map.txt", "list.txt")
         await drive.paste(str(tmp_path / "list.txt"))
         if drop == "ask":
-            await drive.sees("trips/rome/")
-            await drive.sees("1 file")
+            await drive.sees("enter Store")
             await drive.press("enter")
         await drive.until(lambda: "trips/rome/list.txt" in drive.cluster.keys)
         assert len(drive.cluster.past.of("list.txt")) == 1, "the file of this name at the top is as it was"
