@@ -180,6 +180,10 @@ class Bridge(ClusterData):
         known = self.view.reports.get(event.link)
         return known is None or known.report.health != event.report.health or bool(event.report.repair.left)
 
+    def show_changes_soon(self) -> None:
+        """Apply the next changes to files without the delay that a very long list has."""
+        self._backlog.hurry(self.now())
+
     def freeze(self) -> bool:
         """Freeze or unfreeze the screen, and return whether it is now frozen. Events queue up while it is frozen."""
         self._frozen_at = None if self.frozen else (self.now(), self.wall())

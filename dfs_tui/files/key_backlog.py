@@ -15,6 +15,7 @@ WAIT_FACTOR = 30.0  # changes wait this many times as long as the last computati
 TOTALS_S_PER_KEY = 3e-8  # the cost of the totals, which the views compute while they draw
 WAIT_S_MAX = 10.0
 NOTICEABLE_S = 2.0
+HURRY_S = 1.0  # the events of a change may arrive this long after the node has confirmed it
 
 
 class KeyBacklog:
@@ -25,9 +26,14 @@ class KeyBacklog:
         self._events: list[KeyEvent] = []
         self._taken_at = float("-inf")
         self._oldest_at = 0.0
+        self._hurried_until = float("-inf")
 
     def __bool__(self) -> bool:
         return bool(self._events)
+
+    def hurry(self, now: float) -> None:
+        """Let no events wait for a moment, because the user has changed files and expects to see the result."""
+        self._taken_at, self._hurried_until = float("-inf"), now + HURRY_S
 
     def take_due(self, arrived: list[KeyEvent], now: float) -> list[KeyEvent]:
         """Add the events that have `arrived`, and return all events if it is time to apply them."""
@@ -36,7 +42,7 @@ class KeyBacklog:
             self._oldest_at = now
         self._events += arrived
         wait_s = min(WAIT_FACTOR * (index.computing_s + TOTALS_S_PER_KEY * keys), WAIT_S_MAX) if keys > KEYS_MIN else 0
-        if not self._events or now < self._taken_at + wait_s:
+        if not self._events or self._hurried_until <= now < self._taken_at + wait_s:
             index.behind = bool(self._events) and now - self._oldest_at >= NOTICEABLE_S
             return []
         taken, self._events, self._taken_at = self._events, [], now

@@ -314,6 +314,7 @@ class UndoStack:
             yield
         finally:
             self._running.remove(message)
+            self.bridge.show_changes_soon()
 
     @contextmanager
     def record_changes(self, description: str, folders: Sequence[tuple[str, str]] = ()) -> Iterator[list[Group]]:

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 
 THREE_COLUMNS_WIDTH = 120
-_NO_SELECTION = (cell("Details of the selected file appear here.", "dim"),)
+_NO_SELECTION = (cell("No file is selected.", "dim"),)
 
 
 class KeysTable(VirtualTable):

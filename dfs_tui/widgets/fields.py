@@ -79,7 +79,7 @@ class FilterLine(DropInput):
 
     def on_input_changed(self, event: Input.Changed) -> None:
         event.stop()
-        if self.display:
+        if self.display and event.value == self.value:  # a long list may take longer to filter than the next key
             self.post_message(FilterTyped(event.value, closed=False))
 
     def on_input_submitted(self, event: Input.Submitted) -> None:
