@@ -16,6 +16,9 @@ def test_changes_wait_after_an_expensive_sort_and_the_list_says_so():
     assert (backlog.take_due([], 3.0), index.behind) == ([], True)
     backlog.discard_counts()
     assert (backlog.take_due([], 10.0), index.behind) == ([second], False)
+    index.computing_s = 0.2
+    backlog.hurry(10.1)
+    assert backlog.take_due([first], 10.2) == [first], "the user is waiting for this change"
 
 
 def test_a_list_that_keeps_differing_from_the_leaders_total_is_listed_again_once():

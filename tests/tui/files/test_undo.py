@@ -245,7 +245,7 @@ async def test_a_move_whose_outcome_is_unknown_is_undone_and_no_earlier_step(hap
     await bridge.files.move_or_copy({"y": ("x", ["x"])}, moves=False)
     monkeypatch.setattr(GeneratedClient, "move", unanswered(GeneratedClient.move if happened else None))
     await bridge.files.move_or_copy({"b": ("a", ["a"])}, moves=True)
-    assert said(bridge).startswith("It is not known whether a was moved to b; z restores the old key but")
+    assert said(bridge).startswith("It is not known whether a was moved to b; z restores the old file but")
     await bridge.steps.undo()
     assert now(source) == {"a": 1, "x": 2, "y": 2} | ({"b": 1} if happened else {})
     if happened:
@@ -380,7 +380,7 @@ async def test_many_keys_are_removed_and_restored_in_groups_also_if_one_fails(br
     ):
         monkeypatch.setattr(GeneratedClient, "remove", act)
         await bridge.files.remove(keys)
-        assert progress[-2:] == ["100 of 250 keys removed", "200 of 250 keys removed"]
+        assert progress[-2:] == ["100 of 250 files removed", "200 of 250 files removed"]
         assert said(bridge) == text
         await bridge.steps.undo()
         assert progress[-1].endswith("files undone")
