@@ -17,11 +17,11 @@ CLUSTER_COLUMNS = (
     Column("health", "HEALTH", 12),
     Column("nodes", "NODES", 6, align="right"),
     Column("keys", "FILES", 8, align="right", priority=3),
-    Column("space", "SPACE USED", 24, priority=1),
+    Column("space", "SPACE USED", 26, priority=1),
     Column("alarms", "ALARMS", 6, align="right"),
     Column("said", "FIRST ALARM", 20, flex=4, priority=2),
 )
-_BAR = 8
+_BAR = 6
 
 
 def cluster_cells(cluster: KnownCluster, glyphs: Glyphs) -> Row:
@@ -45,7 +45,7 @@ def cluster_cells(cluster: KnownCluster, glyphs: Glyphs) -> Row:
         "health": cell(f"{glyphs.up if tone == 'good' else glyphs.attention} {status.health or 'UNKNOWN'}", tone),
         "nodes": cell(f"{up}/{len(members)}", "" if up == len(members) else "warn"),
         "keys": cell(fmt.count(status.keys)),
-        "space": (*bar, (f" {fmt.size_short(used)} / {fmt.size_short(capacity)}", "")),
+        "space": (*bar, (f" {fmt.size(used)} / {fmt.size(capacity)}", "")),
         "alarms": cell(str(len(alarms)), "warn" if alarms else "dim"),
         "said": cell(fmt.printable(alarms[0]) if alarms else "", "warn"),
     }

@@ -11,7 +11,12 @@ from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Glyphs, Tone, cell, clip_cell, text_of
 
 _PADDED_MIN = 14  # a narrower card has no margin inside its border
-_BORDERS = {"round": "╭╮╰╯─│", "selected": "┏┓┗┛━┃", "ascii": "++++-|", "ascii selected": "++++=|"}
+_BORDERS = {  # by (ASCII only, emphasised)
+    (False, False): tuple("╭╮╰╯─│"),
+    (False, True): tuple("┏┓┗┛━┃"),
+    (True, False): tuple("++++-|"),
+    (True, True): tuple("++++=|"),
+}
 
 
 class Card(msgspec.Struct, frozen=True):
@@ -30,10 +35,8 @@ def card(
     border: Tone = "accent" if selected and focused else "dim"
     if state_tone in ("warn", "bad") and not row.stale:
         border = state_tone
-    style = ("ascii selected" if selected else "ascii") if glyphs.box == "ascii" else "round"
-    top_left, top_right, bottom_left, bottom_right, level, upright = _BORDERS[
-        "selected" if selected and focused and style == "round" else style
-    ]
+    plain = glyphs.box == "ascii"
+    top_left, top_right, bottom_left, bottom_right, level, upright = _BORDERS[plain, selected and (focused or plain)]
 
     def edge(label: Cell, left: str, right: str) -> Cell:
         rest = width - 2 - cell_len(text_of(label))

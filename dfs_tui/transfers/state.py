@@ -65,7 +65,6 @@ class UploadProgress(msgspec.Struct, frozen=True):
 
 E = TypeVar("E", bound=StrEnum)
 REPORTED_S = 5.0  # a node's first report of an own transfer may arrive this long after the transfer has stopped
-LINGER_S = 30.0  # how long the home screen keeps showing a finished transfer
 PRIORITY_MAX = 9  # priorities range from -PRIORITY_MAX to PRIORITY_MAX
 ENDED_MAX = 500  # finished transfers to keep; the oldest are removed first
 
@@ -345,11 +344,6 @@ def _sort_key(transfer: Transfer) -> tuple[int, int, float, str]:
     rank = _RANK.get(transfer.state, 2)
     first = -transfer.priority if transfer.state is TransferState.QUEUED else 0
     return rank, first, -transfer.ended_at if transfer.ended else transfer.begun_at, transfer.id
-
-
-def recent(transfers: Iterable[Transfer], now: float) -> list[Transfer]:
-    """Return the transfers for the home screen, sorted: those that are unfinished or ended within LINGER_S."""
-    return in_order(t for t in transfers if not t.ended or now - t.ended_at < LINGER_S)
 
 
 def path_retrieved_to(key: str, transfers: Transfers) -> str:

@@ -102,16 +102,6 @@ age = format_duration
 plural = counted
 
 
-def size_short(count: int) -> str:
-    """Format a size in bytes for a narrow column, such as "4.1M" or "312G"."""
-    number, _, unit = size(count).partition(" ")
-    if not unit:
-        return number
-    if "." in number and len(number) == 4:
-        number = f"{float(number):.1f}"
-    return number + unit[0]
-
-
 def rate(bytes_per_s: float) -> str:
     """Format a transfer rate, such as "41.0 MiB/s"."""
     return f"{size(round(max(bytes_per_s, 0)))}/s"

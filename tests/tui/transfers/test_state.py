@@ -10,14 +10,12 @@ from dfs_tui.transfers import state
 from dfs_tui.transfers.render import priority_message
 from dfs_tui.transfers.state import (
     ENDED_MAX,
-    LINGER_S,
     TAB_NAMES,
     Transfer,
     Transfers,
     in_order,
     in_tab,
     next_tab,
-    recent,
     summarise,
 )
 from tests.tui.values import replace, transfer_of
@@ -112,11 +110,9 @@ def book_of_all_states() -> Transfers:
     return state.apply_event(book, TransferEnded("own/1", TransferState.DONE), 7.0)
 
 
-def test_running_transfers_come_first_and_the_home_screen_omits_those_that_ended_a_while_ago():
+def test_running_transfers_come_first():
     book = book_of_all_states()
     assert [t.id for t in in_order(book.values())] == ["own/2", "own/3", "own/1", "own/0"]
-    assert len(recent(book.values(), 8.0)) == 4
-    assert [t.id for t in recent(book.values(), 6.5 + LINGER_S)] == ["own/2", "own/3", "own/1"]
 
 
 def test_the_summary_adds_up_running_transfers():

@@ -74,22 +74,22 @@ def test_every_glyph_is_one_cell_wide_and_each_state_has_its_own(glyphs):
 
 
 @pytest.mark.parametrize(
-    ("count", "said", "short"),
+    ("count", "said"),
     [
-        (-1, "?", "?"),
-        (0, "0 B", "0B"),
-        (1023, "1023 B", "1023B"),
-        (1024, "1.00 KiB", "1.0K"),
-        (1536, "1.50 KiB", "1.5K"),
-        (10 * 1024, "10.0 KiB", "10.0K"),
-        (999 * 1024, "999 KiB", "999K"),
-        (1000 * 1024, "0.98 MiB", "1.0M"),
-        (5 << 30, "5.00 GiB", "5.0G"),
-        (123 << 40, "123 TiB", "123T"),
+        (-1, "?"),
+        (0, "0 B"),
+        (1023, "1023 B"),
+        (1024, "1.00 KiB"),
+        (1536, "1.50 KiB"),
+        (10 * 1024, "10.0 KiB"),
+        (999 * 1024, "999 KiB"),
+        (1000 * 1024, "0.98 MiB"),
+        (5 << 30, "5.00 GiB"),
+        (123 << 40, "123 TiB"),
     ],
 )
-def test_a_size_is_shown_with_three_digits_and_a_unit(count, said, short):
-    assert (fmt.size(count), fmt.size_short(count)) == (said, short)
+def test_a_size_is_shown_with_three_digits_and_a_unit(count, said):
+    assert fmt.size(count) == said
 
 
 @pytest.mark.parametrize(
