@@ -7,6 +7,7 @@ equivalent shell command.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from typing import ClassVar
 
@@ -45,15 +46,15 @@ class NextPathInput(PathInput):
         super().__init__(list_directory, value=value, id=id)
         self._completed = value
 
-    def action_complete_or_next(self) -> None:
+    async def action_complete_or_next(self) -> None:
         """Complete the path, or move to the next field if it is empty or unchanged since the last completion."""
         if self.value.strip() in ("", self._completed):
             self.screen.focus_next()
         else:
-            self.action_complete()
+            await self.action_complete()
 
-    async def _complete(self, text: str) -> None:
-        await super()._complete(text)
+    async def _complete(self, text: str, done: asyncio.Event) -> None:
+        await super()._complete(text, done)
         self._completed = self.value
 
 

@@ -102,8 +102,12 @@ class SpaceActions(Controller):
         self.run(self._free(self.bridge, chosen), "free")
 
     async def _free(self, bridge: Bridge, chosen: Sequence[Freeable]) -> None:
-        kinds = [each.kind for each in chosen]
-        with bridge.track_action(f"dfs-core free {' '.join(kinds)}", "no space was freed", ":free") as action:
-            await bridge.source.call(lambda client: client.free(kinds), wait_s=WAIT_S)
-            action.message = f"{freed_text(chosen)} will be freed within a minute"
+        await free(bridge, [each.kind for each in chosen], freed_text(chosen))
         self.measure_soon()
+
+
+async def free(bridge: Bridge, kinds: Sequence[str], amount: str) -> None:
+    """Delete the given kinds of `Freeable` data. `amount` describes their size, for the message."""
+    with bridge.track_action(f"dfs-core free {' '.join(kinds)}", "no space was freed", ":free") as action:
+        await bridge.source.call(lambda client: client.free(kinds), wait_s=WAIT_S)
+        action.message = f"{amount} will be freed within a minute"

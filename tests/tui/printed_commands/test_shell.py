@@ -35,6 +35,7 @@ from dfs_tui.local_pane.state import Comparison
 from dfs_tui.peers import actions as peers
 from dfs_tui.peers.state import peer_links
 from dfs_tui.repair import actions as repair
+from dfs_tui.space import actions as space
 from dfs_tui.sync import tasks as sync
 from dfs_tui.sync.questions import prompt_for
 from dfs_tui.sync.state import FolderWithState
@@ -202,7 +203,7 @@ async def _synced_folders(user):
 
 async def _cluster(user):
     await user.repeat(repair.limit_repair(user.bridge, 1 << 20))
-    await user.repeat(repair.free(user.bridge, ["deleted"], 0))
+    await user.repeat(space.free(user.bridge, ["deleted"], "0 B"))
     await user.world.join()
     report = events.NodeReported("n1", await user.client.status())
     link = peer_links(view_of(events.LinkOpened("n1"), report))[0]
