@@ -117,15 +117,19 @@ class PathInput(DropInput):
 
     async def action_complete(self) -> None:
         """Complete the typed path. Later keys wait for the completion, unless listing the directory is slow."""
-        done = asyncio.Event()
-        self.run_worker(self._complete(self.value, done), group="complete", exclusive=True, exit_on_error=False)
+        done, text = asyncio.Event(), self.value
+
+        async def complete_and_signal() -> None:
+            await self._complete(text)
+            done.set()
+
+        self.run_worker(complete_and_signal(), group="complete", exclusive=True, exit_on_error=False)
         with suppress(TimeoutError):
             await asyncio.wait_for(done.wait(), COMPLETION_WAIT_S)
 
-    async def _complete(self, text: str, done: asyncio.Event) -> None:
+    async def _complete(self, text: str) -> None:
         _, directory, _ = split_path(text)
         names = await self._list_directory(directory)
-        done.set()
         if self.value != text:
             return
         found = complete(text, lambda _: names)
