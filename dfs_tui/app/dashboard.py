@@ -7,6 +7,7 @@ redrawn once a second. Anything that has to wait runs in a Textual worker, and t
 from __future__ import annotations
 
 import os
+import time
 from collections.abc import Callable
 from dataclasses import replace
 from typing import ClassVar, TypeVar
@@ -26,6 +27,7 @@ from dfs_tui.app.clusters_view import ClustersPane
 from dfs_tui.app.command_controller import Commands
 from dfs_tui.app.config import Settings
 from dfs_tui.app.event_bridge import Bridge
+from dfs_tui.app.frame_pacer import FramePacer
 from dfs_tui.app.home_view import ClusterPane
 from dfs_tui.app.list_actions import ListActions
 from dfs_tui.app.preferences import THEMES, Preferences
@@ -89,6 +91,7 @@ from dfs_tui.widgets.text_lines import Hints, Lines, Tabs
 W = TypeVar("W", bound=Widget)
 
 PUMP_S = 0.25
+ATTENTIVE_S = 3.0  # the frame rate is not lowered for this long after a key press
 QUIET_S = 40  # the app is idle after this long without events or keys; longer than any transient display lasts
 IDLE_REDRAW_S = 5  # interval of full redraws while the app is idle
 PANES = (
@@ -129,6 +132,7 @@ class DfsApp(App[None]):
         self.key_at = 0.0  # when the last key was pressed (monotonic)
         self.ignore_keys_until = 0.0  # keys pressed before this time were not meant for the dialog that just opened
         self._drawn_second = 0
+        self._pacer = FramePacer()
         self._last_event_at = 0.0  # when the last event arrived (monotonic)
         self.status = Status(self)
         self.views = ViewSwitcher(self)
@@ -283,6 +287,8 @@ class DfsApp(App[None]):
         While the app is idle, most ticks redraw only the headline with its clock.
         """
         second, now = int(self.bridge.wall()), self.bridge.now()
+        if not self._pacer.is_due(now, time.process_time()) and not self._is_awaited(now):
+            return
         if self.bridge.has_urgent_events or self.status.notices.waiting or self._drawn_second < 0:
             self._last_event_at = now
         elif second == self._drawn_second:
@@ -291,7 +297,15 @@ class DfsApp(App[None]):
             self._drawn_second = second
             self.status.draw_top(self.view_model())
             return
+        self._pacer.begin_frame(now, time.process_time())
         self.pump()
+
+    def _is_awaited(self, now: float) -> bool:
+        """Return whether the user is probably waiting for the next frame, so that it is drawn whatever it costs."""
+        bridge = self.bridge
+        if now - self.key_at < ATTENTIVE_S or self.status.notices.waiting or bridge.timeline.current is not None:
+            return True
+        return not bridge.keys.listings or any(each.own and not each.ended for each in bridge.transfers.values())
 
     def pump(self) -> None:
         """Apply new events, redraw what changed, and run the controllers' periodic work."""
