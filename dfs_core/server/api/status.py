@@ -376,6 +376,7 @@ class StatusSource:
         own = member.node == info.node
         link = self._mesh.status(member.node)
         free = usage.free_bytes if own else report.free if report else -1
+        capacity = usage.capacity_bytes if own else report.capacity if report else 0
         return PeerStatus(
             node=str(member.node),
             role=member.role,
@@ -391,7 +392,7 @@ class StatusSource:
             bytes=usage.stored_bytes if own else report.bytes if report else -1,
             capacity=member.capacity,
             free=free,
-            full=member.stores_chunks and free >= 0 and is_full(free, member.capacity, self._agreed.chunk_bytes),
+            full=member.stores_chunks and free >= 0 and is_full(free, capacity, self._agreed.chunk_bytes),
             applied=self.applied_index if own else report.applied if report else 0,
             version=__version__ if own else report.version if report else "",
             up_s=self._clock.now() - info.ready_at if own else report.started_s if report else 0.0,

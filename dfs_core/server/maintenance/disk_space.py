@@ -48,9 +48,8 @@ class DiskSpaceMonitor:
     def _is_full(self, free_bytes: int, usage: Usage) -> bool:
         """Return whether this node is full with `free_bytes`. A node that is not meant to store chunks never is."""
         own = self._context.members.member(self._context.node)
-        if own is None:
-            return is_full(free_bytes, usage.capacity_bytes, self._agreed.chunk_bytes)
-        return own.stores_chunks and is_full(free_bytes, own.capacity, self._agreed.chunk_bytes)
+        stores_chunks = own is None or own.stores_chunks
+        return stores_chunks and is_full(free_bytes, usage.capacity_bytes, self._agreed.chunk_bytes)
 
     def alarm(self) -> list[str]:
         """Return a warning if the disk is full, otherwise an empty list."""

@@ -213,13 +213,14 @@ async def test_a_full_disk_is_reported_until_there_is_enough_space_again(own_wor
     monkeypatch.setattr(DiskReserve, "adjust", adjust)
     watcher = own_world.node.events.subscribe()
     assert await after_a_look() == []
+    await client.change_setting("chunk_bytes", 2 * MIB)
+    await client.store("film", bytes(2 * MIB))
     store.set_capacity(0)
     await recorded(watcher, "no space left for chunks")
     full = "this node has no room for another chunk; new chunks go to other nodes"
     assert await after_a_look() == [full]
     await status_when(client, lambda status: "no room for another chunk on" in " ".join(status.reasons))
-    await client.change_setting("chunk_bytes", 2 * MIB)
-    store.set_capacity(MIB)
+    store.set_capacity(3 * MIB)
     assert await after_a_look() == [full], "some space is left, but less than a chunk"
     status = await status_when(client, lambda status: status.free and "no room" in " ".join(status.reasons))
     assert [peer.full for peer in status.peers] == [True]
