@@ -130,9 +130,9 @@ class KeyActions(Controller):
         The dialog lists each of `folders` as one line instead of naming its keys. `again` is an undone step that the
         user wants to redo. If it is given, confirming redoes that step instead of starting a new deletion.
         """
-        prefixes, listed = tuple(folders), self.bridge.keys.entries
+        prefixes = tuple(folders)
         named = [*folders, *(key for key in keys if not key.startswith(prefixes))]
-        size_bytes = sum(entry.size for key in keys if (entry := listed.get(key)))
+        size_bytes = self.bridge.keys.entries.total_size(keys)
         its = "All of its versions stay in its history" if len(keys) == 1 else "Their versions stay in their histories"
         undo = f"z restores {'it' if len(keys or folders) == 1 else 'them'}."
         text = [*self.key_lines(named), "", f"{its}; {undo}" if keys else undo]

@@ -102,6 +102,13 @@ class KeyTable(MutableMapping[str, KeyEntry]):
             raise KeyError(key)
         return self._entry(number, at)
 
+    def __contains__(self, key: object) -> bool:
+        return isinstance(key, str) and self._find(key)[1] >= 0
+
+    def total_size(self, keys: Iterable[str]) -> int:
+        """Return the total size of those `keys` that exist. This is fastest if they are sorted."""
+        return sum(self._pages[number].numbers["size"][at] for number, at in map(self._find, keys) if at >= 0)
+
     def __setitem__(self, key: str, entry: KeyEntry) -> None:
         if "\0" in key:
             return  # no file can have this name

@@ -177,9 +177,10 @@ class OrganizeActions(Controller):
         if self.app.keys.refuse_incomplete(named.values()):
             return
         for new, row in named.items():
-            is_inside = f"{new}/".startswith(f"{row.rstrip('/')}/")
-            inside = f"{row} was not {'moved' if moves else 'copied'}: the destination is the same, or inside it."
-            if problem := inside if is_inside else self._name_clash(row, new):
+            problem = self._name_clash(row, new)
+            if f"{new}/".startswith(f"{row.rstrip('/')}/"):
+                problem = f"The destination is {row} itself, or inside it."
+            if problem:
                 self.show_message(problem, Level.WARNING)
                 return
         plan = {new: (row, index.below(row) if row.endswith("/") else [row]) for new, row in named.items()}
@@ -210,8 +211,9 @@ class OrganizeActions(Controller):
         entries, taken = self.bridge.keys.entries, []
         for new, (row, keys) in plan.items():
             began_ms = self._interrupted_ms(row, new) if moves and row.endswith("/") else 0
-            found = (entries.get(target_of(key, row, new)) for key in keys)
-            taken += [entry.key for entry in found if entry is not None and not 0 < began_ms <= entry.stored_ms]
+            for key in keys:
+                if (target := target_of(key, row, new)) in entries and not 0 < began_ms <= entries[target].stored_ms:
+                    taken.append(target)
         return taken
 
 
