@@ -67,9 +67,10 @@ async def test_the_chunks_of_a_running_upload_are_not_orphans_on_any_node(own_wo
     await status_when(client, lambda status: status.copies == 2)
 
     async def endless():
+        yield os.urandom(9 * MIB)
         while not go_on.is_set():
-            yield os.urandom(CHUNK)
-            await asyncio.sleep(0.002)
+            yield b"x"
+            await asyncio.sleep(0.02)
 
     storing = asyncio.create_task(client.store_stream(endless(), "film"))
     await until(lambda: all(len(store.chunks) > 4 for store in own_world.chunks.values()))
@@ -117,6 +118,7 @@ def du(directory) -> int:
     return int(subprocess.run(["du", "-sB1", directory], capture_output=True, check=True).stdout.split()[0])
 
 
+@pytest.mark.slow
 async def test_the_account_adds_up_to_the_directory_and_all_commands_agree(tmp_path):
     """Runs a full node, a vault and a witness on real files, and waits for their reports."""
     async with World.running(tmp_path) as world:
