@@ -7,7 +7,6 @@ equivalent shell command.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from typing import ClassVar
 
@@ -53,8 +52,8 @@ class NextPathInput(PathInput):
         else:
             await self.action_complete()
 
-    async def _complete(self, text: str, done: asyncio.Event) -> None:
-        await super()._complete(text, done)
+    async def _complete(self, text: str) -> None:
+        await super()._complete(text)
         self._completed = self.value
 
 
