@@ -375,8 +375,8 @@ async def test_many_keys_are_removed_and_restored_in_groups_also_if_one_fails(br
         return await (refused if keys[-1] in group else remove)(client, group)
 
     for act, text in (
-        (remove, "Removed 250 keys; z restores them"),
-        (refuse_last, "Only 200 of 250 keys were removed; z restores them: no majority"),
+        (remove, "Removed 250 files; z restores them"),
+        (refuse_last, "Only 200 of 250 files were removed; z restores them: no majority"),
     ):
         monkeypatch.setattr(GeneratedClient, "remove", act)
         await bridge.files.remove(keys)
