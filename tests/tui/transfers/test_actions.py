@@ -17,7 +17,7 @@ async def begin(drive: Drive, folder: Path) -> None:
     with (folder / "big.raw").open("wb") as file:
         file.truncate(160 << 20)
     await drive.paste(str(folder / "big.raw"))
-    await drive.sees("1 file")
+    await drive.sees("size    1 file")
     await drive.press("enter", "5")
     await drive.sees("%")
 
@@ -54,7 +54,7 @@ async def test_a_failed_transfer_keeps_its_reason_and_can_be_retried_once(tmp_pa
 async def test_a_transfer_that_is_under_way_is_selected_and_can_be_cancelled_and_retried(tmp_path, drive):
     (tmp_path / "x").write_bytes(b"x")
     await drive.paste(str(tmp_path / "x"))
-    await drive.sees("1 file")
+    await drive.sees("size    1 file")
     await drive.press("enter", "5")
     await drive.sees("✓ stored")
     await drive.press("4")
