@@ -1,18 +1,19 @@
 """Benchmark the real dashboard on a large cluster of real local nodes. `bench.dashboard` runs this with its options.
 
 Only the dashboard's process is measured. While the cluster is busy, a client stores ten files a second. The keys are
-written directly into the logs of the nodes, as in `bench.growth`.
+written directly into the logs of the nodes, as in `bench.growth`, and applied once for all nodes.
 """
 
 from __future__ import annotations
 
 import asyncio
 import os
+import shutil
 import statistics
 import threading
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Iterator, Sequence
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 
 import pexpect
@@ -21,14 +22,34 @@ import pyte
 from bench.dashboard import WATCH_S, cpu_s, drain, terminal, timed_start
 from bench.figure import Figure, resident_mib
 from bench.growth import fill_logs, wait_applied, wait_idle
+from dfs_core.catalog.apply import Applier
+from dfs_core.catalog.log import LogStore
 from dfs_core.client import Client
-from dfs_core.local import LocalCluster
+from dfs_core.local import LocalCluster, LocalNode
+from dfs_core.server.db_repair import CATALOG_NAME, LOG_NAME
 from dfs_tui.app.dashboard import QUIET_S
 from dfs_tui.keymap import VIEWS
 from tests.support.cli import draw_base_port
 
 PATIENCE_S = 600.0
 FILE_BYTES, FILE_PAUSE_S = 64 << 10, 0.1
+APPLY_BYTES = 16 << 20  # of log entries per call
+
+
+def apply_log_once(nodes: Sequence[LocalNode]) -> None:
+    """Apply the log of the first stopped node, and copy its catalog to the others, whose logs are the same.
+
+    Each node would compute this same catalog at its next start.
+    """
+    first, *others = (Path(node.data_dir) for node in nodes)
+    with closing(LogStore(first / LOG_NAME)) as log, closing(Applier(first / CATALOG_NAME)) as applier:
+        while applier.applied_index < log.last_index:
+            applier.apply(log.read(applier.applied_index + 1, log.last_index, APPLY_BYTES))
+    for directory in others:
+        for old in directory.glob(f"{CATALOG_NAME}*"):
+            old.unlink()
+        for file in first.glob(f"{CATALOG_NAME}*"):  # including a write-ahead log
+            shutil.copy(file, directory)
 
 
 async def prepare(cluster: LocalCluster, nodes: int, keys: int) -> int:
@@ -37,6 +58,7 @@ async def prepare(cluster: LocalCluster, nodes: int, keys: int) -> int:
         await cluster.up(min(nodes, 3), base_port=draw_base_port())
         await cluster.down()
         await asyncio.to_thread(fill_logs, cluster.nodes(), keys)
+        await asyncio.to_thread(apply_log_once, cluster.nodes())
     running = await cluster.up(len(cluster.nodes()))
     while len(running) < nodes:  # one at a time, because many would exceed their time to start on a few cores
         running.append(await cluster.add())
