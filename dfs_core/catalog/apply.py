@@ -22,7 +22,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing, contextmanager, suppress
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -54,8 +54,17 @@ from dfs_core.catalog.schema import (
     Rows,
     open_catalog,
 )
-from dfs_core.db.connection import fsync_committed, open_writable, replace_content, transaction, translate_errors
+from dfs_core.db.connection import (
+    checkpoint,
+    close_writable,
+    fsync_committed,
+    open_writable,
+    replace_content,
+    transaction,
+    translate_errors,
+)
 from dfs_core.db.page_usage import PageUsage, page_usage
+from dfs_core.db.unused_space import UnusedSpace
 from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.encoding.commands import (
     Abandon,
@@ -177,7 +186,9 @@ class Applier:
             durable=False,
             page_bytes=PAGE_BYTES,
             newest_version=NEWEST_VERSION,
+            shrinkable=True,
         )
+        self.unused_space = UnusedSpace(self._connection, self._path, self._applying)
         with translate_errors(self._path):
             self._connection.execute(f"PRAGMA cache_size = -{CACHE_BYTES // 1024}")
             self._connection.set_wal_hook(self._on_wal_commit)  # replaces SQLite's automatic checkpoints
@@ -254,8 +265,7 @@ class Applier:
             self._checkpoint()
 
     def _checkpoint(self) -> None:
-        with suppress(StoreFull), translate_errors(self._path):
-            self._connection.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchall()
+        checkpoint(self._connection, self._path)
         self._wal_pages = 0  # if a reader blocked the checkpoint, the next commit reports the real size
 
     def page_usage(self) -> PageUsage:
@@ -276,9 +286,19 @@ class Applier:
         while entries:
             count = COMPARED_EVERY - (entries[0].index - 1) % COMPARED_EVERY
             run, entries = (entries, ()) if len(entries) <= count else (entries[:count], entries[count:])
-            self._results += self._apply_run(run)
+            self._apply_in_owned_space(run)
         results, self._results = self._results, []
         return results
+
+    def _apply_in_owned_space(self, entries: Sequence[LogEntry]) -> None:
+        """Apply `entries`. If the disk is full, overwrite the write-ahead log, with one entry at a time."""
+        try:
+            self._results += self._apply_run(entries)
+        except StoreFull:
+            for entry in entries:
+                with self._applying:
+                    self.unused_space.restart_wal()
+                self._results += self._apply_run([entry])
 
     def _apply_run(self, entries: Sequence[LogEntry]) -> list[ApplyResult]:
         results: list[ApplyResult] = []
@@ -439,4 +459,4 @@ class Applier:
     def close(self) -> None:
         """Wait for the current transaction, then close the file. Idempotent."""
         with self._applying, translate_errors(self._path):
-            self._connection.close()
+            close_writable(self._connection, self._path)

@@ -21,9 +21,10 @@ from __future__ import annotations
 
 import struct
 import threading
-from collections.abc import Collection, Generator, Iterable, Sequence
+from collections.abc import Callable, Collection, Generator, Iterable, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass
+from functools import partial
 from itertools import pairwise
 from pathlib import Path
 
@@ -33,6 +34,7 @@ from dfs_core.catalog.log_end_marker import EndMarker, LogEndMarker, LogPosition
 from dfs_core.db.connection import (
     Connection,
     check_pages,
+    close_writable,
     open_readonly,
     open_writable,
     record_damage,
@@ -41,8 +43,9 @@ from dfs_core.db.connection import (
     translate_errors,
 )
 from dfs_core.db.page_usage import page_usage
+from dfs_core.db.unused_space import UnusedSpace
 from dfs_core.disk.io_error_classification import translate_os_errors
-from dfs_core.errors import StoreError
+from dfs_core.errors import StoreError, StoreFull
 from dfs_core.limits import MIB
 from dfs_core.model.ids import NodeId
 from dfs_core.model.raft_types import (
@@ -121,10 +124,11 @@ class LogStore:
         self._end_markers: list[EndMarker] = [own_marker]
         is_new = not self._path.exists()
         self._writer = open_writable(
-            self._path, marker=MARKER, schema_version=SCHEMA_VERSION, schema=SCHEMA, durable=True
+            self._path, marker=MARKER, schema_version=SCHEMA_VERSION, schema=SCHEMA, durable=True, shrinkable=True
         )
         self._reader = open_readonly(self._path, marker=MARKER, schema_version=SCHEMA_VERSION)
         self._writing, self._reading = threading.Lock(), threading.Lock()
+        self.unused_space = UnusedSpace(self._writer, self._path, self._writing)
         with translate_errors(self._path):
             if not self._writer.execute("SELECT 1 FROM sqlite_schema WHERE name = 'seal'").fetchall():
                 with transaction(self._writer):  # the file is from an older release
@@ -314,6 +318,18 @@ class LogStore:
         they would leave a gap, or begin in the part of the log that was compacted.
         """
         self._check(entries)
+        self._in_owned_space(partial(self._save, hard_state, entries))
+
+    def _in_owned_space(self, write: Callable[[], None]) -> None:
+        """Call `write`. If the disk is full, call it again so that it overwrites the write-ahead log."""
+        try:
+            write()
+        except StoreFull:
+            with self._writing:
+                self.unused_space.restart_wal()
+            write()
+
+    def _save(self, hard_state: HardState | None, entries: Sequence[LogEntry]) -> None:
         with self._writing, translate_errors(self._path):
             if entries and entries[-1].index < self._last_index:
                 self._write_end_markers(self.reached._replace(entry=entries[-1].index))
@@ -398,6 +414,9 @@ class LogStore:
 
         The Raft configuration in force at `index` is kept. Raises ValueError if `index` is beyond the end of the log.
         """
+        self._in_owned_space(partial(self._cut, index))
+
+    def _cut(self, index: int) -> None:
         with self._writing, translate_errors(self._path):
             if index < self.first_index:
                 return
@@ -503,7 +522,7 @@ class LogStore:
         """Close the file. Idempotent."""
         with self._reading, self._writing, translate_errors(self._path):
             self._reader.close()
-            self._writer.close()
+            close_writable(self._writer, self._path)
             for end in self._end_markers:
                 end.close()
 

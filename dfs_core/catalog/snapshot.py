@@ -179,7 +179,14 @@ def begin_log(path: Path, *, index: int, term: int, founder: bytes, entries: Seq
     configuration = Configuration.of([founder])
     with (
         closing(
-            open_writable(path, marker=log.MARKER, schema_version=log.SCHEMA_VERSION, schema=log.SCHEMA, durable=True)
+            open_writable(
+                path,
+                marker=log.MARKER,
+                schema_version=log.SCHEMA_VERSION,
+                schema=log.SCHEMA,
+                durable=True,
+                shrinkable=True,
+            )
         ) as connection,
         translate_errors(path),
         transaction(connection),

@@ -6,13 +6,23 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from dfs_core.client.change_preview_text import FREEABLE
-from dfs_core.model.space_account import CATEGORIES, CURRENT, DEAD, HELD, METADATA, OTHER, RESERVE_FILE, UNLISTED
+from dfs_core.model.space_account import (
+    CATEGORIES,
+    CURRENT,
+    DEAD,
+    HELD,
+    METADATA,
+    OTHER,
+    RESERVE_FILE,
+    UNLISTED,
+    UNUSED_PAGES,
+)
 from dfs_core.util.format import counted, format_size, short_id
 
 if TYPE_CHECKING:
     from dfs_core.client import Freeable, FreeableFound, SpaceAccount
 
-_MEASURED_BY_NODE = (DEAD, METADATA, RESERVE_FILE, OTHER)
+_MEASURED_BY_NODE = (DEAD, METADATA, UNUSED_PAGES, RESERVE_FILE, OTHER)
 
 
 def available(found: FreeableFound) -> list[Freeable]:
@@ -21,7 +31,7 @@ def available(found: FreeableFound) -> list[Freeable]:
 
 
 def count_text(kind: Freeable) -> str:
-    """Return the number of items, such as "3 versions", or "-" if there are only dead bytes in packs."""
+    """Return the number of items, such as "3 versions", or "-" if there are only dead bytes and unused pages."""
     return counted(kind.count, FREEABLE[kind.kind][0]) if kind.count else "-"
 
 

@@ -38,6 +38,7 @@ Value = TypeVar("Value")
 _BUSY_TIMEOUT_MS = 10_000  # the node's lock file keeps other processes out
 _LOCK_PAGE_OFFSET = 1 << 30  # offset of SQLite's lock-byte page, which is never written
 _HEADROOM_BYTES = 64 * MIB  # must remain free after a database is copied to add checksums
+_FULL_BELOW_BYTES = 4 * MIB
 _PARAMETERS_MAX = 1024  # host parameters in one query; SQLite allows 32,766
 PROBE_BYTES = 64 * 1024  # size of the test write in `has_free_space`: more than SQLite appends in one write
 
@@ -164,13 +165,15 @@ def open_writable(
     durable: bool,
     page_bytes: int = 4096,
     newest_version: int = 0,
+    shrinkable: bool = False,
 ) -> Connection:
     """Open the database at `path` for writing, creating it with `schema` if necessary.
 
     If `durable` is true, committed transactions survive a power cut (`synchronous=FULL`). Otherwise they survive a
     crash of the process, and after a power cut the file is intact but may lack the newest ones (`NORMAL`). `marker` is
     the expected `application_id`. `page_bytes` is the page size of a new file. `newest_version` is the newest schema
-    version that can be read, if that is higher than `schema_version`.
+    version that can be read, if that is higher than `schema_version`. A new file that is `shrinkable` can return its
+    empty pages to the file system (`unused_space.py`).
 
     Raises StoreError if the file is of another kind, has a newer schema, is damaged or cannot be opened.
     """
@@ -189,12 +192,16 @@ def open_writable(
             if not blank:
                 connection = _with_checksums(connection, path)
             connection.execute(f"PRAGMA page_size = {page_bytes}")
+            if blank and shrinkable:
+                connection.execute("PRAGMA auto_vacuum = INCREMENTAL")
             connection.execute("PRAGMA journal_mode = WAL")
             connection.execute(f"PRAGMA synchronous = {'FULL' if durable else 'NORMAL'}")
             if durable:  # `_check_wal` would mistake spilled pages of an open transaction for lost commits
                 connection.execute("PRAGMA cache_spill = OFF")
             connection.execute("PRAGMA fullfsync = 1")  # macOS: fsync does not flush the drive's cache
             connection.execute("PRAGMA checkpoint_fullfsync = 1")
+            if _is_disk_full(path):
+                checkpoint(connection, path)
             with transaction(connection):
                 if _is_blank(connection):
                     for statement in schema:
@@ -202,11 +209,37 @@ def open_writable(
                     connection.execute(f"PRAGMA application_id = {marker}")
                     connection.execute(f"PRAGMA user_version = {schema_version}")
         except BaseException:
-            connection.close()
+            close_writable(connection, path)
             raise
     if fresh:
         fsync_directory(path.parent)  # otherwise a power cut could undo the creation
     return connection
+
+
+def close_writable(connection: Connection, path: Path) -> None:
+    """Close a connection from `open_writable`. Idempotent.
+
+    On a full disk the write-ahead log stays, as after a crash. Another program could otherwise take its space, which
+    the next start needs.
+    """
+    assert isinstance(connection, apsw.Connection)
+    with suppress(OSError, apsw.ConnectionClosedError):
+        if _is_disk_full(path):
+            connection.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)
+    connection.close()
+
+
+def _is_disk_full(path: Path) -> bool:
+    return shutil.disk_usage(path.parent).free < _FULL_BELOW_BYTES
+
+
+def checkpoint(connection: Connection, path: Path) -> None:
+    """Copy the write-ahead log into the database file, as far as readers and the free disk space allow.
+
+    If all of it was copied, the next transaction overwrites the log and needs no new space for it.
+    """
+    with suppress(StoreFull), translate_errors(path):
+        connection.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchall()
 
 
 def _check_wal(connection: apsw.Connection, path: Path) -> None:

@@ -133,8 +133,9 @@ def copy(source: Path, target: Path, *, checked: bool = True) -> None:
         run("ATTACH ? AS source", (_uri(source, "ro", checked),))
         run("PRAGMA main.journal_mode = OFF")
         run("PRAGMA main.synchronous = OFF")
-        for setting in ("page_size", "application_id"):  # setting application_id writes the first page
-            run(f"PRAGMA main.{setting} = {run(f'PRAGMA source.{setting}').get}")
+        run(f"PRAGMA main.page_size = {run('PRAGMA source.page_size').get}")
+        run("PRAGMA main.auto_vacuum = INCREMENTAL")  # a database that is replaced by this copy inherits the mode
+        run(f"PRAGMA main.application_id = {run('PRAGMA source.application_id').get}")  # writes the first page
         run("BEGIN")
         run(f"PRAGMA main.user_version = {run('PRAGMA source.user_version').get}")
         parts = run(

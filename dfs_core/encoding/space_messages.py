@@ -169,6 +169,7 @@ class NodeSpaceKnown(Message, frozen=True, tag="node_space_known"):
 
     account: SpaceAccount
     holds_deleted: bool  # it has a deletion hold, so deleting its chunks frees no space yet
+    releasable: int = 0  # the bytes of its unused database pages that it can free without a restart
     protocol = 12
 
 

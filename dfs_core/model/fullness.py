@@ -36,7 +36,7 @@ def log_room(disk_free_bytes: int, reserve_bytes: int, catalog_bytes: int, unuse
     """Return by how many bytes additions may grow the log and the catalog before they use the space for deletions.
 
     `catalog_bytes` are the catalog's pages that are in use, and `unused_bytes` those that deletions have emptied.
-    SQLite reuses the empty pages, but does not return them to the disk. Deleting a file adds a tombstone, so a large
+    SQLite fills the empty pages before the file grows. Deleting a file adds a tombstone, so a large
     catalog needs more than half of the reserve.
     """
     for_deletions = max(reserve_bytes // 2, min(catalog_bytes // 2, reserve_bytes * 7 // 8))

@@ -17,7 +17,7 @@ from dfs_core.model.ids import NodeId
 
 CURRENT, VERSIONS, REMOVED, UNFINISHED, SNAPSHOTS = "current", "versions", "removed", "unfinished", "snapshots"
 SURPLUS, ORPHANS, UNLISTED, HELD, DEAD = "surplus", "orphans", "unlisted", "held", "dead"
-METADATA, RESERVE_FILE, OTHER = "metadata", "reserve_file", "other"
+METADATA, UNUSED_PAGES, RESERVE_FILE, OTHER = "metadata", "unused_pages", "reserve_file", "other"
 
 # The categories with their names for users, the most valuable data first.
 CATEGORIES: Mapping[str, str] = {
@@ -32,6 +32,7 @@ CATEGORIES: Mapping[str, str] = {
     HELD: "held by a vault",
     DEAD: "dead bytes in packs",
     METADATA: "log and catalog",
+    UNUSED_PAGES: "unused database pages",
     RESERVE_FILE: "reserve file",
     OTHER: "other",
 }
@@ -45,7 +46,7 @@ class SpaceAccount(msgspec.Struct, frozen=True):
     """How one node uses its space. All sizes are in bytes.
 
     `used` has the size of each category that is not empty: `current`, `versions`, `removed`, `unfinished`, `snapshots`,
-    `surplus`, `orphans`, `unlisted`, `held`, `dead`, `metadata`, `reserve_file` and `other`.
+    `surplus`, `orphans`, `unlisted`, `held`, `dead`, `metadata`, `unused_pages`, `reserve_file` and `other`.
     """
 
     node: str

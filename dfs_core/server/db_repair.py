@@ -173,6 +173,8 @@ def open_log_and_catalog(
             starts.check(log, full_nodes)
         starts.begin(log)
         finish_incoming(data_dir, log, applier)
+        applier.unused_space.convert()
+        log.unused_space.convert()
         if applier.applied_index < log.first_index - 1:
             raise CatalogMissing(log.first_index - 1, log.term, log.before_term)
     except BaseException:

@@ -53,7 +53,7 @@ async def build_dispatcher(parts: NodeParts, forwarded: Callable[[], tuple[str, 
         with_names=info.names.in_text,
         authorize=operators.check,
     )
-    meter = NodeSpaceMeter(info, local.chunk_store)
+    meter = NodeSpaceMeter(info, local.chunk_store, parts.full.replica.space if parts.full else None)
     for handler in (
         meter,
         parts.links,

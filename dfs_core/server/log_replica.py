@@ -110,15 +110,15 @@ class LogReplica:
         self._compactor = LogCompactor(
             self.context, log=log, applier=applier, source=self._source, bytes_kept=environment.log_kept_bytes
         )
-        self.space = LogSpace(data_dir, applier, self._compactor)
+        self.space = LogSpace(data_dir, log, applier, self._compactor)
 
     def observe(self, observer: CatalogObserver) -> None:
         """Notify `observer` of every change of the catalog. No entry is applied before the consensus module runs."""
         self._observers.append(observer)
 
     def snapshot_tasks(self) -> list[Coroutine[Any, Any, None]]:
-        """Return the tasks that fetch snapshots and compact the log. They run as long as the node does."""
-        return [self.fetcher.run(self.consensus.offer_snapshot), self._compactor.run()]
+        """Return the tasks that fetch snapshots, compact the log and shrink the files. They run until cancelled."""
+        return [self.fetcher.run(self.consensus.offer_snapshot), self._compactor.run(), self.space.run()]
 
     @answers(FetchSnapshot)
     async def _fetch_snapshot(self, exchange: Exchange, request: FetchSnapshot) -> None:

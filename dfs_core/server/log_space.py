@@ -5,31 +5,76 @@ MiB. That is more than the reserve. On a nearly full disk the write-ahead log is
 log reuses the pages of its oldest entries.
 
 A checkpoint needs disk space for the pages that exist only in the write-ahead log. They are copied within a second, so
-that the reserve file is enough if another program fills the disk.
+that the reserve file is enough if another program fills the disk. Such a program may also take every byte that
+the reserve file releases, so on a nearly full disk both databases keep spare pages.
+
+All other unused space is returned to the file system: on request, and unasked while the disk is nearly full.
 """
 
 from __future__ import annotations
 
+import asyncio
+import logging
 import os
+import sys
 from pathlib import Path
 
 from dfs_core.catalog.apply import Applier
+from dfs_core.catalog.log import LogStore
+from dfs_core.db.unused_space import Unused
 from dfs_core.disk.io_error_classification import translate_os_errors
-from dfs_core.limits import MIB
+from dfs_core.errors import StoreError
+from dfs_core.limits import KIB, MIB
 from dfs_core.model.fullness import log_room
-from dfs_core.replication.log.compaction import LogCompactor
+from dfs_core.replication.log.compaction import KEPT_BYTES_MIN, LogCompactor
 from dfs_core.store.base import reserve_bytes
 
 SHORT_WAL_MARGIN_BYTES = 256 * MIB  # above the reserve: a long write-ahead log, its checkpoint and a second of uploads
 FIXED_LOG_MARGIN_BYTES = 16 * MIB  # above the reserve; smaller, because a short log makes lagging nodes need snapshots
 UNCOPIED_BYTES_MAX = 2 * MIB
+CATALOG_SPARE_BYTES, LOG_SPARE_BYTES = 2 * MIB, MIB  # for the removal of several thousand files
+LAST_KEPT_BYTES = 256 * KIB  # of log entries on a disk without free space, so that new ones fit in the spare pages
+
+_log = logging.getLogger(__name__)
 
 
 class LogSpace:
     """Adapts the log and the catalog in `data_dir` to the free space of their disk."""
 
-    def __init__(self, data_dir: Path, applier: Applier, compactor: LogCompactor) -> None:
+    def __init__(self, data_dir: Path, log: LogStore, applier: Applier, compactor: LogCompactor) -> None:
         self._data_dir, self._applier, self._compactor = data_dir, applier, compactor
+        self._databases = {applier.unused_space: CATALOG_SPARE_BYTES, log.unused_space: LOG_SPARE_BYTES}
+        self._is_short = False
+        self._wanted, self._released = asyncio.Event(), asyncio.Event()
+
+    def unused(self) -> Unused:
+        """Return the unused space of both databases. Does blocking I/O."""
+        return Unused(*map(sum, zip(*(database.measure() for database in self._databases), strict=True)))
+
+    async def release(self) -> None:
+        """Return the unused space to the file system. The work continues if the caller is cancelled."""
+        self._released.clear()
+        self._wanted.set()
+        await self._released.wait()
+
+    def release_if_short(self) -> None:
+        """Start returning the unused space if the last `adjust` found the disk nearly full."""
+        if self._is_short:
+            self._wanted.set()
+
+    async def run(self) -> None:
+        """Release unused space when it is wanted, in steps between which the node can write. Runs until cancelled."""
+        while True:
+            await self._wanted.wait()
+            self._wanted.clear()
+            try:
+                for database in self._databases:
+                    while await asyncio.to_thread(database.release_some):
+                        pass
+            except StoreError as error:
+                _log.warning("cannot shrink the log and the catalog: %s", error)
+            if not self._wanted.is_set():
+                self._released.set()
 
     def adjust(self, capacity_bytes: int) -> int:
         """Adapt to the free space, and return by how many bytes additions may grow the log and the catalog.
@@ -38,13 +83,23 @@ class LogSpace:
         """
         free_bytes, total_bytes = self._disk()
         reserve = reserve_bytes(min(capacity_bytes, total_bytes))
-        self._applier.keeps_wal_short = free_bytes < reserve + SHORT_WAL_MARGIN_BYTES
+        self._is_short = self._applier.keeps_wal_short = free_bytes < reserve + SHORT_WAL_MARGIN_BYTES
         self._compactor.may_grow = free_bytes >= reserve + FIXED_LOG_MARGIN_BYTES
+        for database, spare_bytes in self._databases.items():
+            database.spare_bytes = spare_bytes if self._is_short else 0
+            database.keep_spare()
         pages = self._applier.page_usage()
+        self._compactor.bytes_kept_max = self._log_bytes_max(free_bytes, pages.used_bytes)
         if UNCOPIED_BYTES_MAX < pages.uncopied_bytes < free_bytes:
             self._applier.checkpoint()
             pages = self._applier.page_usage()
         return log_room(self._disk()[0] - pages.uncopied_bytes, reserve, pages.used_bytes, pages.unused_bytes)
+
+    def _log_bytes_max(self, free_bytes: int, catalog_bytes: int) -> int:
+        """Return how much of the log is worth keeping. Beyond the size of the catalog, a snapshot is cheaper."""
+        if free_bytes < LOG_SPARE_BYTES:
+            return LAST_KEPT_BYTES
+        return max(KEPT_BYTES_MIN, catalog_bytes) if self._is_short else sys.maxsize
 
     def _disk(self) -> tuple[int, int]:
         """Return the free and the total bytes of the disk."""

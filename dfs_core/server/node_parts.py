@@ -137,7 +137,9 @@ async def build_node_parts(
         replica=replica,
     )
     stack.push_async_callback(chunk_service.close)
-    compaction = PackCompaction(chunk_service.chunks, lambda node: later.get().heartbeat.send_report(node))
+    compaction = PackCompaction(
+        chunk_service.chunks, replica.space if replica else None, lambda node: later.get().heartbeat.send_report(node)
+    )
     hold = None
     if isinstance(local.backend, DeletionHoldStore):
         hold = VaultHold(context, local.backend, info)

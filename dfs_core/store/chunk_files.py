@@ -131,8 +131,8 @@ class ChunkFiles:
         with self._condition:
             settled = not self._locks.addresses and not self._closed and self._durable
             self._closed = True
-        if settled:
-            with translate_os_errors(self._data_dir):
+        if settled:  # without the count, the next start counts the files
+            with contextlib.suppress(StoreFull), translate_os_errors(self._data_dir):
                 save_count(self._data_dir, self._count, self._disk)
 
     # -- single chunks

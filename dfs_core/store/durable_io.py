@@ -220,14 +220,14 @@ class DiskReserve:
         return True
 
     def refill(self) -> None:
-        """Grow a reserve file that was released in part, as far as the disk allows. Never raises an error.
+        """Grow a reserve file that was released, as far as the disk allows. Never raises an error.
 
         Call this after the node has stopped. The databases have then deleted their write-ahead logs, and need that
         space again at the next start.
         """
         with suppress(OSError):
             missing = self._size_bytes - self._allocated_bytes()
-            if 0 < missing < self._size_bytes:
+            if missing > 0:
                 with self._path.open("ab", buffering=0) as file:
                     while missing > 0:
                         missing -= file.write(secrets.token_bytes(min(missing, MIB)))

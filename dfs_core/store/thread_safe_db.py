@@ -7,7 +7,16 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
-from dfs_core.db.connection import Connection, check_pages, open_writable, transaction, translate_errors
+from dfs_core.db.connection import (
+    Connection,
+    check_pages,
+    checkpoint,
+    close_writable,
+    open_writable,
+    transaction,
+    translate_errors,
+)
+from dfs_core.errors import StoreFull
 
 
 class SharedDatabase:
@@ -41,8 +50,13 @@ class SharedDatabase:
 
         Raises StoreFull, without changing anything, if the disk is full, and StoreError for other SQLite errors.
         """
-        with self._lock, translate_errors(self.path), transaction(self._connection):
-            yield self._connection
+        with self._lock:
+            try:
+                with translate_errors(self.path), transaction(self._connection):
+                    yield self._connection
+            except StoreFull:
+                checkpoint(self._connection, self.path)  # so that the next attempt may need no new space
+                raise
 
     def check(self) -> None:
         """Read and verify all pages. Raises FileDamaged if one is damaged, and StoreError if the file is unusable."""
@@ -52,4 +66,4 @@ class SharedDatabase:
     def close(self) -> None:
         """Close the database. Idempotent. Afterwards, all other calls raise StoreError."""
         with self._lock, translate_errors(self.path):
-            self._connection.close()
+            close_writable(self._connection, self.path)

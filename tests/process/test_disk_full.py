@@ -3,7 +3,9 @@
 import asyncio
 import os
 import shutil
-from contextlib import AsyncExitStack, suppress
+import threading
+from collections.abc import Iterator
+from contextlib import AsyncExitStack, contextmanager, suppress
 from pathlib import Path
 
 import pytest
@@ -28,16 +30,21 @@ def fill_with_other_data(disk: Path) -> None:
             pass
 
 
+async def store_small_files(client: Client, folder: str, count: int, size: int) -> None:
+    for _ in range(count // 250):
+        keys = (f"{folder}/{os.urandom(8).hex()}" for _ in range(250))
+        await client.store_files([SmallFile(key, os.urandom(16), 0, 0o644, os.urandom(size)) for key in keys])
+
+
 async def store_small_files_until_refused(client: Client) -> None:
     for number in range(100):
-        keys = (f"mail{number % 2}/{os.urandom(8).hex()}" for _ in range(250))
-        await client.store_files([SmallFile(key, os.urandom(16), 0, 0o644, os.urandom(4000)) for key in keys])
+        await store_small_files(client, f"mail{number % 2}", 250, 4000)
 
 
 @pytest.mark.slow
 async def test_small_files_leave_space_for_every_way_of_deleting(mount, tmp_path):
     """Takes several seconds, because thousands of files fill the first half of the reserve."""
-    disk = mount(100)
+    disk = mount(106)
     await asyncio.to_thread(init, disk / "node", listen="127.0.0.1:0", capacity=GIB, chunk_bytes=MIB)
     async with AsyncExitStack() as running:
         node = await run(running, disk / "node")
@@ -63,6 +70,62 @@ async def test_small_files_leave_space_for_every_way_of_deleting(mount, tmp_path
         (disk / "ballast").unlink()
         await eventually(client.status, lambda status: "no files can be added" not in str(status.alarms))
         await client.store("a", b"x")
+
+
+@pytest.mark.slow
+async def test_the_space_of_small_files_is_promised_and_then_holds_a_large_file(mount):
+    """Takes several seconds, because thousands of files fill the disk."""
+    disk = mount(120)
+    await asyncio.to_thread(init, disk / "node", listen="127.0.0.1:0", capacity=GIB, chunk_bytes=MIB)
+    async with AsyncExitStack() as running:
+        node = await run(running, disk / "node")
+        client = await running.enter_async_context(Client.connect(str(node.ready_line["control"])))
+        await store_small_files(client, "mail", 5000, 4000)
+        with pytest.raises(NotEnoughCopies):
+            await client.store("film", content("film", 20 * MIB))
+        await client.remove("mail", prefix=True)
+        assert {each.kind: each.disk_bytes for each in (await client.space()).kinds}["removed"] == 5000 * 4000
+        await client.free(["removed"])
+        await eventually(client.status, lambda status: status.room.free_bytes > 21 * MIB)
+        await client.store("film", content("film", 20 * MIB))
+
+
+@contextmanager
+def greedy_program(disk: Path) -> Iterator[None]:
+    """Fill the disk, including the space of the reserve file, and take all space that becomes free."""
+    stopped = threading.Event()
+
+    def fill() -> None:
+        while not stopped.wait(0.002):
+            fill_with_other_data(disk)
+
+    (disk / "node" / "reserve").unlink()
+    fill_with_other_data(disk)
+    (thread := threading.Thread(target=fill)).start()
+    try:
+        yield
+    finally:
+        stopped.set()
+        thread.join()
+
+
+@pytest.mark.slow
+async def test_files_are_deleted_although_another_program_takes_every_free_byte(mount):
+    """Takes several seconds, because it stores and deletes thousands of files."""
+    disk = mount(120)
+    await asyncio.to_thread(init, disk / "node", listen="127.0.0.1:0", capacity=GIB)
+    async with AsyncExitStack() as running:
+        node = await run(running, disk / "node")
+        client = await running.enter_async_context(Client.connect(str(node.ready_line["control"])))
+        await store_small_files(client, "mail", 3000, 1000)
+        await node.chunk_service.disk_space.check()
+        with greedy_program(disk):
+            async with asyncio.timeout(60):
+                assert len((await client.remove("mail", prefix=True)).removed) == 3000
+                await client.free(["removed"])
+            assert not (await client.status()).versions
+            await running.aclose()
+    assert (disk / "node" / "catalog.sqlite-wal").stat().st_size > MIB, "the next start needs this space"
 
 
 async def test_a_node_with_a_full_disk_still_deletes_and_stores_again_with_free_space(mount, tmp_path):

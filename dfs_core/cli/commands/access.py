@@ -14,13 +14,22 @@ from dfs_core.cli.run import NodeSelector, with_client
 from dfs_core.cli.secret_input import read_secret
 from dfs_core.cli.terminal import out, printable, say
 from dfs_core.client.change_preview_text import describe_access
-from dfs_core.errors import DfsError
+from dfs_core.errors import DfsError, KeyNotFound
+from dfs_core.model.ids import FOLDER_PART
 from dfs_core.util.format import format_wall, shell_word
 
 if TYPE_CHECKING:
     from dfs_core.client import Client
 
 _SAFE_SECRET_LENGTH = 16
+
+
+async def _bucket_exists(client: Client, bucket: str) -> bool:
+    """Return whether `bucket` has files, or the folder entry that an empty bucket consists of."""
+    with suppress(KeyNotFound):
+        await client.stat(f"{bucket}/{FOLDER_PART}", holders=False)
+        return True
+    return bool((await client.page_names(f"{bucket}/", limit=1)).names)
 
 
 @click.group()
@@ -74,11 +83,7 @@ def create(
         )
         created = await with_wait_notice(client, request)
         with suppress(DfsError):  # the secret must be printed even if this lookup fails
-            if (
-                bucket
-                and (read_only or no_delete or prefix)
-                and not (await client.page_names(f"{bucket}/", limit=1)).names
-            ):
+            if bucket and (read_only or no_delete or prefix) and not await _bucket_exists(client, bucket):
                 say(
                     f"the bucket {bucket} does not exist, and this access key cannot create it: create it with an"
                     f" unrestricted access key, or store a file in {bucket}/"

@@ -7,7 +7,7 @@ import contextlib
 import os
 import stat
 import sys
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import NamedTuple
 
 import click
@@ -40,6 +40,7 @@ from dfs_core.client import (
 from dfs_core.client.excludes import Excluded
 from dfs_core.client.tree import Walked
 from dfs_core.errors import DfsError, FileUnusable, InvalidInput
+from dfs_core.model.folder_move import copies_at
 from dfs_core.model.ids import slash_error
 from dfs_core.util.format import counted, escaped, format_size
 from dfs_core.util.malloc import use_one_heap
@@ -125,7 +126,7 @@ async def _store_stdin(client: Client, options: StoreOptions) -> int:
         outcome = await client.store_stream(
             _read_stdin(), options.key, min_copies=options.min_copies, progress=bar.set_position
         )
-    _print_stored(outcome, STDIN, options)
+    _print_stored(outcome, STDIN, options, await _target_copies(client, options))
     return 0
 
 
@@ -159,7 +160,7 @@ async def _readable(descriptor: int) -> None:
 
 async def _store_paths(client: Client, paths: Sequence[str], options: StoreOptions) -> int:
     roots: list[Root] = []
-    report = StoreReport(options)
+    report = StoreReport(options, await _target_copies(client, options))
     for path in paths:
         try:
             root = root_of(
@@ -215,15 +216,15 @@ def _bytes_and_files(roots: Sequence[Root], excluded: Excluded) -> tuple[int, in
 class StoreReport(Report):
     """Progress reporter of `store`: prints failures and single files immediately, and a summary for directories."""
 
-    def __init__(self, options: StoreOptions) -> None:
+    def __init__(self, options: StoreOptions, targets: Mapping[str, int]) -> None:
         super().__init__("storing")
-        self._options = options
+        self._options, self._targets = options, targets
         self._files = self._bytes = self._sent = self._unchanged = 0
         self._left_out: list[str] = []
 
     def stored(self, found: Found, outcome: FileStored) -> None:
         if self._options.as_json or not self._options.recursive:
-            _print_stored(outcome, found.path, self._options)
+            _print_stored(outcome, found.path, self._options, self._targets)
         self.bar.file_done()
         self._files += 1
         self._bytes += outcome.size
@@ -255,9 +256,20 @@ class StoreReport(Report):
         out(f"{keys}: {'; '.join(parts)}")
 
 
-def _print_stored(outcome: FileStored, path: str, options: StoreOptions) -> None:
+async def _target_copies(client: Client, options: StoreOptions) -> Mapping[str, int]:
+    """Return the numbers of copies in the form that `copies_at` takes, if they will be printed and are known."""
+    targets = {"": 0}
+    if not (options.as_json or options.recursive):
+        with contextlib.suppress(DfsError):  # the upload reports any real problem
+            targets |= {each.path: each.copies for each in (await client.copies(sizes=False)).folders}
+    return targets
+
+
+def _print_stored(outcome: FileStored, path: str, options: StoreOptions, targets: Mapping[str, int]) -> None:
     if options.as_json:
         out_json(outcome, path=path, unchanged=False)
         return
-    copies = counted(outcome.copies, "copy")
+    copies, target = counted(outcome.copies, "copy"), copies_at(targets, outcome.key)
+    if 1 < outcome.copies < target:  # a cluster of one node makes no more copies
+        copies = f"{outcome.copies} of {target} copies so far"
     out(f"stored {printable(outcome.key)} ({format_size(outcome.size)}, {copies}, version {outcome.version})")

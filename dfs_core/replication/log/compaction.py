@@ -30,6 +30,7 @@ class LogCompactor:
     written in between.
 
     While `may_grow` is false, it also deletes as many entries as new ones need, so that the file keeps its size.
+    `bytes_kept_max` lowers `bytes_kept`.
     """
 
     def __init__(
@@ -37,7 +38,7 @@ class LogCompactor:
     ) -> None:
         self._consensus, self._clock = context.consensus, context.clock
         self._log, self._applier, self._source, self._bytes_kept = log, applier, source, bytes_kept
-        self.may_grow = True
+        self.may_grow, self.bytes_kept_max = True, bytes_kept
 
     async def run(self) -> None:
         """Compact the log whenever it has grown too large. Runs until cancelled."""
@@ -70,8 +71,8 @@ class LogCompactor:
 
     async def _bytes_to_keep(self) -> int:
         size_bytes: int = self._log.size_bytes
-        if size_bytes > 2 * self._bytes_kept:
-            return self._bytes_kept
+        if size_bytes > 2 * (bytes_kept := min(self._bytes_kept, self.bytes_kept_max)):
+            return bytes_kept
         if self.may_grow or size_bytes <= 2 * KEPT_BYTES_MIN:
             return size_bytes
         if await asyncio.to_thread(self._log.unused_bytes) >= UNUSED_BYTES_MIN:

@@ -50,6 +50,11 @@ class ChunkCensus:
         """The number of deletable parts, removed files and old versions, by kind."""
         return self._noncurrent.counts
 
+    @property
+    def inline_bytes(self) -> Mapping[str, int]:
+        """The size of the deletable versions whose content is in the catalog, by kind."""
+        return self._noncurrent.inline_bytes
+
     async def run(self, nodes: Collection[NodeId]) -> None:
         """Count the chunks of `nodes`. A node that stops responding is left out of `listed`."""
         self.listed = set(await self._inventories.pull(nodes))

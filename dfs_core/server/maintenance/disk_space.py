@@ -84,6 +84,8 @@ class DiskSpaceMonitor:
         usage = await self._store.usage()
         if self._log_space is not None:
             self._info.log_room = await asyncio.to_thread(self._log_space.adjust, usage.capacity_bytes)
+            if not self._info.crowded:  # the other program would take the space
+                self._log_space.release_if_short()
         self._full = self._is_full(usage.free_bytes, usage)
         # Hysteresis: deleting a single chunk, which repair replaces at once, is not worth two events and an audit.
         full = self._is_full(usage.free_bytes * 2 // 3, usage) if self._recorded_full else self._full

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 
+from dfs_core.db.unused_space import Unused
 from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.encoding.space_messages import AskNodeSpace, NodeSpaceKnown
-from dfs_core.model.space_account import DEAD, HELD, METADATA, OTHER, UNLISTED, SpaceAccount, in_order
+from dfs_core.model.space_account import DEAD, HELD, METADATA, OTHER, UNLISTED, UNUSED_PAGES, SpaceAccount, in_order
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.status import NodeInfo
+from dfs_core.server.log_space import LogSpace
 from dfs_core.store.base import ChunkStore
 from dfs_core.store.directory_usage import DirectoryWalk
 from dfs_core.transport.exchange import Exchange
@@ -17,8 +19,8 @@ from dfs_core.transport.exchange import Exchange
 class NodeSpaceMeter:
     """Measures this node's data directory. Every node has one, including vaults and witnesses."""
 
-    def __init__(self, info: NodeInfo, store: ChunkStore) -> None:
-        self._info, self._store = info, store
+    def __init__(self, info: NodeInfo, store: ChunkStore, log_space: LogSpace | None) -> None:
+        self._info, self._store, self._log_space = info, store, log_space
         self._walking = asyncio.Lock()  # concurrent walks would only compete for the disk
 
     @answers(AskNodeSpace)
@@ -36,6 +38,9 @@ class NodeSpaceMeter:
         walk.used.update(
             {UNLISTED: usage.stored_bytes, HELD: usage.held_bytes, DEAD: usage.dead_bytes, OTHER: usage.header_bytes}
         )
+        unused = await asyncio.to_thread(self._log_space.unused) if self._log_space else Unused(0, 0)
+        unused_bytes = min(unused.total_bytes, walk.used[METADATA])  # the file system may compress them
+        walk.used.update({METADATA: -unused_bytes, UNUSED_PAGES: unused_bytes})
         account = SpaceAccount(
             str(info.node),
             used=in_order(walk.used),
@@ -46,7 +51,9 @@ class NodeSpaceMeter:
             complete=True,
             object_storage=bool(info.config.chunks),
         )
-        return NodeSpaceKnown(account, holds_deleted=info.hold_s > 0)
+        return NodeSpaceKnown(
+            account, holds_deleted=info.hold_s > 0, releasable=min(unused.releasable_bytes, unused_bytes)
+        )
 
 
 def as_reported(node: str, report: NodeReport | None) -> NodeSpaceKnown:

@@ -1,7 +1,7 @@
 """Compact the packs of all nodes on request, so that the space of deleted chunks becomes free now.
 
 Left alone, a node compacts a pack only when a good part of it is deleted (`store/packs.py`). A node of a release that
-does not know the request keeps to that rule.
+does not know the request keeps to that rule. A full node also shrinks its log and its catalog (`server/log_space.py`).
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from dfs_core.errors import DfsError
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager
 from dfs_core.server.api.dispatch import answers
+from dfs_core.server.log_space import LogSpace
 from dfs_core.transport.exchange import Exchange
 
 WAIT_S = 3.0  # a node responds after this time, even if it is still compacting
@@ -25,9 +26,11 @@ TIMEOUT_S = 2 * WAIT_S
 class PackCompaction:
     """Send and handle `CompactPacks` requests. Every node has one instance."""
 
-    def __init__(self, chunks: ChunkManager, send_report: Callable[[NodeId], Awaitable[None]]) -> None:
-        """`send_report(node)` sends a fresh report of this node to `node`."""
-        self._chunks, self._send_report = chunks, send_report
+    def __init__(
+        self, chunks: ChunkManager, log_space: LogSpace | None, send_report: Callable[[NodeId], Awaitable[None]]
+    ) -> None:
+        """`send_report(node)` sends a fresh report of this node to `node`. A vault has no `log_space`."""
+        self._chunks, self._log_space, self._send_report = chunks, log_space, send_report
 
     async def on_all_nodes(self) -> None:
         """Make all reachable nodes carry out the deletions that this node knows, compact, and report their space.
@@ -35,7 +38,7 @@ class PackCompaction:
         A node that fails or lags behind is skipped, so callers repeat this.
         """
         request, peers = CompactPacks(self._chunks.fence.newest), self._chunks.peers
-        holders = [each.node for each in self._chunks.layout().members if each.stores_chunks]
+        holders = [each.node for each in self._chunks.layout().members if each.stores_chunks or each.holds_secrets]
         able = [node for node in holders if node in peers.alive() and peers.supports(node, CompactPacks)]
         await asyncio.gather(*(self._request(node, request) for node in (self._chunks.node, *able)))
 
@@ -56,5 +59,7 @@ class PackCompaction:
         await self._chunks.fence.wait_for(request.as_of)  # or chunks would be moved just before they are deleted
         with suppress(TimeoutError):
             async with asyncio.timeout(WAIT_S):
-                await self._chunks.store.reclaim()
+                await asyncio.gather(
+                    self._chunks.store.reclaim(), *([self._log_space.release()] if self._log_space else [])
+                )
         await self._send_report(requester)

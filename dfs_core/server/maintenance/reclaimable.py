@@ -35,6 +35,7 @@ class NoncurrentChunks:
     end: int = PARTITION_COUNT
     uses: dict[bytes, ChunkUse] = field(default_factory=dict)
     counts: Counter[str] = field(default_factory=Counter)  # deletable parts, files and versions of the whole catalog
+    inline_bytes: Counter[str] = field(default_factory=Counter)  # their content that is in the catalog, by kind
 
 
 class Reclaimable:
@@ -73,7 +74,7 @@ class Reclaimable:
         references than were found here.
         """
         found, references = NoncurrentChunks(), Counter[bytes]()
-        for version_id, use in self._manifests(found.counts):
+        for version_id, use in self._manifests(found.counts, found.inline_bytes):
             for address, _ in self._catalog.chunks_of(version_id):
                 if first <= partition_of(address) < found.end:
                     found.uses[address] = found.uses.get(address, use).shared_with(use)
@@ -87,10 +88,11 @@ class Reclaimable:
                 del found.uses[address]
         return found
 
-    def _manifests(self, counts: Counter[str]) -> Iterator[tuple[bytes, ChunkUse]]:
+    def _manifests(self, counts: Counter[str], inline_bytes: Counter[str]) -> Iterator[tuple[bytes, ChunkUse]]:
         """Yield the id and the use of each manifest that is not that of a current file.
 
-        Adds the number of deletable parts, removed files and old versions to `counts`.
+        Adds the number of deletable parts, removed files and old versions to `counts`, and the size of those that
+        are stored in the catalog to `inline_bytes`.
         """
         catalog, abandoned = self._catalog, set(self.abandoned_parts())
         counts[UNFINISHED] = len(abandoned)
@@ -103,4 +105,6 @@ class Reclaimable:
             counts[old.kind] += bool(old.keys) if old.kind == REMOVED else old.versions
             for keys, use in ((old.keys, ChunkUse(old.kind, old.kind)), (old.kept, ChunkUse(old.kind))):
                 versions = catalog.versions((key, number) for number, key in keys.items()) if keys else ()
+                if use.kind:
+                    inline_bytes[use.kind] += sum(each.size for each in versions if each and not each.chunks)
                 yield from ((each.version_id, use) for each in versions if each and each.chunks and not each.removed)

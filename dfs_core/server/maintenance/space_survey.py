@@ -142,16 +142,20 @@ class SpaceSurvey:
     def _freeable(
         self, census: ChunkCensus, known: Mapping[NodeId, NodeSpaceKnown], expiries: Mapping[str, str]
     ) -> list[Freeable]:
-        tally, copies = census.tally, max(1, self._context.members.layout.target_copies())
+        layout = self._context.members.layout
+        tally, copies = census.tally, max(1, layout.target_copies())
         counts = {**census.counts, DELETED: tally.orphans, COPIES: tally.surplus_copies}
         freeing = [node for node in census.listed if not known[node].holds_deleted]
-        dead = {DELETED: sum(known[node].account.used.get(DEAD, 0) for node in census.listed)}
+        dead = {DELETED: sum(known[node].account.used.get(DEAD, 0) + known[node].releasable for node in census.listed)}
+        inline, catalogs = census.inline_bytes, sum(layout.has_role(node, "full") for node in census.listed)
         return [
             Freeable(
                 kind,
                 counts.get(kind, 0),
-                tally.one_copy_bytes[kind] + dead.get(kind, 0) // copies,
-                sum(tally.freeable[kind][node] for node in freeing) + dead.get(kind, 0),
+                tally.one_copy_bytes[kind] + dead.get(kind, 0) // copies + inline.get(kind, 0),
+                sum(tally.freeable[kind][node] for node in freeing)
+                + dead.get(kind, 0)
+                + inline.get(kind, 0) * catalogs,
                 expiries.get(kind, ""),
             )
             for kind in KINDS
