@@ -162,11 +162,32 @@ class NodeState:
 
     def _write_backup(self) -> None:
         data = msgspec.msgpack.encode(self._backup)
+        data = blake3(data).digest(_CHECK_BYTES) + data
+        try:
+            self._replace_backup(data)
+        except StoreFull:
+            if not self._overwrite_backup(data):
+                raise
+
+    def _overwrite_backup(self, data: bytes) -> bool:
+        """Write the backup in place, so that a node can start on a full disk. Returns False if it needs more blocks.
+
+        A power cut may tear the file. Its hash then fails, and the database, which was written first, counts alone.
+        """
+        with suppress(OSError), self._backup_path.open("r+b") as file:
+            if len(data) <= self._backup_path.stat().st_blocks * 512:
+                file.write(data)
+                file.truncate()
+                fsync.fsync_file(file.fileno())
+                return True
+        return False
+
+    def _replace_backup(self, data: bytes) -> None:
         temporary = self._backup_path.with_suffix(".new")
         with translate_os_errors(self._backup_path):
             temporary.touch(mode=0o600)
             with temporary.open("wb") as file:
-                file.write(blake3(data).digest(_CHECK_BYTES) + data)
+                file.write(data)
                 file.flush()
                 fsync.fsync_file(file.fileno())
             temporary.replace(self._backup_path)
