@@ -52,6 +52,7 @@ from dfs_core.server.maintenance.catalog_check import CatalogComparison, own_dig
 from dfs_core.server.maintenance.chunk_worker_setup import ChunkService
 from dfs_core.server.maintenance.gc import GcService
 from dfs_core.server.maintenance.pack_compaction import PackCompaction
+from dfs_core.server.maintenance.saved_leftovers import SavedLeftovers
 from dfs_core.server.maintenance.space_reclaimer import SpaceReclaimer
 from dfs_core.server.members.apply_listener import ApplyListener
 from dfs_core.server.members.membership import RemovalCheck, current_addresses
@@ -118,6 +119,7 @@ class FullParts:
         return [
             self.consensus.run(),
             self.catalog_check.run(),
+            self.aborted_uploads.run(),
             self.reclaimer.run(),
             self.replica.number_skip.run(),
             replace_lost_member_lists(self.context),
@@ -184,7 +186,7 @@ def build_full_parts(
     health = chunk_service.health_board.current
     is_real = environment.network is None  # a simulated node has no TLS, sends no alerts and restores nothing
 
-    aborted_uploads = AbortedUploads(context, chunks, send_report)
+    aborted_uploads = AbortedUploads(context, chunks, SavedLeftovers(local.state), send_report)
     writer = FileWriter(
         context,
         secrets=keyring.for_sealing,
@@ -192,7 +194,7 @@ def build_full_parts(
         durable_copies=partial(_write_quorum, context),
         chunk_bytes=lambda: settings.chunk_bytes,
         windows=environment.windows,
-        discard_chunks=aborted_uploads.discard,
+        leftovers=aborted_uploads,
     )
     reader = FileReader(
         cluster=context.cluster,

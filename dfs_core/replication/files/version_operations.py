@@ -303,7 +303,7 @@ class KeyRemover:
                 if outcome.reason not in ("", "missing"):
                     raise refusal_error(outcome)
                 (missing if outcome.reason else removed).append(key)
-        self._writer.discard_unreferenced(part_chunks)  # so that an aborted multipart upload leaves no chunks behind
+        await self._writer.discard_unreferenced(part_chunks)  # or an aborted multipart upload would leave its chunks
         return removed, missing
 
     def _chunks_of(self, keys: Sequence[str]) -> dict[bytes, int]:

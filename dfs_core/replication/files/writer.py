@@ -121,14 +121,14 @@ class UploadRequest:
     content_hash: bytes = b""
 
 
-class DiscardChunks(Protocol):
-    """A callback that deletes the chunks of a failed upload, given as a mapping from address to size.
+class Leftovers(Protocol):
+    """Deletes the chunks of failed uploads, which are given as a mapping from address to size."""
 
-    Unless `immediately` is set, the chunks are kept for a while, or until their space is needed, so that a retry does
-    not have to send them again.
-    """
+    async def remember(self, chunks: Mapping[bytes, int]) -> None:
+        """Save chunks that the catalog knows, so that they are discarded even if the node restarts."""
 
-    def __call__(self, chunks: Mapping[bytes, int], *, immediately: bool) -> Awaitable[None]: ...
+    async def discard(self, chunks: Mapping[bytes, int], *, immediately: bool) -> None:
+        """Delete the chunks. Unless `immediately` is set, they stay for a retry until their space is needed."""
 
 
 ReferencingCommand = Refer | Commit | KeepSnapshot
@@ -375,16 +375,16 @@ class FileWriter:
         durable_copies: Callable[[int], int],
         chunk_bytes: Callable[[], int],
         windows: WindowSizes | None = None,
-        discard_chunks: DiscardChunks | None = None,
+        leftovers: Leftovers | None = None,
     ) -> None:
         """Create the writer of a full node.
 
         - `durable_copies(copies)` returns the default write quorum for a target number of copies (0 means the cluster's
           setting).
         - `chunk_bytes()` returns the configured chunk size for new files.
-        - `discard_chunks` deletes chunks of failed uploads, which were never part of a file.
+        - `leftovers` deletes chunks of failed uploads, which were never part of a file.
         """
-        self._discard_chunks = discard_chunks
+        self._leftovers = leftovers
         self._context, self._secrets, self._durable_copies = context, secrets, durable_copies
         self.consensus, self.chunks, self.chunk_bytes = context.consensus, chunks, chunk_bytes
         self.windows = windows or WindowSizes()
@@ -603,24 +603,26 @@ class FileWriter:
         unused = {address: size for address, size in chunks.items() if address not in known}
         if preexisting is not None:
             referred = await asyncio.to_thread(lambda: dict(self._context.catalog.chunks_of(version_id.digest)))
+            recorded = {address: size for address, size in referred.items() if address not in preexisting}
+            if self._leftovers is not None:
+                await self._leftovers.remember(recorded)
             await self._abandon(version_id)
-            unused |= {address: size for address, size in referred.items() if address not in preexisting}
-        if unused and self._discard_chunks is not None:
-            await self._discard_chunks(unused, immediately=immediately)
+            unused |= recorded
+        if unused and self._leftovers is not None:
+            await self._leftovers.discard(unused, immediately=immediately)
 
-    def discard_unreferenced(self, chunks: Mapping[bytes, int]) -> None:
+    async def discard_unreferenced(self, chunks: Mapping[bytes, int]) -> None:
         """Start a background task that deletes the unreferenced chunks among `chunks`, which maps address to size.
 
         This skips the grace period of garbage collection, and is meant for the parts of multipart uploads.
         """
-        if chunks and self._discard_chunks is not None:
-            self.finish_in_background(asyncio.create_task(self._discard_unreferenced(chunks), name=_DISCARD))
-
-    async def _discard_unreferenced(self, chunks: Mapping[bytes, int]) -> None:
+        if not chunks or self._leftovers is None:
+            return
         counts = await asyncio.to_thread(self._context.catalog.references, list(chunks))
-        unused = {address: size for address, size in chunks.items() if not counts[address]}
-        if unused and self._discard_chunks is not None:
-            await self._discard_chunks(unused, immediately=False)
+        if unused := {address: size for address, size in chunks.items() if not counts[address]}:
+            await self._leftovers.remember(unused)
+            work = self._leftovers.discard(unused, immediately=False)
+            self.finish_in_background(asyncio.create_task(work, name=_DISCARD))
 
     def abandon(self, version_id: VersionId) -> None:
         """Start a background task that releases the chunks which the failed upload `version_id` recorded in the log."""

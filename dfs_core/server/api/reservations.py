@@ -21,6 +21,7 @@ from contextlib import asynccontextmanager, contextmanager
 from typing import NamedTuple
 
 from dfs_core.advice import FREE_SPACE, START, with_advice
+from dfs_core.clock import Clock
 from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.encoding.space_messages import MakeRoom, PromiseRoom, Reservation, RoomPromised
 from dfs_core.errors import (
@@ -48,7 +49,9 @@ from dfs_core.util.format import format_size
 SMALL_UPLOAD_BYTES = CHUNK_BYTES_MAX  # up to this size, an upload contacts the leader only if space is low
 POLL_INTERVAL_S = 1.0  # the same as the interval of node reports
 WAIT_S = 3.0  # how long to wait before refusing an upload, in case something was just deleted
-CLEANUP_WAIT_S = 8.0  # the same, while the chunks of failed uploads are being deleted
+CLEANUP_WAIT_S = 8.0  # the same, while the chunks of failed uploads are being deleted or packs are compacted
+WAIT_S_MAX = 40.0  # both waits begin again whenever space becomes free, but end after this time
+START_WAIT_S, START_POLL_S = 5.0, 0.05  # how long an upload waits for a leader and the first reports
 RECHECKS_MIN = 2  # before refusing: one after those chunks are deleted, one after all nodes have reported that
 REQUEST_TIMEOUT_S = 10.0
 OVERHEAD_DIVISOR = 64  # 1/64 of the free space is left for padding, encryption and the log
@@ -63,6 +66,24 @@ class _Grant(NamedTuple):
     node: NodeId
     size: int
     at: float
+
+
+class _CleanupProgress:
+    """Tracks whether the nodes are still freeing space, which takes long on a slow or busy machine."""
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        self._begun = self._progressed = clock.now()
+        self._least: dict[tuple[NodeId, str], int] = {}
+
+    def has_stalled(self, reports: Mapping[NodeId, NodeReport], wait_s: float) -> bool:
+        """Return whether no node's chunks or packs have shrunk for `wait_s`, or `WAIT_S_MAX` has passed."""
+        now = self._clock.now()
+        for node, report in reports.items():
+            for name, size in (("chunks", report.bytes), ("with packs", report.bytes + max(0, report.dead))):
+                if size < self._least.setdefault((node, name), size):
+                    self._least[node, name], self._progressed = size, now
+        return now - self._progressed >= wait_s or now - self._begun >= WAIT_S_MAX
 
 
 class SpaceReservations:
@@ -174,13 +195,16 @@ class SpaceReservations:
 
         Returns `size` if no leader can be queried. Raises NotEnoughCopies if not even `least` bytes fit.
         """
-        leader, request = self._context.consensus.leader, PromiseRoom(size, least, copies, wanted)
+        request, deadline = PromiseRoom(size, least, copies, wanted), self._clock.now() + START_WAIT_S
+        while await self._is_too_early(request) and self._clock.now() < deadline:
+            await self._clock.sleep(START_POLL_S)
+        leader = self._context.consensus.leader
         if leader == self._context.node:
             return await self._grant(leader, request)
         if leader is None:
             return size
         try:
-            answer = await self._context.peers.call(leader, request, timeout_s=REQUEST_TIMEOUT_S)
+            answer = await self._context.peers.call(leader, request, timeout_s=WAIT_S_MAX + REQUEST_TIMEOUT_S)
         except PeerTooOld:
             await self._reclaim_if_needed(request)
             return size
@@ -189,13 +213,26 @@ class SpaceReservations:
         assert isinstance(answer, RoomPromised)
         return answer.size
 
+    async def _is_too_early(self, request: PromiseRoom) -> bool:
+        """Return whether an upload should wait for the first reports or for a leader, as it must just after a start.
+
+        Without a reservation it would fail on full disks, even if the space of failed uploads could be reclaimed.
+        """
+        context = self._context
+        unreported = {each.node for each in context.members.layout.storing()} - self._reports().keys()
+        if context.consensus.leader is not None:
+            return bool(unreported & (context.peers.alive() | {context.node}))
+        if unreported & self._available_nodes():
+            return True
+        return (await self._estimate_capacity(request.copies, request.wanted)).stored_bytes < request.least
+
     async def _reclaim_if_needed(self, request: PromiseRoom) -> None:
         """Make all nodes delete the chunks of failed uploads if the upload in `request` needs their space.
 
         This is normally the leader's job, but a leader that runs an older release does not do it.
         """
-        deadline = self._clock.now() + CLEANUP_WAIT_S
-        while self._clock.now() < deadline:
+        cleanup = _CleanupProgress(self._clock)
+        while not cleanup.has_stalled(self._reports(), CLEANUP_WAIT_S):
             others = (report for node, report in self._reports().items() if node != self._context.node)
             left_over = self._left_over() + sum(report.left_over for report in others)
             if not left_over:
@@ -223,7 +260,7 @@ class SpaceReservations:
         await exchange.respond(RoomPromised(await self._grant(exchange.link.peer, request)))
 
     async def _grant(self, node: NodeId, request: PromiseRoom) -> int:
-        begun, checks, all_responded = self._clock.now(), 0, True
+        cleanup, checks, all_responded = _CleanupProgress(self._clock), 0, True
         while True:
             checks += 1
             estimate = await self._estimate_capacity(request.copies, request.wanted)
@@ -232,11 +269,12 @@ class SpaceReservations:
             if granted >= request.least:
                 self._grants.append(_Grant(node, granted, _time_of(self._reports().get(node))))
                 return granted
-            left_over = sum(report.left_over for report in self._reports().values())
+            reports = self._reports()
+            left_over = sum(report.left_over for report in reports.values())
             in_flux = needed + left_over  # data that is being written or deleted counts as neither free nor stored
-            waits_s = CLEANUP_WAIT_S if left_over or not all_responded else WAIT_S
+            is_cleaning = left_over or not all_responded or any(report.dead > 0 for report in reports.values())
             # The first reports may count bytes twice, so always check again.
-            is_late = checks > RECHECKS_MIN and self._clock.now() - begun >= waits_s
+            is_late = cleanup.has_stalled(reports, CLEANUP_WAIT_S if is_cleaning else WAIT_S) and checks > RECHECKS_MIN
             if is_late or not await self._may_fit_soon(request, in_flux):
                 raise self._does_not_fit(request, estimate, needed)
             if checks >= RECHECKS_MIN:
@@ -313,7 +351,9 @@ class SpaceReservations:
             problem = f"{format_size(request.least)} do not fit{even}: {_names(full)} would be full, "
             problem += f"{format_size(missing)} more are needed"
         if needed:
-            problem += f", and other uploads need {format_size(needed)}{self._largest_text()}"
+            # A stream has a reservation already, which is included.
+            uploads = "the uploads in progress" if request.least < request.size else "other uploads"
+            problem += f", and {uploads} need {format_size(needed)}{self._largest_text()}"
         unreachable = [
             each for each in sorted(layout.possible_holders - available) if not _is_draining(layout.member(each))
         ]

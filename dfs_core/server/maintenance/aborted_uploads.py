@@ -3,7 +3,8 @@
 These chunks were never part of a file, so the grace period of garbage collection (`replication/workers/gc.py`) does not
 apply. If the upload ran out of space, they are deleted immediately. Otherwise they are kept for an hour, so that a
 retry need not send them again. During that hour they count as free space, and are deleted as soon as another upload
-needs the space. This module remembers them only in memory; after a restart, `space_reclaimer.py` finds them again.
+needs the space. After a restart, `space_reclaimer.py` finds the orphans among them again, and `saved_leftovers.py` has
+the others.
 
 Another upload of the same content may rely on these chunks, because it found them already stored and did not send them.
 Before deleting, every full node is therefore asked whether one of its uploads has pinned them. A node that agrees to
@@ -33,6 +34,7 @@ from dfs_core.replication.chunks.pins import approve_locally, approve_on_all_nod
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.workers.gc import CONDEMN_BATCH_CHUNKS, ID_BYTES
 from dfs_core.server.api.dispatch import answers
+from dfs_core.server.maintenance.saved_leftovers import SavedLeftovers
 from dfs_core.server.peer_api import addresses_in
 from dfs_core.transport.exchange import Exchange
 
@@ -40,6 +42,7 @@ DELETED_POLL_S, DELETED_POLLS = 0.05, 20  # interval and number of checks for wh
 RETRY_S_MAX = 10.0  # the longest backoff between attempts while a node is unreachable
 ATTEMPTS_MAX = 90
 KEPT_S, KEPT_MAX = 3600.0, 256  # how long leftover chunks are kept, and for how many uploads
+RECOUNT_S, RECOUNT_CHUNKS = 1.0, 2000  # at most this many leftover chunks are looked up in the catalog in this time
 LATE_COPY_DELAYS_S = (0.5, 2.0, 15.0)  # pauses before each check for copies that were still in flight
 
 
@@ -47,12 +50,48 @@ class AbortedUploads:
     """Track the chunks that this full node's aborted uploads left behind, and delete them."""
 
     def __init__(
-        self, context: FullContext, chunks: ChunkManager, send_report: Callable[[NodeId], Awaitable[None]]
+        self,
+        context: FullContext,
+        chunks: ChunkManager,
+        saved: SavedLeftovers,
+        send_report: Callable[[NodeId], Awaitable[None]],
     ) -> None:
         """`send_report(node)` sends a fresh report of this node to `node`."""
-        self._context, self._chunks, self._send_report = context, chunks, send_report
+        self._context, self._chunks, self._saved, self._send_report = context, chunks, saved, send_report
         # The bytes left by each aborted upload, keyed by an event that is set to start their deletion.
         self._leftover_bytes: dict[asyncio.Event, int] = {}
+        self._waiting: dict[asyncio.Event, dict[bytes, int]] = {}  # their chunks, until the deletion starts
+
+    async def run(self) -> None:
+        """Resume the cleanup that a restart has interrupted, and keep `left_over_bytes` true. Never returns."""
+        await asyncio.gather(self._resume(), self._recount())
+
+    async def _resume(self) -> None:
+        if saved := dict(self._saved.chunks):
+            known = await asyncio.to_thread(self._context.catalog.known_chunks, list(saved))
+            await self._saved.remove(saved.keys() - known)
+            await self.discard({address: saved[address] for address in known}, immediately=False)
+
+    async def _recount(self) -> None:
+        """Forget the leftover chunks that have become part of a file, usually because the upload was repeated."""
+        counted = None
+        while True:
+            await self._context.clock.sleep(RECOUNT_S * max(1, sum(map(len, self._waiting.values())) / RECOUNT_CHUNKS))
+            now = self._context.consensus.applied_index, [*self._waiting]
+            if not self._waiting or now == counted:
+                continue
+            addresses = {address for chunks in self._waiting.values() for address in chunks}
+            with suppress(DfsError):  # the catalog's own checks report a damaged catalog
+                references = await asyncio.to_thread(self._context.catalog.references, addresses)
+                counted = now
+                await self._forget({address for address in addresses if references[address]})
+
+    async def _forget(self, addresses: set[bytes]) -> None:
+        for upload, chunks in self._waiting.items():
+            self._leftover_bytes[upload] -= sum(chunks.pop(address) for address in addresses & chunks.keys())
+            if not chunks:
+                upload.set()
+        await self._saved.remove(addresses)
 
     def left_over_bytes(self) -> int:
         """Return the bytes left by this node's aborted uploads, counting one copy of each chunk."""
@@ -87,18 +126,26 @@ class AbortedUploads:
             )
         await exchange.respond(ReliedTold(bytes(await approve_locally(self._chunks, request))))
 
+    async def remember(self, chunks: Mapping[bytes, int]) -> None:
+        """Make sure that these chunks, which the catalog knows, are discarded even if this node restarts."""
+        await self._saved.add(chunks)
+
     async def discard(self, chunks: Mapping[bytes, int], *, immediately: bool) -> None:
         """Delete chunks that no file needs, either immediately or after a delay. `chunks` maps addresses to sizes."""
         delete_now = asyncio.Event()
         if immediately or sum(not other.is_set() for other in self._leftover_bytes) >= KEPT_MAX:
             delete_now.set()
         self._leftover_bytes[delete_now] = sum(chunks.values())
+        self._waiting[delete_now] = dict(chunks)
         try:
             with suppress(TimeoutError):
                 async with awake_timeout(KEPT_S):
                     await delete_now.wait()
-            await self._delete({Address(each): size for each, size in sorted(chunks.items())}, delete_now)
+            if chunks := self._waiting.pop(delete_now):
+                await self._delete({Address(each): size for each, size in sorted(chunks.items())}, delete_now)
+                await self._saved.remove(chunks)
         finally:
+            self._waiting.pop(delete_now, None)
             del self._leftover_bytes[delete_now]
 
     async def _delete(self, chunks: Mapping[Address, int], upload: asyncio.Event) -> None:

@@ -13,7 +13,7 @@ from collections.abc import Callable, Collection, Sequence
 from dfs_core.encoding.commands import AnyCommand, EndVersion, Remove
 from dfs_core.encoding.space_messages import CompactPacks, FreeSpace
 from dfs_core.errors import InvalidInput, PeerTooOld, Refused
-from dfs_core.limits import ENTRY_COMMANDS_MAX
+from dfs_core.limits import COMMIT_TIMEOUT_S, ENTRY_COMMANDS_MAX
 from dfs_core.model.layout import LEVEL_S3
 from dfs_core.model.space_account import COPIES, KINDS, REMOVED, UNFINISHED, VERSIONS
 from dfs_core.replication.files.reader import FileReader
@@ -68,8 +68,10 @@ class ReclaimApi:
             return
         if request.kinds and (why := self._forbidden()):
             raise Refused("held", why)
-        if not await consensus.catch_up() and request.kinds:  # a deposed leader may take a current version for old
-            raise consensus.no_majority()
+        if not request.kinds:
+            await consensus.catch_up()
+        elif not await consensus.catch_up(leader_wait_s=COMMIT_TIMEOUT_S):  # as patient as any other deletion
+            raise consensus.no_majority()  # a deposed leader may take a current version for old
         found = await self._survey.measure(directories=not request.kinds)
         if request.kinds:
             await self._delete(request.kinds)

@@ -20,7 +20,7 @@ from itertools import islice
 from typing import Any
 
 from dfs_core.encoding.commands import Abandon
-from dfs_core.encoding.space_messages import AskRelied, ListRunningUploads, RunningUploads
+from dfs_core.encoding.space_messages import AskRelied, ListRunningUploads, MakeRoom, RunningUploads
 from dfs_core.errors import DfsError
 from dfs_core.limits import SEALED_BYTES_MAX
 from dfs_core.model.ids import Address, NodeId
@@ -83,11 +83,19 @@ class SpaceReclaimer:
         Waits a few seconds for the first round, so that its deletions are in the log even if this node then crashes.
         """
         self._aborted_uploads.hurry()
+        self._start(self._hurry_other_nodes())
         cluster = await asyncio.to_thread(self._catalog.cluster)
         latest_ms = cluster.log_ms if cluster else 0  # files that are deleted later keep their grace period
         first = self._start(self._reclaim(latest_ms))
         self._start(self._follow_up(first, latest_ms))
         await asyncio.wait([first], timeout=ROUND_WAIT_S)
+
+    async def _hurry_other_nodes(self) -> None:
+        """Make the other full nodes end their failed uploads, or they would count deleted chunks as space to gain."""
+        peers = self._context.peers
+        others = peers.alive().intersection(uploading_nodes(self._chunks, only_reachable=True))
+        calls = (peers.call(node, MakeRoom(), timeout_s=ROUND_WAIT_S) for node in sorted(others))
+        await asyncio.gather(*calls, return_exceptions=True)
 
     def _start(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         task = asyncio.create_task(work, name="reclaim")

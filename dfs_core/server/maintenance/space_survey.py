@@ -15,12 +15,14 @@ from msgspec.structs import replace
 from dfs_core.encoding.space_messages import (
     AskNodeSpace,
     AskPinned,
+    AskRelied,
     Freeable,
     FreeableFound,
     HeldOn,
     MeasureSpace,
     NodeSpaceKnown,
     PinnedKnown,
+    ReliedTold,
 )
 from dfs_core.errors import DfsError
 from dfs_core.model.ids import Address, NodeId
@@ -42,6 +44,7 @@ from dfs_core.replication.chunks.inventory_checksums import InventoryReports
 from dfs_core.replication.chunks.pins import PIN_QUERY_TIMEOUT_S, ChunkPins
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.log.node_context import FullContext
+from dfs_core.replication.workers.gc import CONDEMN_BATCH_CHUNKS
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.status import NodeInfo
 from dfs_core.server.maintenance.chunk_census import ChunkCensus
@@ -53,7 +56,6 @@ from dfs_core.util.format import format_duration
 
 SURVEY_TIMEOUT_S = 570.0  # less than a client waits
 WALK_TIMEOUT_S = 300.0  # after this long, a node's account is taken from its report
-PINNED_BATCH_CHUNKS = 4096
 
 
 class SpaceSurvey:
@@ -182,18 +184,29 @@ class SpaceSurvey:
 
     @answers(AskPinned)
     async def _ask_pinned(self, exchange: Exchange, request: AskPinned) -> None:
-        addresses = addresses_in(request.addresses, PINNED_BATCH_CHUNKS)
+        addresses = addresses_in(request.addresses, CONDEMN_BATCH_CHUNKS)
         await exchange.respond(PinnedKnown(bytes(map(self._pins.is_pinned, addresses))))
 
     async def _pinned(self, addresses: Sequence[bytes]) -> set[bytes]:
-        """Return those of `addresses` that an upload on any full node uses. Older releases are not queried."""
+        """Return those of `addresses` that an upload on any full node uses, or may use."""
         peers, layout = self._context.peers, self._context.members.layout
         pinned = {address for address in addresses if self._pins.is_pinned(Address(address))}
         for node in sorted(node for node in peers.alive() if layout.has_role(node, "full")):
-            with suppress(DfsError):
-                for start in range(0, len(addresses), PINNED_BATCH_CHUNKS):
-                    part = addresses[start : start + PINNED_BATCH_CHUNKS]
-                    answer = await peers.call(node, AskPinned(b"".join(part)), timeout_s=PIN_QUERY_TIMEOUT_S)
-                    assert isinstance(answer, PinnedKnown)
-                    pinned.update(compress(part, answer.pinned))
+            try:
+                for start in range(0, len(addresses), CONDEMN_BATCH_CHUNKS):
+                    part = addresses[start : start + CONDEMN_BATCH_CHUNKS]
+                    pinned.update(compress(part, await self._pinned_on(node, b"".join(part))))
+            except DfsError:  # `free` then deletes only chunks that were in a file
+                pinned |= {*addresses} - await asyncio.to_thread(self._context.catalog.known_chunks, addresses)
         return pinned
+
+    async def _pinned_on(self, node: NodeId, addresses: bytes) -> Sequence[int]:
+        peers = self._context.peers
+        if peers.supports(node, AskPinned):
+            answer = await peers.call(node, AskPinned(addresses), timeout_s=PIN_QUERY_TIMEOUT_S)
+            assert isinstance(answer, PinnedKnown)
+            return answer.pinned
+        # An older node takes this for an announced deletion, so a new upload of an orphan waits a few seconds there.
+        answer = await peers.call(node, AskRelied(addresses), timeout_s=PIN_QUERY_TIMEOUT_S)
+        assert isinstance(answer, ReliedTold)
+        return [not is_free for is_free in answer.free]

@@ -21,6 +21,7 @@ PAUSES = (
     "server.api.reservations.POLL_INTERVAL_S",
     "server.api.reservations.WAIT_S",
     "server.members.heartbeat.PING_INTERVAL_S",
+    "server.maintenance.aborted_uploads.RECOUNT_S",
     "server.maintenance.disk_space.CHECK_INTERVAL_S",
     "server.maintenance.health.CHECK_INTERVAL_S",
     "server.maintenance.health.SHARE_S",

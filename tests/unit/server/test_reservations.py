@@ -16,8 +16,9 @@ from dfs_core.errors import DfsError, NotEnoughCopies, Refused
 from dfs_core.gateway.request import s3_error
 from dfs_core.limits import MIB
 from dfs_core.model.ids import UPLOADS
+from dfs_core.replication.files import writer
 from dfs_core.replication.files.writer import FileWriter
-from dfs_core.server.api import reserved_source
+from dfs_core.server.api import reservations, reserved_source
 from dfs_core.server.maintenance import aborted_uploads, reclaimable
 from dfs_core.transport.mesh import Mesh
 from tests.world import CHUNK, status_when, until
@@ -202,6 +203,65 @@ async def test_a_cancelled_upload_frees_its_space_for_others(own_world):
     assert held.chunks
     await status_when(own_world.client, lambda status: 0.9 * CAPACITY < status.room.free_bytes <= CAPACITY)
     await own_world.client.store("photo", os.urandom(CAPACITY * 9 // 10))
+
+
+@pytest.mark.parametrize("upload", ["multipart", "large"])
+async def test_an_ended_upload_frees_its_space_after_a_restart_but_a_purged_file_does_not(
+    own_world, monkeypatch, upload
+):
+    await fill(own_world)
+    await own_world.client.store("purged", os.urandom(CHUNK))
+    await own_world.client.remove("purged", purge=True)
+    purged = set(own_world.chunks[own_world.node.node_id].chunks)
+    if upload == "multipart":
+        await own_world.client.store(f"{UPLOADS}bucket~1/00001", os.urandom(CAPACITY // 2))
+        await own_world.client.remove(f"{UPLOADS}bucket~1", prefix=True, purge=True)
+    else:
+        monkeypatch.setattr(writer, "PAGE_CHUNKS_MAX", 2)
+        await begin(own_world, CAPACITY // MIB * 2 // 3)
+        await until(lambda: own_world.node.full.aborted_uploads.left_over_bytes() > 0)
+    async with own_world.stopped():
+        pass
+    client = await own_world.client_of(own_world.node)
+    await client.store("photo", os.urandom(CAPACITY * 9 // 10))
+    assert purged <= own_world.chunks[own_world.node.node_id].chunks.keys()
+
+
+async def test_a_cancelled_upload_no_longer_counts_as_free_once_it_is_repeated(own_world):
+    await fill(own_world)
+    film = os.urandom(CAPACITY * 3 // 4)
+    await begin(own_world, CAPACITY // MIB // 2, film)
+    await until(lambda: own_world.node.full.aborted_uploads.left_over_bytes() > 0)
+    await own_world.client.store("film", film + os.urandom(CHUNK))
+    await status_when(own_world.client, lambda status: status.room.free_bytes <= CAPACITY // 4)
+
+
+async def test_free_also_ends_the_cancelled_uploads_of_other_nodes(own_world):
+    """They would otherwise count the deleted chunks as free space a second time."""
+    follower = await own_world.join("full")
+    client = await own_world.client_of(follower)
+    await status_when(client, lambda status: status.copies == 2)
+    await client.store(f"{UPLOADS}bucket~1/00001", os.urandom(CHUNK))
+    await client.remove(f"{UPLOADS}bucket~1", prefix=True, purge=True)
+    await until(lambda: follower.full.aborted_uploads.left_over_bytes() > 0)
+    await own_world.client.free("deleted")
+    await until(lambda: not follower.full.aborted_uploads.left_over_bytes())
+
+
+@pytest.mark.slow
+async def test_an_upload_waits_as_long_as_space_keeps_becoming_free(own_world, monkeypatch):
+    """Takes seconds, because the deletions must outlast the usual wait several times."""
+    monkeypatch.setattr(reservations, "WAIT_S", 1.5)
+    await fill(own_world)
+    await own_world.client.change_setting("grace_ms", 0)
+    for number in range(18):
+        await own_world.client.store(str(number), os.urandom(MIB))
+    await status_when(own_world.client, lambda status: status.room.free_bytes < 2 * MIB)
+    storing = asyncio.create_task(own_world.client.store("film", os.urandom(18 * MIB)))
+    for number in range(18):
+        await own_world.client.remove(str(number), purge=True)
+        await asyncio.sleep(0.3)
+    await storing
 
 
 async def test_next_to_an_older_leader_free_names_it_and_a_cancelled_upload_frees_its_space(own_world, monkeypatch):

@@ -61,10 +61,14 @@ async def test_a_chunk_is_in_its_most_valuable_category(own_world, monkeypatch, 
     assert freed == {"deleted": 7, "removed": 4, "versions": 2}, "neither kind alone frees the chunk that both use"
 
 
-async def test_the_chunks_of_a_running_upload_are_not_orphans_on_any_node(own_world):
+@pytest.mark.parametrize("is_older", [False, True])
+async def test_the_chunks_of_a_running_upload_are_not_orphans_on_any_node(own_world, monkeypatch, is_older):
     other = await own_world.join("full")
     client, go_on = await own_world.client_of(other), asyncio.Event()
     await status_when(client, lambda status: status.copies == 2)
+    if is_older:
+        link = own_world.node.full.context.peers.link(other.node_id)
+        monkeypatch.setattr(link.connection, "hello", replace(link.hello, protocol_max=MeasureSpace.protocol - 1))
 
     async def endless():
         yield os.urandom(9 * MIB)
@@ -74,7 +78,7 @@ async def test_the_chunks_of_a_running_upload_are_not_orphans_on_any_node(own_wo
 
     storing = asyncio.create_task(client.store_stream(endless(), "film"))
     await until(lambda: all(len(store.chunks) > 4 for store in own_world.chunks.values()))
-    assert [set(in_chunks(each)) for each in (await accounts(client)).values()] == [{"unfinished"}] * 2
+    assert [set(in_chunks(each)) for each in (await accounts(own_world.client)).values()] == [{"unfinished"}] * 2
     go_on.set()
     await storing
 
