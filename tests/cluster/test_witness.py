@@ -2,9 +2,12 @@
 
 import pytest
 
+from dfs_core.encoding.commands import SetSetting
 from dfs_core.errors import NoMajority, OutcomeUnknown
 from tests.simulation.cluster import SimCluster
 
+from .gc_scenarios import RaceSteps
+from .test_copies import set_copies
 from .test_disaster import alarms, set_witness, until_alarm
 from .test_intermittent_nodes import DATA, simulated
 
@@ -53,3 +56,18 @@ def test_a_witness_that_was_offline_for_long_restores_the_majority_after_a_node_
         await cluster.ask(first, first.ready.store("later", DATA))
 
     simulated(tmp_path, scenario, nodes=2, witness=True, log_kept_bytes=5_000)
+
+
+def test_a_folder_with_two_copies_takes_uploads_while_one_of_two_nodes_is_offline(tmp_path):
+    """The write quorum follows the number of the folder, not the setting `copies`."""
+
+    async def scenario(cluster: SimCluster) -> None:
+        first, second, _ = cluster.nodes
+        await cluster.ask(first, first.ready.full.consensus.propose(SetSetting(bytes(16), "copies", 1)))
+        await set_copies(RaceSteps(cluster), "photos", 2)
+        await cluster.kill(second, silently=True)
+        await cluster.until(lambda: second.node_id not in first.ready.context.peers.alive(), "it is offline", 20.0)
+        await cluster.until(lambda: first.ready.full.consensus.leads, "it leads", 20.0)
+        await cluster.ask(first, first.ready.store("photos/a", DATA))
+
+    simulated(tmp_path, scenario, nodes=2, witness=True)

@@ -72,10 +72,17 @@ async def test_invite_waits_for_a_starting_node(at, world, tmp_path, monkeypatch
     assert (await at("invite", "--control", str(tmp_path / "never.sock"))).code == 13
 
 
-@pytest.mark.parametrize(("left", "said"), [([3, 1], ["3", "1"]), ([3, 3, 3], ["3"])])
-async def test_drain_reports_each_progress_once_until_the_node_is_empty(at, world, monkeypatch, left, said):
+@pytest.mark.parametrize(
+    ("left", "said", "copies"),
+    [
+        ([3, 1], ["3", "1"], {}),
+        ([3, 3, 3], ["3"], {}),
+        ([3], ["3"], {"copies": 2, "most_copies": 3}),  # only a folder has three
+    ],
+)
+async def test_drain_reports_each_progress_once_until_the_node_is_empty(at, world, monkeypatch, left, said, copies):
     world.answers = answers = await well(world)
-    before = answers[GetLayout]
+    before = replace(answers[GetLayout], **copies)
 
     def layout(_):
         if not world.asked(ChangeLayout):
