@@ -13,7 +13,7 @@ PYTEST = $(BIN)/python -m pytest -n $(PYTEST_WORKERS) --dist loadgroup --max-wor
 # Without .pyc files, every node and command recompiles the whole program, which doubles a node's startup time.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help build run test slow quick check lint docs process moving emergencies simulate recoveries months dashboards ablation mutants thrash bench screenshots wheel clean
+.PHONY: help build run test slow quick check lint docs process moving emergencies simulate recoveries months dashboards space ablation mutants thrash bench screenshots wheel clean
 
 help:
 	@echo "make run          start three local nodes and open the dashboard"
@@ -29,6 +29,7 @@ help:
 	@echo "make recoveries   simulate emergencies and their documented recovery on SEEDS=1000 clusters; also takes LOG"
 	@echo "make months       simulate people who work in a synced folder, SEEDS=1000 times"
 	@echo "make dashboards   compare the dashboard with the command line on real nodes, SEEDS=20 times (a minute each)"
+	@echo "make space        add and delete data on small disks, and check the space account, SEEDS=20 times (two minutes each)"
 	@echo "make thrash       kill, pause, disconnect and fill up five real nodes for SECONDS=300"
 	@echo "make ablation     disable each safeguard in turn, and find a simulation seed that fails without it"
 	@echo "make mutants      check that the tests catch small changes to the source; ONLY=dfs_core/store runs a subset"
@@ -139,6 +140,9 @@ months: $(INSTALLED_TEST)
 
 dashboards: $(INSTALLED_TEST)
 	DFS_DASHBOARD_SEEDS=1-$(if $(filter file,$(origin SEEDS)),20,$(SEEDS)) $(BIN)/python -m pytest -x tests/tui/test_real_cluster.py
+
+space: $(INSTALLED_TEST)
+	DFS_SPACE_SEEDS=1-$(if $(filter file,$(origin SEEDS)),20,$(SEEDS)) $(BIN)/python -m pytest -x tests/process/space
 
 SECONDS ?= 300
 thrash: $(INSTALLED_TEST)

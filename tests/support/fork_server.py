@@ -39,7 +39,8 @@ import dfs_core
 from dfs_core.local import process
 
 ROOT = Path(__file__).parents[2]
-MODULES = ("dfs_core", "tests.thrash.skewed", "tests.released.client_workload")  # run with `python -m`
+# The programs that are forked when they are run with `python -m`.
+MODULES = ("dfs_core", "tests.thrash.skewed", "tests.released.client_workload", "tests.process.space.impatient_node")
 _READ_AT_START = ("PYTHONHASHSEED", "PYTHONUTF8", "PYTHONIOENCODING", "LANG", "LC_ALL", "LC_CTYPE")  # by Python
 _REQUEST_BYTES_MAX = 1 << 17
 _SUBREAPER = 36  # PR_SET_CHILD_SUBREAPER
