@@ -3,12 +3,14 @@
 import asyncio
 from collections.abc import Awaitable, Callable
 from random import Random
+from unittest.mock import patch
 
 import pytest
 
 from dfs_core.encoding.commands import Commit
 from dfs_core.limits import CHUNK_BYTES_MIN
 from dfs_core.replication.files import writer
+from dfs_core.replication.workers.audit import Audit
 from dfs_core.server.maintenance import space_reclaimer
 from tests.cluster.gc_scenarios import ProposalGate, RaceSteps
 from tests.simulation.cluster import SimCluster, SimNode
@@ -71,6 +73,20 @@ def test_an_upload_that_needs_the_space_gets_it_at_once(of_leader):
         await cluster.ask(leader, leader.ready.full.reclaimer.make_room(leader.node_id))
 
     crash_during_an_upload(make_room, of_leader=of_leader)
+
+
+@pytest.mark.slow
+def test_free_is_finished_by_the_next_leader():
+    async def free_and_step_down(cluster: SimCluster) -> None:
+        leader = leader_of(cluster)
+        successor = next(node for node in cluster.nodes if node is not leader)
+        with patch.object(Audit, "orphans", return_value=[]):  # as long as it leads, its audit finds none
+            await cluster.ask(leader, leader.ready.full.reclaimer.free_now())
+            leader.ready.full.consensus.transfer_leadership(successor.node_id)
+            await cluster.until(lambda: successor.ready.full.consensus.leads, "it leads", 20.0)
+        await asyncio.sleep(30.0)
+
+    crash_during_an_upload(free_and_step_down, of_leader=False)
 
 
 @pytest.mark.slow

@@ -14,16 +14,18 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections import deque
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Mapping
 from contextlib import suppress
 from itertools import islice
 from typing import Any
 
 from dfs_core.encoding.commands import Abandon
-from dfs_core.encoding.space_messages import AskRelied, ListRunningUploads, MakeRoom, RunningUploads
+from dfs_core.encoding.space_messages import AskRelied, FreeSpace, ListRunningUploads, MakeRoom, RunningUploads
 from dfs_core.errors import DfsError
 from dfs_core.limits import SEALED_BYTES_MAX
 from dfs_core.model.ids import Address, NodeId
+from dfs_core.model.space_account import DELETED
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager
 from dfs_core.replication.chunks.pins import PIN_QUERY_TIMEOUT_S, uploading_nodes
 from dfs_core.replication.log.node_context import FullContext
@@ -40,6 +42,7 @@ AUDIT_POLL_S, AUDIT_POLLS = 0.1, 40  # a new leader knows no orphans until its a
 # The pauses between the rounds after `dfs-core free`. Later rounds catch what the audit reports late, surplus copies
 # that have been deleted since, and nodes that were busy.
 FOLLOW_UP_PAUSES_S = (2.0, 3.0, 5.0, 10.0, 10.0, 15.0)
+HAND_OVER_TIMEOUT_S = 30.0
 _log = logging.getLogger(__name__)
 
 
@@ -103,10 +106,24 @@ class SpaceReclaimer:
         return task
 
     async def _follow_up(self, first: Awaitable[None], latest_ms: int) -> None:
+        consensus = self._context.consensus
+        owes_orphans, was_audited = consensus.leads, False
         await first
-        for pause_s in FOLLOW_UP_PAUSES_S:
-            await self._context.clock.sleep(pause_s)
+        pauses = deque(FOLLOW_UP_PAUSES_S)
+        while pauses or (consensus.leads and not was_audited):
+            await self._context.clock.sleep(pauses.popleft() if pauses else FOLLOW_UP_PAUSES_S[-1])
+            if owes_orphans and not consensus.leads:
+                owes_orphans = not await self._hand_over()
+            was_audited = self._audit.has_results
             await self._reclaim(latest_ms)
+
+    async def _hand_over(self) -> bool:
+        """Pass the request on to a new leader, since only it finds orphans. Return whether it has accepted."""
+        if (leader := self._context.consensus.leader) is not None:
+            with suppress(DfsError):
+                await self._context.peers.call(leader, FreeSpace([DELETED]), timeout_s=HAND_OVER_TIMEOUT_S)
+                return True
+        return False
 
     async def _reclaim(self, latest_ms: int | None = None) -> None:
         """Run one round. With `latest_ms`, also delete the chunks that had lost their last reference by then."""

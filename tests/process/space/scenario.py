@@ -106,7 +106,8 @@ class Scenario:
         await self.store_batch({f"spare/{number}": b"spare" for number in range(SPARE_FILES)})
         for each in steps:
             self.node = self.random.choice(self.cluster.full_nodes)
-            print(f"{each.__name__} through {self.node.name}, with {await self.free_bytes() // MIB} MiB free")
+            status = await self.client.status()
+            print(f"{each.__name__} on {self.node.name}: {status.room.free_bytes // MIB} MiB free, term {status.term}")
             await each(self)
             await self.remove_a_spare_file()
             await self.accounts()
