@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from dfs_core.encoding.control_messages import ListPeers, PeersListed
 from dfs_core.gateway.signing import SignedRequest, read_claim
+from dfs_core.model.ids import FOLDER_PART
 
 
 @pytest.fixture
@@ -54,3 +55,10 @@ async def test_a_top_level_file_is_not_shared_through_a_gateway_of_an_older_rele
     assert "dfs 0.10 or later" in (await own_at("share", "top")).err
     own_world.answers[ListPeers] = PeersListed([old, replace(own, gateways=["http://127.0.0.1:1"])])
     assert (await own_at("share", "top")).out.startswith("http://127.0.0.1:1/")
+
+
+async def test_an_empty_bucket_is_not_reported_as_missing(own_at, own_world):
+    await own_world.client.store(f"empty/{FOLDER_PART}", b"")
+    for bucket in ("empty", "missing"):
+        ended = await own_at("access", "create", bucket, "--read-only", "--bucket", bucket)
+        assert ("does not exist" in ended.err) == (bucket == "missing")

@@ -11,6 +11,7 @@ import pytest
 
 from dfs_core.cli.progress import ProgressBar
 from tests.support.cli import Cli
+from tests.world import status_when
 
 
 async def test_an_unreadable_file_does_not_keep_the_others_from_being_stored(at, tmp_path, monkeypatch):
@@ -84,3 +85,12 @@ async def test_a_closed_pipe_ends_a_command_quietly(at, world, tmp_path, name):
         await world.client.store("k", (line + b"\n") * 3_000)
     words = ("cat", "k") if name == "cat" else ("ls",)
     assert await printed(tmp_path, world.client, *words, pipe="head -n 1") == (141, line + b"\n", b"")
+
+
+async def test_store_says_if_more_copies_follow(own_world):
+    await own_world.join("vault")
+    await status_when(own_world.client, lambda status: status.copies == 2)
+    await own_world.client.set_copies("films", 2)
+    (film := own_world.place / "film").write_bytes(bytes(5000))
+    assert "2 of 3 copies so far," in (await own_world.run("store", str(film)))[1]
+    assert ", 2 copies," in (await own_world.run("store", str(film), "--key", "films/a"))[1]

@@ -94,6 +94,7 @@ async def test_an_upload_that_begins_like_a_stored_file_takes_no_reserved_space(
 
 
 async def test_a_slow_upload_is_named_and_then_keeps_only_what_it_can_use_soon(own_world, monkeypatch):
+    monkeypatch.setattr(reserved_source, "FULL_CLAIM_S", 3600.0)  # so that a busy machine does not end the claim
     await fill(own_world)
     client, vault = own_world.client, await own_world.join("vault")
     await client.change_setting("copies", 1)
@@ -104,6 +105,9 @@ async def test_a_slow_upload_is_named_and_then_keeps_only_what_it_can_use_soon(o
     with pytest.raises(NotEnoughCopies, match=r"need 30\.0 MiB \(the largest: 'secret' on .*: 30\.0 MiB\)") as refused:
         await client.store("film", bytes(CAPACITY))
     assert "secret" not in s3_error(refused.value).text
+    older = replace(own_world.link.hello, protocol_max=11)  # its gateway passes the whole text on
+    with patch.object(own_world.link.connection, "hello", older), pytest.raises(NotEnoughCopies, match=r"30\.0 MiB$"):
+        await client.store("film", bytes(CAPACITY))
     assert not (await (await own_world.client_of(vault)).status()).reservations, "a vault must not learn keys"
     monkeypatch.setattr(reserved_source, "FULL_CLAIM_S", 0.0)
     await client.store("film", os.urandom(CAPACITY))
@@ -125,6 +129,20 @@ async def test_more_copies_of_a_folder_are_refused_if_they_do_not_fit(own_world)
     with pytest.raises(NotEnoughCopies, match=r"films needs 2 copies, and the additional 24\.\d MiB do not fit"):
         await client.set_copies("films", 2)
     assert (await client.copies("films")).folders[0].copies == 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("size", [8 * MIB, 22 * MIB])
+async def test_raising_the_setting_copies_warns_if_the_files_do_not_fit(own_world, size):
+    """Takes seconds, because it waits for the reports of two nodes."""
+    client, second = own_world.client, await own_world.join("vault")
+    await client.change_layout(MemberChange(str(second.node_id), capacity=CAPACITY))
+    await fill(own_world)
+    await client.change_setting("copies", 1)
+    await status_when(client, lambda status: status.copies == 1 and status.room.free_bytes > CAPACITY)
+    await client.store("film", os.urandom(size))
+    code, shown = await own_world.run("settings", "copies", "2")
+    assert (code, "that are stored do not fit with all these copies" in shown) == (0, size > CAPACITY)
 
 
 @pytest.mark.slow
