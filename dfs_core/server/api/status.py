@@ -122,7 +122,7 @@ class NodeInfo:
 
 
 _SUGGESTED_MAX = 3  # how many full nodes a redirection suggests
-GATEWAYS_MAX, ADDRESS_LENGTH_MAX, FOLDERS_MAX, OPERATORS_MAX = 8, 200, 32, 32  # limits for each node's report
+GATEWAYS_MAX, ADDRESS_LENGTH_MAX, WAITING_MAX, OPERATORS_MAX = 256, 200, 32, 32  # limits for each node's report
 
 
 def redirect_to_full_node(info: NodeInfo, members: MemberList, has_no_catalog: bool = False) -> str:
@@ -262,7 +262,7 @@ class StatusSource:
             crowded=info.crowded,
             reservations=self._reservations(),
             waiting=sorted({folder.waits_on[:ADDRESS_LENGTH_MAX] for folder in info.folders if folder.waits_on})[
-                :FOLDERS_MAX
+                :WAITING_MAX
             ],
             awaited=[node.digest for node in self._awaited_voters()],
             dead=usage.dead_bytes,
@@ -346,7 +346,7 @@ class StatusSource:
             health_age_s=health.age_s,
             alarms=[named(text) for text in self.alarms()],
             repair_bytes_s=self._agreed.repair_bytes_s,
-            folders=info.folders[:FOLDERS_MAX],
+            folders=list(info.folders),
             held=HeldHere(info.hold_s, usage.held_chunks, usage.held_bytes),
             room=room,
             reservations=reported_reservations(reports, self._mesh.alive() | {info.node}),
@@ -475,6 +475,10 @@ class StatusApi:
     @answers(Watch)
     async def _watch(self, exchange: Exchange, request: Watch) -> None:
         if request.gateway:
+            if len(self._info.gateways) == GATEWAYS_MAX:
+                self._events.record(
+                    "warning", f"more than {GATEWAYS_MAX} gateways use this node; the rest are not listed"
+                )
             await self._register_client(exchange, request.gateway[:ADDRESS_LENGTH_MAX], self._info.gateways)
         if request.folder.path:
             await self._register_client(exchange, request.folder, self._info.folders)

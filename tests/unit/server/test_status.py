@@ -88,20 +88,21 @@ async def test_every_node_is_listed_with_its_link_and_its_last_report(own_world)
 
 
 async def test_folders_and_gateways_are_listed_while_their_programs_run(world):
-    folder, gateway = WatchedFolder("/home/a", "a", "both", 1, problem="the disk is full"), "http://127.0.0.1:7480"
+    folders = {WatchedFolder(f"/home/{n}", "a", "both", 1, problem="the disk is full") for n in range(40)}
+    gateways = {f"http://127.0.0.1:{port}" for port in range(7480, 7490)}
 
     def listed(status):
-        return status.folders, status.peers[0].gateways
+        return set(status.folders), set(status.peers[0].gateways)
 
     running = [
-        asyncio.create_task(world.client.announce_folder(folder)),
-        asyncio.create_task(world.client.announce_gateway(gateway)),
+        *(asyncio.create_task(world.client.announce_folder(folder)) for folder in folders),
+        *(asyncio.create_task(world.client.announce_gateway(gateway)) for gateway in gateways),
     ]
-    await status_when(world.client, lambda status: listed(status) == ([folder], [gateway]))
+    await status_when(world.client, lambda status: listed(status) == (folders, gateways))
     for task in running:
         task.cancel()
     await asyncio.wait(running)
-    await status_when(world.client, lambda status: listed(status) == ([], []))
+    await status_when(world.client, lambda status: listed(status) == (set(), set()))
 
 
 async def test_a_watcher_gets_the_state_what_was_recorded_before_and_every_event_since(world, monkeypatch):
