@@ -439,11 +439,14 @@ class DfsApp(App[None]):
         elif self.return_code is None and event.time >= self.ignore_keys_until:
             self.key_at = event.time
             if not await self.drops.handle_key(event):
-                await super().on_event(event)
+                await self.handle_key(event)
 
     async def handle_key(self, event: events.Key) -> None:
         """Process a key press normally, once the drop handler has found that it is not part of a dropped path."""
-        await super().on_event(event)
+        if isinstance(self.focused, FilterLine) and event.key in ("enter", "escape"):
+            await self.lists.close_filter(self.focused, keep=event.key == "enter")
+        else:
+            await super().on_event(event)
 
     def on_key(self, event: events.Key) -> None:
         """Show a hint if a printable key has no binding. Bound keys also pass through here, and are left alone."""
@@ -478,11 +481,11 @@ class DfsApp(App[None]):
 
     def on_descendant_blur(self, event: events.DescendantBlur) -> None:
         """Close the filter field when another widget takes the focus, but not when the whole terminal loses it."""
-        if isinstance(event.widget, FilterLine) and self.app_focus:
+        if isinstance(event.widget, FilterLine) and self.app_focus and self.focused is not event.widget:
             self.lists.end_filter_line()
 
     def on_filter_typed(self, message: FilterTyped) -> None:
-        self.lists.apply_typed_filter(message.text, closed=message.closed)
+        self.lists.apply_typed_filter(message.text)
 
     def on_heading_clicked(self, message: HeadingClicked) -> None:
         self.lists.sort_by_heading(message.table, message.column)

@@ -130,12 +130,17 @@ class ListActions(Controller):
         texts[MACHINE] = self.app.local_pane.folder.index.filter.text
         return texts.get(table.table, table.filter.text)
 
-    def apply_typed_filter(self, text: str, *, closed: bool) -> None:
-        """Apply the filter text as the user types it. If `closed` is true, give the focus back to the table."""
-        table = self._filtered or self.app.pane.main_table()
-        self.filter_by(text, table)
-        if closed:
-            table.focus()
+    def apply_typed_filter(self, text: str) -> None:
+        """Apply the filter text as the user types it. Does nothing if the field has been closed in the meantime."""
+        if self._filtered is not None:
+            self.filter_by(text, self._filtered)
+
+    async def close_filter(self, field: FilterLine, *, keep: bool) -> None:
+        """Apply or clear the filter, and give the focus back to the table before the next key is handled."""
+        text = await field.settled_value()
+        table, self._filtered = self._filtered or self.app.pane.main_table(), None
+        self.filter_by(text if keep else "", table)
+        self.app.main_screen.set_focus(table)
 
     def end_filter_line(self) -> None:
         """Hide the filter field and show the message line in its place again."""

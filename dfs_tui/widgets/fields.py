@@ -70,9 +70,7 @@ class DropInput(Field):
 
 
 class FilterLine(DropInput):
-    """The input field for a list's filter. Enter keeps the filter, and escape clears it."""
-
-    BINDINGS: ClassVar[list[BindingType]] = [Binding("escape", "clear", show=False)]
+    """The input field for a list's filter. The app handles enter and escape, because it routes the keys after them."""
 
     def __init__(self) -> None:
         super().__init__(id="filter", compact=True)
@@ -80,15 +78,14 @@ class FilterLine(DropInput):
     def on_input_changed(self, event: Input.Changed) -> None:
         event.stop()
         if self.display and event.value == self.value:  # a long list may take longer to filter than the next key
-            self.post_message(FilterTyped(event.value, closed=False))
+            self.post_message(FilterTyped(event.value))
 
-    def on_input_submitted(self, event: Input.Submitted) -> None:
-        event.stop()
-        self.post_message(FilterTyped(self.value, closed=True))
-
-    def action_clear(self) -> None:
-        self.value = ""
-        self.post_message(FilterTyped("", closed=True))
+    async def settled_value(self) -> str:
+        """Return the text, after the field has handled all keys that were sent to it."""
+        handled = asyncio.Event()
+        if self.call_later(handled.set):
+            await handled.wait()
+        return self.value
 
 
 COMPLETION_WAIT_S = 1.0

@@ -40,7 +40,6 @@ class HeadingClicked(Message):
 
 @dataclass
 class FilterTyped(Message):
-    """The user edited or closed the filter field. If `closed` is true, the focus returns to the list."""
+    """The user edited the filter field."""
 
     text: str
-    closed: bool

@@ -28,6 +28,15 @@ async def test_keys_are_filtered_while_typing_and_letters_trigger_no_command(dri
     assert "No file matches qKtaS" in drive.text
 
 
+async def test_keys_that_are_waiting_behind_enter_go_to_the_filtered_list(drive):
+    await drive.press("4", "slash")
+    await drive.burst("notes\rj")
+    await drive.look()
+    table = drive.app.pane.main_table()
+    assert drive.app.bridge.keys.filter.text == "notes"
+    assert table.cursor_id == table.ids[1]
+
+
 async def test_keys_are_sorted_by_a_menu_or_a_heading_which_shows_it(drive):
     await drive.press("4", "o", "s")
     assert "▼ SIZE" in drive.text, "as in all other lists"

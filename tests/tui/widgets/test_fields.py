@@ -5,8 +5,7 @@ from collections.abc import Sequence
 
 from textual import events
 
-from dfs_tui.widgets.fields import DropInput, FilterLine, PathInput
-from dfs_tui.widgets.input_events import FilterTyped
+from dfs_tui.widgets.fields import DropInput, PathInput
 from tests.tui.widget_host import hosted
 
 
@@ -35,18 +34,6 @@ async def test_returned_text_is_inserted_at_the_cursor_without_control_character
         assert field.value == "abc❤️d"
         field.insert_pasted("")
         assert field.value == "abc❤️d"
-
-
-def typed(host):
-    return [(said.text, said.closed) for said in host.said(FilterTyped)]
-
-
-async def test_every_typed_letter_is_reported_enter_accepts_and_escape_clears():
-    async with hosted(FilterLine) as host:
-        await host.press("a", "b", "enter", "escape")
-        assert typed(host)[:3] == [("a", False), ("ab", False), ("ab", True)]
-        assert ("", True) in typed(host)
-        assert host.app.focused.value == ""
 
 
 async def listed(folder):
