@@ -132,7 +132,7 @@ class KeyActions(Controller):
         """
         prefixes = tuple(folders)
         named = [*folders, *(key for key in keys if not key.startswith(prefixes))]
-        size_bytes = self.bridge.keys.entries.total_size(keys)
+        size_bytes = sum(self.bridge.keys.entries.sizes(keys).values())
         its = "All of its versions stay in its history" if len(keys) == 1 else "Their versions stay in their histories"
         undo = f"z restores {'it' if len(keys or folders) == 1 else 'them'}."
         text = [*self.key_lines(named), "", f"{its}; {undo}" if keys else undo]

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from array import array
 from collections.abc import Callable, Iterable, Sequence
 
 from dfs_tui.files.file_types import tone_of
 from dfs_tui.files.folder_rows import PARENT as PARENT
 from dfs_tui.files.folder_rows import Level, LevelRows, RowTotals, Totals
 from dfs_tui.files.key_index import KeyTable
+from dfs_tui.files.lazy_order import sorted_by
 from dfs_tui.files.natural_order import sorted_naturally
 from dfs_tui.files.state import KeyIndex, Order, leaf_of, parent_of
 from dfs_tui.files.target_copies_lookup import TargetCopies
@@ -102,8 +102,7 @@ def _sorted(level: Level, order: Order, empty: Sequence[str]) -> Sequence[str]:
     if len(level) > NATURAL_ROWS_MAX:
         positions = level.positions(reverse=order.reverse and not values)
         if values:
-            ranked = sorted(range(len(values)), key=values.__getitem__, reverse=reverse)
-            positions = array("I", map(positions.__getitem__, ranked))
+            positions = sorted_by(positions, values, reverse=reverse)
         return LevelRows(level, positions, [*parent, *empty])
     names = [*level.names(), *empty]
     rows = sorted_naturally(names, reverse=order.reverse)

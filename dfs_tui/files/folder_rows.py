@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 from array import array
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain
 from typing import NamedTuple, overload
 
@@ -88,6 +88,8 @@ class Level:
     def positions(self, *, reverse: bool = False) -> Sequence[int]:
         """Return the position of the first key of each row, subfolders first. `reverse` reverses both groups."""
         step = -1 if reverse else 1
+        if not self.subfolders and len(self.files) == 1:
+            return self.files[0][::step]
         found = array("I", [each.start for each in self.subfolders[::step]])
         for run in self.files[::step]:
             found.extend(run[::step])
@@ -122,6 +124,10 @@ class LevelRows(Sequence[str]):
             return [self[each] for each in range(len(self))[at]]
         at = range(len(self))[at]
         return self._level.row_at(self._positions[at - self._first]) if at >= self._first else self._leading[at]
+
+    def __iter__(self) -> Iterator[str]:
+        names = dict(zip(self._level.positions(), self._level.names(), strict=True))
+        return chain(self._leading, map(names.__getitem__, self._positions))
 
     def __contains__(self, row: object) -> bool:
         if row in self._leading:

@@ -105,9 +105,17 @@ class KeyTable(MutableMapping[str, KeyEntry]):
     def __contains__(self, key: object) -> bool:
         return isinstance(key, str) and self._find(key)[1] >= 0
 
-    def total_size(self, keys: Iterable[str]) -> int:
-        """Return the total size of those `keys` that exist. This is fastest if they are sorted."""
-        return sum(self._pages[number].numbers["size"][at] for number, at in map(self._find, keys) if at >= 0)
+    def sizes(self, keys: Iterable[str]) -> dict[str, int]:
+        """Return the size of each of `keys` that exists, in key order. This is much faster than one lookup per key."""
+        wanted, found = sorted(keys), dict[str, int]()
+        start = bisect_left(wanted, self._firsts[0]) if self._pages else len(wanted)
+        while start < len(wanted):
+            number = bisect_right(self._firsts, wanted[start]) - 1
+            end = bisect_left(wanted, self._firsts[number + 1]) if number + 1 < len(self._pages) else len(wanted)
+            page = dict(zip(self._names(number), self._pages[number].numbers["size"], strict=True))
+            found |= {key: page[key] for key in wanted[start:end] if key in page}
+            start = end
+        return found
 
     def __setitem__(self, key: str, entry: KeyEntry) -> None:
         if "\0" in key:
@@ -421,4 +429,4 @@ class KeySequence(Sequence[str]):
         """Return the index of the key `name`. Raises ValueError if it is not in this sequence."""
         if name not in self._table:
             raise ValueError(name)
-        return self._positions[start:stop].index(self._table.position(name)) + start
+        return self._positions.index(self._table.position(name))

@@ -5,13 +5,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 
 from dfs_core.client import InvalidInput
 from dfs_core.client.filename_key_mapping import FOLDER_PART, check_key, folder_key
 from dfs_core.util.format import shell_word
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.shared_value_types import Level
+from dfs_tui.files import folder_rows
 from dfs_tui.files.move_task import MovePlan, target_of
 from dfs_tui.files.state import describe_rows, leaf_of, parent_of
 from dfs_tui.widgets import format as fmt
@@ -88,7 +89,7 @@ class OrganizeActions(Controller):
     def do_paste(self) -> None:
         if (folder := self._open_folder()) is None:
             return
-        rows = [row for row in sorted(self.bridge.cut) if self.bridge.keys.has(row)]
+        rows = self.bridge.keys.existing(self.bridge.cut)
         moving = [row for row in rows if parent_of(row) != folder]
         if moving:
             self._begin_into(folder, moving, moves=True)
@@ -164,6 +165,17 @@ class OrganizeActions(Controller):
             return f"There is a {'file' if is_folder else 'folder'} named {leaf_of(new)} already."
         return ""
 
+    def _folders_among(self, names: Collection[str]) -> Collection[str]:
+        """Return those of `names` that may be the names of folders, without one lookup for each of very many names."""
+        index, parent = self.bridge.keys, parent_of(next(iter(names)))
+        if len(names) == 1:  # several names always share their parent
+            return names
+        level = folder_rows.Level(index.entries, parent)
+        return {
+            row[:-1]
+            for row in (*(level.row_at(each.start) for each in level.subfolders), *index.folders.subfolders(parent))
+        }
+
     def _begin_into(self, folder: str, rows: Sequence[str], *, moves: bool) -> None:
         named = {folder + leaf_of(row): row for row in rows}
         if len(named) < len(rows):
@@ -176,8 +188,9 @@ class OrganizeActions(Controller):
         index = self.bridge.keys
         if self.app.keys.refuse_incomplete(named.values()):
             return
+        folders = self._folders_among(named)
         for new, row in named.items():
-            problem = self._name_clash(row, new)
+            problem = self._name_clash(row, new) if row.endswith("/") or new in folders else ""
             if f"{new}/".startswith(f"{row.rstrip('/')}/"):
                 problem = f"The destination is {row} itself, or inside it."
             if problem:
@@ -208,12 +221,13 @@ class OrganizeActions(Controller):
 
     def _taken(self, plan: MovePlan, *, moves: bool) -> list[str]:
         """Return the files that `plan` would replace. A resumed move never replaces files that are newer than it."""
-        entries, taken = self.bridge.keys.entries, []
+        entries = self.bridge.keys.entries
+        taken = [*entries.sizes(new for new, (row, _) in plan.items() if not row.endswith("/"))]
         for new, (row, keys) in plan.items():
-            began_ms = self._interrupted_ms(row, new) if moves and row.endswith("/") else 0
-            for key in keys:
-                if (target := target_of(key, row, new)) in entries and not 0 < began_ms <= entries[target].stored_ms:
-                    taken.append(target)
+            if row.endswith("/"):
+                began_ms = self._interrupted_ms(row, new) if moves else 0
+                targets = entries.sizes(target_of(key, row, new) for key in keys)
+                taken += [target for target in targets if not 0 < began_ms <= entries[target].stored_ms]
         return taken
 
 

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import time
-from array import array
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 
 import msgspec
@@ -22,6 +21,7 @@ from dfs_tui.cluster.events import (
 )
 from dfs_tui.files.folder_entries import FolderEntries
 from dfs_tui.files.key_index import KeySequence, KeyTable
+from dfs_tui.files.lazy_order import sorted_by
 from dfs_tui.files.target_copies_lookup import TargetCopies
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.filter import Filter, Ordering
@@ -72,17 +72,17 @@ class Order(Ordering, frozen=True):
         number = _VALUES.get(self.column, (False, "key"))[1]
         return bool(getattr(before, number) != getattr(entry, number))
 
-    def positions(self, entries: KeyTable) -> Sequence[int]:
-        """Return the positions of all keys in `entries`, sorted in this order."""
-        every = range(len(entries))
+    def positions(self, entries: KeyTable, among: Sequence[int] | None = None) -> Sequence[int]:
+        """Return the ascending positions `among`, by default those of all keys in `entries`, sorted in this order."""
+        every = range(len(entries)) if among is None else among
         if self.reverse:
             every = every[::-1]
         if self.column not in _VALUES:
             return every
         descending, number = _VALUES[self.column]
-        values = array("q", entries.column(number))
-        # `sorted` is stable, also with `reverse`, so ties stay in the order of their keys.
-        return array("I", sorted(every, key=values.__getitem__, reverse=descending != self.reverse))
+        values = list(entries.column(number))
+        in_turn = values if every == range(len(values)) else map(values.__getitem__, every)
+        return sorted_by(every, in_turn, reverse=descending != self.reverse)
 
 
 LOOKUPS_MAX = 200  # locations fetched per filter expression; each lookup is a request to all nodes
@@ -357,8 +357,7 @@ class KeyIndex:
         shown = self._all
         if self.filter:
             found = self.filter.select(self.entries, wall_s)
-            chosen = set(found) if self.order != Order() else ()
-            shown = array("I", [at for at in self._all if at in chosen] if chosen else found)
+            shown = self.order.positions(self.entries, found)
         self.visible, self.unlocated = KeySequence(self.entries, shown), []
         if self.filter.nodes:
             self.visible, self.unlocated = self.locations.split_by_location(
@@ -386,6 +385,10 @@ class KeyIndex:
         if row.endswith("/"):
             return bool(self.entries.below(row)) or row in self.folders
         return row in self.entries
+
+    def existing(self, rows: Collection[str]) -> list[str]:
+        """Return those files and folders in `rows` that exist, sorted."""
+        return sorted([*self.entries.sizes(rows), *(row for row in rows if row.endswith("/") and self.has(row))])
 
     def is_complete(self, folder: str) -> bool:
         """Return whether the listing has passed all keys below `folder`, which ends in a slash or is ""."""

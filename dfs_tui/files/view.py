@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, ClassVar
@@ -189,8 +190,9 @@ class KeysPane(Pane):
         it.
         """
         found: list[str] = []
+        files = index.entries.sizes(rows)
         for row in rows:
-            found += index.below(row) if row.endswith("/") else [row] if row in index.entries else []
+            found += index.below(row) if row.endswith("/") else [row] if row in files else []
         return list(dict.fromkeys(found))  # a key may be marked together with its folder
 
     @staticmethod
@@ -229,15 +231,19 @@ class KeysPane(Pane):
     def _marked_size(self, index: KeyIndex, marks: Marks) -> int:
         """Return the total size of the marked files. The result is cached, because many keys may be marked."""
         if self._marked_cache_key != (index.key_changes, marks.marked):
-            rows = [row for row in sorted(marks.marked) if index.has(row)]  # lookups in order are much faster
-            marks.marked = frozenset(rows)
+            table, sizes = index.entries, index.entries.sizes(marks.marked)
+            folders = sorted(row for row in marks.marked.difference(sizes) if row.endswith("/") and index.has(row))
+            if len(sizes) + len(folders) < len(marks):
+                marks.marked = frozenset(sizes).union(folders)
             self._marked_cache_key = index.key_changes, marks.marked
-            table, self._marked_bytes, end = index.entries, 0, 0
-            for row in rows:
-                keys = table.below(row) if row.endswith("/") else range(table.position(row), table.position_after(row))
-                if keys.start >= end:  # otherwise the row is inside a marked folder
-                    self._marked_bytes += table.aggregate(sum, "size", keys)
+            files, in_folders, end = list(sizes), 0, 0
+            for folder in folders:
+                if (keys := table.below(folder)) and keys.start >= end:  # otherwise it is inside a marked folder
+                    in_folders += table.aggregate(sum, "size", keys)
                     end = keys.stop
+                    for key in files[bisect_left(files, folder) : bisect_left(files, f"{folder[:-1]}0")]:
+                        del sizes[key]  # "0" follows "/", so these files are in the folder
+            self._marked_bytes = in_folders + sum(sizes.values())
         return self._marked_bytes
 
 

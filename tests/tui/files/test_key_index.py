@@ -41,6 +41,7 @@ def test_the_table_behaves_like_a_dictionary(steps):
         assert (len(table), list(table)) == (len(keys), keys)
         assert list(table.values()) == [table[key] for key in keys] == [wanted[key] for key in keys]
         assert [table.name(at) for at in range(len(keys))] == table.names(range(len(keys))) == keys
+        assert table.sizes(["", "zz/zz/zz/zz", *keys[::-2]]) == {key: wanted[key].size for key in keys[::-2]}
         for folder in ("", "a/", "B/", "a/a/"):
             below = [key for key in keys if key.startswith(folder)]
             assert table.names(table.below(folder)) == below
