@@ -9,10 +9,11 @@ import os
 import random
 import time
 from collections import defaultdict
+from contextlib import aclosing
 
 import pytest
 
-from dfs_core.client import Client
+from dfs_core.client import Client, EventsDropped, KeyChanged
 from dfs_core.encoding.control_messages import SmallFile
 from dfs_core.limits import EVENTS_PENDING_MAX, INLINE_BYTES_MAX, SMALL_FILES_MAX
 from dfs_core.local import LocalCluster
@@ -48,6 +49,27 @@ class Scenario:
         self.folders = []  # those that may be renamed or removed
         self.dead = ""
         self.done = []
+        self.loses_events = False
+
+    def lossy(self, watch):
+        """Wrap `Client.watch` so that it drops and reports changes as a full queue does, while `loses_events` is set.
+
+        A real queue overflows only if its node is much slower than the others.
+        """
+
+        async def watch_with_losses(*arguments, **options):
+            lost = 0
+            async with aclosing(watch(*arguments, **options)) as events:
+                async for event in events:
+                    if self.loses_events and isinstance(event, KeyChanged):
+                        lost += 1
+                        continue
+                    if lost and not self.loses_events:
+                        yield EventsDropped(lost)
+                        lost = 0
+                    yield event
+
+        return watch_with_losses
 
     async def command(self, *words):
         return (await asyncio.to_thread(self.cli.ok, *words)).decode()
@@ -81,8 +103,13 @@ class Scenario:
         self.folders.append(self.new_name())
         await self.command("mv", "-r", self.folders.pop(self.random.randrange(len(self.folders) - 1)), self.folders[-1])
 
+    async def rename_unseen(self):
+        """Rename a folder while events are lost. The number of files stays the same, so it does not reveal the loss."""
+        self.loses_events = True
+        await self.rename()
+        self.loses_events = False
+
     async def remove_many(self):
-        """Remove more files at once than a node has room for in its queue of events."""
         await self.command(
             "rm", "-r", *(f"many/{n}" for n in self.random.sample(range(9), EVENTS_PENDING_MAX // 1000 + 1))
         )
@@ -100,7 +127,7 @@ class Scenario:
 
     def steps(self):
         """Return all steps in a random order. The killed node starts again after it was killed, or never."""
-        steps = [self.store, self.rename, self.remove_many, self.kill, self.join]
+        steps = [self.store, self.rename, self.remove_many, self.kill, self.join, self.rename_unseen]
         self.random.shuffle(steps)
         if self.random.random() < 0.5:
             steps.insert(self.random.randint(steps.index(self.kill) + 1, len(steps)), self.start)
@@ -189,6 +216,7 @@ async def test_rows_and_totals_agree_with_the_command_line_after_every_step(seed
     monkeypatch.setenv("DFS_HOME", str(tmp_path))
     monkeypatch.setenv("DFS_MDNS", "off")
     scenario, clock = Scenario(seed, tmp_path), ClockOnTheWall()
+    monkeypatch.setattr(Client, "watch", scenario.lossy(Client.watch))
     with forked_clusters():
         try:
             await scenario.cluster.up(COPIES, base_port=draw_base_port())

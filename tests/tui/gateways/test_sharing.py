@@ -9,7 +9,7 @@ from yarl import URL
 
 from dfs_tui.cluster.connect import attached
 from dfs_tui.gateways.render import terms
-from dfs_tui.gateways.state import Route
+from dfs_tui.gateways.state import LOOPBACK, Route
 from dfs_tui.widgets.cells import text_of
 from tests.tui.app_driver import ClockOnTheWall, dashboard
 from tests.tui.qr_scanner import scanned
@@ -61,6 +61,18 @@ async def test_share_starts_a_gateway_on_loopback_and_its_link_ends_with_it(own_
         with pytest.raises(aiohttp.ClientConnectionError):
             await fetch(link)
         assert link.split("/")[3] not in repr(events)
+
+
+async def test_a_link_ends_when_the_dashboard_switches_to_another_cluster(world):
+    await world.client.store(world.key("a"), b"sun")
+    async with on(world, (80, 24)) as (drive, _):
+        await drive.sees("nodes 1/1")
+        link = await drive.app.shares.gateways.link(drive.app.bridge.source, LOOPBACK, world.key("a"), 60)
+        assert await fetch(link) == b"sun"
+        drive.offer()
+        await drive.app.clusters.switch("second")
+        with pytest.raises(aiohttp.ClientConnectionError):
+            await fetch(link)
 
 
 async def test_an_access_key_is_created_and_revoked_and_its_secret_is_only_in_the_dialog(own_world):
