@@ -6,7 +6,7 @@ A stream of new files shifts every row of a list, and painting those takes sever
 from __future__ import annotations
 
 CPU_SHARE = 0.04  # of one core
-INTERVAL_S_MAX = 1.0
+INTERVAL_S_MAX = 2.0
 
 
 class FramePacer:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from functools import cache
 from typing import TYPE_CHECKING
 
 from rich.cells import cell_len
@@ -47,7 +46,6 @@ class NewestFiles(VirtualTable):
         self.set_columns(_COLUMNS if roomy else _COLUMNS[:-1])
         width, stale = self.column_width("key"), view_model.view.connection is not Connection.LIVE
 
-        @cache  # the table asks for a row once to compare it, and again to paint it
         def cells(key: str) -> Row:
             entry, name = entries[key], fmt.printable(key)
             folder, slash, leaf = name.rpartition("/")

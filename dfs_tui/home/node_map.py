@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
-from functools import cache
 from itertools import groupby
 from math import comb
 from operator import attrgetter
@@ -81,7 +80,6 @@ class NodeMap(VirtualTable):
         self.set_columns(self._columns_for(rows))
         width, glyphs = self.column_width("links"), view_model.glyphs
 
-        @cache  # the table asks for a row once to compare it, and again to paint it
         def cells(name: str) -> Row:
             trend = view_model.direction(("node", name))
             row = node_cells(nodes[name], glyphs, changeable=view_model.changeable, trend=trend)

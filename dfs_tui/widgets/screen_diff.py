@@ -11,9 +11,11 @@ from __future__ import annotations
 import re
 import sys
 from functools import lru_cache
-from itertools import groupby, pairwise
+from itertools import groupby
+from operator import is_not, ne, or_
 
 GAP = 6  # resend up to this many unchanged cells, because a cursor move would take more bytes
+_RUN = re.compile(rb"\x01+(?:\x00{1,%d}\x01+)*" % (GAP - 1))  # in a mask of the changed cells
 _MOVE = re.compile(r"\x1b\[(\d+);(\d+)H")
 _FIXED_WIDTH = re.compile(  # style sequences, and characters that are one cell wide in every terminal
     r"(?:[ -~\xa0-\u02ff\u0370-\u0482\u048a-\u052f\u2010-\u2027\u2030-\u205e\u2190-\u2319\u2500-\u25fc"
@@ -68,19 +70,18 @@ class ScreenDiff:
             rows[y] = old[:x] + chars + old[end:], old_styles[:x] + styles + old_styles[end:]
             for start, stop in _runs(chars, styles, old[x:end], old_styles[x:end]):
                 out.append(f"\x1b[{row};{x + start + 1}H")
-                for wanted, indexes in groupby(range(start, stop), styles.__getitem__):
-                    out.append(f"{_style_change(style, wanted)}{''.join([chars[index] for index in indexes])}")
-                    style = wanted
+                at = start
+                for wanted, run in groupby(styles[start:stop]):
+                    length = len([*run])
+                    out.append(_style_change(style, wanted) + chars[at : at + length])
+                    style, at = wanted, at + length
         return "".join([*out, _style_change(style, ""), f"\x1b[{moves[-3]};{moves[-2]}H"])
 
 
 def _runs(chars: str, styles: tuple[str, ...], old: str, old_styles: tuple[str, ...]) -> list[tuple[int, int]]:
     """Return the (start, end) ranges of the cells that changed. Ranges within `GAP` cells of each other are merged."""
-    each = enumerate(zip(chars, old, styles, old_styles, strict=True))
-    changed = [at for at, (one, other, style, before) in each if one != other or style is not before]
-    ends = [at for at, after in pairwise(changed) if after - at > GAP]
-    starts = [after for at, after in pairwise(changed) if after - at > GAP]
-    return [(start, end + 1) for start, end in zip([changed[0], *starts], [*ends, changed[-1]], strict=True)]
+    changed = bytes(map(or_, map(ne, chars, old), map(is_not, styles, old_styles)))
+    return [run.span() for run in _RUN.finditer(changed)]
 
 
 @lru_cache(maxsize=512)

@@ -24,6 +24,7 @@ from textual.scroll_view import ScrollView
 from textual.scrollbar import ScrollTo
 from textual.strip import Strip
 
+from dfs_tui.widgets.box_painter import BoxPainter
 from dfs_tui.widgets.cells import (
     EMPTY_CELL,
     GAP,
@@ -57,6 +58,8 @@ class CachedScrollView(ScrollView, can_focus=True):
 
     def __init__(self, id: str) -> None:  # noqa: A002 - Textual's parameter name
         super().__init__(id=id)
+        self._styles_cache = BoxPainter()
+        self.disable_messages(events.Show)  # nothing handles it, and each message slows a view switch
         self.regains_focus = False  # whether it gets the focus whenever its view is shown
         self.styled_focused = False
         self._last_sizes: object = None  # the sizes of the last layout
@@ -146,6 +149,7 @@ class VirtualTable(LazyStyles, CachedScrollView, BoxTitles):  # type: ignore[mis
         self._unfiltered: TableContents = ((), lambda _: {}, ())  # the last arguments of `set_rows`, before filtering
         self.ids: Sequence[str] = ()  # the ids of the rows after filtering, in display order
         self._cells: Cells = lambda _: {}
+        self._known_cells: dict[str, Row] = {}  # a row is read once to compare it, and again to paint it
         self._empty: tuple[Cell, ...] = ()
         self._count = 0  # the number of rows when they were last set
         self._row = 0
@@ -214,7 +218,7 @@ class VirtualTable(LazyStyles, CachedScrollView, BoxTitles):  # type: ignore[mis
             self.ordering = Ordering()  # the header must not show an order that the rows do not have
         elif self.sorts != "app" and self.ordering.column:
             ids = self.ordering.sort(ids, cells)
-        self.ids, self._cells, self._empty = ids, cells, tuple(empty)
+        self.ids, self._cells, self._empty, self._known_cells = ids, cells, tuple(empty), {}
         self._count = len(ids)
         self._place_cursor(at_end=at_end)
         if resized:
@@ -253,6 +257,7 @@ class VirtualTable(LazyStyles, CachedScrollView, BoxTitles):  # type: ignore[mis
 
     def refresh_rows(self) -> None:
         """Repaint the lines that have changed."""
+        self._known_cells = {}
         if not self.is_attached or not self.display:
             return
         height = self.size.height
@@ -416,8 +421,9 @@ class VirtualTable(LazyStyles, CachedScrollView, BoxTitles):  # type: ignore[mis
         if row >= len(self.ids):
             placeholder = self._placeholder_lines() if not self.ids else ()
             return (placeholder[y - 2],) if 0 <= y - 2 < len(placeholder) else ()
-        cells = self._cells(self.ids[row])
-        marked = self.marked is not None and self.ids[row] in self.marked
+        if (cells := self._known_cells.get(row_id := self.ids[row])) is None:
+            cells = self._known_cells[row_id] = self._cells(row_id)
+        marked = self.marked is not None and row_id in self.marked
         sign = cell("cursor", "strong" if self.styled_focused else "") if row == self._row else EMPTY_CELL
         mark = cell(self.glyphs.mark if marked else "", "good" if self.marked is not None else "")
         found: list[Cell] = [sign, mark]
@@ -491,7 +497,9 @@ class VirtualTable(LazyStyles, CachedScrollView, BoxTitles):  # type: ignore[mis
                 [fill, *drawn] if placed.column.align == "right" and available == placed.width else [*drawn, fill]
             )
             used += available
-        return Strip(segments).adjust_cell_length(width, base).simplify()
+        if used > width:
+            return Strip(segments).adjust_cell_length(width, base).simplify()
+        return Strip(Segment.simplify([*segments, Segment(blanks(width - used), base)]), width)
 
 
 NAVIGATION_KEYS = frozenset(key for binding in VirtualTable.BINDINGS for key in binding.key.split(","))  # type: ignore[union-attr]

@@ -17,6 +17,7 @@ from textual.strip import Strip
 from textual.widget import Widget
 
 from dfs_tui.keymap import Action, fit_hints, key_name
+from dfs_tui.widgets.box_painter import BoxPainter
 from dfs_tui.widgets.cells import UNICODE, Cell, Glyphs, Span, SpanStyle, clip_cell, text_of
 from dfs_tui.widgets.input_events import ActionRequested
 from dfs_tui.widgets.tab_layout import Tab, lay_out
@@ -92,7 +93,7 @@ def line(widget: Widget, spans: Cell, width: int, base: Style, ellipsis: str) ->
     segments = [Segment(text, base + tone_style(widget, tone)) for text, tone in clipped if text]
     if used < width:
         segments.append(Segment(blanks(width - used), base))
-    return Strip(segments, width).simplify()
+    return Strip(Segment.simplify(segments), width)
 
 
 @lru_cache(maxsize=512)
@@ -137,11 +138,15 @@ class BoxTitles:
         title, subtitle = self._titles
         title = f" {self.glyphs.dot} ".join(part for part in (title, self._note) if part)
         below = f" {self.glyphs.dot} ".join(part for part in (self._counted, subtitle) if part)
-        if (title, below) != self._drawn:
-            self._drawn = (title, below)
-            box = cast("Widget", self)
-            box.border_title = Content(title) if title else None
-            box.border_subtitle = Content(below) if below else None
+        if (title, below) == self._drawn:
+            return
+        box, before, self._drawn = cast("Widget", self), self._drawn, (title, below)
+        # Textual's public attributes would repaint the whole box, and a count in a title may change with every frame.
+        for name, text, old in zip(("_border_title", "_border_subtitle"), self._drawn, before, strict=True):
+            if text != old:
+                setattr(box, name, Content(text).expand_tabs(4).split()[0] if text else None)
+                (width, height), offset = box.outer_size, box.content_offset
+                box.refresh(Region(0, 0 if name == "_border_title" else height - 1, width, 1).translate(-offset))
 
 
 class Lines(LazyStyles, Widget, BoxTitles):  # type: ignore[misc]  # a class method of Textual
@@ -149,6 +154,8 @@ class Lines(LazyStyles, Widget, BoxTitles):  # type: ignore[misc]  # a class met
 
     def __init__(self, id: str, classes: str = "") -> None:  # noqa: A002 - Textual's parameter name
         super().__init__(id=id, classes=classes)
+        self._styles_cache = BoxPainter()
+        self.disable_messages(events.Show, events.Hide)  # it has no focus to lose, and each message slows a view switch
         self.shown: tuple[Cell, ...] = ()  # the lines that were set last
 
     def set_lines(self, lines: Sequence[Cell]) -> None:
