@@ -56,7 +56,12 @@ class OrganizeActions(Controller):
                 self.glyphs,
                 has_extension=not row.endswith("/"),
             )
-            self.ask(dialog, lambda name: name == leaf_of(row) or self._begin({folder + name: row}, moves=True))
+
+            def rename(name: str) -> None:
+                if name != leaf_of(row):
+                    self._begin({folder + name: row}, moves=True)
+
+            self.ask(dialog, rename)
 
     def do_new_folder(self) -> None:
         if (folder := self._open_folder()) is None:
