@@ -68,6 +68,7 @@ class NodeMap(VirtualTable):
         self._by_id: dict[str, NodeRow] = {}
         self._pairs: Pairs | None = None
         self._frame, self._frame_at = 0, 0.0
+        self._moving = False  # whether the last diagram had arrows
         self._drawn_focused = False
         self._strips: dict[int, tuple[Cell, Strip]] = {}  # the painted lines of the diagram, by position
 
@@ -75,7 +76,7 @@ class NodeMap(VirtualTable):
         """Show the nodes `rows`, and return a text that says how many of their connections work."""
         nodes = self._by_id = {row.id: row for row in rows}
         pairs = self._pairs = Pairs(view_model.view, view_model.traffic, view_model.now)
-        if view_model.now - self._frame_at >= FRAME_S:
+        if self._moving and view_model.now - self._frame_at >= FRAME_S:
             self._frame, self._frame_at = self._frame + 1, view_model.now
         self.set_columns(self._columns_for(rows))
         width, glyphs = self.column_width("links"), view_model.glyphs
@@ -139,7 +140,7 @@ class NodeMap(VirtualTable):
             wire(self._pairs.between(one, other), detailed=len(rows) <= 3 or self.cursor_id in (one.id, other.id))
             for one, other in ends
         )
-        moving = any(each.state is PairState.BUSY for each in wires)
+        moving = self._moving = any(each.state is PairState.BUSY for each in wires)
         return diagram(self._cards, cards, wires, (size.width, size.height), self.glyphs, self._frame * moving)
 
     def _move_cursor_to(self, row: int) -> None:
