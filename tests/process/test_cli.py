@@ -61,7 +61,7 @@ def test_a_long_upload_shows_a_bar_with_rate_and_time_left_and_ctrl_c_ends_it(cl
         file.truncate(8 * 2**30)
     running = in_terminal(cli, "store", str(tmp_path / "interrupted"))
     running.expect(rb"storing")
-    running.expect(rb"/8\.0 GiB")
+    running.expect(rb"/ 8\.00 GiB")
     running.expect(rb"[0-9.]+ [KMG]iB/s  [0-9]+ [a-z]+ left")
     interrupt(running)
     assert cli.run("stat", "interrupted").returncode == 3

@@ -56,7 +56,8 @@ def fixed_environment():
     """
     with tempfile.TemporaryDirectory() as folder:
         changed = {"HOME": folder, "TZ": "UTC"}
-        with mock.patch.dict(os.environ, changed), mock.patch.object(app_module, "PUMP_S", NEVER_S):
+        still_arrows = mock.patch("dfs_tui.home.node_map.FRAME_S", float("inf"))  # they move with each redraw
+        with mock.patch.dict(os.environ, changed), mock.patch.object(app_module, "PUMP_S", NEVER_S), still_arrows:
             time.tzset()
             yield make_tree(Path(folder))
     time.tzset()
@@ -278,6 +279,7 @@ async def _dialogs(drive, tree, keep):
     await keep("dialog-store-list", drive)
     await drive.press("escape", "escape")
     await _conflicts(drive, tree, keep)
+    await drive.look()  # Home has new files, and its scrollbar follows one frame later
     with mock.patch.object(open_with, "why_unavailable", lambda: ""):  # as if there were a desktop
         await drive.app.transfers.open_path(str(tree.parent / "setup.sh"))
     await keep("dialog-open", drive)

@@ -73,7 +73,8 @@ def preview_of(moved_chunks, moved_bytes, usable_before, usable_after, **known):
 
 def facts_of(key, current, chunks, holders=(), chunk_copies=(), history=(), *, stale=False):
     """Return a `KeyDetail`. `holders` has tuples of (node, chunks that it has, chunks that it should have)."""
-    entry = replace(current, key=key, chunks=chunks)
+    copies = min(chunk_copies, default=sum(count for _, count, _ in holders) // max(1, chunks))
+    entry = replace(current, key=key, chunks=chunks, copies=copies)
     lists = [api.ChunkHolders("", 1, [""] * copies, []) for copies in chunk_copies]
     held = {node: count for node, count, _ in holders if count}
     return api.KeyDetail(entry, held, {node: count for node, _, count in holders if count}, lists, list(history), stale)

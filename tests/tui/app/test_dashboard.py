@@ -110,7 +110,8 @@ async def test_the_first_report_and_a_killed_node_are_shown_immediately():
 async def test_after_a_quiet_time_the_clock_advances_and_a_change_is_shown_immediately():
     clock = HandClock()
     app = DfsApp(Bridge(GeneratedSource(GeneratedCluster(seed=7, keys_wanted=5, busy=False), clock), clock), UNICODE)
-    with mock.patch.multiple(app_module, PUMP_S=0.005):
+    unpaced = mock.patch("dfs_tui.app.frame_pacer.CPU_SHARE", float("inf"))  # real CPU time, but a manual clock
+    with mock.patch.multiple(app_module, PUMP_S=0.005), unpaced:
         async with app.run_test(size=(120, 36)) as pilot:
 
             async def sees(text: str) -> None:

@@ -243,7 +243,7 @@ async def test_undoing_a_move_that_replaced_a_file_gives_each_file_its_own_histo
         await client.store(key, key.encode())
     async with watched(world) as (source, _, clock):
         bridge = Bridge(source, clock)
-        await bridge.files.move_or_copy({b: (a, [a])}, moves=True)
+        await bridge.files.move_or_copy({b: (a, [a])}, moves=True, replaces={b})
         await bridge.steps.undo()
         await bridge.steps.redo()
         assert [entry.key async for entry in client.keys(world.key())] == [b]

@@ -44,7 +44,7 @@ class StandIn:
         self.states[name] = state
         return next(node for node in self.nodes() if node.name == name)
 
-    async def up(self, nodes, on_progress, *, base_port):
+    async def up(self, nodes, on_progress, *, base_port, replace_removed):
         on_progress("n2", "starting")
         on_progress("n3", "joining")
         await self._act("n2", "running")

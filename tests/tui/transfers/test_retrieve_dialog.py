@@ -55,7 +55,7 @@ MANY = [entry_of("photos/2024/a.raw", 1, 5 << 20, 0.0, 3), entry_of("photos/2025
 
 async def test_several_keys_are_written_below_one_folder_with_their_subfolders():
     async with shown(lambda: RetrieveDialog(MANY, "/home/me/", listed, UNICODE)) as dialog:
-        for text in ("Retrieve 2 files", "12.0 MiB", "/home/me/ ..., each under its own name, in subdirectories"):
+        for text in ("Retrieve 2 files", "12.0 MiB", "/home/me/, each under its own name, in subdirectories"):
             assert text in dialog.text
         await dialog.press("enter")
         (requests,) = dialog.app.answers

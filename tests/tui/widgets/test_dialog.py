@@ -9,7 +9,7 @@ from tests.tui.app_driver import dashboard
 
 
 def test_many_buttons_move_closer_together_to_fit():
-    choices = [("enter", "Store"), ("tab", "complete"), ("ctrl+l", "Edit list"), ("ctrl+x", "Exclude")]
+    choices = [("enter", "Store"), ("tab", "complete"), ("ctrl+l", "List"), ("ctrl+x", "Exclude")]
     assert len(text_of(Dialog.buttons([*choices, ("esc", "Cancel")]))) <= LINE_WIDTH
 
 

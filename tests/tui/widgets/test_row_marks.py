@@ -63,7 +63,7 @@ def test_a_range_that_was_begun_says_how_it_ends():
 
 
 def test_every_view_with_marks_has_a_name_for_its_rows():
-    assert set(NOUNS) == set(DEFAULT_KEY_TABLE.by_id["mark"].views)
+    assert set(NOUNS) == {*DEFAULT_KEY_TABLE.by_id["mark"].views, "newest"}, "Home has a second list"
 
 
 def test_views_have_a_history_as_in_a_browser():
@@ -86,8 +86,8 @@ def test_views_have_a_history_as_in_a_browser():
 def test_a_copied_command_quotes_the_key():
     key = "it's \x1b[31m; rm -rf $HOME"
     items = {item.label: item for item in clipboard.items_of(entry_of(key, 7, 1, 0.0, 3))}
-    assert items["Key"].id == key
-    assert shlex.split(items["Command"].id) == ["dfs-core", "retrieve", key, "."]
+    assert items["Name"].id == key
+    assert shlex.split(items["Command"].id) == ["dfs-core", "retrieve", key]
     assert "Hash" not in items, "it is not known yet"
 
 

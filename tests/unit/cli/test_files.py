@@ -48,7 +48,7 @@ async def test_names_in_results_are_escaped_on_a_terminal(at, tmp_path):
 
 async def test_the_bar_of_a_retrieved_folder_has_a_total_and_reaches_it(at, world, tmp_path, monkeypatch):
     totals, moved = list[int](), list[int]()
-    monkeypatch.setattr(ProgressBar, "set_total", lambda _, total: totals.append(total))
+    monkeypatch.setattr(ProgressBar, "set_total", lambda _, total, files=0: totals.append(total))
     monkeypatch.setattr(ProgressBar, "moved", lambda _, count: moved.append(count))
     for key, size in (("d/a", 10), ("d/e/b", 9000), ("other", 5)):
         await world.client.store(key, bytes(size))

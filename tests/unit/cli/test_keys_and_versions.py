@@ -194,6 +194,8 @@ async def test_the_command_that_the_dashboard_shows_for_a_move_has_the_same_resu
         bridge.begin = lambda line, *rest: lines.append(line) or begin(line, *rest)
         drive.app.commands.begin("mv 0/d/ to 0/e/")
         await drive.press("enter")
+        await drive.until(lambda: len(drive.app.screen_stack) > 1)
+        await drive.press("y")
         await drive.until(lambda: "0/d/a" not in drive.cluster.keys)
         assert (await at(*shlex.split(lines[0])[1:])).code == 0
         assert (await at("ls")).out.split() == sorted(drive.cluster.keys)

@@ -105,4 +105,4 @@ async def test_the_dashboard_restores_nothing_into_an_existing_repository_and_sa
     bridge.end = lambda name, outcome, failed: outcomes.append(outcome)
     await bridge.files.load_past(past)
     await bridge.files.restore_from(deleted, [world.key()], past)
-    assert (await world.names(), outcomes) == ([".git/HEAD", "db"], ["0 keys restored, 2 left out"])
+    assert (await world.names(), outcomes) == ([".git/HEAD", "db"], ["0 files restored, 2 left out"])

@@ -7,7 +7,7 @@ from aiohttp import web
 
 from dfs_core.gateway.dispatch import S3Dispatcher
 from dfs_core.gateway.request import S3Response
-from dfs_core.gateway.server import S3Gateway
+from dfs_core.gateway.server import S3Gateway, connection_to
 from tests.simulation.loop import VirtualLoop
 
 KIB = 1024
@@ -78,7 +78,7 @@ def download(rate: int, most: int, *, encrypted: bool) -> tuple[int, bool]:
 
     async def run() -> tuple[int, bool]:
         endpoint = S3Gateway(None)
-        protocol = endpoint.connection(web.Server(endpoint.handle))
+        protocol = connection_to(web.Server(endpoint.handle))
         line = Line(protocol, rate, most, encrypted=encrypted)
         protocol.connection_made(line)
         flowing = asyncio.create_task(line.flow())

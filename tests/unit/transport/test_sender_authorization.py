@@ -41,7 +41,7 @@ def test_secrets_and_the_log_are_for_full_nodes():
 def test_control_requests_are_for_clients_and_not_for_nodes():
     assert set(CLIENTS) == {"operator", "local"}
     assert sent_by("operator") - sent_by("local") == {"ask_members"}, "whose keys it may trust from now on"
-    to_the_leader = {"get_layout", "free_space"}  # it alone knows which node holds what
+    to_the_leader = {"get_layout", "free_space", "measure_space"}  # it alone knows which node holds what
     to_nodes_with_an_alarm = {"lift_forced_hold"}
     assert sent_by("local") & sent_by("full") == to_the_leader | to_nodes_with_an_alarm
     assert not sent_by("local") & sent_by("vault")
