@@ -35,7 +35,7 @@ _READER_WAIT_MS = 200
 _INCREMENTAL = 2  # a value of `PRAGMA auto_vacuum`
 
 
-class Unused(NamedTuple):
+class UnusedBytes(NamedTuple):
     """The disk space that a database does not need, and the part of it that can be released while the node runs."""
 
     total_bytes: int
@@ -58,13 +58,13 @@ class UnusedSpace:
         with self._lock, translate_errors(self._path), translate_os_errors(self._path):
             yield
 
-    def measure(self) -> Unused:
+    def measure(self) -> UnusedBytes:
         """Return the unused space, without the spare pages."""
         with self._locked():
             pages = page_usage(self._connection, self._path)
             in_file, in_wal = self._excess_in_file(pages), self._excess_in_wal()
             can_shrink = self._is_incremental() or self._can_rebuild(pages)
-        return Unused(in_file + in_wal, in_wal + (in_file if can_shrink else 0))
+        return UnusedBytes(in_file + in_wal, in_wal + (in_file if can_shrink else 0))
 
     def release_some(self) -> bool:
         """Return a part of the unused space to the file system. Returns False if no more can be released now."""

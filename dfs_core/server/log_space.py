@@ -21,7 +21,7 @@ from pathlib import Path
 
 from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.log import LogStore
-from dfs_core.db.unused_space import Unused
+from dfs_core.db.unused_space import UnusedBytes
 from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.errors import StoreError
 from dfs_core.limits import KIB, MIB
@@ -47,9 +47,9 @@ class LogSpace:
         self._is_short = False
         self._wanted, self._released = asyncio.Event(), asyncio.Event()
 
-    def unused(self) -> Unused:
+    def unused(self) -> UnusedBytes:
         """Return the unused space of both databases. Does blocking I/O."""
-        return Unused(*map(sum, zip(*(database.measure() for database in self._databases), strict=True)))
+        return UnusedBytes(*map(sum, zip(*(database.measure() for database in self._databases), strict=True)))
 
     async def release(self) -> None:
         """Return the unused space to the file system. The work continues if the caller is cancelled."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from dfs_core.db.unused_space import Unused
+from dfs_core.db.unused_space import UnusedBytes
 from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.encoding.space_messages import AskNodeSpace, NodeSpaceKnown
 from dfs_core.model.space_account import DEAD, HELD, METADATA, OTHER, UNLISTED, UNUSED_PAGES, SpaceAccount, in_order
@@ -38,7 +38,7 @@ class NodeSpaceMeter:
         walk.used.update(
             {UNLISTED: usage.stored_bytes, HELD: usage.held_bytes, DEAD: usage.dead_bytes, OTHER: usage.header_bytes}
         )
-        unused = await asyncio.to_thread(self._log_space.unused) if self._log_space else Unused(0, 0)
+        unused = await asyncio.to_thread(self._log_space.unused) if self._log_space else UnusedBytes(0, 0)
         unused_bytes = min(unused.total_bytes, walk.used[METADATA])  # the file system may compress them
         walk.used.update({METADATA: -unused_bytes, UNUSED_PAGES: unused_bytes})
         account = SpaceAccount(
