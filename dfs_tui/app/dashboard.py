@@ -29,6 +29,7 @@ from dfs_tui.app.config import Settings
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.app.frame_pacer import FramePacer
 from dfs_tui.app.home_view import ClusterPane
+from dfs_tui.app.key_queue import KeyQueue
 from dfs_tui.app.list_actions import ListActions
 from dfs_tui.app.preferences import THEMES, Preferences
 from dfs_tui.app.status_bars import Status
@@ -134,6 +135,7 @@ class DfsApp(App[None]):
         self._drawn_second = 0
         self._pacer = FramePacer()
         self._last_event_at = 0.0  # when the last event arrived (monotonic)
+        self.key_queue = KeyQueue(self)
         self.status = Status(self)
         self.views = ViewSwitcher(self)
         self.lists = ListActions(self)
@@ -428,21 +430,26 @@ class DfsApp(App[None]):
     # -- events from Textual and the widgets
 
     async def on_event(self, event: events.Event) -> None:
-        """Pass each key press to the drop handler first, because some terminals send a dropped file's path as key
-        presses.
+        """Queue key presses from the terminal, so that each waits for the effect of the one before it."""
+        if isinstance(event, events.Key) and not event.is_forwarded:
+            await self.key_queue.add(event)
+        else:
+            await super().on_event(event)
+
+    def accept_key(self, event: events.Key) -> None:
+        """Pass a key press to the drop handler, because some terminals send a dropped file's path as key presses.
 
         Key presses are ignored while the app exits. They are also ignored just after a background task has opened a
         dialog, so that they do not answer it by accident.
         """
-        if not isinstance(event, events.Key) or event.is_forwarded:
-            await super().on_event(event)
-        elif self.return_code is None and event.time >= self.ignore_keys_until:
+        if self.return_code is None and event.time >= self.ignore_keys_until:
             self.key_at = event.time
-            if not await self.drops.handle_key(event):
-                await self.handle_key(event)
+            self.drops.handle_key(event)
 
     async def handle_key(self, event: events.Key) -> None:
         """Process a key press normally, once the drop handler has found that it is not part of a dropped path."""
+        if self.return_code is not None or self.drops.opens_field(event.key):
+            return
         if isinstance(self.focused, FilterLine) and event.key in ("enter", "escape"):
             await self.lists.close_filter(self.focused, keep=event.key == "enter")
         else:

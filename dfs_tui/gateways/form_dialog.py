@@ -68,19 +68,20 @@ class FormDialog(Dialog[None], Generic[Choice, Outcome]):
         if self.outcome is None and not self.is_working:
             if (work := self.submit()) is not None:
                 self.is_working = True
-                self.run_worker(self._finish(work), group="submit", exit_on_error=False)
+                self.set_focus(None)  # later keys must not change the submitted fields
+                self.run_worker(self._finish(work, event.input), group="submit", exit_on_error=False)
             self.draw()
 
-    async def _finish(self, work: Coroutine[Any, Any, Outcome | str]) -> None:
+    async def _finish(self, work: Coroutine[Any, Any, Outcome | str], field: Input) -> None:
         try:
             found = await work
         finally:
             self.is_working = False
         if isinstance(found, str):
             self.error = found
+            self.set_focus(field)
         else:
             self.outcome = found
-            self.set_focus(None)
         self.draw()
 
     def choice_lines(self, label: str) -> list[Cell]:

@@ -131,6 +131,10 @@ class AddNodeDialog(Dialog[AddRequested]):
         event.stop()
         self.action_submit()
 
+    @property
+    def is_confirming(self) -> bool:
+        return self._submitted
+
     def action_submit(self) -> None:
         """Validate the input, and close the dialog with the new node if it is valid."""
         self._submitted = True

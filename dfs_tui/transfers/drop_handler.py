@@ -46,21 +46,18 @@ class DropHandler(Controller):
         self._pending_undo: set[str] = set()  # keys to remove as soon as their upload completes
         self._just_stored: set[str] = set()  # keys that are stored but not yet on the undo stack
 
-    async def handle_key(self, event: events.Key) -> bool:
-        """Pass a key press through the guard that detects dropped paths.
-
-        Returns False if a text field is taking input, in which case the caller must handle the key as usual.
-        """
+    def handle_key(self, event: events.Key) -> None:
+        """Pass a key press through the guard that detects dropped paths, unless a text field is taking input."""
         if self._takes_text():
-            await self._apply_decision(self._guard.flush())
-            return False
+            self.flush_keys()
+            self.app.key_queue.release([event])
+            return
         self._guard.instant = INSTANT if self._is_harmless(event.key) else frozenset()
         # Use the key's arrival time, not the current time, so that a busy event loop does not split a burst.
         for decision in self._guard.key(event, event.character, event.time):
-            await self._apply_decision(decision)
+            self._apply_decision(decision)
         if self._guard.holding:
             self._schedule_flush()
-        return True
 
     def _is_harmless(self, key: str) -> bool:
         """Return whether `key` can be handled at once, without waiting to see if it is part of a dropped path.
@@ -79,7 +76,7 @@ class DropHandler(Controller):
             isinstance(self.app.screen, Dialog) and self.app.screen.takes_text
         )
 
-    def _opens_field(self, key: str) -> bool:
+    def opens_field(self, key: str) -> bool:
         """If `key` opens a text field, open the field now so that it receives the next keys. Return whether it did."""
         if key not in FIELD_KEYS or self._takes_text():
             return False
@@ -91,20 +88,19 @@ class DropHandler(Controller):
     def _schedule_flush(self) -> None:
         self.app.set_timer(max(self._guard.due - time.monotonic(), 0.0) + 0.001, self._flush_when_due)
 
-    async def _flush_when_due(self) -> None:
-        if self.app.message_queue_size:  # more of the burst may be waiting
+    def _flush_when_due(self) -> None:
+        if self.app.message_queue_size or self.app.key_queue.has_unseen_keys:  # more of the burst may be waiting
             self._schedule_flush()
         elif time.monotonic() >= self._guard.due:
-            await self.flush_keys()
+            self.flush_keys()
 
-    async def flush_keys(self) -> None:
+    def flush_keys(self) -> None:
         """Stop waiting for more key presses, and handle those held back so far, either as keys or as a dropped path."""
-        await self._apply_decision(self._guard.flush())
+        self._apply_decision(self._guard.flush())
 
-    async def _apply_decision(self, decision: KeyDecision[events.Key]) -> None:
-        for key in decision.keys:
-            if not self._opens_field(key.key):
-                await self.app.handle_key(key)
+    def _apply_decision(self, decision: KeyDecision[events.Key]) -> None:
+        if decision.keys:
+            self.app.key_queue.release(decision.keys)
         if decision.pasted:  # no delay as for real pastes: the next key may belong to a filter that this opens
             self.run(self._offer(decision.pasted, None, decision.typed), "drop", "drop")
 
@@ -133,7 +129,7 @@ class DropHandler(Controller):
         if not paths:
             if field is not None:
                 field.insert_pasted(text)
-            elif not await self._filter_by(text, typed):
+            elif not self._filter_by(text, typed):
                 self.show_message(
                     f"Not a file on this machine: {fmt.clip(fmt.printable(text.strip()), 60)}", Level.WARNING
                 )
@@ -144,17 +140,16 @@ class DropHandler(Controller):
         else:
             await self.handle_drop(paths)
 
-    async def _filter_by(self, text: str, typed: Sequence[events.Key]) -> bool:
+    def _filter_by(self, text: str, typed: Sequence[events.Key]) -> bool:
         """Treat a burst of keys that starts with `/` as a filter: open the filter field and replay the other keys.
 
         Returns False, without handling any key, if the text cannot be a filter.
         """
         one_line = len(text.rstrip("\r\n").splitlines()) == 1
-        if not typed or text[0] != "/" or not one_line or not self._opens_field("slash"):
+        if not typed or text[0] != "/" or not one_line or not self.opens_field("slash"):
             return False
         if self._takes_text():  # without a text field, the keys would trigger key bindings
-            for key in typed[1:]:
-                await self.app.handle_key(key)
+            self.app.key_queue.release(typed[1:])
         return True
 
     # -- instant uploads of small files

@@ -44,6 +44,7 @@ from dfs_tui.widgets.path_dialogs import BrowseDialog, choice_lines
 from dfs_tui.widgets.text_lines import Lines
 
 _PATTERNS = "*.tmp node_modules/ !keep.tmp"
+_SAMPLES = "generated practice pictures"
 _CACHES = ("with caches", "no caches")
 
 POLL_S = 0.25  # interval at which the dialog redraws a running scan, or a change of the free space
@@ -105,7 +106,7 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
         self._reading: asyncio.Future[Scan | str] | None = None  # the running scan
         self._progress = self._scanned_progress = ScanProgress()  # of the newest scan, and of `_scan`
         self._opens_list = False  # ctrl+l was pressed during the scan
-        self._making_samples = self._stores_samples = False
+        self._samples: asyncio.Future[Path] | None = None  # the practice pictures, while they are being made
         self._error = ""
         self._choices: tuple[str, ...] = ()
         self._path = PathInput(list_folder, id="path")
@@ -272,31 +273,31 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
             self.action_exclude()
         elif self._opens_list:  # this enter would close the file list that has not opened yet
             self._opens_list = False
-        elif self._making_samples:
-            self._stores_samples = True
+        elif self._samples is not None:
+            self._confirm_early(asyncio.ensure_future(self._scan_samples(self._samples)))
         elif self._reading is not None:
             self._confirm_early(self._reading)
         elif self._scan is None:
             self._take_typed_path()
         elif (made := self._plan()) is not None and not made.problem:
-            self.dismiss(self._request(made))
+            self.dismiss(self._request(made, self._key.value))
 
     def _take_typed_path(self) -> None:
         if typed := self._path.value.strip():
             self.add_paths((expand(typed).rstrip("/") or "/",))
         elif self._practice is not None:
-            self._making_samples = True
+            self._samples = asyncio.ensure_future(asyncio.to_thread(self._practice))
             self._draw()
-            self.run_worker(self._add_samples(self._practice), group="practice", exit_on_error=False)
+            self.run_worker(self._add_samples(self._samples), group="practice", exit_on_error=False)
 
-    def _request(self, made: Plan) -> UploadRequest:
-        return UploadRequest(made, self._paths[0] if len(self._paths) == 1 else "", self._key.value, self._excluded)
+    def _request(self, made: Plan, typed: str) -> UploadRequest:
+        return UploadRequest(made, self._paths[0] if len(self._paths) == 1 else "", typed, self._excluded)
 
     def _confirm_early(self, reading: asyncio.Future[Scan | str]) -> None:
         """Close the dialog, and hand the running scan over to the upload."""
         typed = self._key.value
         if self._scan is not None and typed == suggestion(self._scan):  # the name of a file to which more were added
-            typed = self._key.value = ""
+            typed = ""
 
         async def request() -> UploadRequest | str:
             found = await reading
@@ -305,24 +306,32 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
             if not found.files:
                 return _why_nothing(found)
             made = plan(found, typed, self._existing, conflict=self._conflict, left_out=self._left_out)
-            return made.problem or self._request(made)
+            return made.problem or self._request(made, typed)
 
-        self._reading = None
-        names = fmt.names_or_count([self._root_name(path) for path in self._paths], "paths")
+        self._reading = self._samples = None
+        names = fmt.names_or_count([self._root_name(path) for path in self._paths] or [_SAMPLES], "paths")
         self.dismiss(PendingUpload(names, asyncio.ensure_future(request())))
 
-    async def _add_samples(self, make: Callable[[], Path]) -> None:
+    async def _add_samples(self, samples: asyncio.Future[Path]) -> None:
+        await asyncio.wait([samples])
+        if samples is not self._samples:  # handed over with the dialog's result
+            return
+        self._samples = None
         try:
-            made = str(await asyncio.to_thread(make))
+            made = str(samples.result())
         except OSError as error:
-            self._making_samples = self._stores_samples = False
-            self._error = f"Cannot create the practice pictures: {error.strerror or error}"
+            self._error = _why_no_samples(error)
             self._draw()
             return
-        self._making_samples, self._labels = False, {made: "generated practice pictures"}
+        self._labels = {made: _SAMPLES}
         self.add_paths((made,))
-        if self._stores_samples and self._reading is not None:
-            self._confirm_early(self._reading)
+
+    async def _scan_samples(self, samples: asyncio.Future[Path]) -> Scan | str:
+        try:
+            self._paths = (str(await samples),)
+        except OSError as error:
+            return _why_no_samples(error)
+        return await self._scan_paths(self._paths, self._excluded, self._progress)
 
     # -- drawing
 
@@ -353,7 +362,7 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
         self._show(None if self._reading is not None else self._plan())
 
     def _show(self, made: Plan | None) -> None:
-        if self._reading is not None or self._making_samples:
+        if self._reading is not None or self._samples is not None:
             self._draw_scan()
             return
         self._shown_plan = made
@@ -468,6 +477,10 @@ def _amount(total: RootTotal | None, ellipsis: str) -> str:
     if not total.complete:
         return f"{files} so far {ellipsis}"
     return f"{files}, {fmt.size(total.size_bytes)}" if total.is_folder else fmt.size(total.size_bytes)
+
+
+def _why_no_samples(error: OSError) -> str:
+    return f"Cannot create the practice pictures: {error.strerror or error}"
 
 
 def _why_nothing(found: Scan) -> str:

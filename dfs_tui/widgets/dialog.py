@@ -134,6 +134,11 @@ class Dialog(ModalScreen[Result], Generic[Result]):
         below = super().render()
         return DimmedScreen(below.screen, below.color) if isinstance(below, BackgroundScreen) else below
 
+    @property
+    def is_confirming(self) -> bool:
+        """Whether enter was pressed, and a check must end before the dialog closes. Later keys wait for that."""
+        return False
+
     def opens_field(self, key: str) -> bool:
         """If `key` is the shortcut of a text field in this dialog, open that field and return True.
 
