@@ -2,6 +2,7 @@
 
 import functools
 import operator
+import posixpath
 import stat
 from collections.abc import Sequence
 from pathlib import Path
@@ -46,8 +47,16 @@ def _may_lack_link(computer: Computer, snapshot: Snapshot, name: str) -> bool:
         return computer.is_exfat
     entry = snapshot.stored[name]
     items = [item for tree in snapshot.trees.values() for item in tree.values() if item.hash == entry.hash]
-    target = items[0].data.decode() if items else "/"
-    return target.startswith("/") or target.count("../") > name.count("/") or "d/../" in target
+    return _may_lead_out(snapshot.trees[computer], name, items[0].data.decode() if items else "/")
+
+
+def _may_lead_out(tree: Tree, name: str, target: str, seen: Sequence[str] = ()) -> bool:
+    """Return whether a symlink at `name` may lead out of the folder, by itself or through the symlinks of `tree`."""
+    if target.startswith("/") or target.count("../") > name.count("/") or "d/../" in target:
+        return True
+    path = posixpath.normpath(posixpath.join(posixpath.dirname(name), target))
+    links = [one for one in (*parents(path), path) if one in tree and tree[one].is_link and one not in seen]
+    return any(_may_lead_out(tree, one, tree[one].data.decode(), (*seen, one)) for one in links)
 
 
 def check_convergence(snapshot: Snapshot) -> None:
@@ -121,7 +130,9 @@ def check_single_user(computer: Computer, start: Snapshot, before: Tree, after: 
         for name, item in before.items()
     ):
         return  # a conflict with a symlink or an excluded file that this machine does not have
-    for name in sorted({*before, *after}):
+    # A directory that was deleted elsewhere stays only for its excluded files, and goes with the last of them.
+    kept = {folder for name in before if is_kept_rules(name) for folder in parents(name)}
+    for name in sorted({*before, *after} - (kept - after.keys())):
         old, new = before.get(name), after.get(name)
         may_arrive = old is None and (new.is_link or new.is_directory)
         if may_arrive or patterns_matching(name) or is_kept_rules(name) or name.startswith("film"):
