@@ -537,7 +537,7 @@ async def _settle(request: StoreFile | ComposeFile | CopyKey, lost: PeerError, c
     settled = await retry_until_reply(lambda: client.settle(request.id), unknown, lost)
     key = request.target if isinstance(request, CopyKey) else request.key
     if not settled.stored:
-        raise (_not_copied(request, lost) if isinstance(request, CopyKey) else _not_stored(key, lost)) from lost
+        raise (_not_stored(key, lost) if isinstance(request, StoreFile) else _not_derived(request, lost)) from lost
     # Retry this request too: callers would take PeerUnreachable to mean that nothing was stored.
     entry = (await retry_until_reply(lambda: client.stat(key, settled.version), unknown, lost)).entry
     return FileStored(
@@ -552,7 +552,9 @@ async def _settle(request: StoreFile | ComposeFile | CopyKey, lost: PeerError, c
     )
 
 
-def _not_copied(request: CopyKey, lost: PeerError) -> PeerUnreachable:
+def _not_derived(request: ComposeFile | CopyKey, lost: PeerError) -> PeerUnreachable:
+    if isinstance(request, ComposeFile):
+        return PeerUnreachable(THE_NODE, f"{lost.reason}; {request.key!r} was not changed; try again")
     done = "moved" if request.move else "restored" if request.source == request.target else "copied"
     return PeerUnreachable(THE_NODE, f"{lost.reason}; {request.source!r} was not {done}; try again")
 

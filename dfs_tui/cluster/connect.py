@@ -141,10 +141,10 @@ def connected(clock: Clock, address: str, operator_folder: str = "") -> Source:
     directory = expand_home(operator_folder) if operator_folder else operator_dir()
     has_connected = False
 
-    async def dial() -> Client:
+    async def dial(*, moves: bool = False) -> Client:
         nonlocal has_connected
         try:
-            client = await Client.connect_tls(directory, address, timeout_s=DIAL_S)
+            client = await Client.connect_tls(directory, address, timeout_s=DIAL_S, moves=moves)
         except PeerUnreachable:
             if not has_connected:
                 raise
@@ -152,7 +152,7 @@ def connected(clock: Clock, address: str, operator_folder: str = "") -> Source:
         has_connected = True
         return client
 
-    source = LiveSource(clock, address, dial=dial)
+    source = LiveSource(clock, address, dial=dial, dial_work=partial(dial, moves=True))
     source.selected_by = (
         "--connect",
         address,

@@ -3,14 +3,14 @@
 For the local cluster, the dashboard can start and stop processes and connects to every running node. For any other
 cluster, it connects to a single node.
 
-`KeyFeed` keeps the list of keys current through one of these connections.
+`KeyFeed` keeps the list of keys current through one of these connections. Long work has a `WorkConnection`.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import suppress
+from contextlib import AsyncExitStack, suppress
 from functools import partial
 from typing import TypeVar
 
@@ -20,10 +20,9 @@ from dfs_core.client import (
     Client,
     DfsError,
     LayoutFound,
-    PeerUnreachable,
 )
 from dfs_core.client.change_preview_text import drain_needs, drain_targets
-from dfs_core.client.connection import THE_NODE, with_reconnect
+from dfs_core.client.connection import with_reconnect
 from dfs_core.local import LocalCluster
 from dfs_core.util.format import short_id
 from dfs_tui.cluster import events
@@ -43,6 +42,7 @@ from dfs_tui.cluster.source import (
     with_names,
 )
 from dfs_tui.cluster.state import SAFE
+from dfs_tui.cluster.work_connection import WorkConnection, connect_to_any
 
 DRAIN_POLL_S = 1.0
 R = TypeVar("R")
@@ -120,16 +120,19 @@ class LiveSource(Source):
         base_port: int | None = None,
         dial: Callable[[], Awaitable[Client]] | None = None,
         start: bool = True,
+        dial_work: Callable[[], Awaitable[Client]] | None = None,
     ) -> None:
         """Prepare to watch either the local `cluster` or the cluster that `dial` connects to.
 
-        See `connect.local` for `nodes`, `base_port` and `start`.
+        See `connect.local` for `nodes`, `base_port` and `start`. `dial_work` replaces `dial` for long work, and returns
+        a client that fails over to other nodes.
         """
         self._clock = clock
         self._label = label
         self._nodes_wanted = nodes
         self._base_port = base_port
         self._dial = dial
+        self._work = WorkConnection(dial_work or dial or partial(connect_to_any, self._controls))
         self._start = start
         self._emit: Emit = lambda _: None
         self._poll_now = asyncio.Event()
@@ -151,7 +154,8 @@ class LiveSource(Source):
         self._emit = emit
         attached = self._label if self._supervisor is None else ""
         emit(events.SourceOpened(self._label, self._supervisor is not None and self._start, attached=attached))
-        async with asyncio.TaskGroup() as group:
+        async with AsyncExitStack() as stack, asyncio.TaskGroup() as group:
+            stack.push_async_callback(self._work.close)
             group.create_task(self._keys.run(), name="keys")
             group.create_task(self._keep_targets(), name="copies")
             group.create_task(self._drains.run(emit), name="drains")
@@ -252,6 +256,7 @@ class LiveSource(Source):
 
     def _nodes_changed(self) -> None:
         self._applied_index = 0
+        self._work.nodes_changed()
         self._keys.links_changed()
         self._poll_now.set()
 
@@ -280,15 +285,10 @@ class LiveSource(Source):
             raise SourceError("no node answers; start one, then try again")
         return clients[0]
 
-    def _any_client(self) -> Client:
-        """Return any connected client, so that a transfer can resume after a lost connection.
-
-        Raises PeerUnreachable if no node is connected at the moment.
-        """
-        try:
-            return self._client()
-        except SourceError as error:
-            raise PeerUnreachable(THE_NODE, str(error)) from error
+    def _controls(self) -> list[str]:
+        """Return the control sockets of the running full nodes. Those that respond and have a leader come first."""
+        links = sorted(self._links.values(), key=lambda link: (link.client is None, not link.has_leader))
+        return [link.control for link in [link for link in links if link.has_catalog] or links]
 
     async def _keep_targets(self) -> None:
         """Fetch the folders' own numbers of copies whenever the catalog has changed, until cancelled."""
@@ -337,17 +337,28 @@ class LiveSource(Source):
             await asyncio.wait([self._start_task])
         for name in list(self._links):
             self._close_link(name)
+        await self._work.close()
         if stop_nodes and self._supervisor is not None:
             await self._supervisor.stop_started()
 
     async def call(self, use: Callable[[Client], Awaitable[R]], link: str = "", *, wait_s: float | None = CALL_S) -> R:
-        client = self._client(link)  # fails immediately if no node is connected
         try:
-            if wait_s is None:
-                return await with_reconnect(lambda: use(self._any_client()))
             async with asyncio.timeout(wait_s):
-                return await use(client)
+                if link or (wait_s is not None and wait_s <= CALL_S):
+                    return await use(self._client(link))
+                return await self._run_work(use, repeat=wait_s is None)
         except DfsError as error:
             raise to_source_error(error, self._resolve_names(str(error))) from error
         except TimeoutError:
             raise NoResponse(f"the node did not answer within {wait_s:.0f} s") from None
+
+    async def _run_work(self, use: Callable[[Client], Awaitable[R]], *, repeat: bool) -> R:
+        """Call `use` with the client for long work. With `repeat`, call it again after a lost connection."""
+
+        async def once() -> R:
+            return await use(await self._work.client())
+
+        if not self._work.in_use:
+            self._client()  # new work fails immediately if no node is connected
+        with self._work.using():
+            return await (with_reconnect(once) if repeat else once())

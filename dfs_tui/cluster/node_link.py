@@ -1,7 +1,7 @@
 """The dashboard's connection to one node, which reports the node's events and reconnects until cancelled.
 
 A watched node sends a message at least every QUIET_S seconds, so the connection counts as lost after SILENCE_S without
-one. Every wait for the node has a timeout.
+one. Every wait for the node has a timeout, which does not count the time in which the dashboard itself was held up.
 """
 
 from __future__ import annotations
@@ -32,6 +32,7 @@ from dfs_core.client import (
     WorkerStatus,
 )
 from dfs_core.client.filename_key_mapping import is_folder_key
+from dfs_core.clock import awake_timeout
 from dfs_core.util.format import short_id
 from dfs_tui.cluster.events import (
     KeyRemoved,
@@ -159,7 +160,7 @@ class NodeLink:
     async def _fetch_workers(self, client: Client) -> None:
         """Fetch and emit the status of all of the node's workers. Do nothing if the node is too old to support this."""
         try:
-            async with asyncio.timeout(SILENCE_S):
+            async with awake_timeout(SILENCE_S):
                 workers = await client.workers()
         except ProtocolError:
             return
@@ -176,7 +177,7 @@ class NodeLink:
         Does nothing for vaults and older nodes, which cannot list their alerts.
         """
         with suppress(DfsError):
-            async with asyncio.timeout(SILENCE_S):
+            async with awake_timeout(SILENCE_S):
                 for message in (await client.alerts()).sent:
                     self._emit(Noted(Level.INFO, self._resolve_names(message.line), self.name, message.at_ms / 1000))
 
@@ -186,7 +187,7 @@ class NodeLink:
         missed = True  # worker changes may have been missed before the first event, or when events were dropped
         try:
             while True:
-                async with asyncio.timeout(SILENCE_S):
+                async with awake_timeout(SILENCE_S):
                     event = await anext(events, None)
                 if event is None:
                     return

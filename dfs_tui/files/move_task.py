@@ -23,7 +23,7 @@ from dfs_core.util.format import shell_word
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import NoResponse, SourceError
 from dfs_tui.files.state import describe_rows, parent_of
-from dfs_tui.files.undo import COPY_TIMEOUT_S, Group, current_entry, folder_transfers, made, removed, run_for_each
+from dfs_tui.files.undo import Group, current_entry, folder_transfers, made, removed, run_for_each
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.shell_commands import operands
 
@@ -145,7 +145,7 @@ class MoveTask:
         """Transfer each key in `targets`. `began_ms` is when their interrupted move began, or 0 for a new one."""
         self._targets |= targets
         one = partial(self._transfer_key, began_ms=began_ms)
-        await run_for_each(self._bridge, action, self._did, [*targets], one, wait_s=COPY_TIMEOUT_S)
+        await run_for_each(self._bridge, action, self._did, [*targets], one)
 
     async def _transfer_key(self, client: Client, key: str, began_ms: int) -> None:
         target, is_file = self._targets[key], not is_folder_key(key)

@@ -11,14 +11,14 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from dfs_core.client import DeletedPage, KeyDetail, KeyEntry, KeyPage
+from dfs_core.client import DeletedPage, KeyDetail, KeyEntry, KeyPage, PeerError
 from dfs_core.client.change_preview_text import change_of_copies, disk_usage_notes, no_files_note, verification_summary
 from dfs_core.client.filename_key_mapping import FOLDER_PART, folder_key, is_folder_key
 from dfs_core.client.read_scope import confirmed_reads
 from dfs_core.util.format import counted, format_size, shell_word
 from dfs_tui.cluster.events import CopiesChosen, KeyRemoved, KeysListed
 from dfs_tui.cluster.shared_value_types import Level
-from dfs_tui.cluster.source import NoResponse, SourceError, fetch_folder_copies
+from dfs_tui.cluster.source import NoResponse, Source, SourceError, fetch_folder_copies
 from dfs_tui.files.move_task import MovePlan, MoveTask
 from dfs_tui.files.state import PastListing, describe_rows
 from dfs_tui.files.undo import CONCURRENCY, current_entry, made, removed, run_for_each
@@ -247,7 +247,7 @@ class FileOperations:
             try:
                 for start in range(0, len(wanted), REMOVE_BATCH_KEYS):
                     group = wanted[start : start + REMOVE_BATCH_KEYS]
-                    done = await self.bridge.source.call(partial(_remove, keys=group))
+                    done = await _Removal(group).run(self.bridge.source)
                     changes += [{key: removed(seen[key])} for key in done if key in seen]
                     action.advance(start + len(group), len(wanted), "removed")
             except NoResponse:
@@ -274,7 +274,7 @@ class FileOperations:
         )
 
         async def one(key: str) -> None:
-            if version := await self.bridge.source.call(partial(_current, key=key)):
+            if version := await self.bridge.source.call(partial(_current, key=key), wait_s=None):
                 seen[key] = version
 
         await run_concurrently(as_async(keys), one, CONCURRENCY)
@@ -436,8 +436,30 @@ async def _current(client: Client, key: str) -> int:
     return entry.version if entry else 0
 
 
-async def _remove(client: Client, keys: Sequence[str]) -> Sequence[str]:
-    return (await client.remove(keys)).removed
+class _Removal:
+    """One request to remove `keys`, which is repeated if its connection is lost."""
+
+    def __init__(self, keys: Sequence[str]) -> None:
+        self._keys = keys
+        self.was_lost = False
+
+    async def __call__(self, client: Client) -> Sequence[str]:
+        """Return the removed keys. After a repeat these are all keys, since the lost reply may have listed any."""
+        try:
+            done = (await client.remove(self._keys)).removed
+        except PeerError:
+            self.was_lost = True
+            raise
+        return self._keys if self.was_lost else done
+
+    async def run(self, source: Source) -> Sequence[str]:
+        """Send the request through `source`. Raises NoResponse if it fails after an attempt that may have succeeded."""
+        try:
+            return await source.call(self, wait_s=None)
+        except SourceError as error:
+            if self.was_lost:
+                raise NoResponse(str(error)) from error
+            raise
 
 
 def _quoted(keys: Sequence[str]) -> str:

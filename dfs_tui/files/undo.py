@@ -12,10 +12,11 @@ from types import MappingProxyType
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from dfs_core.client import DfsError, FileVersion, KeyEntry, NotFound, Refused, VersionChanged
+from dfs_core.client.connection import is_node_unreachable
 from dfs_core.client.folders.folder_transfer import transfer_folder
 from dfs_core.client.read_scope import confirmed_reads
 from dfs_tui.cluster.shared_value_types import Level
-from dfs_tui.cluster.source import CALL_S, NoResponse, SourceError, to_source_error
+from dfs_tui.cluster.source import NoResponse, SourceError, to_source_error
 from dfs_tui.widgets import format as fmt
 
 if TYPE_CHECKING:
@@ -27,6 +28,7 @@ CONCURRENCY = 256  # concurrent requests; the log commits this many in one batch
 PROGRESS_EVERY = 100  # a bulk action reports its progress after every this many keys
 SKIPPED_NAMED = 20  # keys listed by name when an undo skips some; the rest are only counted
 COPY_TIMEOUT_S = 3600.0  # per file: in a folder with more copies, its chunks are replicated first
+_REST = "rest of the "
 Item = TypeVar("Item")
 
 
@@ -70,6 +72,11 @@ class Step(NamedTuple):
     @property
     def keys(self) -> tuple[str, ...]:
         return tuple(key for group in self.changes for key in group)
+
+    def rest(self, left: Sequence[Group]) -> Step:
+        """Return the step of which only the changes `left` remain, after the others were reverted."""
+        is_whole = len(left) == len(self.changes) or self.description.startswith(_REST)
+        return self._replace(description=self.description if is_whole else _REST + self.description, changes=left)
 
     @property
     def only_made(self) -> bool:
@@ -166,7 +173,7 @@ class Reversal:
         skipped: list[str] = []
         is_moved_back = False
         for key, change in [*group.items()]:
-            entries = await _history(client, key, change.by)
+            entries = await _history(client, key, change)
             current = 0 if entries[0].removed else entries[0].version
             if current == change.by and not change.now:
                 del group[key]  # the removal got no response, and did not take effect
@@ -212,12 +219,13 @@ async def current_entry(client: Client, key: str) -> KeyEntry | None:
     return None if newest.removed else newest
 
 
-async def _history(client: Client, key: str, down_to: int) -> list[KeyEntry]:
-    """Return the versions of `key`, newest first, going back until one is older than the version `down_to`.
+async def _history(client: Client, key: str, change: Change) -> list[KeyEntry]:
+    """Return the versions of `key`, newest first, going back at least to the one before `change`.
 
-    The result may include still older versions. Raises NotFound if the key has no history.
+    The newest two have their hashes, so that one request is usually enough. Raises NotFound if the key has no history.
     """
-    page = await client.page_history(key)
+    down_to = change.by if change.now or change.over else change.by + 1
+    page = await client.page_history(key, limit=2, hashes=True)
     entries = [*page.entries]
     while page.before and entries[-1].version >= down_to:
         page = await client.page_history(key, page.before)
@@ -245,9 +253,9 @@ def _before(key: str, entries: Sequence[KeyEntry], change: Change) -> KeyEntry |
 
 
 async def _with_hash(client: Client, entry: KeyEntry | None) -> KeyEntry | None:
-    """Fetch `entry` again with its hash and attributes. Raises NotFound if that version is no longer kept."""
-    if entry is None:
-        return None
+    """Return `entry` with its hash and attributes. Raises NotFound if that version is no longer kept."""
+    if entry is None or entry.hash:
+        return entry
     page = await client.page_history(entry.key, entry.version + 1, 1, hashes=True)
     if not page.entries or page.entries[0].version != entry.version:
         raise NotFound(f"version {entry.version} of {entry.key} is no longer kept")
@@ -388,8 +396,10 @@ class UndoStack:
         ):
             try:
                 async with folder_transfers(self.bridge, back, move=True, may_leave_files=True):
-                    await run_for_each(self.bridge, action, did, step.changes, reversal.revert, wait_s=COPY_TIMEOUT_S)
+                    await run_for_each(self.bridge, action, did, step.changes, reversal.revert)
             except SourceError as error:
+                if any(reversal.changes) and len(step.changes) > 1:
+                    action.error_prefix = f"The {step.description} was {did} only in part"
                 if isinstance(error, NoResponse):
                     action.error_prefix = (
                         f"It is not known whether the {step.description} was {did}; try again to find out"
@@ -402,7 +412,7 @@ class UndoStack:
                 if done := [group for group in reversal.changes if group]:
                     others.append(step._replace(changes=done, folders=back))
                 if left := [group for group in step.changes if group]:
-                    steps.append(step._replace(changes=left))
+                    steps.append(step.rest(left))
             if reversal.skipped and not done and not reversal.copied:
                 raise SourceError(_skipped_message(reversal.skipped))
             action.outcome = message.format(step.description)
@@ -443,13 +453,11 @@ async def run_for_each(
     did: str,
     items: Sequence[Item],
     operation: Callable[[Client, Item], Awaitable[object]],
-    *,
-    wait_s: float = CALL_S,
 ) -> None:
     """Run `operation` concurrently for all `items`, and report the progress with the word `did`, such as "moved".
 
-    All items are attempted even if some fail. Afterwards, raises NoResponse if the outcome of any is unknown, or else
-    SourceError if any has failed.
+    An operation is repeated after a lost connection. All items are attempted even if some fail, unless no node responds
+    any more. Afterwards, raises NoResponse if the outcome of any is unknown, or else SourceError if any has failed.
     """
     from dfs_core.client.folders.batch_listing_and_hashing import (  # imported here for a faster start
         as_async,
@@ -457,15 +465,19 @@ async def run_for_each(
     )
 
     failed: list[str] = []
-    done, kind = 0, SourceError
+    done, kind, is_cut_off = 0, SourceError, False
 
     async def one(item: Item) -> None:
-        nonlocal done, kind
+        nonlocal done, kind, is_cut_off
+        if is_cut_off:
+            return
         try:
-            await bridge.source.call(lambda client: operation(client, item), wait_s=wait_s)
+            await bridge.source.call(lambda client: operation(client, item), wait_s=None)
         except SourceError as error:
             failed.append(str(error))
             kind = NoResponse if isinstance(error, NoResponse) else kind
+            is_cut_off |= isinstance(error.__cause__, DfsError) and is_node_unreachable(error.__cause__)
+            return
         done += 1
         if done % PROGRESS_EVERY == 0:
             action.advance(done, len(items), did)
@@ -474,7 +486,7 @@ async def run_for_each(
     if failed:
         for why in [*dict.fromkeys(failed)][1:UNDO_MAX]:
             bridge.note(Level.ERROR, why)
-        raise kind(f"{f'{len(failed)} of {len(items)} failed: ' if len(items) > 1 else ''}{failed[0]}")
+        raise kind(f"{f'{len(items) - done:,} of {len(items):,} failed: ' if len(items) > 1 else ''}{failed[0]}")
 
 
 def _skipped_message(keys: Sequence[str]) -> str:

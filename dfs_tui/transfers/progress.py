@@ -32,6 +32,7 @@ if TYPE_CHECKING:
 # Called with the bytes transferred, the files completed, the bytes of the stored files, and the current key.
 ReportProgress = Callable[[int, int, int, str], None]
 Advice = Sequence[tuple[type[DfsError] | tuple[type[DfsError], ...], str]]
+ELECTIONS_MAX = 3  # how often an upload continues after an election has interrupted it
 _RETRY_HINT = "R retries and sends only what is missing"
 UPLOAD_ADVICE: Advice = (
     (FileUnusable, "The file was not stored; fix the cause, then press R to retry"),
@@ -113,6 +114,7 @@ class UploadTracker:
         self._report = report
         self._stored: set[str] = set()
         self._stored_bytes = 0
+        self._outcome_unknown = False  # of a file in the current attempt
         self._current = CurrentFile()
         self._moved = self._shown = 0  # bytes resent after a pause are counted again, but `_shown` never decreases
 
@@ -135,11 +137,23 @@ class UploadTracker:
 
         A file counts as stored once it is durable on enough nodes. If the task is cancelled, the other keys are left
         unchanged. An error that affects one file is recorded in `failures`; one that affects all remaining files is
-        raised.
+        raised. On a slow machine an election can outlast a commit's timeout, so the upload then continues under the new
+        leader.
         """
         from dfs_core.client.folders.file_list_upload import store_named  # imported here for a faster start
 
-        await store_named(client, self.begin(), self, compare=self.compare, turn=self.turn, roots=self._roots)
+        compare = self.compare
+        for retries_left in reversed(range(ELECTIONS_MAX + 1)):
+            self._outcome_unknown = False
+            try:
+                await store_named(client, self.begin(), self, compare=compare, turn=self.turn, roots=self._roots)
+            except (NoMajority, OutcomeUnknown):
+                if not retries_left or not (await client.status()).leader:
+                    raise
+            else:
+                if not self._outcome_unknown:
+                    return
+            compare = True  # a file whose outcome was unknown may have been stored
 
     def started(self, key: str) -> None:
         self._current.start(key)
@@ -169,6 +183,7 @@ class UploadTracker:
     def failed(self, problem: Problem) -> None:
         """Record the error of a file that could not be stored. The upload of the other files continues."""
         self._current.finish(problem.key)
+        self._outcome_unknown |= isinstance(problem.error, OutcomeUnknown)
         self.failures[problem.key] = with_advice(
             problem.error, with_names(str(problem.error), self._names), UPLOAD_ADVICE
         )

@@ -9,7 +9,7 @@ import os
 import random
 import time
 from collections import defaultdict
-from contextlib import aclosing
+from contextlib import aclosing, asynccontextmanager
 
 import pytest
 
@@ -18,16 +18,20 @@ from dfs_core.encoding.control_messages import SmallFile
 from dfs_core.limits import EVENTS_PENDING_MAX, INLINE_BYTES_MAX, SMALL_FILES_MAX
 from dfs_core.local import LocalCluster
 from dfs_tui.cluster import key_feed
+from dfs_tui.cluster.events import NodeReported
 from dfs_tui.cluster.live_source import LiveSource
 from dfs_tui.files import copy_counter, key_backlog, state
 from dfs_tui.files.folder_listing import PARENT
 from dfs_tui.repair.render import SHOWN_MAX
+from dfs_tui.transfers.progress import UploadTracker
+from dfs_tui.transfers.upload_plan import PlannedFile
 from dfs_tui.widgets import charts
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import UNICODE, text_of
 from tests.support.cli import Cli, draw_base_port
 from tests.support.fork_server import forked_clusters
 from tests.tui.app_driver import ClockOnTheWall, dashboard, screen_lines
+from tests.tui.cluster.watched import hearing
 
 FIRST, _, LAST = os.environ.get("DFS_DASHBOARD_SEEDS", "1-1").partition("-")
 LIMITS = (state.TOMBSTONES_MAX, state.LOCATIONS_MAX, key_backlog.KEYS_MIN, key_feed.PAGE_KEYS, copy_counter.BATCH_KEYS)
@@ -233,3 +237,33 @@ async def test_rows_and_totals_agree_with_the_command_line_after_every_step(seed
                     await scenario.compare(drive)
         finally:
             await scenario.cluster.down()
+
+
+@pytest.mark.slow
+async def test_transfers_survive_the_death_of_the_leader_that_they_go_through(tmp_path, monkeypatch):
+    """Takes several seconds, because it starts three nodes and waits for an election."""
+    monkeypatch.setenv("DFS_HOME", str(tmp_path))
+    monkeypatch.setenv("DFS_MDNS", "off")
+    cluster, content = LocalCluster(tmp_path / "local"), os.urandom(100_000)
+    (tmp_path / "in").write_bytes(content)
+    files = [PlannedFile(str(tmp_path / "in"), f"practice/{number}", len(content)) for number in range(4)]
+
+    @asynccontextmanager
+    async def kill_first(_):
+        if all(node.state == "running" for node in cluster.nodes()):
+            await cluster.kill("n1")
+        yield
+
+    with forked_clusters():
+        try:
+            await cluster.up(COPIES, base_port=draw_base_port())
+            source = LiveSource(ClockOnTheWall(), "local", cluster=cluster, start=False)
+            async with hearing(source.watch) as heard:
+                await heard.until(lambda: len({one.link for one in heard.of(NodeReported) if one.report.leader}) == 3)
+                assert (await source.call(lambda client: client.status(), wait_s=None)).name == "n1"
+                tracker = UploadTracker(files, (), lambda *_: None, kill_first, {})
+                await source.call(tracker.run, wait_s=None)
+                assert tracker.remaining() == []
+                assert await source.call(lambda client: client.retrieve("practice/3"), wait_s=None) == content
+        finally:
+            await cluster.down()

@@ -8,21 +8,28 @@ from functools import partial
 import msgspec
 import pytest
 
-from dfs_core.client import Client, LayoutFound, LayoutNode, NoMajority
+from dfs_core.client import Client, LayoutFound, LayoutNode, NoMajority, OutcomeUnknown
 from dfs_core.encoding.admin_messages import GetLayout
-from dfs_core.encoding.control_messages import EventsDropped, SmallFile, StoreFile, StoreFiles
+from dfs_core.encoding.control_messages import (
+    ComposeFile,
+    CopyKey,
+    EventsDropped,
+    KeysRemoved,
+    SmallFile,
+    StoreFile,
+    StoreFiles,
+)
 from dfs_core.limits import MIB
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster import events
 from dfs_tui.cluster.events import DrainsReported, NodeReported, Noted
 from dfs_tui.cluster.live_source import DRAIN_POLL_S, DrainMonitor, LiveSource
-from dfs_tui.cluster.node_link import BACKOFF_FIRST_S
 from dfs_tui.cluster.shared_value_types import DrainReport
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.transfers.upload_plan import PlannedFile
 from tests.tui.cluster.watched import hearing
 from tests.tui.values import replace
-from tests.tui.worlds import N1, N2, HandClock, report, store
+from tests.tui.worlds import N1, N2, HandClock, notes, report, store
 
 
 def source_of(clock, control):
@@ -91,14 +98,45 @@ async def test_an_upload_continues_after_a_lost_link(tmp_path, world):
     for name in "abc":
         (tmp_path / name).write_bytes(os.urandom(2 * MIB))
         files.append(PlannedFile(str(tmp_path / name), world.key(name), 2 * MIB))
-    async with watched(world) as (source, heard, clock):
+    async with watched(world) as (source, _, _):
         world.answers[StoreFiles] = world.lose_link
-        storing = asyncio.create_task(store(source, *files))
-        await heard.has(events.LinkLost)
-        await clock.advance(BACKOFF_FIRST_S)
-        assert (await storing).remaining() == []
+        assert (await store(source, *files)).remaining() == []
+        assert StoreFiles not in world.answers
         for name in "abc":
             assert await world.client.retrieve(world.key(name)) == (tmp_path / name).read_bytes()
+
+
+async def test_an_upload_continues_after_a_commit_that_an_election_has_outlasted(tmp_path, world):
+    (tmp_path / "in").write_bytes(b"x")
+
+    def refuse_once(_):
+        world.calm()
+        raise OutcomeUnknown("ab")
+
+    async with watched(world) as (source, _, _):
+        world.answers[StoreFile] = world.answers[StoreFiles] = refuse_once
+        assert (await store(source, PlannedFile(str(tmp_path / "in"), world.key("in"), 1))).remaining() == []
+        assert not world.answers
+
+
+async def test_changes_to_many_files_continue_after_a_lost_link(world):
+    names = [f"from/{number}" for number in range(5)]
+    keys = [world.key(name) for name in names]
+    for name in names:
+        await world.put(name)
+    async with watched(world) as (source, _, clock):
+        bridge = Bridge(source, clock)
+        world.changes[KeysRemoved] = world.lose_link
+        await bridge.files.remove(keys)
+        assert notes(bridge)[-1] == "Removed 5 files; z restores them"
+        world.answers[ComposeFile] = world.lose_link
+        await bridge.steps.undo()
+        assert notes(bridge)[-1] == "Undid the deletion of 5 files; Z redoes it"
+        world.answers[CopyKey] = world.lose_link
+        await bridge.files.move_or_copy({f"{key}.moved": (key, [key]) for key in keys}, moves=True)
+        assert notes(bridge)[-1].startswith("Moved 5 files")
+        assert not world.answers
+        assert not world.changes
 
 
 async def test_errors_of_the_cluster_end_an_upload_and_those_of_a_file_do_not(tmp_path, world):

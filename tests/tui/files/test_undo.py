@@ -406,3 +406,22 @@ async def test_versions_and_removals_can_be_compared(bridge, source):
     files = bridge.files
     for question in (files.compare("never", old, new), files.history("never"), files.inspect("never")):
         assert await question == "no such key: never"
+
+
+async def test_an_undo_that_fails_in_part_counts_only_the_files_that_are_back(bridge, source, monkeypatch):
+    keys = [f"many/{number}" for number in range(250)]
+    put(source, **dict.fromkeys(keys, 1))
+    await bridge.files.remove(keys)
+    progress, compose, broken = [], GeneratedClient.compose, set(keys[:120])
+    bridge.tap = lambda event: progress.append(event.text) if isinstance(event, ActivityAdvanced) else None
+
+    async def refuse_some(client, key, *what, **how):
+        return await (refused if key in broken else compose)(client, key, *what, **how)
+
+    monkeypatch.setattr(GeneratedClient, "compose", refuse_some)
+    await bridge.steps.undo()
+    assert progress == ["100 of 250 files undone"]
+    assert said(bridge) == "The deletion of 250 files was undone only in part: 120 of 250 failed: no majority"
+    broken -= set(keys[20:])
+    await bridge.steps.undo()
+    assert said(bridge).startswith("The rest of the deletion of 250 files was undone only in part: 20 of 120 failed")

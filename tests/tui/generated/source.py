@@ -244,9 +244,12 @@ class GeneratedClient:
 
     async def page_history(self, key, before=0, limit=1000, hashes=False, *, follow=False):
         self._found(key)
-        entries = [entry for entry in self._cluster.past.of(key) if not before or entry.version < before][:limit]
+        entries = [entry for entry in self._cluster.past.of(key) if not before or entry.version < before]
+        entries, more = entries[:limit], len(entries) > limit
         return with_defaults(
-            api.VersionPage, entries=[self._found(key, entry.version) for entry in entries] if hashes else entries
+            api.VersionPage,
+            entries=[self._found(key, entry.version) for entry in entries] if hashes else entries,
+            before=entries[-1].version if more else 0,
         )
 
     async def operators(self):
