@@ -197,6 +197,7 @@ async def find_on_disk(run: SyncRun, steps: list[Step]) -> list[Step]:
         if moves:
             moved.add(old_key)
             run.removed_locally.append(found)
+            run.planned_renames[key] = old_key, Path(found.path)
             run.plan_download_mode(step.pair._replace(found=found), source.base)
         same[key] = SameContent(Path(found.path), content, file_stat, moves)
     if not run.dry_run:
@@ -238,6 +239,7 @@ def _change_case(run: SyncRun, same: dict[str, SameContent]) -> None:
             new = run.path(key, replaces_link=True)
             if change_case(run.folder, old, new, is_stored, listed):
                 run.renamed[key] = old
+                run.mark_renamed(key)
                 del same[key]
 
 

@@ -486,6 +486,7 @@ class _SyncPass:
     def _report_retrieved(self, entry: KeyEntry, path: Path, length: int) -> None:
         same = self._run.local_files.same.get(entry.key)
         if same is not None and same.moves and not length:
+            self._run.mark_renamed(entry.key)
             self._run.report("rename", entry.key, path, entry.size, same.path)
         elif not is_folder_key(entry.key):
             self._run.report("retrieve", entry.key, path, entry.size)

@@ -93,6 +93,7 @@ class SyncRun:
         self.reads_local_files = True  # True except during downloads: a missing file is then not an error
         self.obsolete_keys: list[str] = []  # keys that are gone on both sides
         self.removed_locally: list[Found] = []  # local files that were deleted or renamed
+        self.planned_renames: dict[str, tuple[str, Path]] = {}  # by new key: the old key and path of a local file
         self.renamed: dict[str, Path] = {}  # the old paths of files whose names changed only in case
         self.renamed_folders: dict[str, str] = {}  # old and new key prefixes of the files that this pass has moved
         self._download_modes: dict[str, int] = {}
@@ -119,7 +120,7 @@ class SyncRun:
         run = copy.copy(self)
         run.client, run.sync_base, run._may_repeat, run.needs_repeat = client, sync_base, may_repeat, False
         run.obsolete_keys, run.tried_downloads, run._downloaded, run._synced, run._preserved = [], [], [], {}, {}
-        run.reported = set()
+        run.reported, run.planned_renames = set(), {}
         return run
 
     def restart_planner(self, failed: Callable[[Problem], None]) -> Planner:
@@ -230,6 +231,14 @@ class SyncRun:
         """Note that the file at `path` now has the stored version `entry`. `save` reads its attributes later."""
         self._downloaded.append((entry, path))
 
+    def mark_renamed(self, key: str) -> None:
+        """Record that the local file of `planned_renames[key]` has left its old name.
+
+        The old key must leave the sync base. If that key were stored again with the same content, its entry would make
+        the file look deleted by the user.
+        """
+        self.obsolete_keys.append(self.planned_renames.pop(key)[0])
+
     def save(self) -> None:
         """Write the results of this pass to the sync base, the record that the next sync starts from.
 
@@ -238,6 +247,9 @@ class SyncRun:
         files look deleted or edited by the user. Does blocking I/O.
         """
         with disk.batch():
+            for key, (_, path) in list(self.planned_renames.items()):
+                if not disk.lexists(path):  # the pass was interrupted before it could report the rename
+                    self.mark_renamed(key)
             for entry, path in self._downloaded:
                 with contextlib.suppress(OSError):
                     row, unsent = downloaded_entry(entry, path), self._unsent_modes.get(entry.key)

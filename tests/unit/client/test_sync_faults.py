@@ -7,8 +7,9 @@ from unittest.mock import patch
 
 import pytest
 
-from dfs_core.client.local_writer import substitute_name
+from dfs_core.client.local_writer import Afterwards, substitute_name
 from dfs_core.errors import FileUnusable
+from tests.support.case_insensitive import ignore_case
 
 from .conftest import fill, on_disk, write
 from .test_folder_sync import BOTH, in_store, put, synchronise
@@ -68,3 +69,43 @@ async def test_a_file_and_a_folder_with_one_name_keep_their_keys(world, folder):
         await both(world, folder)
     assert await in_store(world) == {"d": b"file", "d/a": b"d/a", "d/b": b"d/b"}
     assert on_disk(folder) == {substitute_name("d"): b"file", "d/a": b"d/a", "d/b": b"d/b"}
+
+
+@pytest.mark.parametrize(
+    ("name", "local", "between"),
+    [
+        ("a", "a", "d/a"),
+        ("\xe9", "e\u0301", "d/a"),
+        ("e\u0301", "\xe9", "d/a"),
+        ("d", substitute_name("d"), "a"),
+        ("a", "a", "A"),
+    ],
+    ids=["ASCII", "decomposed", "composed", "substitute", "case"],
+)
+async def test_a_file_that_is_renamed_and_renamed_back_stays(world, folder, monkeypatch, name, local, between):
+    for key in (name, "d/b", "other"):
+        await put(world, key, key.encode())
+    await both(world, folder)
+    if name != "d":
+        (folder / name).rename(folder / local)
+    if between == "A":
+        ignore_case(folder, monkeypatch)
+    await both(world, folder)
+    assert local in on_disk(folder)
+    before = await in_store(world)
+    for old, new in ((name, between), (between, name)):
+        await world.client.move(world.key(f"k/{old}"), world.key(f"k/{new}"))
+        await both(world, folder)
+    assert await in_store(world) == before
+    assert sorted(on_disk(folder).values()) == sorted(before.values())
+
+
+async def test_a_file_stays_that_an_interrupted_sync_has_renamed(world, folder):
+    fill(folder, "a", "other")
+    await both(world, folder)
+    await world.client.move(world.key("k/a"), world.key("k/b"))
+    with patch.object(Afterwards, "named", side_effect=RuntimeError), pytest.raises(RuntimeError):
+        await both(world, folder)
+    await world.client.move(world.key("k/b"), world.key("k/a"))
+    await both(world, folder)
+    assert on_disk(folder)["a"] == (await in_store(world))["a"] == b"a"
