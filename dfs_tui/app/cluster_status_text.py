@@ -17,7 +17,7 @@ from dfs_tui.logs.state import LEVELS
 from dfs_tui.nodes.state import GONE, UNRESPONSIVE, NodeState, is_creating_nodes, node_rows
 from dfs_tui.transfers.state import summarise
 from dfs_tui.widgets import format as fmt
-from dfs_tui.widgets.cells import Cell, Glyphs, Span, Tone, cell, text_of
+from dfs_tui.widgets.cells import Cell, Glyphs, Span, Tone, cell, text_of, wrap_cell
 
 
 def headline(view_model: ViewModel, width: int, *, frozen: bool = False) -> Cell:
@@ -100,7 +100,9 @@ def _statistics(view_model: ViewModel) -> list[Cell]:
     return cells
 
 
-NOTICE_S = 8.0  # how long the message line shows a text
+NOTICE_S = 8.0  # how long the message line shows a short text
+NOTICE_MAX_S, READ_CHARACTERS_S = 25.0, 15  # a long text stays until it can have been read
+MESSAGE_LINES_MAX = 5
 NOTICE_MIN_S = 2.0  # minimum time that a message is shown before a less severe one replaces it
 NOTICE_EACH_S = 1.0  # minimum time that a message is shown before one of the same level replaces it
 WAITING_LONG = 3  # if more messages are queued, older ones are skipped; the log has them all
@@ -115,7 +117,7 @@ class Notices:
 
     def __init__(self) -> None:
         self._shown: Noted | None = None
-        self._until = 0.0
+        self._since = self._until = 0.0
         self._waiting: deque[Noted] = deque(maxlen=WAITING_MAX)
 
     @property
@@ -140,11 +142,12 @@ class Notices:
             least = NOTICE_EACH_S if len(self._waiting) <= WAITING_LONG else 0.0
         else:
             least = 0.0 if severity_change > 0 else NOTICE_MIN_S
-        return now < self._until - NOTICE_S + least
+        return now < self._since + least
 
     def show(self, notice: Noted, now: float) -> None:
         """Show a message immediately, bypassing the queue. Used for direct responses to the user's input."""
-        self._shown, self._until = notice, now + NOTICE_S
+        self._shown, self._since = notice, now
+        self._until = now + min(max(len(notice.text) / READ_CHARACTERS_S, NOTICE_S), NOTICE_MAX_S)
 
     def at(self, now: float) -> Noted | None:
         """Return the message to show at the time `now`, or None if the last one has expired."""
@@ -270,6 +273,16 @@ def unreachable_warning(view_model: ViewModel, *, in_nodes_view: bool) -> Cell:
         f"{view_model.glyphs.attention} {len(silent)} of {len(rows)} nodes {verb} not answer: {fmt.printable(named)}."
     )
     return cell(text, "warn") if in_nodes_view else ((text, "warn"), ("  Press 2 for details.", "dim"))
+
+
+def message_lines(message: Cell, width: int, ellipsis: str) -> list[Cell]:
+    """Wrap a message that is wider than the screen. A very long one loses its middle, because advice comes last."""
+    if cell_len(text_of(message)) <= width:
+        return [message]
+    first, *others = wrap_cell(message, width - 3)
+    if len(others) >= MESSAGE_LINES_MAX:
+        others[MESSAGE_LINES_MAX - 4 : -2] = [cell(ellipsis, "dim")]
+    return [first, *((("   ", ""), *line) for line in others)]
 
 
 def notice_line(notice: Noted, glyphs: Glyphs) -> Cell:

@@ -176,7 +176,7 @@ class DfsApp(App[None]):
 
     def get_default_screen(self) -> MainScreen:
         """Create the main screen with its size classes already set, so that Textual computes its styles only once."""
-        screen = MainScreen(lambda: self.pane.main_table())  # noqa: PLW0108 - there is no pane yet
+        screen = MainScreen(lambda: self.pane.main_table(), self.draw)  # noqa: PLW0108 - there is no pane yet
         width, height = self.size
         for size, breakpoints in ((width, self.HORIZONTAL_BREAKPOINTS), (height, self.VERTICAL_BREAKPOINTS)):
             screen.add_class([name for least, name in breakpoints if size >= least][-1])
@@ -349,8 +349,9 @@ class DfsApp(App[None]):
             self.draw_soon()
             return
         self.pane.show(view_model)
+        if self.status.draw_message():
+            self.pane.show(view_model)
         self.bridge.counter.show(self.pane.shown_files())
-        self.status.draw_message()
 
     def _dim_stale(self) -> None:
         """Dim the last known data while no node responds, and show its age in the box titles."""

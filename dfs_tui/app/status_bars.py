@@ -6,7 +6,17 @@ transfers itself. On shorter screens, the message line shows their progress when
 
 from __future__ import annotations
 
-from dfs_tui.app.cluster_status_text import Notices, banner, headline, idle_text, notice_line, unreachable_warning
+from textual.containers import Container
+
+from dfs_tui.app.cluster_status_text import (
+    Notices,
+    banner,
+    headline,
+    idle_text,
+    message_lines,
+    notice_line,
+    unreachable_warning,
+)
 from dfs_tui.app.view_model import ViewModel
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.events import Noted
@@ -53,12 +63,19 @@ class Status(Controller):
         self.app.main_widget(Hints, "#hints").set_actions(offered, tag="READ-ONLY" if self.app.read_only else "")
         return True
 
-    def draw_message(self) -> None:
+    def draw_message(self) -> bool:
+        """Draw the guide and the message. Returns True if the message has changed the height of the view."""
         guide, view_model = self.app.main_widget(Lines, "#guide"), self.app.view_model()
         guide.set_class(view_model.guided, "-on")
         guide.set_lines([self.app.preferences.guide.line(view_model, self.app.view_name)] if view_model.guided else [])
         width = self.app.main_widget(Lines, "#headline").size.width
-        self.app.main_widget(Lines, "#message").set_lines([self._message(width)])
+        message = self.app.main_widget(Lines, "#message")
+        before = max(len(message.shown), 1)
+        message.set_lines(message_lines(self._message(width), width, self.glyphs.ellipsis))
+        if resized := len(message.shown) != before:
+            self.app.main_widget(Container, "#message-row").styles.height = len(message.shown)
+            self.app.main_screen.lay_out()
+        return resized
 
     def _message(self, width: int) -> Cell:
         """Return the content of the message line.
@@ -93,7 +110,7 @@ class Status(Controller):
         if self.app.preferences.guided:
             return ""
         if self.app.view_name == "keys" and self.bridge.past is not None:
-            restores = "" if self.app.read_only else "R restores the marked files and folders, or the selected one; "
+            restores = "" if self.app.read_only else "R restores the marked or selected files; "
             return f"{restores}esc shows the current files."
         action = self.app.settings.table.action_for("s", self.app.view_name)
         storing = action is not None and action.id == "store"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from typing import cast
 
 from textual._compositor import Compositor
 from textual.geometry import Region, Size
@@ -44,10 +45,10 @@ class MainScreen(Screen[None]):
 
     focused: Reactive[Widget | None] = Reactive(None, repaint=False)
 
-    def __init__(self, main_list: Callable[[], Widget]) -> None:
-        """Create the screen. `main_list` is a function that returns the main table of the current view."""
+    def __init__(self, main_list: Callable[[], Widget], draw: Callable[[], None]) -> None:
+        """Create the screen. `main_list` returns the main table of the current view, and `draw` fills the widgets."""
         super().__init__(id="_default")
-        self._main_list = main_list
+        self._main_list, self._draw = main_list, draw
         self._compositor = VisibleCompositor()
 
     def _reset_focus(self, widget: Widget, avoiding: list[Widget] | None = None) -> None:
@@ -60,7 +61,17 @@ class MainScreen(Screen[None]):
 
     def lay_out(self) -> None:
         """Lay out all widgets immediately, so that the next redraw uses the correct widths."""
+        for widget in self.walk_children(Widget):
+            if widget._layout_required:  # Textual would drop the cached positions only once the widget is idle
+                widget._clear_arrangement_cache()
+                cast("Widget", widget.parent)._clear_arrangement_cache()
         self._refresh_layout()
+
+    def on_resize(self) -> None:
+        """Fill the widgets for the new size, once Textual's handler has set the classes for that size."""
+        if self.app._dom_ready:
+            self.call_next(self.lay_out)
+            self.call_next(self._draw)
 
     def _screen_resized(self, size: Size) -> None:
         """Repaint the whole screen after a resize.

@@ -139,8 +139,10 @@ class Drive:
 
     @property
     def message(self):
-        """The message line."""
-        return screen_lines(self.app)[-2]
+        """The message line, or the joined lines of a long message."""
+        height = max(self.app.main_screen.query_one("#message-row").size.height, 1)
+        first, *others = screen_lines(self.app)[-1 - height : -1]
+        return " ".join([first, *map(str.strip, others)])
 
     def answer(self, **calls):
         """Replace methods of the generated client from now on. Each keyword is the name of a `Client` method."""

@@ -1,10 +1,12 @@
 """The dock and the message line."""
 
+from dfs_tui.app.cluster_status_text import NOTICE_MAX_S
 from dfs_tui.app.status_bars import STAYS_S
 from dfs_tui.cluster.events import TransferAdvanced, TransferEnded, TransferQueued
 from dfs_tui.cluster.shared_value_types import Direction, TransferState
 from dfs_tui.transfers.render import ROWS
 from dfs_tui.widgets.text_lines import Lines
+from tests.tui.app_driver import dashboard
 
 
 def docked(drive):
@@ -31,3 +33,16 @@ async def test_running_transfers_are_shown_below_all_other_views_until_a_moment_
     assert docked(drive)
     await drive.pass_time(STAYS_S + 1.0)
     assert not docked(drive)
+
+
+async def test_a_long_message_keeps_its_advice_at_80_columns():
+    async with dashboard(size=(80, 24), keys=3) as drive:
+        height = drive.app.pane.size.height
+        for words in (30, 300):
+            drive.app.status.show_message(f"It failed: {'why ' * words}so run 'dfs-core folder resume'")
+            assert drive.app.pane.size.height < height
+            await drive.look()
+            assert "It failed: why" in drive.message and drive.message.endswith("run 'dfs-core folder resume'")
+        drive.clock.time += NOTICE_MAX_S
+        await drive.look()
+        assert drive.app.pane.size.height == height
