@@ -112,6 +112,7 @@ class Bridge(ClusterData):
     def begin(self, line: str, again: str = "") -> str:
         """Add an entry to the Activity view and return its id. See `events.ActivityBegun` for the arguments."""
         self._serial += 1
+        self.steps.is_last_action = False
         name = f"{self._serial:06}"
         self.receive(events.ActivityBegun(name, line, again or line * line.startswith(":")))
         return name

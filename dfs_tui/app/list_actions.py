@@ -116,6 +116,7 @@ class ListActions(Controller):
         self._filtered = table
         field = self.app.main_widget(FilterLine, "#filter")
         self.app.main_widget(Container, "#message-row").add_class("-filtering")
+        self.app.draw_soon()  # the field may be lower than the message that it replaces
         field.placeholder = _KEY_EXAMPLE if table.table == "keys" else example(table.columns if table.noun else ())
         field.value = self._filter_of(table)
         self.app.main_screen.set_focus(field)  # immediately, because the next keys are meant for the field
@@ -145,6 +146,7 @@ class ListActions(Controller):
     def end_filter_line(self) -> None:
         """Hide the filter field and show the message line in its place again."""
         self.app.main_widget(Container, "#message-row").remove_class("-filtering")
+        self.app.draw_soon()
 
     def filter_by(self, text: str, table: VirtualTable | None = None) -> None:
         """Apply the filter `text` to `table`, which defaults to the main table of the current view."""
@@ -259,7 +261,7 @@ class ListActions(Controller):
         if self.app.list_name == MACHINE:
             self.app.main_screen.set_focus(self.app.keys.pane.table)
             return
-        if self.app.view_name == "keys" and (self.app.folders.leave() or self.app.folders.return_to_now()):
+        if self.app.view_name == "keys" and (self.app.folders.return_to_now() or self.app.folders.leave()):
             return
         if self.app.view_name == "logs" and (self.bridge.log.node or self.bridge.log.window_s):
             self.bridge.log.show_node("")

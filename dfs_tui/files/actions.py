@@ -51,7 +51,7 @@ class KeyActions(Controller):
     """
 
     def prepare(self) -> None:
-        self._inspected_key = ""
+        self.inspected_key = ""  # the key that the bridge's details and preview belong to
         self._inspected_at = 0.0
         self._inspected_copies = -1  # as the row showed them at that time
         self._detail_size = Size()
@@ -190,17 +190,17 @@ class KeyActions(Controller):
         version = detail.entry.version if isinstance(detail, KeyDetail) and detail.entry.key == key else 0
         has_new_version = version not in (0, self.bridge.listed.entries[key].version)
         size = self.pane.detail.size
-        unchanged = key == self._inspected_key and not has_new_version and size == self._detail_size
+        unchanged = key == self.inspected_key and not has_new_version and size == self._detail_size
         copies = self.bridge.listed.entries[key].copies
         if unchanged and copies == self._inspected_copies and self.bridge.now() - self._inspected_at < REFRESH_S:
             return
         if not unchanged:
             self.bridge.preview = self._previewed = None
-        if key != self._inspected_key or copies < self._inspected_copies:  # never show more copies than the row
+        if key != self.inspected_key or copies < self._inspected_copies:  # never show more copies than the row
             self.bridge.key_detail = None
         self._inspected_copies = copies
         self._detail_size = size
-        self._inspected_key, self._inspected_at = key, self.bridge.now()
+        self.inspected_key, self._inspected_at = key, self.bridge.now()
         then = self.bridge.listed.entries[key].version if self.bridge.past is not None else 0
         self.run(self._inspect(key, then), "inspect", "inspect", exclusive=True)
 
@@ -210,7 +210,7 @@ class KeyActions(Controller):
         if bridge is not self.bridge:  # the user has switched to another cluster, which may have the same key
             return
         self._record_location(found)
-        if key == self._inspected_key:
+        if key == self.inspected_key:
             self.bridge.key_detail = found
             self._show_detail()
         if isinstance(found, KeyDetail) and self._previewed != (
@@ -227,7 +227,7 @@ class KeyActions(Controller):
         bridge, (width, height) = self.bridge, self._detail_size
         lines = preview_height(height, expanded=self.pane.is_expanded)
         preview = await bridge.files.preview(entry, width, lines, DETAIL_TEXT_BYTES, DETAIL_BYTES_MAX)
-        if bridge is self.bridge and entry.key == self._inspected_key:
+        if bridge is self.bridge and entry.key == self.inspected_key:
             bridge.preview = preview
             if isinstance(preview, str):  # an error; retry at the next inspection, since the node may be back by then
                 self._previewed = None
@@ -449,10 +449,27 @@ class KeyActions(Controller):
             return
         if self.bridge.steps.busy_message:
             self.show_message(self.bridge.steps.busy_message, Level.WARNING)
+        elif (step := self.bridge.steps.unexpected_undo()) is not None:
+            self._ask_undo(step)
         elif self.bridge.steps.next_undo():
             self.run(self.bridge.steps.undo(), "undo")
         else:
             self.show_message("There is nothing to undo; h shows a file's history.", Level.WARNING)
+
+    def _ask_undo(self, step: Step) -> None:
+        steps = self.bridge.steps
+
+        def undo() -> None:
+            if steps.next_undo() == step.keys:
+                self.run(steps.undo(), "undo")
+            else:
+                self.show_message("Nothing was undone: another change was made in the meantime.", Level.WARNING)
+
+        age = fmt.age(self.bridge.now() - step.at)
+        text = [f"The last change that can be undone is the {step.description}, {age} ago."]
+        if not steps.is_last_action:
+            text.append("What you did after it is not undone.")
+        self.confirm("Undo an earlier change?", text, ("z", "Undo", undo))
 
     def do_redo(self) -> None:
         step = self.bridge.steps.next_redo()

@@ -53,8 +53,12 @@ class PreviewDialog(ListDialog[None]):
         self._rendered_size = (0, 0)  # the columns and lines that the current preview was rendered for
 
     def on_mount(self) -> None:
-        self.table.set_rows([], self._cells, empty=[cell("Reading …", "dim")])
+        self._clear()
         self.call_after_refresh(self._reload)
+
+    def _clear(self) -> None:
+        self.table.set_rows([], self._cells, empty=[cell("Reading …", "dim")])
+        self._more = self._cut = False
 
     def on_resize(self) -> None:
         self.call_after_refresh(self._follow_size)
@@ -117,4 +121,6 @@ class PreviewDialog(ListDialog[None]):
             key, self._read = found
             self._text_bytes, self._reset_cursor = TEXT_BYTES, True
             self.set_frame_title(self.box, key)
+            self.box.border_subtitle = None
+            self._clear()
             self._reload()

@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from dfs_tui.app.event_bridge import Bridge, RunningAction
 
 UNDO_MAX = 20
+RECENT_S = 120.0  # an older step is undone only after a confirmation
 CONCURRENCY = 256  # concurrent requests; the log commits this many in one batch
 PROGRESS_EVERY = 100  # a bulk action reports its progress after every this many keys
 SKIPPED_NAMED = 20  # keys listed by name when an undo skips some; the rest are only counted
@@ -62,12 +63,13 @@ Group = dict[str, Change]  # changes that are undone together, such as the sourc
 class Step(NamedTuple):
     """One entry of the undo or redo stack. `description` names the action in messages, as in "move of a.txt".
 
-    `folders` has the old and new name of each folder that the step moved.
+    `folders` has the old and new name of each folder that the step moved. `at` is when it ended (monotonic).
     """
 
     description: str
     changes: Sequence[Group]
     folders: Sequence[tuple[str, str]] = ()
+    at: float = 0.0
 
     @property
     def keys(self) -> tuple[str, ...]:
@@ -309,6 +311,7 @@ class UndoStack:
         self._steps: list[Step] = []
         self._undone: list[Step] = []
         self._running: list[str] = []
+        self.is_last_action = False  # whether the user has done nothing else since the last step or reversal
 
     @property
     def busy_message(self) -> str:
@@ -339,13 +342,22 @@ class UndoStack:
                     self.push(Step(description, done, folders))
 
     def push(self, step: Step) -> None:
-        self._steps.append(step)
+        self._steps.append(step._replace(at=self.bridge.now()))
+        self.is_last_action = True
         del self._steps[:-UNDO_MAX]
         self._undone.clear()
 
     def next_undo(self) -> tuple[str, ...]:
         """Return the keys that `undo` would change, or an empty tuple if there is nothing to undo."""
         return self._steps[-1].keys if self._steps else ()
+
+    def unexpected_undo(self) -> Step | None:
+        """Return the step that `undo` would revert if the user may mean something else: it is old, or another action,
+        which cannot be undone, has followed it. Otherwise return None.
+        """
+        if not self._steps or (self.is_last_action and self.bridge.now() - self._steps[-1].at <= RECENT_S):
+            return None
+        return self._steps[-1]
 
     def next_redo(self) -> Step | None:
         """Return the step that `redo` would repeat, or None if there is nothing to redo."""
@@ -409,6 +421,7 @@ class UndoStack:
                 raise
             finally:
                 reversal.renumber(steps)
+                step, self.is_last_action = step._replace(at=self.bridge.now()), True
                 if done := [group for group in reversal.changes if group]:
                     others.append(step._replace(changes=done, folders=back))
                 if left := [group for group in step.changes if group]:

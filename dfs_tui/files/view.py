@@ -163,6 +163,8 @@ class KeysPane(Pane):
         if not self.detail.display or not self.detail.size.width:
             return
         row, width = self.table.cursor_id, self.detail.size.width
+        if row != self.app.keys.inspected_key:  # the cursor has moved on, and has not come to rest yet
+            view_model = replace(view_model, key_detail=None, preview=None)
         lines = self._detail(view_model, row, *self.detail.size)
         name = fmt.printable(leaf_of(row)) + "/" * row.endswith("/") if lines else ""
         preview = view_model.preview if row in view_model.listed.entries and not self.is_expanded else None

@@ -16,6 +16,7 @@ from dfs_tui.cluster.events import KeysListed, KeysRestarted
 from dfs_tui.cluster.state import ClusterView
 from dfs_tui.files import actions as key_module
 from dfs_tui.files.actions import REFRESH_S
+from dfs_tui.files.undo import RECENT_S
 from dfs_tui.transfers import actions, open_with
 from dfs_tui.widgets import format as fmt
 from tests.tui.app_driver import Drive, dashboard
@@ -171,8 +172,12 @@ async def test_the_content_of_a_key_is_read_once_the_cursor_rests_on_it_and_agai
     monkeypatch.setattr(key_module, "DEBOUNCE_S", 0.001)
     await drive.press("j")
     await drive.sees("no answer within 30 s")
-    await drive.sees(content(drive.app.keys.pane.table.cursor_id, 0).splitlines()[0][:30])
+    await drive.sees(text := content(drive.app.keys.pane.table.cursor_id, 0).splitlines()[0][:30])
     assert "3 of 3 complete" in drive.text
+    monkeypatch.setattr(key_module, "DEBOUNCE_S", 3600.0)
+    await drive.press("j")
+    drive.app.draw()
+    assert text not in drive.text and "reading ..." in drive.text, "it is not shown under the next file's name"
 
 
 async def test_a_file_is_previewed_and_the_arrows_switch_to_adjacent_files(drive):
@@ -507,3 +512,17 @@ async def test_a_folder_is_not_deleted_until_the_listing_has_passed_it():
         await drive.look()
         await drive.press("ctrl+d")
         assert len(drive.app.screen_stack) == 2, drive.text
+
+
+@pytest.mark.parametrize("since", ["time", "action"])
+async def test_undo_asks_first_if_the_change_is_old_or_another_action_has_followed(since, drive):
+    key, bridge = min(drive.cluster.keys), drive.app.bridge
+    await bridge.files.remove([key])
+    if since == "time":
+        drive.clock.time += RECENT_S + 1
+    else:
+        bridge.end(bridge.begin("dfs-core folder pause letters"), "paused")
+    await drive.press("z")
+    assert "Undo an earlier change?" in drive.text and key not in drive.cluster.keys
+    await drive.press("z")
+    await drive.until(lambda: key in drive.cluster.keys)

@@ -48,7 +48,7 @@ async def test_deleted_files_and_folders_are_brought_back_from_the_trash_which_s
         await drive.press("d")
         await drive.sees("map.txt")
         assert drive.app.folders.current == "trips/rome/"
-        await drive.press("escape", "escape", "escape")
+        await drive.press("escape")
         await drive.sees("bill.txt")
         assert drive.app.folders.current == "trips/rome/"
         drive.app.folders.open("")
