@@ -280,7 +280,7 @@ ACTIONS: tuple[Action, ...] = (
     ),
     *_group(
         "Synced folders",
-        Action("add_folder", "A", "Add", "start syncing another folder of this machine", _FOLDERS, 10),
+        Action("add_folder", "A", "Add", "start syncing another local folder", _FOLDERS, 10),
         Action("pause_folder", "P", "Pause", "pause or resume the selected folder", _FOLDERS, 11),
         Action("run_folder", "R", "Compare", "compare and sync the whole selected folder now", _FOLDERS, 12),
         Action("remove_folder", "ctrl+d", "Remove", "stop syncing the selected folder", _FOLDERS, 13),

@@ -25,7 +25,7 @@ from dfs_tui.home.node_map import NodeMap
 from dfs_tui.logs.render import HOME_LOG_COLUMNS, home_log_cells, log_empty
 from dfs_tui.logs.timeline import TIMELINE_COLUMNS, Incident, incident_step_cells
 from dfs_tui.nodes.load_graphs import overload_summary
-from dfs_tui.nodes.state import node_rows
+from dfs_tui.nodes.state import node_rows, shared_disk_note
 from dfs_tui.repair.render import UNDER_REPLICATED_COLUMNS, UnderReplicatedKeys
 from dfs_tui.repair.view import list_under_replicated
 from dfs_tui.transfers.render import TRANSFER_COLUMNS, counts, remaining_phrases
@@ -116,7 +116,7 @@ class ClusterPane(Pane):
         self._show_transfers(view_model)
         show_traffic(self.traffic, view_model)
         if self.storage.display:
-            self.storage.set_title("Storage")
+            self.storage.set_title("Storage", "used space without overhead")
             self.storage.set_lines(storage_lines(view_model, *self.storage.size))
         if incident is not None:
             self._show_incident(view_model, incident)
@@ -154,8 +154,11 @@ class ClusterPane(Pane):
         connections = self.table.show(rows, view_model)
         # A healthy cluster names the overload in its line of health.
         full = overload_summary(rows) if live and health_tone(view_model) != "good" else ""
-        both = f" {view_model.glyphs.dot} ".join(filter(None, (full, connections * live)))
-        self.table.set_title("Cluster", marked or (both if cell_len(both) <= self.table.size.width - 4 else full))
+        parts = [*filter(None, (full, connections * live, shared_disk_note(view_model.view)))]
+        dot = f" {view_model.glyphs.dot} "
+        while len(parts) > bool(full) and cell_len(dot.join(parts)) > self.table.size.width - 4:
+            parts.pop()
+        self.table.set_title("Cluster", marked or dot.join(parts))
 
     def _show_transfers(self, view_model: ViewModel) -> None:
         summary = summarise(view_model.transfers.values(), view_model.now)

@@ -23,7 +23,7 @@ _COLUMNS = (
     Column("key", "NAME", 14, flex=1),
     Column("size", "SIZE", 9, align="right", priority=2),
     Column("copies", "COPIES", 6, priority=1),
-    Column("age", "AGE", 4, align="right", priority=3),
+    Column("age", "AGE", 6, align="right", priority=3),
 )
 _NAME_MIN = 20  # narrower names would have to drop their folder, and are not worth the column of ages
 
@@ -42,7 +42,7 @@ class NewestFiles(VirtualTable):
         if marks:
             marks.keep(keys)
         self.marked = marks or None
-        roomy = self.size.width >= _NAME_MIN + 30
+        roomy = self.size.width >= _NAME_MIN + 32
         self.set_columns(_COLUMNS if roomy else _COLUMNS[:-1])
         width, stale = self.column_width("key"), view_model.view.connection is not Connection.LIVE
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 from itertools import groupby
-from math import comb
 from operator import attrgetter
 from typing import TYPE_CHECKING
 
@@ -90,9 +89,7 @@ class NodeMap(VirtualTable):
             return {**row, "fill": fill, "links": connection_strip(nodes[name], rows, pairs, width, glyphs)}
 
         self.set_rows(list(nodes), cells, empty=nodes_empty(view_model))
-        made = [row for row in rows if row.wish is None]
-        total = comb(len(made), 2)
-        return f"{fmt.count(pairs.count_working(made))} of {fmt.plural(total, 'connection')} up" if total else ""
+        return pairs.summary(rows)
 
     def _columns_for(self, rows: Sequence[NodeRow]) -> list[Column]:
         """Return the columns of the table, with as much width for the matrix as it can use and the box can spare."""

@@ -90,6 +90,7 @@ _LIVENESS = {
 # Nodes in these states should be responding, but are not.
 UNRESPONSIVE = frozenset((NodeState.SUSPECT, NodeState.DOWN, NodeState.FAILED, NodeState.UNKNOWN))
 GONE = frozenset((NodeState.DOWN, NodeState.STOPPED, NodeState.KILLED, NodeState.FAILED, NodeState.OUT))
+_SHARED_BELOW = 0.95  # the total is measured a moment apart from the nodes' own figures
 _RESPONDING = (NodeState.UP, NodeState.DRAINING)
 _last: tuple[ClusterView | None, list[NodeRow]] = (None, [])  # cache: one redraw needs the same rows seven times
 
@@ -123,6 +124,18 @@ def _rows_of(view: ClusterView) -> list[NodeRow]:
 def count_writable(rows: Iterable[NodeRow]) -> int:
     """Return how many of these nodes can accept new copies now."""
     return sum(row.state is NodeState.UP and row.capacity_bytes > 0 for row in rows)
+
+
+def shared_disk_note(view: ClusterView) -> str:
+    """Return a note if the free space of the nodes does not add up because they share a disk, and otherwise "".
+
+    Nodes do not report their disks to clients, but the total of the cluster counts each disk once.
+    """
+    if (report := view.reference) is None:
+        return ""
+    storing = [peer for peer in report.peers if peer.role == "full" and peer.member_state == "joined"]
+    summed = sum(peer.bytes + peer.free for peer in storing if peer.capacity > 0 and peer.free >= 0)
+    return "nodes share a disk's free space" if 0 < report.room.offered_bytes < summed * _SHARED_BELOW else ""
 
 
 def row_id(view: ClusterView, node: str) -> str:

@@ -19,7 +19,7 @@ from dfs_tui.nodes.load_graphs import (
     running,
 )
 from dfs_tui.nodes.render import NODE_COLUMNS_WIDE, fit_names, node_cells, node_detail, nodes_empty, operator_lines
-from dfs_tui.nodes.state import NAME_MAX, NodeRow, node_rows
+from dfs_tui.nodes.state import NAME_MAX, NodeRow, node_rows, shared_disk_note
 from dfs_tui.widgets.cells import Cell, Row, cell
 from dfs_tui.widgets.table import VirtualTable
 from dfs_tui.widgets.text_lines import Lines
@@ -85,7 +85,7 @@ class NodesPane(Pane):
         marked = self.show_marks(self.table, view_model, rows)
         self.table.set_columns(fit_names(NODE_COLUMNS_WIDE, [*rows.values()], NAME_MAX))
         self.table.set_rows(list(rows), cells, empty=nodes_empty(view_model))
-        self.table.set_title("Nodes", marked or overload_summary([*rows.values()]))
+        self.table.set_title("Nodes", marked or overload_summary([*rows.values()]) or shared_disk_note(view_model.view))
         return rows
 
     def _share_height(self, view_model: ViewModel, rows: Sequence[NodeRow]) -> None:

@@ -17,6 +17,7 @@ from dfs_core.client import PeerStatus
 from dfs_tui.cluster.state import ClusterView
 from dfs_tui.nodes.metrics_history import BUSY_BYTES_S, Traffic
 from dfs_tui.nodes.state import GONE, NodeRow, NodeState, node_rows
+from dfs_tui.widgets import format as fmt
 
 
 class PairState(IntEnum):
@@ -82,6 +83,12 @@ class Pairs:
             max([end.rtt_ms for end in ends], default=-1.0),
             any(end.via for end in ends),
         )
+
+    def summary(self, rows: Sequence[NodeRow]) -> str:
+        """Return how many connections are up, counting each pair of nodes once, or "" if there is no pair."""
+        made = [row for row in rows if row.wish is None]
+        total = comb(len(made), 2)
+        return f"{fmt.count(self.count_working(made))} of {fmt.plural(total, 'connection')} up" if total else ""
 
     def count_working(self, rows: Sequence[NodeRow]) -> int:
         """Return how many of the connections between these nodes are known to work."""

@@ -9,7 +9,8 @@ from textual.containers import Container
 
 from dfs_tui.cluster.empty_view_placeholders import why_empty
 from dfs_tui.cluster.pane_base import Pane
-from dfs_tui.nodes.state import NAME_MAX, row_id
+from dfs_tui.nodes.state import NAME_MAX, node_rows, row_id
+from dfs_tui.peers.pairs import Pairs
 from dfs_tui.peers.render import PEER_COLUMNS, link_detail, link_graphs, peer_cells, peers_empty, reachability_lines
 from dfs_tui.peers.state import peer_links, reachability_of
 from dfs_tui.widgets import format as fmt
@@ -45,11 +46,11 @@ class PeersPane(Pane):
             name: (row_id(view_model.view, link.nodes[1]), row_id(view_model.view, link.nodes[0]))
             for name, link in links.items()
         }
-        up = sum(link.peer.liveness == "up" for link in links.values())
+        up = Pairs(view_model.view, view_model.traffic, view_model.now).summary(node_rows(view_model.view))
         marked = self.show_marks(self.table, view_model, links)
         names = [f"{link.seen_by} {view_model.glyphs.into} {link.name}" for link in links.values()]
         self.table.set_columns(widen_column(PEER_COLUMNS, "link", names, 2 * NAME_MAX))
-        self.table.set_title("Peers", marked or (f"{up} of {len(links)} connections up" if links else ""))
+        self.table.set_title("Peers", marked or (f"{up}, one row per direction" if links and up else ""))
         traffic = view_model.traffic
 
         def cells(name: str) -> Row:

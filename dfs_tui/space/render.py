@@ -58,7 +58,7 @@ def measured_text(measured: SpaceMeasured | None) -> str:
 
 
 def summary_lines(found: FreeableFound, status: NodeStatus | None, width: int, glyphs: Glyphs) -> list[Cell]:
-    """Return the totals of the cluster, and a bar that divides its used space into the groups."""
+    """Return the totals of the cluster, and a bar that shows how full it is."""
     used = sum(each.used_bytes for each in found.accounts)
     bound = "" if all(each.complete for each in found.accounts) else ">"
     parts: list[Cell] = [((bound + fmt.size(used), "strong"), (" used", ""))] if found.accounts else []
@@ -68,7 +68,20 @@ def summary_lines(found: FreeableFound, status: NodeStatus | None, width: int, g
         parts.append(((freed_text(kinds), "strong"), (" freeable", "")))
     dot = cell(f"  {glyphs.dot}  ", "dim")
     line = tuple(span for part in parts for span in (*dot, *part))[1:]
-    return [line, usage_bar(found.accounts, 0, width, glyphs)]
+    if not found.accounts:
+        return [line]
+    free_bytes = _free_bytes(found.accounts, status)
+    full = f" {used / max(used + free_bytes, 1):4.0%} full"
+    return [line, (*usage_bar(found.accounts, free_bytes, width - len(full), glyphs), (full, "dim"))]
+
+
+def _free_bytes(accounts: Sequence[SpaceAccount], status: NodeStatus | None) -> int:
+    """Return the free space of all nodes. The cluster's own total counts a shared disk once."""
+    summed = sum(max(each.free, 0) for each in accounts)
+    if status is None or not status.room.offered_bytes:
+        return summed
+    stored = sum(max(peer.bytes, 0) for peer in status.peers if peer.member_state == "joined")
+    return min(summed, max(status.room.offered_bytes - stored, 0))
 
 
 def group_cells(found: FreeableFound, group: Group, share_width: int, glyphs: Glyphs) -> Row:

@@ -9,6 +9,7 @@ from textual.app import ComposeResult
 from dfs_core.client import FreeableFound
 from dfs_tui.cluster.empty_view_placeholders import why_empty
 from dfs_tui.cluster.pane_base import Pane
+from dfs_tui.nodes.state import shared_disk_note
 from dfs_tui.space.render import (
     ACCOUNT_COLUMNS,
     GROUP_COLUMNS,
@@ -47,8 +48,8 @@ class SpacePane(Pane):
     def show(self, view_model: ViewModel) -> None:
         measured = view_model.view.space
         self.summary.set_title("Space", measured_text(measured))
-        self.table.set_title("What uses it", "all copies on all nodes")
-        self.accounts.set_title("Nodes")
+        self.table.set_title("What uses it", "all copies on all nodes; Home and Nodes leave out the overhead")
+        self.accounts.set_title("Nodes", shared_disk_note(view_model.view))
         if measured is None:
             self._show_only(why_empty(view_model, "Sizes") or [cell("Measuring ...", "dim")])
         elif isinstance(measured.found, str):
@@ -69,10 +70,10 @@ class SpacePane(Pane):
         self.detail.set_lines([])
 
     def _show(self, view_model: ViewModel, found: FreeableFound) -> None:
-        glyphs, newest, width = view_model.glyphs, view_model.view.freshest, self.app.size.width - 4
+        glyphs, report, width = view_model.glyphs, view_model.view.reference, self.app.size.width - 4
         groups = {group.name: group for group in groups_in(found)}
         accounts = {account.node: account for account in found.accounts}
-        self.summary.set_lines(summary_lines(found, newest.report if newest else None, width, glyphs))
+        self.summary.set_lines(summary_lines(found, report, width, glyphs))
         self.table.set_rows(
             list(groups), lambda row: group_cells(found, groups[row], self.table.column_width("share"), glyphs)
         )

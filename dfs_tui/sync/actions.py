@@ -158,6 +158,8 @@ class SyncedFolders(Controller):
             folder = "the folder of the same name" if name in ("", "~", ".", "..") else f"{name}/"
             return [
                 cell(f"It will be synced with {folder} in {cluster or 'the cluster'}.", "dim"),
+                cell("This installs a service for your user (systemd or launchd), which", ""),
+                cell("keeps syncing after you quit and after a restart.", ""),
                 cell("To choose another name or exclude files, use 'dfs-core folder add'.", "dim"),
             ]
 

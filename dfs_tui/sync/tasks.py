@@ -28,7 +28,11 @@ if TYPE_CHECKING:
 
 READ_S, SERVICE_S = 5.0, 60.0
 TEXT_BYTES_MAX = 1 << 20
-CHOICES = {"current": "keep the current version", "copy": "keep the other version", "both": "keep both versions"}
+CHOICES = {
+    "current": "keep the original and delete the conflict copy",
+    "copy": "replace the original with the conflict copy",
+    "both": "keep both the original and the conflict copy",
+}
 R = TypeVar("R")
 
 
@@ -178,7 +182,7 @@ async def resolve(bridge: Bridge, copy: str, kept: ConflictChoice) -> None:
     """
     from dfs_core.client.sync_service.conflicts import resolve_conflict
 
-    with bridge.track_action(f"{CHOICES[kept]} of {copy}", copy) as action:
+    with bridge.track_action(f"{CHOICES[kept]} {copy}", copy) as action:
         name = (await _run_blocking(lambda: resolve_conflict(Path(copy), kept))).name
         action.message = (
             f"The other version is kept as {name}" if kept == "both" else f"The conflict in {name} is resolved"

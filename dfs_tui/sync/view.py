@@ -65,8 +65,12 @@ class SyncedPane(Pane):
         )
         chosen = self.selected
         self.shown = {issue.id: issue for issue in issues_of(chosen)} if chosen is not None else {}
-        self.issues.set_title(fmt.printable(tilde(chosen.folder.path)) if chosen is not None else "", "")
-        empty = [cell("Nothing has happened yet." if chosen is not None else "", "dim")]
+        if self.issues.display != (chosen is not None):
+            self.issues.display = chosen is not None
+            self.lay_out()
+        if chosen is not None:
+            self.issues.set_title(fmt.printable(tilde(chosen.folder.path)))
+        empty = [cell("Nothing has happened yet.", "dim")]
         self.issues.set_rows(list(self.shown), lambda row: issue_cells(self.shown[row]), empty=empty)
 
 

@@ -29,6 +29,13 @@ def test_a_common_word_finds_its_action_first(word, label):
     assert next(action.label for action in search(ACTIONS, word) if in_view(action, "keys")) == label
 
 
+@pytest.mark.parametrize(
+    ("words", "action"), [("add server", "add"), ("add machine", "add"), ("password", "add_access")]
+)
+def test_words_for_an_action_of_another_view_find_it_first(words, action):
+    assert search(ACTIONS, words)[0].id == action
+
+
 def test_synonyms_belong_to_existing_actions():
     assert SYNONYMS.keys() <= DEFAULT_KEY_TABLE.by_id.keys()
 

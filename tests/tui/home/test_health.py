@@ -3,12 +3,16 @@
 import pytest
 
 from dfs_core.advice import START, with_advice
+from dfs_core.client import FreeableFound, SpaceAccount
 from dfs_core.encoding.control_messages import UnfinishedMove, VaultCover
+from dfs_core.encoding.space_messages import Room
 from dfs_tui.cluster import events
 from dfs_tui.cluster.shared_value_types import ProcessState
 from dfs_tui.cluster.state import reduce
 from dfs_tui.home.health import health_lines, storage_lines
-from dfs_tui.widgets.cells import text_of
+from dfs_tui.nodes.state import shared_disk_note
+from dfs_tui.space.render import summary_lines
+from dfs_tui.widgets.cells import ASCII, text_of
 from tests.tui.values import replace
 from tests.tui.worlds import IDS, healthy, local, picture_of, report
 
@@ -81,3 +85,12 @@ def test_only_numbers_of_copies_that_occur_get_a_bar():
 )
 def test_the_vault_status_is_shown_as_a_sentence(vaults, words):
     assert words in " ".join(map(text_of, storage_lines(picture_of(reporting(vaults=vaults)), 44, 6)))
+
+
+@pytest.mark.parametrize(("offered", "is_shared", "full"), [(3000, False, "10% full"), (1200, True, "25% full")])
+def test_a_shared_disk_is_named_and_counts_once_in_the_fill_level(offered, is_shared, full):
+    peers = [replace(peer, bytes=100, free=900, capacity=2000) for peer in report("n1").peers]
+    view = reporting(peers=peers, room=Room(offered_bytes=offered))
+    assert bool(shared_disk_note(view)) == is_shared
+    accounts = [SpaceAccount(peer.node, used={"current": 100}, free=900) for peer in peers]
+    assert text_of(summary_lines(FreeableFound([], [], accounts), view.reference, 76, ASCII)[1]).endswith(full)
