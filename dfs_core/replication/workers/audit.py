@@ -204,7 +204,7 @@ AWAIT_S = 10.0  # how long to wait for the inventory of a node that came up, bef
 
 STEP_CHUNKS = 4096  # references checked in one step: about 50 ms in a thread
 
-STEP_RUNS = 64  # catalog queries in one step
+STEP_RUNS = 512  # catalog queries in one step; the partitions that a repair has filled are scattered
 
 STEP_LISTS = 64  # partitions whose chunk lists are requested in one step
 
@@ -328,7 +328,9 @@ class Audit:
     def _is_filled(self, partition: int) -> bool:
         """Return whether all missing chunks of `partition` seem to have arrived, judging by the nodes' chunk counts."""
         finding = self._findings.get(partition)
-        return finding is not None and bool(finding.missing_on) and not any(left for left, _ in self._left(partition))
+        if finding is None or not finding.missing_on:
+            return False
+        return all(self._arrived(partition, node) >= lack.copies for node, lack in finding.missing_on.items())
 
     # -- checking
 
@@ -559,11 +561,12 @@ class Audit:
             stored="" in self._copies_in_use,
             folder_copies={escaped(path): copies for path, copies in self._copies_in_use.items() if path},
         )
-        for partition, finding in self._findings.items():
+        for finding in self._findings.values():
             totals.add(finding)
-            for left, left_bytes in self._left(partition):
-                totals.left += left
-                totals.left_bytes += left_bytes
+            # The progress of repair is shown beside the numbers of copies, so both come from the same check.
+            for lack in finding.missing_on.values():
+                totals.left += lack.copies
+                totals.left_bytes += lack.chunk_bytes
         return totals
 
     def why_surplus_waits(self, totals: Totals) -> str:
@@ -579,16 +582,10 @@ class Audit:
             has_folder_copies=self._notices.has_folder_copies(),
         )
 
-    def _left(self, partition: int) -> Iterator[tuple[int, int]]:
-        """Yield, for each node with missing copies in `partition`, how many copies and bytes it still lacks.
-
-        This is an estimate: chunks that the node has gained since the partition was checked are subtracted.
-        """
-        for node, lack in self._findings[partition].missing_on.items():
-            report = self._reports.of(node)
-            arrived = report.sum_of(partition).chunks - self._reported_at[partition, node] if report else 0
-            left = min(lack.copies, max(0, lack.copies - arrived))
-            yield left, lack.chunk_bytes * left // lack.copies
+    def _arrived(self, partition: int, node: NodeId) -> int:
+        """Return the number of chunks that `node` has gained in `partition` since it was found to lack some."""
+        report = self._reports.of(node)
+        return report.sum_of(partition).chunks - self._reported_at[partition, node] if report else 0
 
     def counted_nodes(self) -> tuple[NodeId, ...]:
         """Return the nodes whose copies count: the joined or draining ones that have reported their inventory."""

@@ -102,7 +102,7 @@ async def test_a_surplus_copy_that_returns_is_released_again(world):
     assert world.shelves[stray].released == [world.address(77)] * 2
 
 
-async def test_the_copies_of_a_lost_node_are_replaced_once_it_is_out(world):
+async def test_the_copies_of_a_lost_node_are_replaced_once_it_is_out(world, monkeypatch):
     await world.rest()
     *others, lost = world.nodes
     away = len(world.shelves[lost].bare.chunks)
@@ -129,6 +129,11 @@ async def test_the_copies_of_a_lost_node_are_replaced_once_it_is_out(world):
 
     for node, address in owed[::2]:
         await world.put(node, address)
+    with monkeypatch.context() as slow:  # the audit falls behind the repair
+        slow.setattr("dfs_core.replication.workers.audit.STEP_RUNS", 1)
+        world.clock.advance(1.0)
+        await world.audit.step()
+    assert world.audit.totals().left == world.audit.totals().under_chunks
     await world.rest(1)
     assert 0 < world.audit.totals().left < len(owed)
     for node, address in owed:
