@@ -10,6 +10,7 @@ from msgspec.structs import replace
 WINDOW_S = 5.0  # short enough to show a lost node, long enough to be readable
 SETTLED_S = 2.0  # seconds of data before a remaining time is shown
 STALLED_S = 3.0  # seconds without progress before a transfer counts as stalled
+BATCH_STALLED_S = 15.0  # the same for many files, whose progress is known only when a batch has been committed
 # Every file must be opened, recorded and flushed, which takes about as long as transferring this many bytes.
 FILE_COST_BYTES = 64 << 10
 _NEVER = -math.inf
@@ -27,6 +28,8 @@ class Rate(msgspec.Struct, frozen=True):
     moved_at: float = _NEVER  # when the counter last grew
     per_s: float = 0.0
     first: int = 0  # the counter at `begun_at`
+    gain: float = 0.0  # how much each unit of the last interval has added to `per_s`
+    stalls_after_s: float = STALLED_S
 
     @classmethod
     def begin(cls, now: float, total: int = 0) -> Rate:
@@ -40,10 +43,11 @@ class Rate(msgspec.Struct, frozen=True):
         if self.at == _NEVER or total < self.total:
             return Rate.begin(now, total)
         moved_at, elapsed = now if total > self.total else self.moved_at, now - self.at
-        if elapsed <= 0:
-            return replace(self, total=total, moved_at=moved_at)
-        per_s = self.per_s + self._weight(elapsed) * ((total - self.total) / elapsed - self.per_s)
-        return replace(self, at=now, total=total, moved_at=moved_at, per_s=per_s)
+        if elapsed <= 0:  # the files of a batch are reported at the same time, and all belong to the last interval
+            return replace(self, total=total, moved_at=moved_at, per_s=self.per_s + self.gain * (total - self.total))
+        weight = self._weight(elapsed)
+        per_s = self.per_s + weight * ((total - self.total) / elapsed - self.per_s)
+        return replace(self, at=now, total=total, moved_at=moved_at, per_s=per_s, gain=weight / elapsed)
 
     def _weight(self, elapsed: float) -> float:
         """Return the weight of a new interval of `elapsed` seconds in the mean."""
@@ -67,7 +71,7 @@ class Rate(msgspec.Struct, frozen=True):
     def stalled_s(self, now: float) -> float | None:
         """Return the seconds since the counter last grew, or None if that pause is too short to report as a stall."""
         still = now - self.moved_at
-        return still if still >= STALLED_S else None
+        return still if still >= self.stalls_after_s else None
 
 
 def work(size_bytes: int, files: int) -> int:
@@ -79,14 +83,18 @@ def work(size_bytes: int, files: int) -> int:
     return size_bytes + FILE_COST_BYTES * files
 
 
-def work_rate(byte_rate: Rate, file_rate: Rate) -> Rate:
-    """Return the rate of a transfer's `work`, given the rates of its bytes and of its finished files."""
+def work_rate(byte_rate: Rate, file_rate: Rate, *, many: bool = False) -> Rate:
+    """Return the rate of a transfer's `work`, given the rates of its bytes and of its finished files.
+
+    `many` says that the transfer has several files, even if none has finished yet.
+    """
     return replace(
         byte_rate,
         total=work(byte_rate.total, file_rate.total),
         first=work(byte_rate.first, file_rate.first),
         moved_at=max(byte_rate.moved_at, file_rate.moved_at),
         per_s=byte_rate.per_s + FILE_COST_BYTES * file_rate.per_s,
+        stalls_after_s=BATCH_STALLED_S if many or file_rate.total > 1 else STALLED_S,
     )
 
 

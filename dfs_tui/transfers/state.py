@@ -110,7 +110,7 @@ class Transfer(msgspec.Struct, frozen=True):
     @property
     def progress(self) -> Rate:
         """The work that is done, and its rate. The percentage and the remaining time follow from it."""
-        return work_rate(self.rate, self.file_rate) if self.files > 1 else self.rate
+        return work_rate(self.rate, self.file_rate, many=True) if self.files > 1 else self.rate
 
     @property
     def durable_bytes(self) -> int:

@@ -177,3 +177,13 @@ def test_every_transfer_is_in_one_tab_besides_all_and_tabs_can_be_cycled():
     assert sorted(found.state for tab in TAB_NAMES for found in in_tab(every, tab)) == sorted([*TransferState] * 2)
     assert {found.state for found in in_tab(every, "active")} == {TransferState.ACTIVE, TransferState.PAUSED}
     assert (next_tab("all", -1), next_tab(TAB_NAMES[-1], 1)) == (TAB_NAMES[-1], "all")
+
+
+def test_an_upload_in_batches_has_a_rate_and_does_not_stall_between_them():
+    queued = TransferQueued("own/1", Direction.STORE, "photos/", 10**6, 1000)
+    transfers = transfers_of(queued, TransferAdvanced("own/1", 0, 0, 0, ""))
+    assert one(transfers).progress.stalled_s(5.0) is None
+    batch = [TransferAdvanced("own/1", 1000 * files, files, 1000 * files, "") for files in range(61)]
+    transfers = transfers_of(*batch, before=transfers, now=6.0)
+    assert summarise(transfers.values(), 11.0).store_rate == pytest.approx(10_000)
+    assert one(transfers).progress.stalled_s(26.0) == 20.0
