@@ -10,14 +10,16 @@ from rich.cells import cell_len
 
 from dfs_tui.app.view_model import ViewModel
 from dfs_tui.cluster.events import Noted
-from dfs_tui.cluster.shared_value_types import Level
-from dfs_tui.cluster.state import Connection
+from dfs_tui.cluster.shared_value_types import Direction, Level, TransferState
+from dfs_tui.cluster.state import ClusterView, Connection
 from dfs_tui.home.health import HEALTH_TONES
 from dfs_tui.logs.state import LEVELS
 from dfs_tui.nodes.state import GONE, UNRESPONSIVE, NodeState, is_creating_nodes, node_rows
 from dfs_tui.transfers.state import summarise
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Glyphs, Span, Tone, cell, text_of, wrap_cell
+
+HEALTH_LAG_S = 10.0  # how long the leader may take to notice a lost node and report it
 
 
 def headline(view_model: ViewModel, width: int, *, frozen: bool = False) -> Cell:
@@ -72,8 +74,20 @@ def _state(view_model: ViewModel) -> list[Cell]:
             tone = HEALTH_TONES.get(health, "warn")
             if tone != "good" and view_model.starting:
                 return [((f"{glyphs.starting} STARTING", "accent"),)]
+            if tone == "good" and _health_is_outdated(view):
+                return [((f"{glyphs.attention} CHECKING", "warn"),)]
             sign = glyphs.up if tone == "good" else glyphs.attention
             return [((f"{sign} {health or 'UNKNOWN'}", tone),)]
+
+
+def _health_is_outdated(view: ClusterView) -> bool:
+    """Return whether a node has stopped responding so recently that the leader's verdict may still count on it."""
+    absent = {row.node for row in node_rows(view) if row.state in GONE | UNRESPONSIVE}
+    return view.reference is not None and any(
+        peer.liveness in ("self", "up") or 0 <= peer.seen_s < HEALTH_LAG_S
+        for peer in view.reference.peers
+        if peer.node in absent and peer.member_state != "out"
+    )
 
 
 def _statistics(view_model: ViewModel) -> list[Cell]:
@@ -155,15 +169,15 @@ class Notices:
 
 
 GUIDE_STEPS = (
-    "Press s and enter twice to store pictures, or drop your own.",
-    "Press K, then k, to kill the selected node during the upload.",
-    "Press a, then enter, to add a replacement for the dead node.",
+    "Press s and enter twice to store pictures, or drop yours.",
+    "Press K, then k, to kill a node during the upload.",
+    "Press a, then enter, to replace the dead node.",
     "Watch the repair",
     "Press S: the dead node comes back with its copies.",
-    "Nothing was lost. Next: 4 lists your files, ? all shortcuts.",
+    "Nothing was lost. 4 lists your files, ? all shortcuts.",
 )
 _NODE_STEPS = range(2, 6)  # steps whose shortcuts work only in the Home and Nodes views
-_REPAIR_STEP = 4
+_KILL_STEP, _REPAIR_STEP = 2, 4
 
 
 class Guide(msgspec.Struct, frozen=True):
@@ -204,11 +218,36 @@ class Guide(msgspec.Struct, frozen=True):
             text = "One moment: nodes are starting."
         elif self.step in _NODE_STEPS and view not in ("cluster", "nodes"):
             text = "Press 1 to see the nodes."
+        elif self.step == _KILL_STEP and _last_upload(view_model) is not TransferState.ACTIVE:
+            text = "Press K, then k, to kill the selected node."
+        elif self.step == len(GUIDE_STEPS):
+            text = _why_not_done(view_model) or text
         elif self.step == _REPAIR_STEP and view_model.view.freshest is not None:
             report = view_model.view.freshest.report
             lacking = fmt.plural(report.under_chunks, "chunk lacks", "chunks lack")
-            text += f": {lacking} a copy, {fmt.count(report.absent_chunks + report.lost_chunks)} are unreadable."
+            text += f": {lacking} a copy, {fmt.count(report.absent_chunks + report.lost_chunks)} unreadable."
         return ((f" First minute {self.step}/{len(GUIDE_STEPS)} ", "accent"), (f" {text}", "strong"))
+
+
+def _last_upload(view_model: ViewModel) -> TransferState | None:
+    """Return the state of this dashboard's latest upload, or None if there was none. A waiting one counts as active."""
+    uploads = [each for each in view_model.transfers.values() if each.own and each.direction is Direction.STORE]
+    last = max(uploads, key=lambda each: each.id, default=None)
+    return None if last is None else last.state if last.ended else TransferState.ACTIVE
+
+
+def _why_not_done(view_model: ViewModel) -> str:
+    """Return the guide's last line if it cannot say that nothing was lost, or else ""."""
+    report, upload = view_model.view.reference, _last_upload(view_model)
+    if report is not None and (report.absent_chunks or report.lost_chunks):
+        return "Some data cannot be read now. 7 shows which files."
+    if upload in (TransferState.FAILED, TransferState.CANCELLED):
+        return "The upload is incomplete. Press 5, then R, to retry it."
+    if upload is TransferState.ACTIVE:
+        return "The upload is not finished yet. 5 shows its progress."
+    if report is None or not report.keys:
+        return "No files are stored. s stores some, ? lists shortcuts."
+    return ""
 
 
 # For each log level: the name of the glyph, the glyph's tone and the text's tone.

@@ -61,6 +61,7 @@ class IncidentTotals:
     blind: bool = False  # whether there was a period in which no node reported
     slowest: str = ""  # the last node that still had copies to fetch
     recovered: int = 0
+    repair_seen: bool = False  # whether a report has listed copies to make
     _away: dict[str, _CountsWhileOffline] = field(default_factory=dict)  # by node id
     _back: _CountsWhileOffline | None = None
     _back_name: str = ""
@@ -77,6 +78,7 @@ class IncidentTotals:
         # Nodes count the copies left to make only periodically, so use the size of the missing ones as a lower bound.
         self.worst_bytes = max(self.worst_bytes, report.repair.left_bytes, report.under_bytes)
         self.unreadable = max(self.unreadable, report.absent_chunks + report.lost_chunks)
+        self.repair_seen |= bool(report.repair.left)
         chunks = sum(report.copies_found)
         for node in away:
             self._away[node] = _CountsWhileOffline(report.under_chunks, chunks, dict(held))
@@ -129,6 +131,9 @@ class IncidentTotals:
         readable = "no unreadable data was seen" if self.blind else "all data stayed readable"
         if self.unreadable:
             readable = f"{fmt.plural(self.unreadable, 'chunk')} unreadable at worst"
+        if not self.repair_seen and not self._away:  # the copies were only out of reach, and their nodes are back
+            short = f"{fmt.plural(self.worst_under, 'chunk')} had copies out of reach"
+            return f"healthy again after {fmt.duration(took_s)}: {readable}; {short}"
         parts = [f"{fmt.plural(self.worst_under, 'chunk')} affected"]
         parts += [fmt.size(self.worst_bytes)] if self.worst_bytes else []
         parts += [f"{fmt.count(self.recovered)} came back"] if self.recovered else []

@@ -9,20 +9,21 @@ from dfs_tui.app.cluster_status_text import (
     NOTICE_MIN_S,
     NOTICE_S,
     WAITING_LONG,
+    Guide,
     Notices,
     headline,
     idle_text,
 )
 from dfs_tui.cluster import events
 from dfs_tui.cluster.events import Noted
-from dfs_tui.cluster.shared_value_types import Level, LocalNode, ProcessState
+from dfs_tui.cluster.shared_value_types import Direction, Level, LocalNode, ProcessState, TransferState
 from dfs_tui.cluster.state import ClusterView, Connection, reduce
 from dfs_tui.files.render import keys_empty
 from dfs_tui.nodes.render import nodes_empty
 from dfs_tui.widgets import filter as filters
 from dfs_tui.widgets.cells import text_of
 from tests.tui.values import entry_of, replace
-from tests.tui.worlds import IDS, WALL_S, healthy, index_of, local, picture_of, report, view_of
+from tests.tui.worlds import IDS, WALL_S, healthy, index_of, local, picture_of, report, transfers_of, view_of
 
 
 def entry(key, copies):
@@ -137,4 +138,34 @@ def test_starting_and_stopped_nodes_do_not_count_as_silent():
 
 
 def test_the_guide_steps_fit_a_narrow_screen():
-    assert all(len(f" First minute 1/6  {step}") <= 80 for step in GUIDE_STEPS)
+    assert all(len(f" First minute 1/6  {step}") <= 78 for step in GUIDE_STEPS)
+
+
+@pytest.mark.parametrize(
+    ("step", "ended", "files", "text"),
+    [
+        (2, None, 0, "during the upload"),
+        (2, TransferState.DONE, 40, "kill the selected node."),
+        (6, TransferState.DONE, 40, "Nothing was lost"),
+        (6, TransferState.DONE, 0, "No files are stored"),
+        (6, TransferState.FAILED, 12, "The upload is incomplete"),
+        (6, None, 12, "not finished yet"),
+    ],
+)
+def test_the_guide_describes_the_upload_as_it_is(step, ended, files, text):
+    upload = [events.TransferQueued("own/1", Direction.STORE, "practice/", 1000, 40)]
+    upload += [events.TransferEnded("own/1", ended)] if ended else []
+    view = reduce(healthy(), events.NodeReported("n1", report("n1", files=files)), 0.0)
+    line = text_of(Guide(step).line(picture_of(view, transfers=transfers_of(*upload)), "cluster"))
+    assert text in line
+    assert len(line) <= 78
+
+
+def test_the_headline_is_not_healthy_until_the_leader_has_accounted_for_a_dead_node():
+    listed = (local("n1"), local("n2"), local("n3", ProcessState.KILLED))
+    view = reduce(healthy(), events.LocalNodesListed(listed), 0.0)
+    assert "CHECKING  nodes 2/3" in text_of(headline(picture_of(view), 80))
+    later = report("n1", n3="down")
+    later = replace(later, peers=[*later.peers[:2], replace(later.peers[2], member_state="out")])
+    view = reduce(view, events.NodeReported("n1", later), 0.0)
+    assert "HEALTHY  nodes 2/3" in text_of(headline(picture_of(view), 80))

@@ -220,3 +220,11 @@ def test_the_exit_of_a_removed_node_is_no_incident(is_listed):
     view = told(2.0, view, *(replace(each, peers=[one for one in each.peers if one.node != N3]) for each in reports))
     timeline.observe(view, 2.0, 2.0)
     assert said(timeline) == []
+
+
+def test_a_stall_in_which_nothing_was_copied_is_not_called_a_repair():
+    totals = IncidentTotals()
+    totals.observe(replace(report("n1"), under_chunks=2912, under_bytes=395 << 20), {}, (), 1.0)
+    assert totals.summary(4.0) == (
+        "healthy again after 4.0 s: all data stayed readable; 2,912 chunks had copies out of reach"
+    )
