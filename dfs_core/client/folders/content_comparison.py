@@ -27,10 +27,12 @@ from dfs_core.client.folders.batch_listing_and_hashing import (
     stored_hash,
 )
 from dfs_core.client.folders.change_detection import ContentMatch, compare
+from dfs_core.client.folders.comparison_policy import Direction, FolderPolicy, ReadPolicy
 from dfs_core.client.folders.merge_join import Pair
 from dfs_core.client.folders.state_db import StatCache, SyncBaseEntry
 from dfs_core.client.tree import Found, Problem
 from dfs_core.encoding.control_messages import KeyEntry
+from dfs_core.errors import DfsError
 from dfs_core.limits import INLINE_BYTES_MAX, LIST_PAGE_MAX, METADATA_OPS_IN_FLIGHT
 
 _HASH_LISTING_MIN = 100
@@ -103,8 +105,13 @@ def _needs_stored_hash(pair: Pair, base: SyncBaseEntry | None) -> bool:
     return stat.S_ISLNK(entry.mode) or (base is not None and base.size == entry.size)
 
 
-async def with_hashes(client: Client, prefix: str, entries: Sequence[KeyEntry]) -> list[KeyEntry]:
-    """Return these versions below `prefix` with their hashes. A hash that cannot be fetched stays empty."""
+async def with_hashes(
+    client: Client, prefix: str, entries: Sequence[KeyEntry], errors: dict[str, DfsError] | None = None
+) -> list[KeyEntry]:
+    """Return these versions below `prefix` with their hashes.
+
+    A hash that cannot be fetched stays empty, and the reason is added to `errors` under its key.
+    """
     wanted = {(entry.key, entry.version): entry for entry in entries if not entry.hash}
     hashes: dict[tuple[str, int], str] = {}
     # The main listing omits hashes because that is faster. A second listing pays only for many keys.
@@ -115,8 +122,11 @@ async def with_hashes(client: Client, prefix: str, entries: Sequence[KeyEntry]) 
         after = page.after
 
     async def fetch(entry: KeyEntry) -> None:
-        with contextlib.suppress(*PER_FILE_ERRORS):
+        try:
             hashes[entry.key, entry.version] = await stored_hash(client, entry)
+        except PER_FILE_ERRORS as error:
+            if errors is not None:
+                errors[entry.key] = error
 
     missing = [entry for name, entry in wanted.items() if not hashes.get(name)]
     await run_concurrently(as_async(missing), fetch, METADATA_OPS_IN_FLIGHT)
@@ -143,11 +153,17 @@ class ContentComparer:
     """Gets the hashes that the three-way comparison of many files needs."""
 
     def __init__(
-        self, client: Client, prefix: str, stat_cache: StatCache, failed: Callable[[Problem], None], *, reads_all: bool
+        self,
+        client: Client,
+        prefix: str,
+        stat_cache: StatCache,
+        failed: Callable[[Problem], None],
+        policy: FolderPolicy,
     ) -> None:
-        """`failed` is called for each file that cannot be compared. `reads_all` is true for `ReadPolicy.ALL`."""
+        """`failed` is called for each file that cannot be compared."""
         self._client, self._prefix, self._stat_cache = client, prefix, stat_cache
-        self._failed, self._reads_all = failed, reads_all
+        self._failed, self._reads_all = failed, policy.reads is ReadPolicy.ALL
+        self._is_two_way = policy.direction is Direction.BOTH
 
     async def compare(self, files: Sequence[Compared]) -> list[tuple[Pair, SyncBaseEntry | None, Contents]]:
         """Return each file with the result of its comparison. Files that cannot be compared are left out.
@@ -155,7 +171,8 @@ class ContentComparer:
         The returned pairs have the stored hashes that became known, and the base entries of earlier releases are
         completed as far as the cluster still has their versions.
         """
-        files = await self._with_stored_hashes(files)
+        errors: dict[str, DfsError] = {}
+        files = await self._with_stored_hashes(files, errors)
         unread = [(pair, base) for pair, base in files if _must_read(pair, base, reads_all=self._reads_all)]
         hashes = {} if self._reads_all else await asyncio.to_thread(self._from_stat_cache, unread)
         to_read = [
@@ -163,23 +180,28 @@ class ContentComparer:
         ]
         hashes |= await hash_files(to_read, self._failed)
         left_out = {found.key for found in to_read if found.path not in hashes}
-        for (key, found, entry), _ in unread:
-            if found is not None and entry is not None and not entry.hash and entry.size == found.facts.st_size:
-                left_out.add(key)
-                await self._report_missing_hash(found, entry)
+        for pair, base in files:
+            if self._lacks_stored_hash(pair, base):
+                left_out.add(pair.key)
+                if pair.key in errors:
+                    self._failed(Problem(pair.found.path if pair.found else pair.key, errors[pair.key], pair.key))
         return [
             (pair, base, compare_contents(pair, base, hashes.get(pair.found.path, "") if pair.found else ""))
             for pair, base in files
             if pair.key not in left_out
         ]
 
-    async def _report_missing_hash(self, found: Found, entry: KeyEntry) -> None:
-        try:
-            await stored_hash(self._client, entry)
-        except PER_FILE_ERRORS as error:
-            self._failed(Problem(found.path, error, entry.key))
+    def _lacks_stored_hash(self, pair: Pair, base: SyncBaseEntry | None) -> bool:
+        """Return whether the action for a file depends on the hash of the stored version, which is not known."""
+        _, found, entry = pair
+        if entry is None or entry.hash:
+            return False
+        if self._is_two_way and base is not None and base.hash and base.size == entry.size:
+            return True  # perhaps only the attributes have changed in the cluster
+        is_same_size = found is not None and found.facts.st_size == entry.size
+        return is_same_size and _must_read(pair, base, reads_all=self._reads_all)
 
-    async def _with_stored_hashes(self, files: Sequence[Compared]) -> list[Compared]:
+    async def _with_stored_hashes(self, files: Sequence[Compared], errors: dict[str, DfsError]) -> list[Compared]:
         known: dict[tuple[str, int], KeyEntry] = {}
         wanted: list[KeyEntry] = []
         for pair, base in files:
@@ -189,7 +211,8 @@ class ContentComparer:
                 known[pair.key, entry.version] = msgspec.structs.replace(entry, hash=base.hash)
             elif _needs_stored_hash(pair, base) or _must_read(pair, base, reads_all=self._reads_all):
                 wanted.append(entry)
-        known |= {(one.key, one.version): one for one in await with_hashes(self._client, self._prefix, wanted)}
+        fetched = await with_hashes(self._client, self._prefix, wanted, errors)
+        known |= {(one.key, one.version): one for one in fetched}
 
         async def fetch(name: tuple[str, int]) -> None:
             with contextlib.suppress(*PER_FILE_ERRORS):  # the version has expired

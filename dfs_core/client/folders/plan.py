@@ -188,8 +188,7 @@ class Planner:
         """`failed` is called for each file that cannot be compared."""
         self._client, self._root, self._policy = client, root, options.policy
         self._sync_base = sync_base
-        reads_all = options.policy.reads is ReadPolicy.ALL
-        self._comparer = ContentComparer(client, f"{root.key}/", stat_cache, failed, reads_all=reads_all)
+        self._comparer = ContentComparer(client, f"{root.key}/", stat_cache, failed, options.policy)
         self.directory_modes = DirectoryModes(client, sync_base, options.policy.direction)
         self.without_modes: frozenset[int] = frozenset()  # the devices that store no permissions
         self._how = Walked(options.policy.links is SymlinkPolicy.KEEP, folders=True, excluded=options.excluded)

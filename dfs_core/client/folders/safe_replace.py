@@ -31,7 +31,7 @@ from dfs_core.client.folders.batch_listing_and_hashing import (
     run_concurrently,
     stored_hash,
 )
-from dfs_core.client.folders.change_detection import attributes_match
+from dfs_core.client.folders.change_detection import KnownFile, attributes_match
 from dfs_core.client.folders.comparison_policy import SymlinkPolicy
 from dfs_core.client.folders.content_comparison import recorded_hash
 from dfs_core.client.folders.leftover_files import move_leftover_aside
@@ -74,6 +74,10 @@ async def prepare_overwrites(run: SyncRun, steps: list[Step]) -> list[Step]:
                     run.plan_download_mode(step.pair, step.base)
                     await _touch(run, pair, found, entry)
                     return
+            is_stored_unchanged = run.is_two_way and step.base is not None and step.base.has_content_of(entry)
+            if is_stored_unchanged and await asyncio.to_thread(_has_changed, step.pair):
+                run.needs_repeat = True  # an edit since the comparison conflicts with nothing, and must be uploaded
+                return
             # In a conflict, the local file may be a version newer than the sync base: it was downloaded, but the record
             # of that was lost.
             after = None if step.action is SyncAction.RETRIEVE or step.base is None else step.base.version
@@ -234,6 +238,13 @@ def restat(pair: Pair) -> tuple[Pair, os.stat_result]:
     file_stat = disk.lstat(path)
     followed = stat.S_ISLNK(file_stat.st_mode) and not stat.S_ISLNK(found.facts.st_mode)
     return pair._replace(found=found._replace(facts=stat_followed(path) if followed else file_stat)), file_stat
+
+
+def _has_changed(pair: Pair) -> bool:
+    """Return whether the local file has changed since the comparison. Does blocking I/O."""
+    before, now = pair.found, restat(pair)[0].found
+    assert before is not None and now is not None
+    return not KnownFile.of(pair.key, 0, before.facts).certainly_unchanged(KnownFile.of(pair.key, 0, now.facts))
 
 
 async def is_unchanged(pair: Pair, base: SyncBaseEntry | None, content: str = "") -> bool:

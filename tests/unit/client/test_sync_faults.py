@@ -1,6 +1,7 @@
 """Cases that the model test (tests/sync_model) has found, each in its smallest form."""
 
 import contextlib
+import os
 import sqlite3
 from functools import partial
 from unittest.mock import patch
@@ -8,7 +9,9 @@ from unittest.mock import patch
 import pytest
 
 from dfs_core.client.local_writer import Afterwards, substitute_name
-from dfs_core.errors import FileUnusable
+from dfs_core.encoding.control_messages import RetrieveFile
+from dfs_core.encoding.sync_checkpoint_messages import GetSyncCheckpoint
+from dfs_core.errors import FileUnusable, IntegrityError
 from tests.support.case_insensitive import ignore_case
 
 from .conftest import fill, on_disk, write
@@ -109,3 +112,31 @@ async def test_a_file_stays_that_an_interrupted_sync_has_renamed(world, folder):
     await world.client.move(world.key("k/b"), world.key("k/a"))
     await both(world, folder)
     assert on_disk(folder)["a"] == (await in_store(world))["a"] == b"a"
+
+
+async def touched_elsewhere(world, folder, other):  # noqa: F811
+    fill(folder, "a", "other", "more")
+    await both(world, folder, other)
+    os.utime(other / "a", ns=(2 * 10**18, 2 * 10**18))
+    await both(world, other)
+
+
+async def test_an_edit_during_the_sync_does_not_conflict_with_a_touch(world, folder, other):  # noqa: F811
+    async def edit():
+        write(folder / "a", "edited")
+
+    await touched_elsewhere(world, folder, other)
+    world.meanwhile[GetSyncCheckpoint] = edit  # this request follows the comparison
+    assert await both(world, folder) == ["store a"]
+    assert (await in_store(world))["a"] == b"edited"
+
+
+@pytest.mark.parametrize("act", ["store", "remove"])
+async def test_a_hash_that_cannot_be_fetched_is_no_change_of_content(world, folder, other, act):  # noqa: F811
+    await touched_elsewhere(world, folder, other)
+    write(folder / "a", "edited") if act == "store" else (folder / "a").unlink()
+    world.refuse(RetrieveFile, IntegrityError("damaged"))
+    watcher = await synchronise(world, folder, BOTH, delete=True)
+    assert (watcher.acts, len(watcher.problems)) == ([], 1)
+    world.calm()
+    assert await both(world, folder) == [f"{act} a"]
