@@ -652,6 +652,14 @@ def is_portable_name(name: str) -> bool:
     return name.isascii() and len(name) <= _PORTABLE_NAME_BYTES and not _UNPORTABLE.search(name)
 
 
+def _is_unusual(name: str) -> bool:
+    return _UNPORTABLE.search(name) is not None or len(os.fsencode(name)) > _PORTABLE_NAME_BYTES
+
+
+def _has_substitute(path: Path) -> bool:
+    return disk.lexists(path.with_name(substitute_name(path.name)))
+
+
 class SupportedNames:
     """Maps file names to names that the local file system supports. All methods do blocking I/O.
 
@@ -672,9 +680,14 @@ class SupportedNames:
         if disk.lexists(path):
             possible = self.is_exact_name(path)
         else:
-            odd = _UNPORTABLE.search(path.name) or len(os.fsencode(path.name)) > _PORTABLE_NAME_BYTES
-            possible = not odd or self._can_create(path)
+            possible = not _is_unusual(path.name) or (not _has_substitute(path) and self._can_create(path))
         return path if possible else path.with_name(substitute_name(path.name))
+
+    def is_free(self, path: Path, *, probes: bool) -> bool:
+        """Return whether a file can be created at `path`. Without `probes`, an unusual name counts as rejected."""
+        if _is_unusual(path.name):
+            return probes and not disk.lexists(path) and self._can_create(path)
+        return not disk.lexists(path)
 
     def is_exact_name(self, path: Path) -> bool:
         """Return whether `path` is spelled as on disk. False if only a case-insensitive lookup finds the file."""
@@ -691,12 +704,7 @@ class SupportedNames:
         return to_nfc(path.name) in names
 
     def _can_create(self, path: Path) -> bool:
-        """Return whether the file system supports the unusual name of `path`, by briefly creating such a file.
-
-        Returns False without trying if the file already exists under its substitute name (`substitute_name`).
-        """
-        if disk.lexists(path.with_name(substitute_name(path.name))):
-            return False
+        """Return whether the file system supports the unusual name of `path`, by briefly creating such a file."""
         try:
             os.close(disk.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600))
         except OSError as error:

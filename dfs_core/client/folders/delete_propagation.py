@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import itertools
 import os
 import secrets
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from dfs_core.client import confined_disk as disk
@@ -18,6 +19,7 @@ from dfs_core.client.atomic_file_swap import seems_unchanged
 from dfs_core.client.client import Client
 from dfs_core.client.filename_key_mapping import file_name, folder_key, is_folder_key, key_part
 from dfs_core.client.folders.batch_listing_and_hashing import PER_FILE_ERRORS, as_async, run_concurrently
+from dfs_core.client.folders.directory_modes import needs_step
 from dfs_core.client.folders.plan import Step, SyncAction
 from dfs_core.client.folders.safe_replace import conflict_name, is_dispensable, is_unchanged, restat
 from dfs_core.client.folders.state_db import SyncBaseEntry
@@ -106,6 +108,21 @@ async def delete_files(run: SyncRun, steps: list[Step]) -> list[Step]:
     return [*steps, *changed]
 
 
+async def has_surviving_folders(run: SyncRun, steps: Sequence[Step]) -> bool:
+    """Return whether a directory that these steps were to delete still exists, and needs its folder entry back.
+
+    That happens if one machine writes into a directory while another one removes it. No event follows, so the caller
+    must compare again.
+    """
+    deleted = [step.pair for step in steps if step.action is SyncAction.DELETE and step.is_folder]
+    if not deleted or not run.is_two_way or run.dry_run:
+        return False
+    adopted = run.planner.directory_modes.adopted
+    return await asyncio.to_thread(
+        any, (found and disk.is_dir(found.path) and needs_step(found, adopted.get(key)) for key, found, _ in deleted)
+    )
+
+
 async def remove_empty(run: SyncRun) -> None:
     """Remove the local directories that deletions and renames have left empty.
 
@@ -139,9 +156,8 @@ def _has_no_entry(run: SyncRun, folder: str) -> bool:
 
 
 async def remove_keys(run: SyncRun, steps: Sequence[Step]) -> None:
-    entries = [step.pair.entry for step in steps if step.pair.entry is not None]
-    for start in range(0, len(entries), _REMOVE_BATCH_SIZE):
-        part, problems = await asyncio.to_thread(still_gone, run, entries[start : start + _REMOVE_BATCH_SIZE])
+    for batch in _removal_batches([step.pair.entry for step in steps if step.pair.entry is not None]):
+        part, problems = await asyncio.to_thread(still_gone, run, batch)
         for problem in problems:
             run.failed(problem)
         if part and not run.dry_run:
@@ -153,6 +169,20 @@ async def remove_keys(run: SyncRun, steps: Sequence[Step]) -> None:
             run.obsolete_keys.append(entry.key)
             if not is_folder_key(entry.key):
                 run.report("remove", entry.key, "", entry.size)
+
+
+def _removal_batches(entries: Sequence[KeyEntry]) -> Iterator[list[KeyEntry]]:
+    """Yield `entries` in batches, with each folder entry in a later batch than everything in its directory.
+
+    Otherwise another machine could find the directory without its entry but still in use, and store the entry again.
+    """
+
+    def stage(entry: KeyEntry) -> tuple[bool, int]:
+        return (True, -entry.key.count("/")) if is_folder_key(entry.key) else (False, 0)
+
+    for _, group in itertools.groupby(sorted(entries, key=stage), stage):
+        while batch := list(itertools.islice(group, _REMOVE_BATCH_SIZE)):
+            yield batch
 
 
 def still_gone(run: SyncRun, entries: Sequence[KeyEntry]) -> tuple[list[KeyEntry], list[Problem]]:

@@ -111,7 +111,7 @@ class LeftoverFiles:
         if not shrunk and run.planner.compared_keys == [run.root.key]:  # the other files did not follow
             self._renamed.clear()
         for old in sorted(self._renamed.keys() & shrunk, key=len, reverse=True):
-            if not await asyncio.to_thread(disk.is_dir, run.disk_path(old)):
+            if not await asyncio.to_thread(disk.is_dir, run.directory_path(old)):
                 del self._renamed[old]
             elif not await _is_stored(run, old):
                 await asyncio.to_thread(_LocalTree(run).move_excluded, old, self._renamed.pop(old))
@@ -169,7 +169,7 @@ async def _remove_unstored_folders(run: SyncRun, key: str) -> None:
         if not is_below(above, run.root.key) or await _is_stored(run, above):
             return
         with contextlib.suppress(OSError):  # it is not empty
-            await asyncio.to_thread(disk.rmdir, run.disk_path(above))
+            await asyncio.to_thread(disk.rmdir, run.directory_path(above))
 
 
 class _LocalTree:
@@ -182,7 +182,7 @@ class _LocalTree:
 
     def _walk(self, folder: str, excluded: list[str]) -> Iterator[Found | Problem]:
         """Yield what a sync sees below `folder`, and append the paths that are excluded there to `excluded`."""
-        root, rules = Root(self._run.disk_path(folder), folder, folder=True), None
+        root, rules = Root(self._run.directory_path(folder), folder, folder=True), None
         if folder != self._run.root.key:
             rules = self._ignored.folder(folder.rpartition("/")[0])[1]
             if rules is None:
@@ -220,7 +220,7 @@ class _LocalTree:
         if not self.has_only_excluded(key) or not list(self._walk(key, excluded)) or not excluded:
             return None
         # A pattern above the directory may contain its name. "*" stands for characters that might need escaping.
-        names = [one.removeprefix(self._run.disk_path(key)) for one in excluded]
+        names = [one.removeprefix(self._run.directory_path(key)) for one in excluded]
         patterns = "".join(re.sub(r"[^A-Za-z0-9/._-]+", "*", name) + "\n" for name in names).encode()
         copy = write_kept_copy(f"{path}/", patterns if len(patterns) <= IGNORE_BYTES_MAX else b"*\n")
         aside = next(free for free in numbered(path.with_name(f"{path.name}-excluded")) if not disk.lexists(free))
@@ -231,7 +231,7 @@ class _LocalTree:
     def move_excluded(self, old: str, new: str) -> None:
         """Move the excluded files of the directory `old` to `new`, as far as that is safe."""
         excluded: list[str] = []
-        source, target = self._run.disk_path(old), self._run.disk_path(new)
+        source, target = self._run.directory_path(old), self._run.directory_path(new)
         for _ in self._walk(old, excluded):
             pass
         for path in excluded if disk.is_dir(target) else ():

@@ -348,6 +348,10 @@ class Planner:
         """Return the stored keys that are spelled differently on disk, by their spelling on disk."""
         return {on_disk: stored for stored, on_disk in (self._local_folders | self._local_keys).items()}
 
+    def remapped_files(self) -> list[str]:
+        """Return the stored keys of the local files that are spelled differently on disk."""
+        return [key for key in self._local_keys if not is_folder_key(key)]
+
     def key_on_disk(self, key: str) -> str:
         """Return the stored key `key` with its parts spelled as the names on disk, where the two differ."""
         if key in self._local_keys:

@@ -22,7 +22,7 @@ from pathlib import Path
 import msgspec
 
 from dfs_core.client import confined_disk as disk
-from dfs_core.client.filename_key_mapping import CONFLICT_MARK, folder_key, folders_above, key_part
+from dfs_core.client.filename_key_mapping import CONFLICT_MARK, folders_above, key_part
 from dfs_core.client.folders.attribute_merge import with_mode, with_usual_mode
 from dfs_core.client.folders.batch_listing_and_hashing import (
     PER_FILE_ERRORS,
@@ -220,7 +220,7 @@ def _files_among(run: SyncRun, keys: Collection[str]) -> list[tuple[Path, str]]:
     found = []
     for key in sorted(keys):
         with contextlib.suppress(OSError):
-            path = Path(run.disk_path(folder_key(key))).parent  # a file with this key may have a substitute name
+            path = Path(run.directory_path(key))
             if not stat.S_ISDIR(disk.lstat(path).st_mode):
                 found.append((path, key))
     return found

@@ -29,12 +29,13 @@ from dfs_core.client.folders.comparison_scope import ComparisonScope
 from dfs_core.client.folders.confirmed_deletions import confirmed_elsewhere, record_confirmation
 from dfs_core.client.folders.database_units import DatabaseUnits
 from dfs_core.client.folders.delete_guard import DeleteGuard, first_removal_time
-from dfs_core.client.folders.delete_propagation import delete_files, remove_empty, remove_keys
+from dfs_core.client.folders.delete_propagation import delete_files, has_surviving_folders, remove_empty, remove_keys
 from dfs_core.client.folders.ignore_file_changes import IgnoreFileChanges
 from dfs_core.client.folders.leftover_files import LeftoverFiles, remove_abandoned_downloads, without_leftover_folders
-from dfs_core.client.folders.name_mapping import find_folder
+from dfs_core.client.folders.name_mapping import find_folder, looks_like_substitute
 from dfs_core.client.folders.plan import ComparisonSummary, Step, SyncAction, SyncOptions
 from dfs_core.client.folders.readonly_dirs import ReadOnlyDirs
+from dfs_core.client.folders.real_names import restore_real_names
 from dfs_core.client.folders.rename import find_on_disk, rename_keys
 from dfs_core.client.folders.renamed_folder_copies import RenamedFolderCopies
 from dfs_core.client.folders.retrieve import folder_of, retrieve_entries
@@ -218,6 +219,7 @@ class _SyncPass:
         self._readonly_dirs, self._readonly_keys = ReadOnlyDirs(), set[str]()
         self._withheld = WithheldLinks(run)
         self._mounts: set[Path] = set()
+        self._substituted: dict[str, Path] = {}  # the downloads that got a substitute name, by key
         self.took_s = 0.0  # duration of the comparison
         self.confirmation_error: Unconfirmed | None = None  # set if removals were held back for the user's confirmation
 
@@ -269,6 +271,8 @@ class _SyncPass:
             await self._carry_out(steps)
             await ignore_files.finish()
             await self._leftovers.tidy(run, ignore_files.kept)
+            await restore_real_names(run, planned, self._substituted)
+            run.needs_repeat |= await has_surviving_folders(run, steps)
         finally:
             await asyncio.to_thread(self._readonly_dirs.restore)
             if not run.dry_run:
@@ -478,6 +482,8 @@ class _SyncPass:
     def retrieved(self, outcome: Retrieved) -> None:
         entry, path = outcome.entry, outcome.path
         self._run.mark_downloaded(entry, path)
+        if looks_like_substitute(path.name):
+            self._substituted[entry.key] = path
         if (old := self._run.renamed.get(entry.key)) and outcome.skipped:
             self._run.report("rename", entry.key, path, entry.size, old)
         elif not outcome.skipped:

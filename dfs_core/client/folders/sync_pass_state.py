@@ -18,7 +18,7 @@ from dfs_core.client import confined_disk as disk
 from dfs_core.client.administration import all_readable
 from dfs_core.client.client import Client
 from dfs_core.client.connection import with_reconnect
-from dfs_core.client.filename_key_mapping import file_name, key_part
+from dfs_core.client.filename_key_mapping import file_name, folder_key, key_part
 from dfs_core.client.folders.attribute_merge import merge_modes, mode_to_record
 from dfs_core.client.folders.base_entries import downloaded_entry, read_entry, uploaded_version
 from dfs_core.client.folders.batch_listing_and_hashing import PER_FILE_ERRORS
@@ -137,6 +137,10 @@ class SyncRun:
         """Return the local path for `key`, or for the synced folder's own key, without looking at the disk."""
         parts = self.planner.key_on_disk(key).split("/")[self.root.key.count("/") + 1 :]
         return os.path.join(self.root.path, *map(file_name, parts))  # noqa: PTH118 - spelled like the paths of a walk
+
+    def directory_path(self, key: str) -> str:
+        """Return the local path for the key prefix `key`. A file with the same key may have a substitute name."""
+        return self.root.path if key == self.root.key else self.disk_path(folder_key(key)).rpartition("/")[0]
 
     def disk_key(self, path: str) -> str:
         """Return the key that the local `path` implies. The cluster may spell it differently."""

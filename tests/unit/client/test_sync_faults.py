@@ -2,12 +2,15 @@
 
 import contextlib
 import os
+import shutil
 import sqlite3
 from functools import partial
 from unittest.mock import patch
 
 import pytest
 
+from dfs_core.client.filename_key_mapping import folder_key
+from dfs_core.client.folders.delete_propagation import Remover
 from dfs_core.client.local_writer import Afterwards, substitute_name
 from dfs_core.encoding.control_messages import RetrieveFile
 from dfs_core.encoding.sync_checkpoint_messages import GetSyncCheckpoint
@@ -15,7 +18,9 @@ from dfs_core.errors import FileUnusable, IntegrityError
 from tests.support.case_insensitive import ignore_case
 
 from .conftest import fill, on_disk, write
+from .test_comparison_scope import after_events
 from .test_folder_sync import BOTH, in_store, put, synchronise
+from .test_ignore_file_sync import Machine
 from .test_three_way_sync import both, other  # noqa: F401 - a fixture
 
 
@@ -140,3 +145,48 @@ async def test_a_hash_that_cannot_be_fetched_is_no_change_of_content(world, fold
     assert (watcher.acts, len(watcher.problems)) == ([], 1)
     world.calm()
     assert await both(world, folder) == [f"{act} a"]
+
+
+@pytest.mark.parametrize("name", ["d", "10:30"])
+@pytest.mark.parametrize("removed", ["here", "there", "there, but for an excluded file"])
+async def test_a_file_gets_its_real_name_when_the_directory_is_gone(world, folder, name, removed):
+    fill(folder, f"{name}/a", "other")
+    write(folder / ".dfsignore", "*.env\n")
+    machine = Machine(world, folder)
+    await machine.sync()
+    await put(world, name, b"file")
+    await machine.sync(name)
+    assert (folder / substitute_name(name)).exists()
+    if removed == "here":
+        shutil.rmtree(folder / name)
+    else:
+        await world.client.remove(world.key(f"k/{name}/a"))
+    if "excluded" in removed:
+        write(folder / name / "x.env", "secret")
+    await after_events(machine, f"{name}/a")
+    assert await in_store(world) == {name: b"file", "other": b"other", ".dfsignore": b"*.env\n"}
+    assert (folder / name).read_bytes() == b"file"
+    assert not (folder / substitute_name(name)).exists()
+    assert (b"secret" in on_disk(folder).values()) == ("excluded" in removed)
+
+
+async def test_a_directory_that_outlives_its_removal_keeps_its_stored_permissions(world, folder):
+    fill(folder, "d/a", "other")
+    (folder / "d").chmod(0o700)
+    machine, entry = Machine(world, folder), folder_key(world.key("k/d"))
+    await machine.sync()
+    await world.client.remove(entry)
+    await machine.sync(folder_key("d"))
+    assert [one.mode & 0o777 for one in (await world.client.page_keys(entry, folders=True)).entries] == [0o700]
+
+
+async def test_a_folder_entry_is_removed_after_the_content_of_its_directory(world, folder):
+    fill(folder, "d/写真/猫", "other")
+    for name in ("d", "d/写真"):
+        (folder / name).chmod(0o700)
+    await both(world, folder)
+    shutil.rmtree(folder / "d")
+    with patch.object(Remover, "remove", autospec=True, side_effect=Remover.remove) as remove:
+        await both(world, folder)
+    order = ["d/写真/猫", folder_key("d/写真"), folder_key("d")]
+    assert [call.args[1] for call in remove.call_args_list] == [world.key(f"k/{name}") for name in order]
