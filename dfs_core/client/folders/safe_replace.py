@@ -54,8 +54,8 @@ _MACHINE_CHARACTERS_MAX = 32
 async def prepare_overwrites(run: SyncRun, steps: list[Step]) -> list[Step]:
     """Check each local file that a download would overwrite, and rename it to a conflict copy if that would lose data.
 
-    A file that already has the stored content only gets the stored attributes. Files that are safe to overwrite are
-    recorded in `run.local_files`. Returns the updated steps.
+    A file that already has the stored content only gets the stored attributes, unless it has hard links. Files that
+    are safe to overwrite are recorded in `run.local_files`. Returns the updated steps.
     """
     replaced: dict[str, os.stat_result] = {}
     following: list[Step] = []
@@ -72,7 +72,11 @@ async def prepare_overwrites(run: SyncRun, steps: list[Step]) -> list[Step]:
                 entry = msgspec.structs.replace(entry, hash=await stored_hash(run.client, entry))
                 if content == entry.hash:
                     run.plan_download_mode(step.pair, step.base)
-                    await _touch(run, pair, found, entry)
+                    if _would_change_other_names(run, found, file_stat, entry):
+                        replaced[entry.key] = file_stat
+                        following.append(step._replace(action=SyncAction.RETRIEVE))
+                    else:
+                        await _touch(run, pair, found, entry)
                     return
             is_stored_unchanged = run.is_two_way and step.base is not None and step.base.has_content_of(entry)
             if is_stored_unchanged and await asyncio.to_thread(_has_changed, step.pair):
@@ -105,6 +109,14 @@ async def prepare_overwrites(run: SyncRun, steps: list[Step]) -> list[Step]:
             run.plan_download_mode(step.pair, step.base)
     run.local_files = run.local_files._replace(replaced=replaced)
     return [*(step for step in steps if not replaces(step)), *following]
+
+
+def _would_change_other_names(run: SyncRun, found: Found, file_stat: os.stat_result, entry: KeyEntry) -> bool:
+    """Return whether the file needs new attributes and has hard links, which would get those attributes too."""
+    if file_stat.st_nlink <= 1 or not stat.S_ISREG(file_stat.st_mode):
+        return False
+    mode = run.local_files.modes.get(entry.key, entry.mode)
+    return not attributes_match(found, msgspec.structs.replace(entry, mode=mode))
 
 
 async def _touch(run: SyncRun, pair: Pair, found: Found, entry: KeyEntry) -> None:

@@ -190,3 +190,15 @@ async def test_a_folder_entry_is_removed_after_the_content_of_its_directory(worl
         await both(world, folder)
     order = ["d/写真/猫", folder_key("d/写真"), folder_key("d")]
     assert [call.args[1] for call in remove.call_args_list] == [world.key(f"k/{name}") for name in order]
+
+
+async def test_new_attributes_for_one_name_do_not_change_its_hard_links(world, folder):
+    fill(folder, "a")
+    os.link(folder / "a", folder / "link")
+    await both(world, folder)
+    before = (folder / "link").stat()
+    await put(world, "a", b"a", mtime_ns=before.st_mtime_ns + 10**10, mode=0o600)
+    await both(world, folder)
+    changed, link = (folder / "a").stat(), (folder / "link").stat()
+    assert (changed.st_mtime_ns, changed.st_mode & 0o777) == (before.st_mtime_ns + 10**10, 0o600)
+    assert (link.st_mtime_ns, link.st_mode) == (before.st_mtime_ns, before.st_mode)
