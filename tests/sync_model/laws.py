@@ -35,13 +35,17 @@ class Snapshot(NamedTuple):
 def _local_name(computer: Computer, snapshot: Snapshot, name: str) -> str:
     """Return the path of a stored file. It has a substitute name if the disk refuses it, or a directory has it too.
 
-    A directory is not created for symlinks that the computer does not create, so the file may then have the name.
+    A directory is not created for files that the computer excludes or withholds, so the file may then have the name.
     """
     parts = name.split("/")[: -1 if is_folder_key(name) else None]
     parts = [substitute_name(one) if computer.is_exfat and REFUSED_CHARACTER in one else one for one in parts]
     below = [other for other in snapshot.stored if name in parents(other)]
     item = snapshot.trees[computer].get("/".join(parts))
-    may_lack = (stat.S_ISLNK(snapshot.stored[one].mode) and _may_lack_link(computer, snapshot, one) for one in below)
+    may_lack = (
+        excluding_patterns(snapshot.trees[computer], one)
+        or (stat.S_ISLNK(snapshot.stored[one].mode) and _may_lack_link(computer, snapshot, one))
+        for one in below
+    )
     if below and (item is None or item.is_directory or not all(may_lack)):
         parts[-1] = substitute_name(name.rpartition("/")[2])
     return "/".join(parts)
