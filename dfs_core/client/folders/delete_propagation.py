@@ -17,7 +17,7 @@ from pathlib import Path
 from dfs_core.client import confined_disk as disk
 from dfs_core.client.atomic_file_swap import seems_unchanged
 from dfs_core.client.client import Client
-from dfs_core.client.filename_key_mapping import file_name, folder_key, is_folder_key, key_part
+from dfs_core.client.filename_key_mapping import file_name, folder_key, folders_above, is_folder_key, key_part
 from dfs_core.client.folders.batch_listing_and_hashing import PER_FILE_ERRORS, as_async, run_concurrently
 from dfs_core.client.folders.directory_modes import needs_step
 from dfs_core.client.folders.plan import Step, SyncAction
@@ -66,6 +66,21 @@ class Remover:
             raise VersionChanged(f"version {version} of {key!r} is no longer the current one") from error
         with contextlib.suppress(DfsError):  # a leftover hidden key is purged after a week
             await self._client.remove(hidden, purge=True)
+
+
+def with_returning_folders(steps: list[Step]) -> list[Step]:
+    """Download a folder entry instead of removing it if a download creates its directory again.
+
+    The directory would otherwise get the permissions of the umask.
+    """
+    downloads = (step.pair.key for step in steps if step.action is SyncAction.RETRIEVE)
+    keys = {folder_key(above) for key in downloads for above in folders_above(key)}
+    return [
+        step._replace(action=SyncAction.RETRIEVE)
+        if step.action is SyncAction.REMOVE and step.pair.key in keys
+        else step
+        for step in steps
+    ]
 
 
 async def delete_files(run: SyncRun, steps: list[Step]) -> list[Step]:

@@ -29,7 +29,13 @@ from dfs_core.client.folders.comparison_scope import ComparisonScope
 from dfs_core.client.folders.confirmed_deletions import confirmed_elsewhere, record_confirmation
 from dfs_core.client.folders.database_units import DatabaseUnits
 from dfs_core.client.folders.delete_guard import DeleteGuard, first_removal_time
-from dfs_core.client.folders.delete_propagation import delete_files, has_surviving_folders, remove_empty, remove_keys
+from dfs_core.client.folders.delete_propagation import (
+    delete_files,
+    has_surviving_folders,
+    remove_empty,
+    remove_keys,
+    with_returning_folders,
+)
 from dfs_core.client.folders.ignore_file_changes import IgnoreFileChanges
 from dfs_core.client.folders.leftover_files import LeftoverFiles, remove_abandoned_downloads, without_leftover_folders
 from dfs_core.client.folders.name_mapping import find_folder, looks_like_substitute
@@ -404,7 +410,7 @@ class _SyncPass:
         steps = await rename_keys(run, steps, copies)
         steps = await find_on_disk(run, steps)
         steps = await delete_files(run, steps)
-        steps = await resolve_name_clashes(run, steps)
+        steps = with_returning_folders(await resolve_name_clashes(run, steps))
         if self._scheduler is not None:
             steps, self._later = self._scheduler.split(run, steps, self._readonly_keys)
         transfers = [step for step in steps if step.action in (SyncAction.RETRIEVE, SyncAction.STORE)]

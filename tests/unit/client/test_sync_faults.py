@@ -21,7 +21,7 @@ from .conftest import fill, on_disk, write
 from .test_comparison_scope import after_events
 from .test_folder_sync import BOTH, in_store, put, synchronise
 from .test_ignore_file_sync import Machine
-from .test_three_way_sync import both, other  # noqa: F401 - a fixture
+from .test_three_way_sync import both, modes, other  # noqa: F401 - a fixture
 
 
 @contextlib.contextmanager
@@ -202,3 +202,13 @@ async def test_new_attributes_for_one_name_do_not_change_its_hard_links(world, f
     changed, link = (folder / "a").stat(), (folder / "link").stat()
     assert (changed.st_mtime_ns, changed.st_mode & 0o777) == (before.st_mtime_ns + 10**10, 0o600)
     assert (link.st_mtime_ns, link.st_mode) == (before.st_mtime_ns, before.st_mode)
+
+
+async def test_a_deleted_directory_that_an_edit_brings_back_keeps_its_permissions(world, folder, other):  # noqa: F811
+    fill(folder, "d/a", "other", "more")
+    (folder / "d").chmod(0o700)
+    await both(world, folder, other)
+    shutil.rmtree(folder / "d")
+    write(other / "d/a", "edited")
+    await both(world, other, folder)
+    assert modes(folder, "d") == [0o700]
