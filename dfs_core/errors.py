@@ -53,7 +53,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any, ClassVar, Self
 
-from dfs_core.advice import (
+from dfs_core.advice import ARROW, (
     ADD,
     AWAIT_LEADER,
     FOLLOW_HEALTH,
@@ -272,7 +272,9 @@ class NotEnoughCopies(DfsError):
     @property
     def public_text(self) -> str:
         """The message without the keys of other uploads, for a user who may not list the cluster's files."""
-        return str(self).partition(LARGEST_RESERVATIONS)[0]
+        problem, _, keys_and_advice = str(self).partition(LARGEST_RESERVATIONS)
+        _, arrow, advice = keys_and_advice.rpartition(ARROW)  # a key may contain an arrow, too
+        return with_advice(problem, advice if arrow else "")
 
 
 class NoMajority(DfsError):

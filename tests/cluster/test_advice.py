@@ -299,7 +299,7 @@ async def test_copies_that_stood_in_for_a_node_stay_until_the_space_is_wanted(ow
     node = own_world.nodes[next(node for node, name in own_world.folders.items() if name == folder)]
     for left in (2, 1):
         await own_world.end(node)
-        await until_output(own_world, "marked out, with their copies made up for")
+        await until_output(own_world, "marked out, and whose copies were replaced")
         node = await own_world.start(folder)
         (free,) = await until_advice(own_world, advice.FREE_COPIES, "copies")
         await until_output(own_world, r"4\.00 MiB +[45]\.(?!00)[^$]*surplus copies; they are kept until 20", "copies")

@@ -243,9 +243,10 @@ def recoverable(node: SimNode) -> set[str]:
 
 def test_a_file_that_is_only_in_the_log_of_a_survivor_is_reported_once_and_can_be_recovered(tmp_path):
     async def scenario(cluster: SimCluster) -> None:
-        (left, *dead), (learner,) = await filled(cluster)
+        voters, (learner,) = await filled(cluster)
+        left, *dead = sorted(voters, key=lambda each: each.ready.full.consensus.leads)  # an election would add an entry
+        await asyncio.sleep(1.0)  # until it has all entries on its disk
         await kill(cluster, left)
-        await cluster.until(lambda: any(each.ready.full.consensus.leads for each in dead), "there is a leader", 20.0)
         await store_only_in_log(cluster, learner, *dead)
         await cluster.start(learner)
         assert (await cluster.force_quorum(left, dead)).source is None
@@ -379,6 +380,8 @@ def test_without_postponing_its_rejoin_a_survivor_has_no_catalog(tmp_path, monke
 def test_a_forced_quorum_skips_a_lost_generation_that_only_a_vault_knows(tmp_path, monkeypatch, skips):
     async def scenario(cluster: SimCluster) -> None:
         first, second, vault = cluster.nodes
+        await cluster.until(lambda: second.node_id in second.ready.voters, "both nodes vote", 20.0)
+        await asyncio.sleep(1.0)  # until that entry is on its disk
         await kill(cluster, first, second)
         await cluster.force_quorum(first, [second])
         await cluster.start(first)

@@ -84,7 +84,7 @@ async def cancelled_upload(client: Client, free_bytes: int, _: Path) -> None:
 
 async def sync_of_small_files(client: Client, free_bytes: int, folder: Path) -> None:
     """Overfill the cluster with `sync`. The files that fit are committed, so the user has to delete them."""
-    for number in range(3 * free_bytes // 2 // MIB):
+    for number in range(2 * free_bytes // MIB):
         (folder / str(number)).write_bytes(os.urandom(MIB))
     control = (await client.status()).control
     done = await asyncio.to_thread(Cli(folder.parent).run, "sync", folder, "folder", "--control", control)
@@ -102,9 +102,7 @@ async def multipart_upload(client: Client, free_bytes: int, _: Path) -> None:
     parts = TransferConfig(multipart_threshold=16 * MIB, multipart_chunksize=16 * MIB, max_concurrency=2)
     await asyncio.to_thread(s3.create_bucket, Bucket="bucket")
     with pytest.raises(ClientError, match=r"InsufficientStorage.*'dfs-core free' shows"):
-        await asyncio.to_thread(
-            s3.upload_fileobj, BytesIO(os.urandom(3 * free_bytes // 2)), "bucket", "film", Config=parts
-        )
+        await asyncio.to_thread(s3.upload_fileobj, BytesIO(os.urandom(2 * free_bytes)), "bucket", "film", Config=parts)
     serving.cancel()
     await asyncio.wait({serving})
 

@@ -210,7 +210,7 @@ def test_a_picture_is_drawn_and_leaves_nothing_behind(protocol, opened):
     terminal.until(lambda: terminal.shows_picture(20, 6), "the picture beside the keys")
     beside = set(terminal.pictured)
     terminal.press("\x04")
-    terminal.sees("Delete this key?")
+    terminal.sees("Delete this file?")
     terminal.until(lambda: terminal.pictured < beside and terminal.is_clean(), "a question over the picture")
     terminal.press("\x1b")
     terminal.until(lambda: terminal.pictured == beside and terminal.is_clean(), "the picture after the question")
