@@ -53,8 +53,9 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any, ClassVar, Self
 
-from dfs_core.advice import ARROW, (
+from dfs_core.advice import (
     ADD,
+    ARROW,
     AWAIT_LEADER,
     FOLLOW_HEALTH,
     FORCE,
