@@ -80,6 +80,6 @@ def test_a_version_is_composed_completely_or_not_at_all(tmp_path, monkeypatch):
         return outcome
 
     outcomes = []
-    for seed in (1, 2, 9):
+    for seed in (1, 2, 4):
         outcomes.append(run_scenario(seed, tmp_path / str(seed), scenario, settings={"upload_silence_ms": SILENCE_MS}))
     assert set(outcomes) == {"stored", "not stored", "given up"}, "choose seeds that crash the node at other times"

@@ -26,7 +26,7 @@ from dfs_core.store.node_state import NodeState
 from dfs_core.store.object_index import Entry, ObjectIndex
 
 SECTOR = 4096
-CHANGES, SEEDS = 40, 30
+CHANGES, SEEDS = 40, 42
 
 
 @dataclass(frozen=True)

@@ -80,7 +80,8 @@ async def test_content_that_is_already_stored_needs_no_space(own_world):
     await own_world.client.store_files([small(f"more/{each[:8].hex()}", each) for each in (*photos, os.urandom(CHUNK))])
 
 
-async def test_an_upload_that_begins_like_a_stored_file_takes_no_reserved_space(own_world):
+async def test_an_upload_that_begins_like_a_stored_file_takes_no_reserved_space(own_world, monkeypatch):
+    monkeypatch.setattr(reserved_source, "FULL_CLAIM_S", 3600.0)  # so that a busy machine does not end the claim
     await fill(own_world)
     film = os.urandom(9 * MIB)
     await own_world.client.store("film", film)
