@@ -341,6 +341,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         ),
         "held": "the vaults that hold deleted chunks: `node`, `bytes`",
         "accounts": "the space account of each node; empty if the responding node is older than 0.10.0",
+        "as_of": "the newest version number when the figures were counted; -1 from a node older than 0.10.0",
         "stale": "true if no majority has confirmed the figures",
     },
     SpaceAccount: {

@@ -148,6 +148,7 @@ class FreeableFound(Message, frozen=True, tag="freeable_found"):
     held: list[HeldOn]
     accounts: list[SpaceAccount] = msgspec.field(default_factory=list)  # empty from a node older than release 0.10.0
     stale: bool = False
+    as_of: int = -1  # the newest version number when the count began; -1 from an older node
     protocol = 9
 
 
@@ -203,10 +204,12 @@ class AskPinned(Message, frozen=True, tag="ask_pinned"):
 class FreeSpace(Message, frozen=True, tag="free_space"):
     """A request to delete these kinds of `Freeable` data now. With no kinds, it only reports what could be freed.
 
-    Full nodes forward it to the leader.
+    Full nodes forward it to the leader. It spares each file that has changed since the version number `as_of`, unless
+    that is -1. A leader older than release 0.10.0 ignores `as_of`.
     """
 
     kinds: list[str] = msgspec.field(default_factory=list)
+    as_of: int = -1
     reply = FreeableFound
     senders = CLIENTS | FULL
     protocol = 9

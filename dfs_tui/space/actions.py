@@ -90,24 +90,21 @@ class SpaceActions(Controller):
             return
         names = {group.kind: group.name for group in GROUPS}
         lines = [
-            f"{names[each.kind]}: {freed_text([each])}. You would lose: {FREEABLE[each.kind][1]}." for each in offered
+            f"{names[each.kind]}: {freed_text([each])}. What you lose: {FREEABLE[each.kind][1]}." for each in offered
         ]
         harmless = [each for each in offered if each.kind in HARMLESS]
-        answers = [("F", "Free without losing files", partial(self._delete, harmless))] if harmless else []
+        answers = [("F", "Free without losing files", partial(self._delete, harmless, found.as_of))] if harmless else []
         label = "Free all" if len(offered) > 1 else f"Purge all {names[offered[0].kind].lower()}"
-        answers += [("A", label, partial(self._delete, offered))] if len(harmless) < len(offered) else []
+        answers += [("A", label, partial(self._delete, offered, found.as_of))] if len(harmless) < len(offered) else []
         self.confirm("Free up space?", lines, *answers, danger=True, accepts_yes=bool(harmless))
 
-    def _delete(self, chosen: Sequence[Freeable]) -> None:
-        self.run(self._free(self.bridge, chosen), "free")
+    def _delete(self, chosen: Sequence[Freeable], as_of: int) -> None:
+        self.run(self._free(self.bridge, chosen, as_of), "free")
 
-    async def _free(self, bridge: Bridge, chosen: Sequence[Freeable]) -> None:
-        await free(bridge, [each.kind for each in chosen], freed_text(chosen))
+    async def _free(self, bridge: Bridge, chosen: Sequence[Freeable], as_of: int) -> None:
+        """Delete the `chosen` data, but only what the question counted: `as_of` is that of its measurement."""
+        kinds = [each.kind for each in chosen]
+        with bridge.track_action(f"dfs-core free {' '.join(kinds)}", "no space was freed", ":free") as action:
+            await bridge.source.call(lambda client: client.free(kinds, as_of=as_of), wait_s=WAIT_S)
+            action.message = f"{freed_text(chosen)} will be freed within a minute"
         self.measure_soon()
-
-
-async def free(bridge: Bridge, kinds: Sequence[str], amount: str) -> None:
-    """Delete the given kinds of `Freeable` data. `amount` describes their size, for the message."""
-    with bridge.track_action(f"dfs-core free {' '.join(kinds)}", "no space was freed", ":free") as action:
-        await bridge.source.call(lambda client: client.free(kinds), wait_s=WAIT_S)
-        action.message = f"{amount} will be freed within a minute"

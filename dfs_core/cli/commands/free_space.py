@@ -54,7 +54,7 @@ async def free(client: Client, kinds: tuple[str, ...], yes: bool, as_json: bool)
     if not confirm_with_yes(described, yes=yes):
         say("not confirmed: nothing was deleted")
         return 1
-    await client.free([each.kind for each in to_free])
+    await client.free([each.kind for each in to_free], as_of=found.as_of)
     if as_json:
         out_json(found)
     else:

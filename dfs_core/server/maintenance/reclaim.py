@@ -74,10 +74,10 @@ class ReclaimApi:
             raise consensus.no_majority()  # a deposed leader may take a current version for old
         found = await self._survey.measure(directories=not request.kinds)
         if request.kinds:
-            await self._delete(request.kinds)
+            await self._delete(request.kinds, request.as_of)
         await exchange.respond(found)
 
-    async def _delete(self, kinds: Collection[str]) -> None:
+    async def _delete(self, kinds: Collection[str], as_of: int) -> None:
         if UNFINISHED in kinds:
             wall_ms = int(self._context.clock.wall() * 1000)
             parts = await asyncio.to_thread(self._reclaimable.abandoned_parts)
@@ -85,7 +85,7 @@ class ReclaimApi:
         if REMOVED in kinds or VERSIONS in kinds:
             await self._levels.require(LEVEL_S3)
             old = await asyncio.to_thread(
-                lambda: [each for each in self._reclaimable.old_versions() if each.kind in kinds]
+                lambda: [each for each in self._reclaimable.old_versions(as_of) if each.kind in kinds]
             )
             numbers = [(each.keys[number], number) for each in old for number in sorted(each.keys)]
             await self._propose([EndVersion(self._context.token(ID_BYTES), key, number) for key, number in numbers])

@@ -50,15 +50,15 @@ class Reclaimable:
         cluster = self._catalog.cluster()
         return self._catalog.stale_multipart_parts(cluster.log_ms - ABANDONED_AFTER_MS, PARTS_MAX) if cluster else []
 
-    def old_versions(self) -> Iterator[OldVersions]:
-        """Yield the noncurrent versions of each file that has any."""
+    def old_versions(self, as_of: int = -1) -> Iterator[OldVersions]:
+        """Yield the noncurrent versions of each file that has any, except files that changed after version `as_of`."""
         locked, buckets, after = self._catalog.locked(), BucketVersions(self._reader), ""
         while True:
             histories, after = self._catalog.histories(after, PAGE_ROWS)
             for file in histories:
-                if is_hidden(file[0].key):
-                    continue
                 newest = file[0].rows[-1]
+                if is_hidden(file[0].key) or 0 <= as_of < newest.number:
+                    continue
                 old = {row.number: each.key for each in file for row in each.rows if row != newest or newest.removed}
                 keys = buckets.without_kept(file, old, locked)
                 renames = {*moved_copies(file), *(each.move.number for each in file if each.move)}

@@ -101,6 +101,7 @@ class SpaceSurvey:
         members = [each for each in layout.members if each.is_node and each.listed]
         alive = context.peers.alive() | {context.node}
         async with self._counting:
+            as_of = await asyncio.to_thread(context.catalog.last_version)
             reclaimable = Reclaimable(self._reader, await self._interrupted_uploads())
             census = ChunkCensus(context.catalog, layout, reclaimable, self._inventories.empty_copy(), self._pinned)
             await census.run([each.node for each in members if each.node in alive])
@@ -117,7 +118,7 @@ class SpaceSurvey:
         if absent and folder_copies:
             # Every full node must then approve the deletion of a surplus copy (`SurplusCopies`).
             kinds[KINDS.index(COPIES)] = Freeable(COPIES, 0, 0, 0, "within 1 h, as a node is offline")
-        return FreeableFound(kinds, held, accounts)
+        return FreeableFound(kinds, held, accounts, as_of=as_of)
 
     async def _node_space(self, node: NodeId, *, walk: bool) -> NodeSpaceKnown:
         if walk:

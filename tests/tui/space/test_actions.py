@@ -7,7 +7,7 @@ from dfs_tui.cluster.events import SpaceMeasured
 async def test_freeing_space_can_be_limited_to_what_loses_no_file_and_the_view_follows(drive):
     await drive.command("free")
     await drive.sees("Free up space?")
-    assert "Old versions: 25.0 MiB. You would lose: files can no longer be" in drive.text
+    assert "Old versions: 25.0 MiB. What you lose: files can no longer be" in drive.text
     await drive.press("F")
     await drive.sees("will be freed within a minute")
     assert drive.cluster.freed == {"deleted"}

@@ -107,7 +107,7 @@ async def test_a_slow_upload_is_named_and_then_keeps_only_what_it_can_use_soon(o
         await client.store("film", bytes(CAPACITY))
     assert "secret" not in s3_error(refused.value).text
     older = replace(own_world.link.hello, protocol_max=11)  # its gateway passes the whole text on
-    with patch.object(own_world.link.connection, "hello", older), pytest.raises(NotEnoughCopies, match="30.0 MiB → "):
+    with patch.object(own_world.link.connection, "hello", older), pytest.raises(NotEnoughCopies, match=r"30\.0 MiB →"):
         await client.store("film", bytes(CAPACITY))
     assert not (await (await own_world.client_of(vault)).status()).reservations, "a vault must not learn keys"
     monkeypatch.setattr(reserved_source, "FULL_CLAIM_S", 0.0)

@@ -61,6 +61,26 @@ async def test_a_chunk_is_in_its_most_valuable_category(own_world, monkeypatch, 
     assert freed == {"deleted": 7, "removed": 4, "versions": 2}, "neither kind alone frees the chunk that both use"
 
 
+async def test_free_spares_what_was_removed_or_replaced_while_its_question_was_open(own_world, monkeypatch):
+    client = own_world.client
+    for key in ("counted", "removed later", "replaced later"):
+        await client.store(key, b"first")
+    await client.remove("counted")
+    await client.store("replaced later", b"second")
+    measure = Client.space
+
+    async def measure_and_change(asking):
+        found = await measure(asking)
+        await client.remove("removed later")
+        await client.store("replaced later", b"third")
+        return found
+
+    monkeypatch.setattr(Client, "space", measure_and_change)
+    assert (await own_world.run("free", "all", "--yes"))[0] == 0
+    assert [entry.key for entry in (await client.page_deleted("")).entries] == ["removed later"]
+    assert len([entry async for entry in client.history("replaced later")]) == 3
+
+
 @pytest.mark.parametrize("is_older", [False, True])
 async def test_the_chunks_of_a_running_upload_are_not_orphans_on_any_node(own_world, monkeypatch, is_older):
     other = await own_world.join("full")
