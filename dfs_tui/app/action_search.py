@@ -63,7 +63,7 @@ SYNONYMS: Mapping[str, str] = {
     "free_selected": "clean prune reclaim purge",
     "add_access": "add credentials token secret password login",
     "revoke": "delete remove unshare",
-    "view_space": "du df usage quota capacity",
+    "view_space": "du df usage quota capacity disk full",
     "view_cluster": "cluster overview status health dashboard",
     "view_nodes": "machines servers cpu memory load disks",
     "view_peers": "network connections links",
@@ -85,6 +85,12 @@ def search(actions: Iterable[Action], text: str) -> list[Action]:
     words = text.casefold().split()
     ranked = [(rank, action) for action in actions if (rank := _rank(action, words)) is not None]
     return [action for _, action in sorted(ranked, key=lambda pair: pair[0])]
+
+
+def is_named_by(action: Action, text: str) -> bool:
+    """Return whether every word of `text` matches the label or a synonym of `action`, and not just its description."""
+    names = f"{action.label} {SYNONYMS.get(action.id, '')}".casefold().split()
+    return all(any(name.startswith(word) for name in names) for word in text.casefold().split())
 
 
 def _rank(action: Action, words: list[str]) -> int | None:

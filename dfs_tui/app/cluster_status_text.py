@@ -173,7 +173,7 @@ GUIDE_STEPS = (
     "Press K, then k, to kill a node during the upload.",
     "Press a, then enter, to replace the dead node.",
     "Watch the repair",
-    "Press S: the dead node comes back with its copies.",
+    "Press S to start the dead node again.",
     "Nothing was lost. 4 lists your files, ? all shortcuts.",
 )
 _NODE_STEPS = range(2, 6)  # steps whose shortcuts work only in the Home and Nodes views

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from dfs_core.client import IfExists
 from dfs_tui.app import command_parser
-from dfs_tui.app.action_search import search
+from dfs_tui.app.action_search import is_named_by, search
 from dfs_tui.app.command_parser import Command, CompletionSources, InvalidCommand, is_pattern, matching_keys
 from dfs_tui.app.saved_state_format import COMMANDS_MAX
 from dfs_tui.cluster import local_fs
@@ -96,17 +96,19 @@ class Commands(Controller):
         return [location for location in found if location and location != self.app.clusters.shown]
 
     def _actions(self, text: str) -> list[CommandCompletion]:
-        """Return the available actions that match `text`, the best match first and those of other views last."""
+        """Return the available actions that match `text`, the best match first.
+
+        Actions of other views follow those of this view, but precede actions that only their description matches.
+        """
         view = self.app.key_context
-        here: list[CommandCompletion] = []
-        elsewhere: list[CommandCompletion] = []
-        for action in search(self.app.settings.table.actions, text):
+        offers: list[CommandCompletion] = []
+        found = search(self.app.settings.table.actions, text)
+        for action in sorted(found, key=lambda action: (not is_named_by(action, text), not in_view(action, view))):
             if self.app.is_available(action.id):
                 shown, possible = f"{shown_keys(action):<13} {action.label}", in_view(action, view)
                 does = action.text if possible else f"{describe_scope(action)}: {action.text}"
-                offer = CommandCompletion(f"!{action.id} {action.label}", does, shown)
-                (here if possible else elsewhere).append(offer)
-        return [*here, *elsewhere]
+                offers.append(CommandCompletion(f"!{action.id} {action.label}", does, shown))
+        return offers
 
     def _after_prompt(self, line: str, bridge: Bridge) -> None:
         """Run the command or action that the user chose in the prompt, and add a command to the history.

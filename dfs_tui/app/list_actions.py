@@ -34,6 +34,7 @@ _COLUMNS = {
     "copies": "fewest first",
     "age": "newest first",
 }
+_TITLES = {"key": "Name", "keys": "Files"}  # the columns whose heading differs from their name
 _KEY_EXAMPLE = "words   *.jpg   !without   ~fzy   size>1g   copies<3   age<1d   node:n3"
 _DEFAULT_ORDER = "-"  # menu id for the default order; no column has this name
 
@@ -177,7 +178,7 @@ class ListActions(Controller):
     def do_sort(self) -> None:
         if self.app.view_name == "keys":
             items = [
-                MenuItem(column, "n" if column == "keys" else column[0], column.capitalize(), text)
+                MenuItem(column, "n" if column == "keys" else column[0], _TITLES.get(column, column.capitalize()), text)
                 for column, text in _COLUMNS.items()
                 if column in self._key_columns
             ]

@@ -32,6 +32,7 @@ READ_AHEAD_BYTES = 1 << 20  # maximum read-ahead; a node would report a larger r
 TEXT_BYTES = 256 << 10  # how much of a text is shown at first; the user can ask for more
 HIGHLIGHT_BYTES_MAX = 128 << 10  # longer texts are not highlighted, because that takes about a second per megabyte
 ARCHIVE_ENTRIES_MAX = 1000  # the most archive entries to list
+_UNPACKED_BYTES_MAX = 16 << 20  # how much of a compressed tar file is unpacked to find its entries
 _PIXELS_MAX = 120_000_000
 _IMAGE_FORMATS = ("JPEG", "PNG", "GIF", "WEBP", "BMP", "TIFF", "ICO", "PPM", "AVIF")
 _TOO_LARGE = (cell("This file is too large to preview.", "dim"),)
@@ -266,7 +267,7 @@ def _merge_spans(spans: Sequence[Span]) -> Iterator[Span]:
 def _render_archive(file: PartialFile, start: bytes) -> FilePreview | None:
     """List the names and sizes in a zip or tar archive, or return None if the file is not a readable archive.
 
-    Compressed tar files are not listed, because they can only be read sequentially.
+    A gzip-compressed tar file can only be read sequentially, so only the entries near its start are listed.
     """
     file.seek(0)
     entries: list[tuple[str, int]] = []
@@ -277,9 +278,12 @@ def _render_archive(file: PartialFile, start: bytes) -> FilePreview | None:
                 entries = [(entry.filename, entry.file_size) for entry in zipped.infolist()]
         elif start[257:262] == b"ustar":
             more = not _list_tar(file, entries)
+        elif start[:2] == b"\x1f\x8b" and zlib.decompressobj(wbits=31).decompress(start, 262)[257:] == b"ustar":
+            with gzip.GzipFile(fileobj=file) as packed:
+                more = not _list_tar(_UnpackedStart(packed), entries)
         else:
             return None
-    except (zipfile.BadZipFile, tarfile.TarError, OSError, ValueError, NotImplementedError):
+    except (zipfile.BadZipFile, tarfile.TarError, zlib.error, EOFError, OSError, RuntimeError, ValueError):
         return None
     count = fmt.plural(min(len(entries), ARCHIVE_ENTRIES_MAX) if more else len(entries), "entry", "entries")
     return FilePreview(
@@ -288,7 +292,27 @@ def _render_archive(file: PartialFile, start: bytes) -> FilePreview | None:
     )
 
 
-def _list_tar(file: PartialFile, entries: list[tuple[str, int]]) -> bool:
+class _UnpackedStart(io.RawIOBase):
+    """The content of a gzip file. Raises ReadLimitExceeded instead of unpacking more than _UNPACKED_BYTES_MAX."""
+
+    def __init__(self, packed: gzip.GzipFile) -> None:
+        self._packed = packed
+
+    def tell(self) -> int:
+        return self._packed.tell()
+
+    def seek(self, offset: int, whence: int = io.SEEK_SET) -> int:
+        if whence != io.SEEK_SET or not self.tell() <= offset <= _UNPACKED_BYTES_MAX:  # going back unpacks all again
+            raise ReadLimitExceeded
+        return self._packed.seek(offset)
+
+    def read(self, size: int = -1) -> bytes:
+        if not 0 <= size <= _UNPACKED_BYTES_MAX - self.tell():
+            raise ReadLimitExceeded
+        return self._packed.read(size)
+
+
+def _list_tar(file: io.RawIOBase, entries: list[tuple[str, int]]) -> bool:
     """Append the name and size of each tar member to `entries`. Returns False if a limit cut the listing short."""
     with contextlib.suppress(ReadLimitExceeded), tarfile.open(fileobj=file, mode="r:") as tar:
         for entry in tar:

@@ -11,7 +11,7 @@ from functools import partial
 from types import MappingProxyType
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
-from dfs_core.client import DfsError, FileVersion, KeyEntry, NotFound, Refused, VersionChanged
+from dfs_core.client import DfsError, FileVersion, KeyEntry, KeyNotFound, NotFound, Refused, VersionChanged
 from dfs_core.client.connection import is_node_unreachable
 from dfs_core.client.folders.folder_transfer import transfer_folder
 from dfs_core.client.read_scope import confirmed_reads
@@ -105,8 +105,10 @@ class Reversal:
         try:
             with confirmed_reads():
                 plan = await self._plan(client, group)
-        except NotFound:  # a retry cannot succeed
+        except NotFound as error:  # a retry cannot succeed
             group.clear()
+            if isinstance(error, KeyNotFound):  # not even its history is left
+                raise NotFound(f"{error.key} has been purged and cannot be restored") from error
             raise
         inverse: Group = {}
         self.changes.append(inverse)

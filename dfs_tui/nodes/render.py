@@ -338,11 +338,12 @@ def consequences(view: ClusterView, *rows: NodeRow, moving: int = 0) -> Conseque
             lines.append(f"{fmt.plural(alone, 'chunk')} {verb} {few}: {what} will be unreadable.")
         elif report.copies_found:
             lines.append("Every chunk has a copy elsewhere: all data stays readable.")
-    voters = [peer for peer in report.peers if peer.voter and peer.member_state not in ("out", "removed")]
+    voters = [peer for peer in report.peers if peer.voter]
+    total = max(len(voters), len(report.voters))  # a node that is out or removed counts until its vote is withdrawn
     up = [peer for peer in voters if peer.liveness in ("self", "up") and peer.node not in {row.node for row in rows}]
-    if voters and 2 * len(up) <= len(voters):
+    if total and 2 * len(up) <= total:
         grave = True
-        lines.append(f"Only {len(up)} of {len(voters)} voters would be left: nothing can be stored until one is back.")
+        lines.append(f"Only {len(up)} of {total} voters would be left: nothing can be stored until one is back.")
     if moving:
         go = "it continues via other nodes or fails" if moving == 1 else "they continue via other nodes or fail"
         lines.append(f"{fmt.plural(moving, 'transfer')} in progress: {go}.")

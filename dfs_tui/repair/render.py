@@ -125,7 +125,8 @@ def outlook(view_model: ViewModel, *, brackets: bool = True) -> list[Cell]:
     if gone and report.under_chunks and count_writable(rows) < report.copies:
         which = gone[0] if len(gone) == 1 else "one"
         has_keys = view_model.changeable and view.can_run_nodes
-        advice = f"S starts {which}" if has_keys else f"start {which}"
+        with_key = f"S starts {which}" if len(gone) == 1 else f"select {gone[0]} and press S"
+        advice = with_key if has_keys else f"start {which}"
         if view.can_store:  # no node can join without a majority
             advice += ", a adds one" if has_keys else " or add one"
         return [cell(f"Too few nodes for more copies: {fmt.printable(advice)}", "warn")]
@@ -191,7 +192,7 @@ class UnderReplicatedKeys:
             return ""
         files = fmt.plural(self.count, "file")
         files = f"at least {files}" if self.uncounted or view_model.keys.loading else files
-        return f"{len(self._rows)} of {files}" if len(self._rows) < self.count else files
+        return f"{files}, {len(self._rows)} shown" if len(self._rows) < self.count else files
 
 
 UNDER_REPLICATED_COLUMNS = (

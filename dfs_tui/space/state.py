@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from dfs_core.client import Freeable, FreeableFound, SpaceAccount
 from dfs_core.client.space_text import available
 from dfs_tui.cluster.state import ClusterView
@@ -32,7 +34,9 @@ GROUPS = (
     Group("Deleted files", ("removed",), "warn", "Files that can be restored. d in Files lists them.", "removed", True),
     Group("Surplus copies", ("surplus",), "good", "Copies beyond the number that their folder needs.", "copies", True),
     Group("Uploads", ("unfinished",), "video", "Uploads in progress, and parts of S3 uploads.", "unfinished"),
-    Group("Unused data", ("orphans", "dead"), "bad", "Left by purged files and failed uploads.", "deleted"),
+    Group(
+        "Unused data", ("orphans", "dead", "unused_pages"), "bad", "Left by purged files and failed uploads.", "deleted"
+    ),
     Group("Held by vaults", ("held",), "audio", "Deleted chunks that a vault keeps, in case of an attack."),
     Group("Unknown", ("unlisted",), "", "The chunks of unreachable nodes, as last reported."),
     Group(
@@ -43,6 +47,24 @@ GROUPS = (
         is_always_shown=True,
     ),
 )
+
+
+def with_inline_content(found: FreeableFound) -> FreeableFound:
+    """Return `found` with the freeable bytes inside the catalogs moved from the overhead to their own groups.
+
+    Nodes count the content of small files as metadata, so a group could otherwise free more than it seems to use.
+    """
+    accounts = [replace(each, used=dict(each.used)) for each in found.accounts]
+    catalogs = [each.used for each in accounts if each.role == "full" and "metadata" in each.used]
+    for group in GROUPS:
+        deletable, category = freeable(found, group), group.categories[-1]
+        excess = deletable.disk_bytes - group.size_in(accounts) if deletable else 0
+        for number, used in enumerate(catalogs):
+            if (moved := min(excess // (len(catalogs) - number), used["metadata"])) > 0:
+                used["metadata"] -= moved
+                used[category] = used.get(category, 0) + moved
+                excess -= moved
+    return replace(found, accounts=accounts)
 
 
 def groups_in(found: FreeableFound) -> list[Group]:

@@ -19,7 +19,7 @@ from dfs_tui.space.render import (
     measured_text,
     summary_lines,
 )
-from dfs_tui.space.state import groups_in
+from dfs_tui.space.state import groups_in, with_inline_content
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, cell
 from dfs_tui.widgets.table import VirtualTable
@@ -55,7 +55,7 @@ class SpacePane(Pane):
         elif isinstance(measured.found, str):
             self._show_only([cell(f"Could not measure the space: {fmt.printable(measured.found)}", "warn")])
         else:
-            self._show(view_model, measured.found)
+            self._show(view_model, with_inline_content(measured.found))
         if self.table.styles.height is None or self.table.styles.height.value != self._table_height:
             self.table.styles.height = self._table_height
 

@@ -30,7 +30,8 @@ def test_a_common_word_finds_its_action_first(word, label):
 
 
 @pytest.mark.parametrize(
-    ("words", "action"), [("add server", "add"), ("add machine", "add"), ("password", "add_access")]
+    ("words", "action"),
+    [("add server", "add"), ("add machine", "add"), ("password", "add_access"), ("disk full", "view_space")],
 )
 def test_words_for_an_action_of_another_view_find_it_first(words, action):
     assert search(ACTIONS, words)[0].id == action
@@ -44,6 +45,12 @@ async def test_the_palette_runs_the_action_that_a_synonym_names(drive):
     await drive.press("4", "ctrl+p")
     await drive.enter("download")
     await drive.sees("─ Retrieve")
+
+
+async def test_the_palette_prefers_a_name_in_another_view_to_a_description_in_this_one(drive):
+    await drive.press("ctrl+p")
+    await drive.type("move")
+    await drive.until(lambda: -1 < drive.text.find("in Files: rename or move") < drive.text.find("undo the last"))
 
 
 @pytest.mark.parametrize(

@@ -139,6 +139,17 @@ async def test_changes_to_many_files_continue_after_a_lost_link(world):
         assert not world.changes
 
 
+async def test_the_undo_of_a_deletion_says_that_the_file_has_been_purged(world):
+    key = world.key("purged")
+    await world.put("purged")
+    async with watched(world) as (source, _, clock):
+        bridge = Bridge(source, clock)
+        await bridge.files.remove([key])
+        await world.client.remove(key, purge=True)
+        await bridge.steps.undo()
+        assert notes(bridge)[-1].endswith(f"was not undone: {key} has been purged and cannot be restored")
+
+
 async def test_errors_of_the_cluster_end_an_upload_and_those_of_a_file_do_not(tmp_path, world):
     (tmp_path / "in").write_bytes(b"x")
     there, gone = (PlannedFile(str(tmp_path / name), world.key(name), 1) for name in ("in", "gone"))

@@ -199,6 +199,22 @@ def test_archives_are_listed_without_reading_what_is_in_them():
 
 
 @pytest.mark.parametrize(
+    ("size", "what"), [(100_000, "archive with 3 entries"), (9 << 20, "archive, the first 2 entries")]
+)
+def test_a_compressed_tar_file_is_listed_as_far_as_a_limit(size, what):
+    packed = io.BytesIO()
+    with tarfile.open(fileobj=packed, mode="w:gz", compresslevel=1) as tar:
+        for number in range(3):
+            entry = tarfile.TarInfo(f"photos/{number}")
+            entry.size = size
+            tar.addfile(entry, io.BytesIO(os.urandom(100_000).ljust(size)))
+    found, _ = seen("a.tgz", packed.getvalue())
+    assert found.what == what
+    assert texts(found)[1].endswith("photos/1")
+    assert seen("a.tgz", packed.getvalue()[:5000])[0].what == "4.88 KiB of data"
+
+
+@pytest.mark.parametrize(
     "data",
     [random.Random(1).randbytes(5000), b"\xff\xd8\xff\xe0" + bytes(300), b"PK\3\4" + bytes(99), b"BM\0"],
     ids=("noise", "jpeg", "zip", "bmp"),

@@ -235,6 +235,13 @@ def test_losing_last_copies_or_the_majority_is_dangerous():
     assert "Only 1 of 3 voters" in found.lines[2]
 
 
+def test_a_voter_that_is_out_still_counts_towards_the_majority():
+    told = report("n1", n3="down")
+    told = replace(told, peers=[*told.peers[:2], replace(told.peers[2], member_state="out")])
+    view = view_of(events.LinkOpened("n1"), events.NodeReported("n1", told))
+    assert "Only 1 of 3 voters" in consequences(view, row(view, "n1")).lines[-1]
+
+
 def test_stopping_all_possible_holders_of_a_chunk_is_dangerous():
     told = replace(report("n1"), copies_found=(0, 0, 5, 95))
     view = view_of(events.LinkOpened("n1"), events.NodeReported("n1", told))

@@ -95,7 +95,7 @@ def test_keys_with_the_fewest_copies_come_first_and_uncounted_ones_are_omitted()
     index.apply([KeyStored(entry_of(name, 1, 5, 0.0, 3)) for name in "bd"], WALL_S)
     assert (weakest.rows(picture), weakest.summary(picture)) == (["a"], "1 file")
     index.apply([KeyStored(entry_of(f"many/{number}", 1, 5, 0.0, 2)) for number in range(1000)], WALL_S)
-    assert (len(weakest.rows(picture)), weakest.summary(picture)) == (200, "200 of 1,001 files")
+    assert (len(weakest.rows(picture)), weakest.summary(picture)) == (200, "1,001 files, 200 shown")
 
 
 def test_a_row_shows_its_copies():
