@@ -136,7 +136,7 @@ def detail_lines(found: FreeableFound, group: Group, width: int) -> list[Cell]:
         ]
         texts += [f"Of this: {', '.join(sizes)}."] if sizes else []
     if deletable := freeable(found, group):
-        texts.append(f"If you free it, you lose: {FREEABLE[group.kind][1]}.")
+        texts.append(f"What you lose by freeing it: {FREEABLE[group.kind][1]}.")
     if group.kind and (deletable.disk_bytes if deletable else 0) < group.size_in(found.accounts) and found.accounts:
         texts.append("Data that is on a vault, locked, in use, or shared with another row is not counted as freeable.")
     lines = [cell(line) for text in texts for line in fmt.wrap(text, width)]
