@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 import secrets
 from collections.abc import Awaitable, Callable
+from http import HTTPStatus
 from urllib.parse import quote, urlsplit
 
 from aiohttp import web
@@ -70,7 +71,8 @@ class TemporaryGateway:
 
     async def _handle(self, request: BaseRequest) -> web.StreamResponse:
         signed = self._links.get(request.raw_path.removeprefix("/").partition("/")[0])
-        if signed is not None and request.method in ("GET", "HEAD"):
+        is_link = signed is not None and request.method in ("GET", "HEAD")
+        if signed is not None and is_link:
             headers = request.headers.copy()
             headers["host"] = urlsplit(_INTERNAL).netloc
             request = request.clone(rel_url=signed, headers=headers)
@@ -81,7 +83,12 @@ class TemporaryGateway:
             return web.Response(status=503, text="No node answers. Try again later.\n", headers={"retry-after": "5"})
         if self._current is None or self._current[0] is not client:
             self._current = client, S3Gateway(client)
-        return await self._current[1].handle(request)
+        response = await self._current[1].handle(request)
+        if is_link and isinstance(response, web.Response) and response.status >= HTTPStatus.BAD_REQUEST:
+            is_gone = response.status in (HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND)
+            response.content_type = "text/plain"  # the error document of S3 would reveal the file's path
+            response.text = "This link no longer works.\n" if is_gone else f"{response.reason}\n"
+        return response
 
 
 def _download_name(key: str) -> str:

@@ -61,6 +61,15 @@ async def test_a_folder_entry_gets_no_link_because_it_would_list_the_bucket(own_
         await link_to(own_world.client, f"box/{FOLDER_PART}", 60, "http://127.0.0.1:1")
 
 
+async def test_the_link_of_a_deleted_file_does_not_reveal_its_path(own_world):
+    await own_world.client.store("box/lawyer/a", b"shared")
+    async with running(own_world, serves_s3=False) as gateway:
+        link = await gateway.add_link(own_world.client, "box/lawyer/a", 60)
+        await own_world.client.remove("box/lawyer/a")
+        async with aiohttp.request("GET", link) as response:
+            assert (response.status, await response.text()) == (404, "This link no longer works.\n")
+
+
 async def test_a_gateway_for_the_network_serves_only_its_links_until_they_expire(own_world, monkeypatch):
     client = own_world.client
     await client.store("box/a", b"shared")
