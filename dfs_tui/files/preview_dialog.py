@@ -42,7 +42,7 @@ class PreviewDialog(ListDialog[None]):
         Binding("m", "more", show=False),
         Binding("e", "end", show=False),
     ]
-    kind = "-text"
+    kind = "-preview"
 
     def __init__(self, key: str, read: ReadPreview, glyphs: Glyphs, adjacent: Adjacent = lambda _: None) -> None:
         super().__init__(key, PreviewTable("look", (Column("text", "", 20, flex=1),)), glyphs)

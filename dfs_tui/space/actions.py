@@ -102,9 +102,15 @@ class SpaceActions(Controller):
         self.run(self._free(self.bridge, chosen, as_of), "free")
 
     async def _free(self, bridge: Bridge, chosen: Sequence[Freeable], as_of: int) -> None:
-        """Delete the `chosen` data, but only what the question counted: `as_of` is that of its measurement."""
-        kinds = [each.kind for each in chosen]
-        with bridge.track_action(f"dfs-core free {' '.join(kinds)}", "no space was freed", ":free") as action:
-            await bridge.source.call(lambda client: client.free(kinds, as_of=as_of), wait_s=WAIT_S)
-            action.message = f"{freed_text(chosen)} will be freed within a minute"
+        await free(bridge, [each.kind for each in chosen], freed_text(chosen), as_of)
         self.measure_soon()
+
+
+async def free(bridge: Bridge, kinds: Sequence[str], amount: str, as_of: int = -1) -> None:
+    """Delete the given kinds of `Freeable` data. `amount` describes their size, for the message.
+
+    `as_of` is that of the measurement that the user has confirmed, so that nothing else is deleted.
+    """
+    with bridge.track_action(f"dfs-core free {' '.join(kinds)}", "no space was freed", ":free") as action:
+        await bridge.source.call(lambda client: client.free(kinds, as_of=as_of), wait_s=WAIT_S)
+        action.message = f"{amount} will be freed within a minute"

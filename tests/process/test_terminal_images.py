@@ -223,7 +223,7 @@ def test_a_picture_is_drawn_and_leaves_nothing_behind(protocol, opened):
     terminal.press("\x1b")
     terminal.until(lambda: terminal.pictured == beside and terminal.is_clean(), "the small picture again")
     terminal.press("1")
-    terminal.sees("[1 Cluster]")
+    terminal.sees("[1 Home]")
     terminal.until(lambda: not terminal.pictured and terminal.is_clean(), "a view without a picture")
     terminal.press("4")
     terminal.until(lambda: terminal.pictured == beside and terminal.is_clean(), "the picture again")

@@ -150,7 +150,9 @@ async def _files(user):
 
 async def _restore(user):
     old = [entry async for entry in user.client.keys("")]
+    await asyncio.sleep(1.0)  # the log's clock differs a little from this one
     past = PastListing(time.time(), index_of(*old))
+    await asyncio.sleep(1.0)
     for act in (
         lambda: user.bridge.files.restore(KEY, old[0].version),
         lambda: user.bridge.files.restore_from([KEY, OTHER], [], past),
