@@ -179,7 +179,7 @@ class Scenario:
             await self.check_folder(drive, folder, files)
         await drive.press("7")
         weak = sum(one["copies"] < COPIES for one in files.values())
-        summary = f"{SHOWN_MAX} of {weak:,} files" if weak > SHOWN_MAX else fmt.plural(weak, "file")
+        summary = f"{weak:,} files, {SHOWN_MAX} shown" if weak > SHOWN_MAX else fmt.plural(weak, "file")
         assert (f" {summary} " if weak else f"file has {COPIES} copies") in drive.text
 
     @staticmethod
