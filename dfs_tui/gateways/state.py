@@ -62,7 +62,7 @@ class SharedLink(msgspec.Struct, frozen=True):
 
 
 class Permission(StrEnum):
-    """What a new access key may do. The values are the labels in the dialog."""
+    """The permissions of a new access key. The values are the labels in the dialog."""
 
     WRITE = "read, write"
     ADD = "read, add (for backups: nothing can be deleted)"

@@ -66,7 +66,7 @@ class NodeRow(msgspec.Struct, frozen=True):
 
     @property
     def duty(self) -> str:
-        """What sets the node apart from an ordinary full node: "leader", "witness" or "vault". Otherwise empty."""
+        """The special role of the node: "leader", "witness" or "vault". Empty for an ordinary full node."""
         if self.role == "vault":
             return "witness" if self.voter else "vault"
         return "leader" if self.leader else ""

@@ -34,7 +34,7 @@ class RootTotal:
 
 
 class ScanProgress:
-    """What a running scan has found so far. The scan's thread updates it, and ends early once `abandoned` is set."""
+    """The progress of a running scan. The scan's thread updates it, and ends early once `abandoned` is set."""
 
     def __init__(self) -> None:
         self.roots: dict[str, RootTotal] = {}  # by path; a path is missing until the scan reaches it

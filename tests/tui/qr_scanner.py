@@ -7,7 +7,7 @@ SCALE = 4
 
 
 def scanned(text: str) -> str:
-    """What a camera reads from the screen."""
+    """Return the text of the QR code on the screen."""
     lines = [line for line in text.splitlines() if any(half in line for half in "▀▄█")]
     left = min(min(line.find(half) for half in "▀▄█" if half in line) for line in lines) - 4
     width = max(line.rfind(half) for line in lines for half in "▀▄█") + 5 - left
