@@ -16,7 +16,7 @@ import msgspec
 from blake3 import blake3
 
 from dfs_core.client.connection import is_node_unreachable, label_link_errors
-from dfs_core.client.upload import retry_until_reply
+from dfs_core.client.upload import OutcomeQueries, retry_until_reply, settle_upload
 from dfs_core.encoding.batch_lookup_messages import FilesFound, FindFiles, FoundFile
 from dfs_core.encoding.control_messages import (
     FilesRetrieved,
@@ -27,6 +27,7 @@ from dfs_core.encoding.control_messages import (
     RetrieveFiles,
     SmallContent,
     SmallFile,
+    SmallFileOutcome,
     StoreFiles,
 )
 from dfs_core.errors import (
@@ -127,18 +128,19 @@ def streams_contents(link: Link) -> bool:
     return link.supports(StoreFiles, "sizes")
 
 
-async def store_batch(files: Sequence[SmallFile], dial: Dial) -> FilesStored:
-    """Upload a batch of files with one request, and retry it if the connection is lost.
+async def store_batch(files: Sequence[SmallFile], dial: Dial, client: OutcomeQueries) -> list[FileStored | DfsError]:
+    """Upload a batch of files with one request, and retry it if the connection is lost. Returns each file's result.
 
     A retry stores nothing twice, because each file has an upload id. Raises OutcomeUnknown if the retries have not
     succeeded after SETTLE_TIMEOUT_S. If the first attempt fails for a reason other than a lost connection, its error is
     raised unchanged.
     """
 
-    async def send() -> FilesStored:
+    async def send() -> list[FileStored | DfsError]:
         link = await dial()
         with label_link_errors(link):
-            return await _send(link, files)
+            reply = await _send(link, files)
+        return [_result(file, outcome, reply.copies) for file, outcome in zip(files, reply.outcomes, strict=True)]
 
     try:
         return await send()
@@ -151,11 +153,47 @@ async def store_batch(files: Sequence[SmallFile], dial: Dial) -> FilesStored:
     while True:
         await retry_until_reply(dial, unknown, lost)
         try:
-            return await send()  # no deadline: on a slow network this takes longer than SETTLE_TIMEOUT_S
+            results = await send()  # no deadline: on a slow network this takes longer than SETTLE_TIMEOUT_S
         except (NodeNotRunning, NoMajority, PeerError) as error:
             if now() > end:
                 raise unknown from error
-        await asyncio.sleep(_RETRY_DELAY_S)
+            await asyncio.sleep(_RETRY_DELAY_S)
+            continue
+        except DfsError as error:
+            results = await _settle_failures(files, [error] * len(files), lost, client)
+            if all(result is error for result in results):
+                raise
+            return results
+        return await _settle_failures(files, results, lost, client)
+
+
+async def _settle_failures(
+    files: Sequence[SmallFile], results: Sequence[FileStored | DfsError], lost: PeerError, client: OutcomeQueries
+) -> list[FileStored | DfsError]:
+    """Return the `results` of a retry, without the errors of the files that an earlier attempt has stored.
+
+    A node can refuse a retry, for example because a disk has become full, without knowing about the earlier attempt.
+    """
+    return [
+        result if isinstance(result, FileStored) else await settle_upload(file.key, file.id, lost, client) or result
+        for file, result in zip(files, results, strict=True)
+    ]
+
+
+def _result(file: SmallFile, outcome: SmallFileOutcome, log_copies: int) -> FileStored | DfsError:
+    if outcome.code:
+        return from_wire(outcome.code, outcome.text, outcome.facts)
+    size, inline = len(file.content), not outcome.chunks
+    return FileStored(
+        key=file.key,
+        version=outcome.version,
+        size=size,
+        hash=outcome.hash,
+        chunks=outcome.chunks,
+        new_chunks=outcome.new_chunks,
+        sent_bytes=size if inline else outcome.sent_bytes,
+        copies=log_copies if inline else outcome.copies,
+    )
 
 
 async def _send(link: Link, files: Sequence[SmallFile]) -> FilesStored:

@@ -87,7 +87,6 @@ from dfs_core.encoding.control_messages import (
     SettleStore,
     SmallContent,
     SmallFile,
-    SmallFileOutcome,
     StatKey,
     StoreFile,
     StoreFileWith,
@@ -102,7 +101,6 @@ from dfs_core.errors import (
     Cancelled,
     DfsError,
     NotFound,
-    from_wire,
 )
 from dfs_core.limits import (
     BATCH_BYTES_MAX,
@@ -627,14 +625,7 @@ class Client(HistoryCalls, AdministrationCalls):
         NotEnoughCopies if too few nodes are available; no file is stored then. Raises OutcomeUnknown if the connection
         to the node was lost; it is safe to store the files again.
         """
-        file_list = as_list(files, SmallFile)
-        stored = await batch.store_batch(file_list, self._open_link)
-        return [
-            from_wire(outcome.code, outcome.text, outcome.facts)
-            if outcome.code
-            else _to_file_stored(file, outcome, stored.copies)
-            for file, outcome in zip(file_list, stored.outcomes, strict=True)
-        ]
+        return await batch.store_batch(as_list(files, SmallFile), self._open_link, self)
 
     async def settle(self, store_id: bytes) -> StoreSettled:
         """Return whether the upload with the id `store_id` was committed. If it was not, it now never will be."""
@@ -1011,20 +1002,6 @@ class Client(HistoryCalls, AdministrationCalls):
     async def _copy(self, request: CopyKey) -> FileStored:
         check_str_fields(request)
         return await upload.derive(await self._open_link(), request, self)
-
-
-def _to_file_stored(file: SmallFile, outcome: SmallFileOutcome, copies: int) -> FileStored:
-    size, inline = len(file.content), not outcome.chunks
-    return FileStored(
-        key=file.key,
-        version=outcome.version,
-        size=size,
-        hash=outcome.hash,
-        chunks=outcome.chunks,
-        new_chunks=outcome.new_chunks,
-        sent_bytes=size if inline else outcome.sent_bytes,
-        copies=copies if inline else outcome.copies,
-    )
 
 
 async def _one_block(data: bytes) -> AsyncIterator[bytes]:

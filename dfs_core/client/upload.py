@@ -533,11 +533,22 @@ async def _settle(request: StoreFile | ComposeFile | CopyKey, lost: PeerError, c
     Retries until a node replies, and returns the result if the version was committed. Otherwise the cluster makes sure
     that it never will be, and this raises PeerUnreachable.
     """
-    unknown = OutcomeUnknown(request.id.hex())
-    settled = await retry_until_reply(lambda: client.settle(request.id), unknown, lost)
     key = request.target if isinstance(request, CopyKey) else request.key
-    if not settled.stored:
+    stored = await settle_upload(key, request.id, lost, client)
+    if stored is None:
         raise (_not_stored(key, lost) if isinstance(request, StoreFile) else _not_derived(request, lost)) from lost
+    return stored
+
+
+async def settle_upload(key: str, upload_id: bytes, lost: PeerError, client: OutcomeQueries) -> FileStored | None:
+    """Return the result of an upload whose reply was `lost`, or None if it was not committed and now never will be.
+
+    Raises OutcomeUnknown if no node replies in time.
+    """
+    unknown = OutcomeUnknown(upload_id.hex())
+    settled = await retry_until_reply(lambda: client.settle(upload_id), unknown, lost)
+    if not settled.stored:
+        return None
     # Retry this request too: callers would take PeerUnreachable to mean that nothing was stored.
     entry = (await retry_until_reply(lambda: client.stat(key, settled.version), unknown, lost)).entry
     return FileStored(

@@ -522,22 +522,25 @@ class FileWriter:
         one of them has been marked for deletion since then. In that case, `recount()` restores the write quorum and
         returns a new `as_of`, and the command is retried a few times.
 
-        If this raises Refused, ChunksCondemned or an error from `recount`, the command is not committed and never will
-        be.
+        If this raises anything but OutcomeUnknown, the command is not committed and never will be.
         """
-        for attempt in range(1, REFERENCE_ATTEMPTS_MAX + 1):
+        try:
+            return await self.propose(command)
+        except ChunksCondemned as refused:
             try:
-                return await self.propose(command)
-            except ChunksCondemned as refused:
-                try:
-                    if attempt == REFERENCE_ATTEMPTS_MAX:
-                        raise
-                    command = msgspec.structs.replace(command, as_of=await recount())
-                except DfsError as error:
-                    if isinstance(command, Commit | KeepSnapshot) and (outcome := await self._settle(command, error)):
-                        return outcome
-                    raise error from refused
-        raise AssertionError("internal error: the commit retry loop ended without a result")
+                return await self._retry_commit(command, recount)
+            except OutcomeUnknown:
+                raise
+            except DfsError as error:
+                if isinstance(command, Commit | KeepSnapshot) and (outcome := await self._settle(command, error)):
+                    return outcome
+                raise error from refused
+
+    async def _retry_commit(self, command: ReferencingCommand, recount: Callable[[], Awaitable[int]]) -> Outcome:
+        for _ in range(REFERENCE_ATTEMPTS_MAX - 2):
+            with contextlib.suppress(ChunksCondemned):
+                return await self.propose(msgspec.structs.replace(command, as_of=await recount()))
+        return await self.propose(msgspec.structs.replace(command, as_of=await recount()))
 
     async def _settle(self, commit: Commit | KeepSnapshot, error: DfsError) -> Outcome | None:
         """Make sure that a rejected commit cannot be applied later, since a duplicate of it may still be in flight.

@@ -1,4 +1,4 @@
-"""Batches of files on slow connections have no deadline, even when they are retried after a lost connection."""
+"""Batches of files on slow connections have no deadline, and are retried after a lost connection."""
 
 import asyncio
 import os
@@ -6,8 +6,8 @@ import os
 import pytest
 
 from dfs_core.client import FileStored, batch, upload
-from dfs_core.encoding.control_messages import RetrieveFiles, SmallFile, StoreFiles
-from dfs_core.errors import PeerTimeout
+from dfs_core.encoding.control_messages import FilesStored, RetrieveFiles, SmallFile, StoreFiles
+from dfs_core.errors import NotEnoughCopies, PeerTimeout
 from dfs_core.transport.link import Link
 from tests.world import until
 
@@ -35,6 +35,29 @@ async def test_after_a_lost_link_only_dialling_has_a_deadline(client, world):
     asyncio.get_running_loop().call_later(0.6, world.hold(StoreFiles).set)
     assert all(isinstance(one, FileStored) for one in await storing_all)
     assert len(world.asked(StoreFiles)) == 2
+
+
+async def test_a_batch_whose_reply_was_lost_is_reported_as_stored_although_the_retry_is_refused(client, world):
+    def lose_reply_and_refuse(reply):
+        world.refuse(StoreFiles, NotEnoughCopies(1, 0, {}))
+        return world.lose_link(reply)
+
+    world.changes[FilesStored] = lose_reply_and_refuse
+    files = [SmallFile(key, os.urandom(16), 5, 0o600, b"tea") for key in ("t/1", "t/2")]
+    assert [(one.key, one.size) for one in await client.store_files(files)] == [("t/1", 3), ("t/2", 3)]
+    assert len(world.asked(StoreFiles)) == 2
+
+
+async def test_a_refused_retry_raises_its_error_if_nothing_was_stored(client, world):
+    def lose_request_and_refuse(request):
+        world.lose_link(request)
+        world.refuse(StoreFiles, NotEnoughCopies(1, 0, {}))
+        return request
+
+    world.answers[StoreFiles] = lose_request_and_refuse
+    with pytest.raises(NotEnoughCopies):
+        await client.store_files([SmallFile("t/1", os.urandom(16), 5, 0o600, b"tea")])
+    assert [entry async for entry in client.keys("t/")] == []
 
 
 async def test_a_silent_link_counts_as_a_lost_one(client, monkeypatch):
