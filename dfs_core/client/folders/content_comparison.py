@@ -193,8 +193,8 @@ class ContentComparer:
 
     def _lacks_stored_hash(self, pair: Pair, base: SyncBaseEntry | None) -> bool:
         """Return whether the action for a file depends on the hash of the stored version, which is not known."""
-        _, found, entry = pair
-        if entry is None or entry.hash:
+        key, found, entry = pair
+        if entry is None or entry.hash or is_folder_key(key):
             return False
         if self._is_two_way and base is not None and base.hash and base.size == entry.size:
             return True  # perhaps only the attributes have changed in the cluster

@@ -11,7 +11,8 @@ import contextlib
 import itertools
 import os
 import secrets
-from collections.abc import Iterator, Sequence
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
 from dfs_core.client import confined_disk as disk
@@ -113,7 +114,11 @@ async def delete_files(run: SyncRun, steps: list[Step]) -> list[Step]:
             else:
                 run.needs_repeat = True
 
-    await run_concurrently(as_async(step for step in deleted if not step.is_folder), delete)
+    async def delete_names(names: list[Step]) -> None:
+        for step in names:  # deleting a hard link changes the ctime of the others, which would look like an edit
+            await delete(step)
+
+    await run_concurrently(as_async(_by_inode(step for step in deleted if not step.is_folder)), delete_names)
     run.removed_locally += [step.pair.found for step in deleted if step.pair.found]
     await remove_empty(run)
     run.obsolete_keys += [step.pair.key for step in deleted if step.is_folder]
@@ -121,6 +126,15 @@ async def delete_files(run: SyncRun, steps: list[Step]) -> list[Step]:
         if found and base and is_folder_key(key) and base.mode == found.facts.st_mode != base.last_stored_mode:
             run.planner.directory_modes.adopted[key] = SyncBaseEntry.of_directory(base.mode)
     return [*steps, *changed]
+
+
+def _by_inode(steps: Iterable[Step]) -> Iterable[list[Step]]:
+    """Group the steps of local files that are hard links of each other."""
+    groups: defaultdict[tuple[int, int], list[Step]] = defaultdict(list)
+    for step in steps:
+        assert step.pair.found is not None
+        groups[step.pair.found.facts.st_dev, step.pair.found.facts.st_ino].append(step)
+    return groups.values()
 
 
 async def has_surviving_folders(run: SyncRun, steps: Sequence[Step]) -> bool:

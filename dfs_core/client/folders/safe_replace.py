@@ -176,10 +176,11 @@ async def make_conflict_copy(run: SyncRun, pair: Pair, found: Found) -> Step | N
     return Step(Pair(key, item, None), SyncAction.STORE) if isinstance(item, Found) else None
 
 
-async def resolve_name_clashes(run: SyncRun, steps: list[Step]) -> list[Step]:
+async def resolve_name_clashes(run: SyncRun, steps: list[Step], planned: Sequence[Step]) -> list[Step]:
     """Resolve name clashes between a file on one side and a directory on the other by renaming the file.
 
-    A directory that holds only excluded files is renamed instead. Returns the updated steps.
+    A directory that holds only excluded files is renamed instead. `planned` are the steps of the comparison, including
+    those that wait for a later pass. Returns the updated steps.
     """
     wanted = {above for step in steps if step.action is SyncAction.RETRIEVE for above in folders_above(step.pair.key)}
     if run.dry_run or not wanted:
@@ -200,8 +201,21 @@ async def resolve_name_clashes(run: SyncRun, steps: list[Step]) -> list[Step]:
             run.needs_repeat = True  # the next comparison finds the file under its new name
     renamed: set[str] = set()
     if run.is_two_way:
-        await run_concurrently(as_async(steps), partial(_rename_clashing_key, run, renamed), METADATA_OPS_IN_FLIGHT)
+        leaving = _folders_awaiting_deletion(run, steps, planned)
+        others = as_async(step for step in steps if step.pair.key not in leaving)
+        await run_concurrently(others, partial(_rename_clashing_key, run, renamed), METADATA_OPS_IN_FLIGHT)
     return [*(step for step in steps if step.pair.key not in renamed), *copies]
+
+
+def _folders_awaiting_deletion(run: SyncRun, steps: Sequence[Step], planned: Sequence[Step]) -> set[str]:
+    """Return the directories in which a deletion must wait, as for an open database, and nothing is to be uploaded.
+
+    Such a directory is in no conflict with a stored file of its name. The file has a substitute name until it is gone.
+    """
+    waiting = {step.pair.key for step in planned if step.action is SyncAction.DELETE and not step.is_folder}
+    folders = {above for key in waiting.difference(run.obsolete_keys) for above in folders_above(key)}
+    uploads = (step.pair.key for step in steps if folders and step.action is SyncAction.STORE)
+    return folders.difference(above for key in uploads for above in folders_above(key))
 
 
 async def _rename_clashing_key(run: SyncRun, renamed: set[str], step: Step) -> None:

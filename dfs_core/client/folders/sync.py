@@ -274,7 +274,7 @@ class _SyncPass:
             steps = await databases.prepare(steps)
             if self._scheduler is not None:
                 self._scheduler.poll(databases.open_keys)
-            await self._carry_out(steps)
+            await self._carry_out(steps, planned)
             await ignore_files.finish()
             await self._leftovers.tidy(run, ignore_files.kept)
             await restore_real_names(run, planned, self._substituted)
@@ -395,7 +395,7 @@ class _SyncPass:
             retrieved = {step.pair.key for step in steps if step.action is SyncAction.RETRIEVE}
             self._readonly_dirs.make_writable({path: folder_key(folders[path]) not in retrieved for path in needed})
 
-    async def _carry_out(self, steps: list[Step]) -> None:
+    async def _carry_out(self, steps: list[Step], planned: Sequence[Step]) -> None:
         run = self._run
         self._on_plan(steps)
         if self._scheduler is not None:
@@ -410,7 +410,7 @@ class _SyncPass:
         steps = await rename_keys(run, steps, copies)
         steps = await find_on_disk(run, steps)
         steps = await delete_files(run, steps)
-        steps = with_returning_folders(await resolve_name_clashes(run, steps))
+        steps = with_returning_folders(await resolve_name_clashes(run, steps, planned))
         if self._scheduler is not None:
             steps, self._later = self._scheduler.split(run, steps, self._readonly_keys)
         transfers = [step for step in steps if step.action in (SyncAction.RETRIEVE, SyncAction.STORE)]

@@ -458,3 +458,17 @@ async def test_the_rows_of_a_stored_journal_stay_until_the_upload_happens(world,
     assert databases(tmp_path / "c") == ["1"]
     await sync(b, a)
     assert databases(a) == ["12"]
+
+
+async def test_a_file_that_replaces_the_directory_of_an_open_database_is_no_conflict(a, b, sync, start):
+    fill(a, "d/note")
+    start(a / "d").add("1").close()
+    await sync(a, b)
+    program = start(b / "d")
+    shutil.rmtree(a / "d")
+    write(a / "d", "file")
+    assert len((await sync(a, b)).problems) == 1
+    program.close()
+    await sync(b, only=["d/db"])
+    assert on_disk(b) == {"d": b"file", "other": b"other"}
+    assert (await sync(a)).acts == []

@@ -337,3 +337,27 @@ async def test_a_private_top_directory_is_private_on_the_other_machine(world, fo
         fill(other, "letter")
     await both(world, folder, other, folder)
     assert modes(folder, ".") == modes(other, ".") == [0o700]
+
+
+async def test_a_directory_follows_later_changes_on_the_machine_that_stored_it(world, folder, other):
+    fill(folder, "changed/a", "deleted/a", "same")
+    for name in ("changed", "deleted"):
+        (folder / name).chmod(0o700)
+    await both(world, folder, other)
+    for name in ("changed", "deleted"):
+        (other / name).chmod(0o750)
+    await both(world, other)
+    shutil.rmtree(folder / "deleted")
+    await both(world, folder, other)
+    assert modes(folder, "changed") == [0o750]
+    assert not (other / "deleted").exists()
+
+
+async def test_one_run_deletes_all_hard_links_of_a_file(world, folder, other):
+    fill(folder, "d/0", "same")
+    for number in range(1, 9):
+        (folder / f"d/{number}").hardlink_to(folder / "d/0")
+    await both(world, folder, other)
+    shutil.rmtree(other / "d")
+    await both(world, other, folder)
+    assert set(on_disk(folder)) == {"same"}
