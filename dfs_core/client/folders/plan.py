@@ -11,8 +11,9 @@ import asyncio
 import os
 import stat
 from collections.abc import AsyncIterator, Callable, Collection, Sequence
+from dataclasses import dataclass, field
 from enum import StrEnum
-from functools import cache
+from functools import cache, partial
 from itertools import chain
 from pathlib import Path
 from typing import NamedTuple, cast
@@ -27,9 +28,9 @@ from dfs_core.client.filename_key_mapping import (
     folders_above,
     is_below,
     is_folder_key,
-    to_nfc,
 )
-from dfs_core.client.folders.attribute_merge import outdated_sides, usual_mode, with_usual_mode
+from dfs_core.client.folders.attribute_merge import outdated_sides, with_usual_mode
+from dfs_core.client.folders.base_correction import BaseCorrector, normalize_key
 from dfs_core.client.folders.batch_listing_and_hashing import (
     PageRetry,
 )
@@ -46,6 +47,7 @@ from dfs_core.client.folders.state_db import (
     UNCONFIRMED_NS,
     StatCache,
     SyncBase,
+    SyncBaseCursor,
     SyncBaseEntry,
 )
 from dfs_core.client.folders.tree_diff import IgnoredKeys, TreeDiff, is_at_or_below, merge_remapped
@@ -173,6 +175,18 @@ class ComparisonSummary(NamedTuple):
     conflicts: tuple[str, ...] = ()  # paths of conflict copies (`safe_replace.conflict_name`)
 
 
+@dataclass(slots=True)
+class _Part:
+    """The state of the comparison of one key and everything below it."""
+
+    rows: SyncBaseCursor
+    base: BaseCorrector
+    known: dict[str, SyncBaseEntry] = field(default_factory=dict)  # the base entries of the pairs that may need a step
+    same: int = 0  # the number of files that the sync base shows to be unchanged on both sides
+    conflicts: list[str] = field(default_factory=list)  # paths of conflict copies
+    plain_folders: set[str] = field(default_factory=set)  # they need a step only if the cluster has a folder entry
+
+
 class Planner:
     """Compares a local directory with its keys once, and produces the steps that bring them in sync."""
 
@@ -220,7 +234,7 @@ class Planner:
         the files with the keys in `changed` are read even if they look unchanged; if `changed` is None, all files are
         read.
         """
-        self._changed = None if changed is None else frozenset(map(_normalize_key, changed))
+        self._changed = None if changed is None else frozenset(map(normalize_key, changed))
         self.compared_keys = _parts(only, self._root.key)
         if self._policy.direction is not Direction.DOWN and self.compared_keys == [self._root.key]:
             self.unreadable_keys = await unreadable_below(self._client, f"{self._root.key}/")
@@ -234,69 +248,55 @@ class Planner:
         return found
 
     async def _steps_below(self, key: str, ignored: IgnoredKeys) -> list[Step]:
+        part = await self._begin_part(key)
+        pairs = [pair async for batch in self._pairs(key, ignored, partial(self._differing, part)) for pair in batch]
+        pairs = await self._complete_pairs(part, pairs, ignored)
+        steps = [Step(pair, SyncAction.NONE, part.base.corrected(pair, part.known.get(pair.key))) for pair in pairs]
+        self.recovered_uploads |= part.base.recovered_uploads
+        self._record_remapped_names(steps)
+        steps = await self._assign_actions(steps)
+        same = part.same + sum(step.action in _SAME and not step.is_folder for step in steps)
+        self.comparison = self.comparison._replace(
+            same=self.comparison.same + same, conflicts=(*self.comparison.conflicts, *part.conflicts)
+        )
+        return [step for step in steps if step.action is not SyncAction.NONE]
+
+    async def _begin_part(self, key: str) -> _Part:
         sent = await asyncio.to_thread(self._sync_base.pending_uploads, key)
         rows = self._sync_base.below(key)
-        known: dict[str, SyncBaseEntry] = {}
-        same, conflicts, plain_folders = 0, list[str](), set[str]()
-        shared_only, reads_all = self._policy.shared_only, self._policy.reads is ReadPolicy.ALL
         without_ctime = await asyncio.to_thread(devices_without_ctime, Path(self._root.path))
+        reads_all = self._policy.reads is ReadPolicy.ALL
+        return _Part(rows, BaseCorrector(sent, self.without_modes, without_ctime, self._changed, reads_all))
 
-        def trusted_entry(pair: Pair, row: SyncBaseEntry | None) -> SyncBaseEntry | None:
-            """Return `row`, the file's recorded state at the last sync, with its unreliable parts corrected.
-
-            If the response to the file's last upload was lost, the result reflects the outcome of that upload. The
-            version number is cleared if the cluster has reused it for other content. The ctime may be cleared if the
-            file system does not store a real one.
-            """
-            if pair.key in sent:
-                before, row = row, sent[pair.key].resolve_upload(row, pair.entry)
-                if row is not None and row is not before:
-                    self.recovered_uploads[pair.key] = row
-            if row is not None and row.is_version_reused(pair.entry):
-                row = row.without_version()
-            if row is None or pair.found is None:
-                return row
-            if row.was_refused:  # the user has created the file since
+    def _differing(self, part: _Part, pair: Pair) -> Pair | None:
+        """Count a pair of the scan, and return it unless it certainly needs no step. Does blocking I/O."""
+        if self.without_modes and pair.found is not None:
+            pair = pair._replace(found=with_usual_mode(pair.found, self.without_modes))
+        name, found, entry = pair
+        is_folder = is_folder_key(name)
+        if is_folder and entry is not None:
+            self.stored_folders.add(name)
+        self.overlap.add(pair)
+        if found is not None and CONFLICT_MARK in name:
+            part.conflicts.append(found.path)
+        row = part.base.corrected(pair, part.rows.at(name))
+        if found is not None and entry is not None and row is not None and name not in self.unreadable_keys:
+            is_recorded = row.is_complete and (row.shared or not self._policy.shared_only)
+            if is_recorded and row.matches_both_sides(found, entry):
+                part.same += 1
                 return None
-            if self.without_modes and pair.found.facts.st_dev in self.without_modes:
-                row = row._replace(mode=usual_mode(row.mode))
-            if reads_all and not is_folder_key(pair.key):
-                return row.without_ctime()
-            if pair.found.facts.st_dev not in without_ctime:
-                return row
-            named = self._changed is None or (bool(self._changed) and _normalize_key(pair.found.key) in self._changed)
-            # A file that may be deleted or replaced is always read first.
-            is_still = pair.entry is not None and row.matches_both_sides(pair.found, pair.entry)
-            return row.without_ctime() if named or not is_still else row
+        elif is_folder and found is not None and entry is None and not needs_step(found, row):
+            if not may_differ(name[len(self._root.key) :]):  # else its folder entry may have another spelling
+                return None
+            part.plain_folders.add(name)
+        if row is not None:
+            part.known[name] = row
+        return _compact(pair)
 
-        def differing(pair: Pair) -> Pair | None:
-            nonlocal same
-            if self.without_modes and pair.found is not None:
-                pair = pair._replace(found=with_usual_mode(pair.found, self.without_modes))
-            name, found, entry = pair
-            is_folder = is_folder_key(name)
-            if is_folder and entry is not None:
-                self.stored_folders.add(name)
-            self.overlap.add(pair)
-            if found is not None and CONFLICT_MARK in name:
-                conflicts.append(found.path)
-            row = trusted_entry(pair, rows.at(name))
-            if found is not None and entry is not None and row is not None and name not in self.unreadable_keys:
-                is_recorded = row.is_complete and (row.shared or not shared_only)
-                if is_recorded and row.matches_both_sides(found, entry):
-                    same += 1
-                    return None
-            elif is_folder and found is not None and entry is None and not needs_step(found, row):
-                if not may_differ(name[len(self._root.key) :]):  # else its folder entry may have another spelling
-                    return None
-                plain_folders.add(name)
-            if row is not None:
-                known[name] = row
-            return _compact(pair)
-
-        pairs = [pair async for batch in self._pairs(key, ignored, differing) for pair in batch]
+    async def _complete_pairs(self, part: _Part, pairs: list[Pair], ignored: IgnoredKeys) -> list[Pair]:
+        """Join the pairs whose names differ only in spelling, and sort out the unused entries of the sync base."""
         gone: dict[str, SyncBaseEntry] = {}
-        for name, row in (await asyncio.to_thread(rows.finish)).items():
+        for name, row in (await asyncio.to_thread(part.rows.finish)).items():
             if not ignored.ignores(name):
                 gone[name] = row
             elif not row.was_excluded and ignored.excludes(name):
@@ -306,17 +306,10 @@ class Planner:
         self.obsolete_keys += [
             name for name in gone.keys() - {pair.key for pair in pairs} if not is_at_or_below(name, unknown)
         ]
-        known |= gone
-        pairs = [one for one in pairs if one.entry or not one.found or one.found.key not in plain_folders]
+        part.known |= gone
+        pairs = [one for one in pairs if one.entry or not one.found or one.found.key not in part.plain_folders]
         self.stored_folders.update(found.key for key, found, entry in pairs if found and entry and is_folder_key(key))
-        steps = [Step(pair, SyncAction.NONE, trusted_entry(pair, known.get(pair.key))) for pair in pairs]
-        self._record_remapped_names(steps)
-        steps = await self._assign_actions(steps)
-        same += sum(step.action in _SAME and not step.is_folder for step in steps)
-        self.comparison = self.comparison._replace(
-            same=self.comparison.same + same, conflicts=(*self.comparison.conflicts, *conflicts)
-        )
-        return [step for step in steps if step.action is not SyncAction.NONE]
+        return pairs
 
     async def _assign_actions(self, steps: Sequence[Step]) -> list[Step]:
         """Choose the action of each step, reading local files if necessary. Drop the steps of unreadable files."""
@@ -398,11 +391,6 @@ class Planner:
         """Return whether `key` was a symlink at the last sync. Does blocking I/O."""
         row = self._sync_base.below(key).finish().get(key)
         return row is not None and stat.S_ISLNK(row.mode)
-
-
-def _normalize_key(key: str) -> str:
-    """Normalize the case and Unicode form of `key`, for comparing names that a file system may treat as the same."""
-    return to_nfc(key).casefold()
 
 
 def _compact(pair: Pair) -> Pair:
