@@ -1,5 +1,6 @@
 """Which changes in a directory tree inotify reports, and which directories are known to be unwatched."""
 
+import cProfile
 import errno
 import os
 from pathlib import Path
@@ -58,6 +59,23 @@ def test_changes_are_noticed_in_all_folders_whatever_their_names(folder, events)
     assert changed(events, folder) == set()
     folder.rename(folder.with_name("moved"))
     assert events.read(everywhere=False).ended
+
+
+def test_the_work_for_a_moved_directory_does_not_grow_with_the_tree(tmp_path):
+    def calls_per_move(count):
+        folder = tmp_path / str(count)
+        for number in range(count):
+            (folder / f"old{number}/deep").mkdir(parents=True)
+        events = FolderEvents(folder, inside)
+        for number in range(count):
+            (folder / f"old{number}").rename(folder / f"new{number}")
+        with cProfile.Profile() as profile:
+            noticed = events.read(everywhere=False)
+        events.close()
+        assert len(noticed.paths) == 2 * count
+        return sum(entry.callcount for entry in profile.getstats()) / count
+
+    assert calls_per_move(100) < 2 * calls_per_move(10)
 
 
 def test_a_folder_that_may_be_read_again_is_watched(folder, monkeypatch):
