@@ -56,13 +56,14 @@ class IgnoreFileChanges:
         self._restored: set[str] = set()  # the keys of the ignore files that a restore replaces or deletes
         self._watched: dict[str, object] = {}  # by path: the state of ignore files whose change needs another pass
 
-    async def without_exposed(self, steps: list[Step], *, is_restore: bool = False) -> list[Step]:
+    async def without_exposed(self, steps: list[Step], restored: Collection[str] = ()) -> list[Step]:
         """Drop the uploads that only the restore of an older ignore file allows, and keep their files excluded.
 
-        With `is_restore`, each ignore file that was changed or deleted here counts as restored, whatever its mtime.
+        `restored` are the keys of the ignore files that count as restored. Without any, their mtimes decide.
         """
         run = self._run
-        for (key, found, entry), _, _ in list(filter(_drops_rules if is_restore else _uploads_older_rules, steps)):
+        changes = _dropping_rules(steps, restored) if restored else list(filter(_uploads_older_rules, steps))
+        for (key, found, entry), _, _ in changes:
             assert entry is not None
             path = found.path if found is not None else run.disk_path(key)
             uploads = [one for one in steps if one.action in _UPLOADS and is_below(one.pair.key, _folder(key))]
@@ -83,10 +84,10 @@ class IgnoreFileChanges:
             steps = [one for one in steps if one.pair.found is None or one.pair.found.key not in held]
         return steps
 
-    async def record_restore(self, steps: list[Step]) -> list[Step]:
-        """Record in the cluster that these steps of a restore replace or delete ignore files. Return the steps left."""
+    async def record_restore(self, steps: list[Step], restored: Collection[str]) -> list[Step]:
+        """Record in the cluster that a restore replaces or deletes these ignore files. Return the steps that remain."""
         run, held = self._run, set[str]()
-        for step in filter(_drops_rules, () if run.dry_run else steps):
+        for step in () if run.dry_run else _dropping_rules(steps, restored):
             key = step.pair.key
             self._restored.add(key)
             held.add(key)
@@ -248,7 +249,7 @@ def _is_recorded(prefix: str, step: Step, folder: KeyEntry | None) -> bool:
     return version.isdecimal() and step.base is not None and 0 < step.base.version <= int(version)
 
 
-def _drops_rules(step: Step) -> bool:
+def drops_rules(step: Step) -> bool:
     """Return whether the step replaces or removes a stored ignore file."""
     (key, _, entry), action, _ = step
     if action not in (SyncAction.STORE, SyncAction.REMOVE) or entry is None:
@@ -256,10 +257,14 @@ def _drops_rules(step: Step) -> bool:
     return is_ignore_file(_name(key)) and not stat.S_ISLNK(entry.mode) and entry.size <= IGNORE_BYTES_MAX
 
 
+def _dropping_rules(steps: Sequence[Step], keys: Collection[str]) -> list[Step]:
+    return [step for step in steps if step.pair.key in keys and drops_rules(step)]
+
+
 def _uploads_older_rules(step: Step) -> bool:
     """Return whether the step replaces a stored ignore file by one with an earlier mtime than at the last sync."""
     found, base = step.pair.found, step.base
-    return _drops_rules(step) and found is not None and base is not None and found.facts.st_mtime_ns < base.mtime_ns
+    return drops_rules(step) and found is not None and base is not None and found.facts.st_mtime_ns < base.mtime_ns
 
 
 def _uploads_below(steps: Sequence[Step], folders: Collection[str], allowed: Collection[str]) -> set[str]:

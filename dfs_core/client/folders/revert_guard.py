@@ -7,6 +7,8 @@ copy lacks the newer files, and the uploads of all files that the cluster lacks,
 since. The sync base records the waiting keys, so that a partial comparison asks the same question.
 
 One branch of a git repository counts as many files, since its commits would be lost on all machines.
+
+A smaller restore needs no confirmation, but its ignore files must not expose anything (see `ignore_file_changes`).
 """
 
 from __future__ import annotations
@@ -17,11 +19,13 @@ import re
 import time
 from collections.abc import Collection, Sequence
 
+from dfs_core.client.excludes import is_ignore_file
+from dfs_core.client.filename_key_mapping import folders_above
 from dfs_core.client.folders.batch_listing_and_hashing import as_async, run_concurrently
 from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.content_comparison import hash_files
 from dfs_core.client.folders.delete_confirmation import keys_digest
-from dfs_core.client.folders.ignore_file_changes import excluded_in_cluster
+from dfs_core.client.folders.ignore_file_changes import drops_rules, excluded_in_cluster
 from dfs_core.client.folders.plan import Step, SyncAction
 from dfs_core.client.folders.sync_pass_state import SyncRun
 from dfs_core.client.folders.tree_diff import is_at_or_below
@@ -45,7 +49,7 @@ class RevertGuard:
         self._replaced: dict[str, SyncAction] = {}  # the actions that take the place of planned ones, by key
         self._downloads: dict[str, tuple[int, bool]] = {}  # the records of the files that get their newer version back
         self.question: Unconfirmed | None = None  # set if steps wait for the user's confirmation
-        self.is_restore = False  # whether the folder looks restored, whatever the user has answered
+        self.restored_rules: set[str] = set()  # keys of the ignore files that look restored, whatever the user answers
 
     async def examine(self, steps: Sequence[Step]) -> None:
         """Decide which steps must wait. Call this before the delete guard, for which the same confirmation counts."""
@@ -63,7 +67,7 @@ class RevertGuard:
         records |= dict.fromkeys(back, (now_s, False))
         waiting = {key for key, (at_s, held) in records.items() if held and at_s}.union(back)
         if waiting and (is_open or await self._are_many(len(records)) or await self._restores_branch(steps, back)):
-            self.is_restore = True
+            self.restored_rules = {step.pair.key for step in steps if drops_rules(step)}
             # A removal is recorded without a time, since it alone is no reason to ask.
             removed = {step.pair.key for step in steps if step.action is SyncAction.REMOVE and not step.is_folder}
             removed |= {key for key, (at_s, held) in records.items() if held and not at_s}
@@ -83,8 +87,9 @@ class RevertGuard:
                 self.question = self._build_question(waiting, removed)
                 removals = [step.pair.key for step in steps if step.action is SyncAction.REMOVE]
                 self._replaced = dict.fromkeys((*back, *removals, *(step.pair.key for step in added)), SyncAction.KEEP)
-        elif is_open:
-            records = {}
+        else:
+            records = {} if is_open else records
+            self.restored_rules = await self._rules_in_small_restore(steps)
         if records != before and not run.dry_run and not run.planner.comparison.stale:
             await asyncio.to_thread(run.sync_base.write_reverted, records)
 
@@ -118,6 +123,26 @@ class RevertGuard:
         refs = [step for step in steps if step.pair.key in keys and _has_earlier_mtime(step)]
         removed = (step.pair.key for step in steps if step.action is SyncAction.REMOVE)
         return bool(refs) and (any("/.git/objects/" in key for key in removed) or bool(await self._in_history(refs)))
+
+    async def _rules_in_small_restore(self, steps: Sequence[Step]) -> set[str]:
+        """Return the keys of the ignore files that are deleted or go back while another file below them goes back.
+
+        An earlier content alone is no sign of a restore, since that is also the result of removing a new pattern.
+        """
+        dropped = [(step.pair.key.rpartition("/")[0], step) for step in steps if drops_rules(step)]
+        uploads: dict[str, list[Step]] = {folder: [] for folder, _ in dropped}
+        for step in steps if dropped else ():
+            if step.action is SyncAction.STORE and step.size and not is_ignore_file(step.pair.key):
+                for folder in uploads.keys() & folders_above(step.pair.key):
+                    uploads[folder].append(step)
+        restored = set()
+        for folder, step in dropped:
+            if uploads[folder] and (step.action is SyncAction.REMOVE or await self._in_history([step])):
+                exposed = await excluded_in_cluster(self._run, [step], [one.pair.key for one in uploads[folder]])
+                others = [one for one in uploads[folder] if one.pair.key not in exposed]
+                if await self._in_history(sorted(others, key=lambda one: one.pair.entry is None)[:_PROBED_FILES]):
+                    restored.add(step.pair.key)
+        return restored
 
     async def _gone_back(self, steps: Sequence[Step], recorded: Collection[str]) -> list[str]:
         """Return the keys of the uploads that would replace a version by an older one."""

@@ -258,15 +258,15 @@ class _SyncPass:
         steps = await ignore_files.without_exposed(steps)
         revert_guard = RevertGuard(run)
         await revert_guard.examine(steps)
-        if revert_guard.is_restore:
-            steps = await ignore_files.without_exposed(steps, is_restore=True)
+        if revert_guard.restored_rules:
+            steps = await ignore_files.without_exposed(steps, revert_guard.restored_rules)
         steps = await self._apply_guard(steps, whole=run.planner.compared_keys == [run.root.key])
         steps = revert_guard.hold_back(steps)
         self.confirmation_error = revert_guard.question or self.confirmation_error
         try:
             await asyncio.to_thread(self._make_writable, steps)
-            if revert_guard.is_restore:
-                steps = await ignore_files.record_restore(steps)
+            if revert_guard.restored_rules:
+                steps = await ignore_files.record_restore(steps, revert_guard.restored_rules)
             steps = await ignore_files.prepare(steps, self._scope.unsettled)
             steps = await asyncio.to_thread(without_leftover_folders, run, steps)
             await remove_abandoned_downloads(run, planned)

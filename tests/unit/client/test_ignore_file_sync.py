@@ -359,6 +359,41 @@ async def test_an_ignore_file_in_a_confirmed_restore_exposes_nothing_on_any_mach
     assert (await in_store(world))[".env"] == b"secret"
 
 
+@pytest.mark.parametrize("restored", ["new mtime", "missing"])
+@pytest.mark.parametrize("other", ["edited", "deleted"])
+async def test_an_ignore_file_in_a_small_restore_exposes_nothing_on_any_machine(world, a, b, restored, other):
+    fill(a.path, *"1234", "p/main", "p/letter", *([] if restored == "missing" else ["p/.dfsignore"]))
+    await settle(world, a, b)
+    shutil.copytree(a / "p", backup := a.path.with_name("backup"))
+    write(a / "p/.dfsignore", ".env\n")
+    write(a / "p/letter", "a mistake")
+    if other == "deleted":
+        (a / "p/letter").unlink()
+    await settle(world, a, b)
+    for machine in (a, b):
+        write(machine / "p/.env", "secret")
+    (a / "p/.dfsignore").unlink()
+    shutil.copytree(backup, a / "p", dirs_exist_ok=True, copy_function=shutil.copy)
+    await a.sync("p/.dfsignore", "p/letter")
+    await settle(world, b, a)
+    assert on_disk(backup).items() <= on_disk(b / "p").items()
+    assert "p/.dfsignore.kept" in a.files() & b.files()
+
+
+async def test_removing_a_new_pattern_is_no_restore(world, a):
+    fill(a.path, *"1234", "letter")
+    write(a / ".dfsignore", "*.tmp\n")
+    await a.sync()
+    write(a / ".dfsignore", "film\n")
+    await a.sync()
+    fill(a.path, "film")
+    await put(world, "film", b"film")  # the file that loses its exclusion is in the history
+    await world.client.remove(world.key("k/film"))
+    write(a / ".dfsignore", "*.tmp\n")
+    write(a / "letter", "edited")
+    assert (await a.sync()).acts == ["store .dfsignore", "store film", "store letter"]
+
+
 async def test_bringing_back_newer_files_deletes_none_that_the_cluster_excludes(world, a):
     fill(a.path, *"123", ".env", "private/key", "deleted")
     await a.sync()
