@@ -82,9 +82,7 @@ async def prepare_overwrites(run: SyncRun, steps: list[Step]) -> list[Step]:
             if is_stored_unchanged and await asyncio.to_thread(_has_changed, step.pair):
                 run.needs_repeat = True  # an edit since the comparison conflicts with nothing, and must be uploaded
                 return
-            # In a conflict, the local file may be a version newer than the sync base: it was downloaded, but the record
-            # of that was lost.
-            after = None if step.action is SyncAction.RETRIEVE or step.base is None else step.base.version
+            after = await _last_synced_version(run, step) if step.action is SyncAction.CONFLICT else None
             if (after is None or after > 0) and await is_dispensable(run, pair, step.base, content, after or 0):
                 run.plan_download_mode(step.pair, step.base)
                 if stat.S_ISLNK(file_stat.st_mode) and not stat.S_ISLNK(entry.mode):
@@ -109,6 +107,21 @@ async def prepare_overwrites(run: SyncRun, steps: list[Step]) -> list[Step]:
             run.plan_download_mode(step.pair, step.base)
     run.local_files = run.local_files._replace(replaced=replaced)
     return [*(step for step in steps if not replaces(step)), *following]
+
+
+async def _last_synced_version(run: SyncRun, step: Step) -> int | None:
+    """Return the last version or removal of the step's key that this machine has synced, or None if there is none.
+
+    A local file with a later content was downloaded, and the record of that was lost. An earlier content is a change by
+    the user, who may have moved the only copy of a file back to its old name.
+    """
+    if step.base is not None:
+        return step.base.version
+    if run.checkpoint:
+        with contextlib.suppress(KeyNotFound):
+            versions = (await run.client.page_history(step.pair.key, run.checkpoint + 1)).entries
+            return next((entry.version for entry in versions if entry.removed), None)
+    return None
 
 
 def _would_change_other_names(run: SyncRun, found: Found, file_stat: os.stat_result, entry: KeyEntry) -> bool:

@@ -361,3 +361,14 @@ async def test_one_run_deletes_all_hard_links_of_a_file(world, folder, other):
     shutil.rmtree(other / "d")
     await both(world, other, folder)
     assert set(on_disk(folder)) == {"same"}
+
+
+async def test_a_file_that_is_renamed_back_is_not_replaced_by_a_new_file_with_that_name(world, folder, other):
+    fill(folder, "first", "same")
+    await both(world, folder)
+    (folder / "first").rename(folder / "second")
+    await both(world, folder, other)
+    (folder / "second").rename(folder / "first")
+    write(other / "first", "new")
+    await both(world, other, folder, other)
+    assert sorted(on_disk(other).values()) == [b"first", b"new", b"same"]
