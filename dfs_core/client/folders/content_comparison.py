@@ -136,9 +136,13 @@ async def with_hashes(
 async def hash_files(files: Sequence[Found], failed: Callable[[Problem], None]) -> dict[str, str]:
     """Read local files and return their hashes by path. Each unreadable file is reported to `failed` and left out."""
     hashes: dict[str, str] = {}
+    one_group = asyncio.Lock()  # threads that make many short system calls spend their time passing the GIL around
 
     async def read(group: Sequence[Found]) -> None:
-        contents = await asyncio.to_thread(hash_small_files, group) if len(group) > 1 else [""]
+        contents = [""]
+        if len(group) > 1:
+            async with one_group:
+                contents = await asyncio.to_thread(hash_small_files, group)
         for found, content in zip(group, contents, strict=True):
             try:
                 hashes[found.path] = content or await local_hash(found)

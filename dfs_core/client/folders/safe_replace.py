@@ -215,8 +215,9 @@ async def resolve_name_clashes(run: SyncRun, steps: list[Step], planned: Sequenc
     renamed: set[str] = set()
     if run.is_two_way:
         leaving = _folders_awaiting_deletion(run, steps, planned)
-        others = as_async(step for step in steps if step.pair.key not in leaving)
-        await run_concurrently(others, partial(_rename_clashing_key, run, renamed), METADATA_OPS_IN_FLIGHT)
+        others = [step for step in steps if step.pair.key not in leaving]
+        clashing = await asyncio.to_thread(_downloads_onto_directories, run, others)
+        await run_concurrently(as_async(clashing), partial(_rename_clashing_key, run, renamed), METADATA_OPS_IN_FLIGHT)
     return [*(step for step in steps if step.pair.key not in renamed), *copies]
 
 
@@ -231,14 +232,23 @@ def _folders_awaiting_deletion(run: SyncRun, steps: Sequence[Step], planned: Seq
     return folders.difference(above for key in uploads for above in folders_above(key))
 
 
-async def _rename_clashing_key(run: SyncRun, renamed: set[str], step: Step) -> None:
-    """Move a stored file to a conflict name in the cluster if a new local directory has taken its name."""
-    key, found, entry = step.pair
-    if step.action is not SyncAction.RETRIEVE or found is not None or entry is None or step.is_folder:
-        return
-    path = run.folder / key.removeprefix(f"{run.root.key}/")
-    if run.planner.overlap.has_keys_below(key) or not await asyncio.to_thread(is_folder, path):
-        return
+@disk.batch()
+def _downloads_onto_directories(run: SyncRun, steps: Sequence[Step]) -> list[tuple[KeyEntry, Path]]:
+    """Return the stored files whose name a new local directory has taken, each with its path. Does blocking I/O."""
+    clashing = []
+    for step in steps:
+        key, found, entry = step.pair
+        if step.action is SyncAction.RETRIEVE and found is None and entry is not None and not step.is_folder:
+            path = run.folder / key.removeprefix(f"{run.root.key}/")
+            if is_folder(path) and not run.planner.overlap.has_keys_below(key):
+                clashing.append((entry, path))
+    return clashing
+
+
+async def _rename_clashing_key(run: SyncRun, renamed: set[str], clash: tuple[KeyEntry, Path]) -> None:
+    """Move a stored file to a conflict name in the cluster, because a new local directory has taken its name."""
+    entry, path = clash
+    key = entry.key
     with contextlib.suppress(OSError):  # the file then gives way, as for any other directory
         if await move_leftover_aside(run, path):
             return

@@ -35,6 +35,7 @@ if TYPE_CHECKING:
     from dfs_core.encoding.message_base import Message
 
 POLL_UNWATCHED_S = 30.0
+_COLLECT_S = 0.01  # between two reads of events, so that a burst is read in few calls
 _NAMES_SHOWN = 3
 _POLL_FACTOR = 10  # the polling interval is at least this many times the duration of the last comparison
 _TRANSFERRED_FACTOR = 5  # transferred files are compared after this many times the duration of the last comparison
@@ -366,38 +367,48 @@ async def _process_events(
     Returns when the watches must be set up again: events were lost, the directory was replaced, or a file system was
     mounted or unmounted.
     """
-    loop, ready = asyncio.get_running_loop(), asyncio.Event()
-    if events.fileno() >= 0:
-        loop.add_reader(events.fileno(), ready.set)
+    loop = asyncio.get_running_loop()
     poll_at = loop.time() + POLL_UNWATCHED_S
     ended, is_synced = False, dict[Path, bool]()  # of the files that were written to since the last poll
+    while not ended:
+        report_unwatched(events)
+        await _wait_until_readable(events.fileno(), poll_at)
+        should_poll = loop.time() >= poll_at
+        paths, _, ended, written = await asyncio.to_thread(events.read, everywhere=should_poll)
+        if should_poll:
+            is_synced.clear()
+            # An ignore file stays until it is closed, since it may expose other files while it is half-written.
+            changes.open_keys &= {key for key in changes.open_keys if changes_rules(key.rpartition("/")[2])}
+            poll_at = loop.time() + max(POLL_UNWATCHED_S, _POLL_FACTOR * changes.took_s)
+        for path in paths:
+            if changes_rules(path.name):
+                await asyncio.to_thread(events.watch, path.parent)
+            if not is_partial(path.name):
+                changes.add_local(tree.key(path))
+        for path in written:
+            if path not in is_synced:
+                is_synced[path] = await asyncio.to_thread(tree.is_synced, path)
+            if is_synced[path]:
+                changes.add_written(tree.key(path))
+        if not ended:
+            await asyncio.sleep(_COLLECT_S)
+
+
+async def _wait_until_readable(descriptor: int, deadline: float) -> None:
+    """Return when `descriptor` (-1 for none) can be read, or at the loop time `deadline`.
+
+    The descriptor is registered only meanwhile, because the loop would spin as long as it has unread data.
+    """
+    loop, ready = asyncio.get_running_loop(), asyncio.Event()
+    if descriptor >= 0:
+        loop.add_reader(descriptor, ready.set)
     try:
-        while not ended:
-            report_unwatched(events)
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout_at(poll_at):
-                    await ready.wait()
-            ready.clear()
-            should_poll = loop.time() >= poll_at
-            paths, _, ended, written = await asyncio.to_thread(events.read, everywhere=should_poll)
-            if should_poll:
-                is_synced.clear()
-                # An ignore file stays until it is closed, since it may expose other files while it is half-written.
-                changes.open_keys &= {key for key in changes.open_keys if changes_rules(key.rpartition("/")[2])}
-                poll_at = loop.time() + max(POLL_UNWATCHED_S, _POLL_FACTOR * changes.took_s)
-            for path in paths:
-                if changes_rules(path.name):
-                    await asyncio.to_thread(events.watch, path.parent)
-                if not is_partial(path.name):
-                    changes.add_local(tree.key(path))
-            for path in written:
-                if path not in is_synced:
-                    is_synced[path] = await asyncio.to_thread(tree.is_synced, path)
-                if is_synced[path]:
-                    changes.add_written(tree.key(path))
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout_at(deadline):
+                await ready.wait()
     finally:
-        if events.fileno() >= 0:
-            loop.remove_reader(events.fileno())
+        if descriptor >= 0:
+            loop.remove_reader(descriptor)
 
 
 def _unwatched_warning(unwatched: Mapping[Path, str]) -> str:
