@@ -1,10 +1,13 @@
 """Benchmark the dashboard: startup time, key press latency (also with 100,000 keys), CPU, output and memory.
 
-    python -m bench.dashboard [ROUNDS] [--keys N] [--nodes N] [--home DIR]
+    python -m bench.dashboard [ROUNDS] [--budgets] [--keys N] [--nodes N] [--home DIR]
 
 The first part runs the real program in a pseudo-terminal. Startup, idle cost and killing a node are measured on three
 temporary local nodes. A busy cluster is replayed from a recording, so that the work of nodes does not affect the
 result. The second part, `bench.key_latency`, drives the app with 100,000 keys in a separate process.
+
+With `--budgets`, it measures only the four figures that have a budget, in two minutes: the time to the first data, the
+CPU time of a view switch, and the share of a core while the cluster is idle and while it is busy.
 
 With `--keys` or `--nodes`, it measures the main figures on a cluster of that size instead (`bench.dashboard_at_scale`).
 `--home` keeps that cluster for the next run.
@@ -23,10 +26,14 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from itertools import chain
 from pathlib import Path
 
 import pexpect
 
+from bench.dashboard_budgets import BUSY_PERCENT, FIRST_DATA_MS, IDLE_PERCENT
 from bench.figure import Figure, resident_mib
 from dfs_core.local import LocalCluster
 from dfs_tui.app.dashboard import QUIET_S
@@ -109,27 +116,41 @@ def killed(home: str) -> Figure:
     return Figure("kill key to updated row", 1000 * took, target=100)
 
 
-def on_real_nodes(rounds: int) -> list[Figure]:
-    """Measure startup, idle cost and killing a node, on three running local nodes."""
+@contextmanager
+def three_nodes() -> Iterator[str]:
+    """Run three temporary local nodes, and yield their DFS_HOME."""
     with tempfile.TemporaryDirectory() as home:
         cluster = LocalCluster(Path(home) / "local")
         try:
             asyncio.run(cluster.up(3, base_port=draw_base_port()))
             timed_start("HEALTHY", home)  # warm-up: writes any missing .pyc files
-
-            def start(text: str) -> float:
-                return statistics.median(timed_start(text, home) for _ in range(rounds))
-
-            return [
-                Figure("dfs-tui --help", statistics.median(timed_help() for _ in range(rounds)), target=120),
-                Figure("spawn to first paint", start("Home"), target=350),
-                Figure("spawn to first complete screen", start("Events")),
-                Figure("spawn to first cluster data, 3 local nodes", start("HEALTHY"), target=800),
-                *steady("idle, 3 local nodes", 0.5, home=home, after_s=QUIET_S + 5),
-                killed(home),
-            ]
+            yield home
         finally:
             asyncio.run(cluster.down())
+
+
+def median_start(text: str, home: str, rounds: int) -> float:
+    return statistics.median(timed_start(text, home) for _ in range(rounds))
+
+
+def first_data(home: str, rounds: int) -> Figure:
+    took = median_start("HEALTHY", home, rounds)
+    return Figure("spawn to first cluster data, 3 local nodes", took, target=FIRST_DATA_MS)
+
+
+def idle(home: str, cpu_target: float) -> list[Figure]:
+    return steady("idle, 3 local nodes", cpu_target, home=home, after_s=QUIET_S + 5)
+
+
+def on_real_nodes(rounds: int) -> Iterator[Figure]:
+    """Measure startup, idle cost and killing a node, on three running local nodes."""
+    with three_nodes() as home:
+        yield Figure("dfs-tui --help", statistics.median(timed_help() for _ in range(rounds)), target=120)
+        yield Figure("spawn to first paint", median_start("Home", home, rounds), target=350)
+        yield Figure("spawn to first complete screen", median_start("Events", home, rounds))
+        yield first_data(home, rounds)
+        yield from idle(home, 0.5)
+        yield killed(home)
 
 
 def drain(child: pexpect.spawn[bytes], seconds: float) -> int:
@@ -160,13 +181,24 @@ async def record(path: Path) -> None:
     recorder.close()
 
 
-def on_a_recording(rounds: int) -> list[Figure]:
-    """Replay a busy cluster, and measure the dashboard's resource use and its key press latency through a terminal."""
+@contextmanager
+def busy_recording() -> Iterator[Path]:
+    """Yield the path of a recording of a busy cluster, in a temporary directory that can serve as DFS_HOME."""
     with tempfile.TemporaryDirectory() as home:
         path = Path(home, "recording")
         asyncio.run(record(path))
-        found = steady("live, busy cluster", 4.0, "--replay", str(path), home=home)
-        return [*found, *in_a_terminal(rounds, str(path), home)]
+        yield path
+
+
+def replayed(path: Path, cpu_target: float) -> list[Figure]:
+    return steady("live, busy cluster", cpu_target, "--replay", str(path), home=str(path.parent))
+
+
+def on_a_recording(rounds: int) -> Iterator[Figure]:
+    """Replay a busy cluster, and measure the dashboard's resource use and its key press latency through a terminal."""
+    with busy_recording() as path:
+        yield from replayed(path, 4.0)
+        yield from in_a_terminal(rounds, str(path), str(path.parent))
 
 
 def in_a_terminal(rounds: int, recording: str, home: str) -> list[Figure]:
@@ -200,40 +232,57 @@ def in_a_terminal(rounds: int, recording: str, home: str) -> list[Figure]:
     ]
 
 
-def with_many_keys(rounds: int) -> list[str]:
-    command = [sys.executable, "-m", "bench.key_latency", str(rounds)]
-    return subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout.splitlines()
+def with_many_keys(rounds: int, *options: str) -> Iterator[str]:
+    """Run `bench.key_latency`, and yield its lines as they arrive."""
+    command = [sys.executable, "-m", "bench.key_latency", str(rounds), *options]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as child:
+        assert child.stdout is not None
+        yield from map(str.rstrip, child.stdout)
+    if child.returncode:
+        raise subprocess.CalledProcessError(child.returncode, command)
+
+
+def budgets(rounds: int) -> Iterator[Figure | str]:
+    """Measure only the four figures that have a budget."""
+    with three_nodes() as home:
+        yield first_data(home, rounds)
+        yield idle(home, IDLE_PERCENT)[0]
+    with busy_recording() as path:
+        yield replayed(path, BUSY_PERCENT)[0]
+    yield from with_many_keys(rounds, "--slowest-view")
+
+
+def report(figures: Iterable[Figure | str]) -> list[str]:
+    """Print each figure as soon as it is measured, and return the printed lines."""
+    lines = []
+    for line in map(str, figures):
+        print(line, flush=True)
+        lines.append(line)
+    return lines
 
 
 def main(rounds: int = ROUNDS) -> list[str]:
-    """Run all parts, printing the results of each as it finishes. Return the lines of the report."""
-    lines: list[str] = []
-    for part in (
-        lambda: map(str, on_real_nodes(rounds)),
-        lambda: map(str, on_a_recording(rounds)),
-        lambda: with_many_keys(rounds),
-    ):
-        fresh = list(part())
-        print("\n".join(fresh), flush=True)
-        lines += fresh
-    return lines
+    """Run all parts, and return the lines of the report."""
+    return report(chain(on_real_nodes(rounds), on_a_recording(rounds), with_many_keys(rounds)))
 
 
 def from_command_line() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("rounds", nargs="?", type=int, default=ROUNDS)
+    parser.add_argument("--budgets", action="store_true")
     parser.add_argument("--keys", type=int)
     parser.add_argument("--nodes", type=int)
     parser.add_argument("--home")
     options = parser.parse_args()
-    if not options.keys and not options.nodes:
-        main(options.rounds)
-        return
-    from bench.dashboard_at_scale import measure  # it imports this module
+    if options.keys or options.nodes:
+        from bench.dashboard_at_scale import measure  # it imports this module
 
-    with tempfile.TemporaryDirectory() as home:
-        for figure in measure(options.home or home, options.nodes or 3, options.keys or 1000, options.rounds):
-            print(figure, flush=True)
+        with tempfile.TemporaryDirectory() as home:
+            report(measure(options.home or home, options.nodes or 3, options.keys or 1000, options.rounds))
+    elif options.budgets:
+        report(budgets(options.rounds))
+    else:
+        main(options.rounds)
 
 
 if __name__ == "__main__":

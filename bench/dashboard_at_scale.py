@@ -20,6 +20,7 @@ import pexpect
 import pyte
 
 from bench.dashboard import WATCH_S, cpu_s, drain, terminal, timed_start
+from bench.dashboard_budgets import BUSY_PERCENT, FIRST_DATA_MS, IDLE_PERCENT, VIEW_SWITCH_MS
 from bench.figure import Figure, resident_mib
 from bench.growth import fill_logs, wait_applied, wait_idle
 from dfs_core.catalog.apply import Applier
@@ -96,7 +97,7 @@ def key_cpu_ms(child: pexpect.spawn[bytes], key: str) -> float:
 def view_changes(child: pexpect.spawn[bytes], rounds: int) -> Iterator[Figure]:
     times = [[key_cpu_ms(child, key) for _, key, _ in VIEWS] for _ in range(rounds + 1)][1:]
     for (_, _, title), each in zip(VIEWS, zip(*times, strict=True), strict=True):
-        yield Figure(f"view switch to {title}, CPU time", statistics.median(each), target=15)
+        yield Figure(f"view switch to {title}, CPU time", statistics.median(each), target=VIEW_SWITCH_MS)
 
 
 def share(child: pexpect.spawn[bytes], name: str, target: float) -> Figure:
@@ -137,12 +138,12 @@ def in_one_session(home: str, control: str, keys: int, rounds: int) -> Iterator[
         yield from view_changes(child, rounds)
         child.send("1")
         drain(child, QUIET_S + 5)
-        yield share(child, "idle", 1)
+        yield share(child, "idle", IDLE_PERCENT)
         with busy(control):
             for key, name in (("1", "Home"), ("4", "Files")):
                 child.send(key)
                 drain(child, 3.0)
-                yield share(child, f"busy, in {name}", 5)
+                yield share(child, f"busy, in {name}", BUSY_PERCENT)
         yield Figure("memory", resident_mib(child.pid), "MiB")
         child.send("1")  # the next run starts in the last view
         drain(child, 1.0)
@@ -158,7 +159,7 @@ def measure(home: str, nodes: int, keys: int, rounds: int) -> Iterator[Figure]:
         keys = asyncio.run(prepare(cluster, nodes, keys))
         yield Figure(f"preparing {nodes} nodes with {keys:,} keys", time.perf_counter() - started, "s")
         starts = [timed_start("HEALTHY", home) for _ in range(rounds + 1)][1:]  # the first writes missing .pyc files
-        yield Figure("spawn to first cluster data", statistics.median(starts), target=800)
+        yield Figure("spawn to first cluster data", statistics.median(starts), target=FIRST_DATA_MS)
         yield from in_one_session(home, cluster.nodes()[0].control, keys, rounds)
     finally:
         asyncio.run(cluster.down())

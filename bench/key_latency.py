@@ -7,17 +7,19 @@ between. `bench.dashboard` runs this module as its last part.
 
 from __future__ import annotations
 
+import argparse
 import asyncio
 import os
 import statistics
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
 
 from textual import events
 from textual.drivers.headless_driver import HeadlessDriver
 from textual.pilot import Pilot
 
+from bench.dashboard_budgets import VIEW_SWITCH_MS
 from bench.figure import Figure, resident_mib
 from dfs_core.client import KeyEntry
 from dfs_tui.app.dashboard import DfsApp
@@ -91,10 +93,9 @@ class Bench:
             times.append(await self.terminal.time(lambda n=number: step(n), wanted))  # type: ignore[misc]
         return _figure(name, times, target)
 
-    async def views(self) -> list[Figure]:
+    async def views(self) -> AsyncIterator[Figure]:
         """Time the switch to each view. The first switch to a view is reported separately from the later ones."""
         first: list[Time] = []
-        found = []
         for view in VIEW_NAMES:
             other = "logs" if view == "keys" else "keys"
             times: list[Time] = []
@@ -105,9 +106,14 @@ class Bench:
                     if self.app.view_name != name:
                         took = await self.terminal.time(lambda key=key: self.press(key), f" {title}]")  # type: ignore[misc]
                 (times if number else first).append(took)
-            found.append(_figure(f"view switch, {other} to {view}", times, 15))
+            yield _figure(f"view switch, {other} to {view}", times, VIEW_SWITCH_MS)
         worst = max(first)
-        return [*found, Figure("view switch, the first time, slowest", worst[0], cpu_ms=worst[1])]
+        yield Figure("view switch, the first time, slowest", worst[0], cpu_ms=worst[1])
+
+    async def slowest_view(self) -> Figure:
+        """Return the median CPU time of the switch that takes the most."""
+        worst = max([each async for each in self.views() if each.target], key=lambda each: each.cpu_ms)
+        return Figure(f"slowest {worst.name}: CPU", worst.cpu_ms, target=VIEW_SWITCH_MS)
 
     async def bar(self) -> list[Figure]:
         times = []
@@ -160,8 +166,8 @@ class Bench:
         ]
 
 
-async def measured(rounds: int) -> list[Figure]:
-    """Start the dashboard, load 100,000 keys, and run all measurements."""
+async def measure(rounds: int, *, only_slowest_view: bool) -> None:
+    """Start the dashboard, load 100,000 keys, and print each figure as soon as it is measured."""
     os.environ.pop("NO_COLOR", "")
     os.environ |= {"TERM": "xterm-256color", "COLORTERM": "truecolor"}
     clock = SystemClock()
@@ -170,22 +176,30 @@ async def measured(rounds: int) -> list[Figure]:
     async with app.run_test(size=(120, 36), headless=False) as pilot:
         await pilot.pause(1.0)
         bench = Bench(app, pilot, rounds)
-        found = loading(app.bridge)
+        loaded = loading(app.bridge)
         await pilot.pause(0.5)
-        found += await bench.views()
-        found.append(Figure("memory with 100,000 keys", resident_mib(), "MiB", 60))
+        if only_slowest_view:
+            show(await bench.slowest_view())
+            return
+        show(*loaded)
+        async for figure in bench.views():
+            show(figure)
+        show(Figure("memory with 100,000 keys", resident_mib(), "MiB", 60))
         await bench.terminal.time(lambda: bench.press("4"))
-        found.append(await bench.filter())
+        show(await bench.filter())
         # Call what the sort menu calls: the menu itself would swallow the key presses below.
-        found.append(await bench.median("sort 100,000 keys", 0, lambda n: sort_keys(app, COLUMNS[1 + n % 2])))
+        show(await bench.median("sort 100,000 keys", 0, lambda n: sort_keys(app, COLUMNS[1 + n % 2])))
         app.bridge.keys.set_order(Order(), 0.0)
         app.bridge.folders.flat = False
         app.draw()
         await pilot.pause(0.3)
-        found += await bench.under_load()
-        found += await bench.bar()
-        found.append(Figure("memory at the end", resident_mib(), "MiB"))
-    return found
+        show(*await bench.under_load())
+        show(*await bench.bar())
+        show(Figure("memory at the end", resident_mib(), "MiB"))
+
+
+def show(*figures: Figure) -> None:
+    print(*figures, sep="\n", file=sys.__stdout__, flush=True)  # Textual captures sys.stdout while the app runs
 
 
 def _entry(number: int, version: int) -> KeyEntry:
@@ -220,4 +234,8 @@ def sort_keys(app: DfsApp, column: str) -> None:
 
 
 if __name__ == "__main__":
-    print("\n".join(str(figure) for figure in asyncio.run(measured(int(sys.argv[1]) if len(sys.argv) > 1 else 9))))
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("rounds", nargs="?", type=int, default=9)
+    parser.add_argument("--slowest-view", action="store_true", help="measure only the slowest view switch")
+    options = parser.parse_args()
+    asyncio.run(measure(options.rounds, only_slowest_view=options.slowest_view))
