@@ -25,7 +25,7 @@ PAGE_KEYS = 256  # kept small: changing a name rebuilds the page's string, and a
 NUMBERS = ("version", "size", "stored_ms", "copies", "mode", "chunks")  # the numeric fields that are kept
 _INT64_MAX = (1 << 63) - 1  # the largest value that fits an array; only a malicious node reports larger ones
 Aggregate = Callable[[Iterable[int]], int]  # sum, min or max
-_NAME, _WRITER = attrgetter("key"), attrgetter("stored_by")
+_NAME, _WRITER, _WRITERS = attrgetter("key"), attrgetter("stored_by"), attrgetter("writers")
 
 
 class _Page:
@@ -258,8 +258,8 @@ class KeyTable(MutableMapping[str, KeyEntry]):
         values = [page.aggregate(function, name) for page in whole]
         return function([*values, *(function(page.numbers[name][start:end]) for page, start, end in edges)])
 
-    def newest(self, count: int) -> list[str]:
-        """Return the `count` keys that were stored last, newest first."""
+    def newest(self, count: int) -> list[tuple[int, int, str]]:
+        """Return the time, the version and the name of the `count` keys that were stored last, newest first."""
         found: list[tuple[int, int, int]] = []  # a heap of (time, version, position)
         latest = [
             (page.aggregate(max, "stored_ms"), page.aggregate(max, "version"), number)
@@ -271,7 +271,7 @@ class KeyTable(MutableMapping[str, KeyEntry]):
             columns, start = self._pages[number].numbers, self._page_starts[number]
             for at, when in enumerate(zip(columns["stored_ms"], columns["version"], strict=True), start):
                 (heappush if len(found) < count else heappushpop)(found, (*when, at))
-        return [self.name(at) for *_, at in sorted(found, reverse=True)]
+        return [(stored_ms, version, self.name(at)) for stored_ms, version, at in sorted(found, reverse=True)]
 
     # -- copies
 
@@ -346,7 +346,7 @@ class KeyTable(MutableMapping[str, KeyEntry]):
     @property
     def _page_starts(self) -> list[int]:
         if not self._starts:
-            self._starts = list(accumulate(map(len, self._pages), initial=0))
+            self._starts = list(accumulate(map(len, map(_WRITERS, self._pages)), initial=0))
         return self._starts
 
     def _parts(self, positions: range) -> Iterator[tuple[_Page, int, int]]:

@@ -22,6 +22,7 @@ from dfs_tui.cluster.events import (
 from dfs_tui.files.folder_entries import FolderEntries
 from dfs_tui.files.key_index import KeySequence, KeyTable
 from dfs_tui.files.lazy_order import sorted_by
+from dfs_tui.files.newest_keys import NewestKeys
 from dfs_tui.files.target_copies_lookup import TargetCopies
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.filter import Filter, Ordering
@@ -163,7 +164,7 @@ class KeyIndex:
         self.listings = 0  # counts the listings that were completed
         self._inline_copies = -1  # of every file that is stored in the catalog
         self._by_copies: tuple[int, dict[int, int]] = (-1, {})  # a cache, with the value of `changes`
-        self._newest: tuple[tuple[int, int], list[str]] = ((-1, 0), [])  # a cache, with `key_changes` and the count
+        self._newest = NewestKeys(self.entries)
         self._all: Sequence[int] = ()  # the positions of all keys in the current order
         self._needs_sort = False  # `_all` must be sorted again before it is used
         self._needs_filter = False  # `visible` must be filtered again
@@ -187,9 +188,7 @@ class KeyIndex:
 
     def newest(self, count: int) -> list[str]:
         """Return the `count` keys that were stored last, newest first. While `loading`, newer ones may be missing."""
-        if self._newest[0] != (self.key_changes, count):
-            self._newest = (self.key_changes, count), self.entries.newest(count)
-        return self._newest[1]
+        return self._newest.get(count)
 
     # -- changes
 
@@ -277,6 +276,7 @@ class KeyIndex:
         if entry.copies < 0 and not entry.chunks:
             entry = replace(entry, copies=self._inline_copies)
         self.entries[entry.key] = entry
+        self._newest.note_stored(entry)
         self.changes += 1
         self.key_changes += before is None or before.version != entry.version
         self._needs_sort = self._needs_sort or before is None or self.order.may_reorder(before, entry)
@@ -304,6 +304,7 @@ class KeyIndex:
         self.changes += 1
         self.key_changes += 1
         self._needs_sort = True
+        self._newest.forget()
 
     def _apply_removal(self, event: KeyRemoved) -> None:
         before = self.entries.get(event.key)

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Awaitable, Iterable, Mapping
 from enum import StrEnum
+from operator import attrgetter
 from typing import TypeVar
 
 import msgspec
@@ -171,7 +172,7 @@ def apply_event(transfers: Transfers, event: events.TransferEvent, now: float) -
             transfer = _restarted(transfer, state, now)
         case events.TransferPrioritised():
             transfer = replace(transfer, priority=event.priority)
-    return _trim_finished({**transfers, event.id: transfer})
+    return _updated(transfers, transfer)
 
 
 def _queued(event: events.TransferQueued, now: float) -> Transfer:
@@ -257,7 +258,7 @@ def apply_report(transfers: Transfers, link: str, report: NodeTransfer, now: flo
         ended_at=now if over else 0.0,
         files_done=1 if state is TransferState.DONE else 0,
     )
-    return _trim_finished({**transfers, name: moved})
+    return _updated(transfers, moved)
 
 
 def _parse_enum(kind: type[E], word: str, otherwise: E) -> E:
@@ -320,13 +321,14 @@ def _matches_batch(keys: frozenset[str], folder: str) -> bool:
     return len(keys) > 1 and not all(key.startswith(top) for key in keys)
 
 
-def _trim_finished(transfers: Transfers) -> Transfers:
-    over = sum(transfer.ended for transfer in transfers.values()) - ENDED_MAX
-    if over <= 0:
-        return transfers
-    oldest = sorted((t for t in transfers.values() if t.ended), key=lambda transfer: transfer.ended_at)[:over]
-    gone = {transfer.id for transfer in oldest}
-    return {name: transfer for name, transfer in transfers.items() if name not in gone}
+def _updated(transfers: Transfers, changed: Transfer) -> Transfers:
+    """Return `transfers` with the transfer `changed`, and without the oldest finished ones beyond ENDED_MAX."""
+    result = {**transfers, changed.id: changed}
+    if changed.ended and len(result) > ENDED_MAX:
+        finished = sorted([each for each in result.values() if each.state in ENDED], key=attrgetter("ended_at"))
+        for each in finished[:-ENDED_MAX]:
+            del result[each.id]
+    return result
 
 
 _RANK = {TransferState.ACTIVE: 0, TransferState.PAUSED: 0, TransferState.QUEUED: 1}
@@ -373,12 +375,13 @@ class Summary(msgspec.Struct, frozen=True):
 def summarise(transfers: Iterable[Transfer], now: float) -> Summary:
     """Add up the counts and bytes of `transfers`. The rates include only active transfers that are not stalled."""
     every = list(transfers)
-    states = Counter(transfer.state for transfer in every)
-    sized = [transfer for transfer in every if not transfer.ended and transfer.size_bytes >= 0]
+    states = Counter(map(attrgetter("state"), every))
+    unfinished = [transfer for transfer in every if transfer.state not in ENDED]
+    sized = [transfer for transfer in unfinished if transfer.size_bytes >= 0]
     total = sum(transfer.work for transfer in sized)
     done = sum(min(transfer.progress.total, transfer.work) for transfer in sized)
     left = sum(max(transfer.size_bytes - transfer.done_bytes, 0) for transfer in sized)
-    moving = [t for t in every if t.state is TransferState.ACTIVE and t.progress.stalled_s(now) is None]
+    moving = [t for t in unfinished if t.state is TransferState.ACTIVE and t.progress.stalled_s(now) is None]
     rates = {way: sum(t.rate.per_s for t in moving if t.direction is way) for way in Direction}
     rate = sum(transfer.progress.per_s for transfer in moving)
     settled = any(transfer.rate.settled(now) for transfer in moving)

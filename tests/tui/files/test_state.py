@@ -75,6 +75,19 @@ def test_the_newest_keys_are_found_in_all_pages():
     assert index_of(*entries).newest(9) == [one.key for one in newest[:9]]
 
 
+def test_the_newest_keys_follow_every_change():
+    index = index_of(*(entry(key, age_s=age_s) for age_s, key in enumerate("abcd", 10)))
+    for change, newest in (
+        (KeyStored(entry("e", 2, age_s=20)), "ab"),
+        (KeyStored(entry("f", 3, age_s=5)), "fa"),
+        (KeyStored(entry("a", 4, age_s=1)), "af"),
+        (KeyStored(entry("f", 5, age_s=30)), "ab"),  # replaced by a version with an earlier time
+        (KeyRemoved("a", 6), "bc"),
+    ):
+        apply(index, change)
+        assert "".join(index.newest(2)) == newest
+
+
 operation = st.one_of(
     st.builds(
         lambda key, version, size: KeyStored(entry(key, version, size)),
