@@ -457,7 +457,11 @@ class KeyTable:
     def __init__(self, actions: Iterable[Action] = ACTIONS) -> None:
         self.actions = tuple(actions)
         self.by_id = {action.id: action for action in self.actions}
-        self.keys = tuple(dict.fromkeys(key for action in self.actions for key in action.keys))
+        self._by_key: dict[str, list[Action]] = {}
+        for action in self.actions:
+            for key in action.keys:
+                self._by_key.setdefault(key, []).append(action)
+        self.keys = tuple(self._by_key)
         self.hints = cache(self._hints_for)  # cached, because each frame needs them
 
     def action_for(self, key: str, view: str) -> Action | None:
@@ -465,7 +469,7 @@ class KeyTable:
 
         A binding of the view itself comes first, then a global binding, then a binding of another view.
         """
-        found = [action for action in self.actions if key in action.keys]
+        found = self._by_key.get(key, [])
         here = [action for layer in _layers(view) for action in found if layer in action.views]
         return next(iter(here or [action for action in found if not action.views] or found), None)
 

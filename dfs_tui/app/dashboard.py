@@ -86,7 +86,7 @@ from dfs_tui.widgets.fields import DropInput, FilterLine
 from dfs_tui.widgets.input_events import ActionRequested, CursorMoved, FilterTyped, HeadingClicked, RowChosen
 from dfs_tui.widgets.main_screen import MainScreen
 from dfs_tui.widgets.screen_diff import ScreenDiff
-from dfs_tui.widgets.table import NAVIGATION_KEYS
+from dfs_tui.widgets.table import NAVIGATION_KEYS, VirtualTable
 from dfs_tui.widgets.text_lines import Hints, Lines, Tabs
 
 W = TypeVar("W", bound=Widget)
@@ -198,6 +198,16 @@ class DfsApp(App[None]):
         yield Hints()
         yield Static("", id="too-small", markup=False)
 
+    def refresh_css(self, animate: bool = True) -> None:
+        """Apply a new theme. Before the first screen exists, Textual would parse the style sheet only to discard it."""
+        if self.screen_stack:
+            super().refresh_css(animate)
+        else:
+            self.stylesheet.set_variables(self.get_css_variables())
+
+    def on_load(self) -> None:
+        self.watch_source()  # the nodes answer while the widgets are being created
+
     def on_mount(self) -> None:
         self.app_resume_signal.subscribe(self, lambda _: self.screen.refresh())  # the terminal was cleared
         self.bridge.refresh_now = self.refresh_now
@@ -206,7 +216,7 @@ class DfsApp(App[None]):
         self.call_after_refresh(self.preferences.apply)
         self.set_class(self.glyphs.box == "ascii", "-ascii")
         self.enter(self.views.wanted)
-        self.watch_source()
+        self.refresh_now()
         self.set_interval(PUMP_S, self._tick)
 
     def watch_source(self) -> None:
@@ -297,7 +307,7 @@ class DfsApp(App[None]):
             return
         elif second % IDLE_REDRAW_S and now - max(self._last_event_at, self.key_at) > QUIET_S and self.is_drawn:
             self._drawn_second = second
-            self.status.draw_top(self.view_model())
+            self.status.draw_headline(self.bridge.view_model(self.glyphs))
             return
         self._pacer.begin_frame(now, time.process_time())
         self.pump()
@@ -345,9 +355,10 @@ class DfsApp(App[None]):
         self.status.dock(self.view_name)
         self._dim_stale()
         view_model = self.view_model()
-        if not self.status.draw_top(view_model):
+        if not self.status.draw_headline(view_model):
             self.draw_soon()
             return
+        self.status.draw_hints()
         self.pane.show(view_model)
         if self.status.draw_message():
             self.pane.show(view_model)
@@ -446,6 +457,21 @@ class DfsApp(App[None]):
         if self.return_code is None and event.time >= self.ignore_keys_until:
             self.key_at = event.time
             self.drops.handle_key(event)
+
+    def switch_view(self, key: str) -> bool:
+        """If `key` switches to a view, do that and return True.
+
+        The switch is complete at once, so the key need not pass through the widgets, and the next key need not wait.
+        """
+        if len(self.screen_stack) > 1 or self.return_code is not None:
+            return False
+        if not isinstance(self.focused, VirtualTable) or key in self.focused.bound_keys():
+            return False
+        action = self.settings.table.action_for(key, self.key_context)
+        if action is None or not action.id.startswith("view_"):
+            return False
+        self.perform(action.id, key)
+        return True
 
     async def handle_key(self, event: events.Key) -> None:
         """Process a key press normally, once the drop handler has found that it is not part of a dropped path."""

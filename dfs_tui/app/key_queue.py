@@ -60,6 +60,8 @@ class KeyQueue:
             if keys is self._arrived:
                 self._app.accept_key(key)
                 continue
+            if self._app.switch_view(key.key):
+                continue
             self._pending, self._pending_is_text = key, self._is_text(key)
             route = self._route()
             await self._app.handle_key(key)

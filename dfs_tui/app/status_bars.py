@@ -45,15 +45,16 @@ class Status(Controller):
         self.notices.show(Noted(level, text), self.bridge.now())
         self.app.draw()
 
-    def draw_top(self, view_model: ViewModel) -> bool:
-        """Draw the headline and the key hints. Returns False, without drawing, if the screen has not been laid out
-        yet.
-        """
+    def draw_headline(self, view_model: ViewModel) -> bool:
+        """Draw the headline. Returns False, without drawing, if the screen has not been laid out yet."""
         top = self.app.main_widget(Lines, "#headline")
-        width, view = top.size.width, view_model.view
-        if not width:
-            return False
-        top.set_lines([headline(view_model, width, frozen=self.bridge.frozen)])
+        if width := top.size.width:
+            top.set_lines([headline(view_model, width, frozen=self.bridge.frozen)])
+        return bool(width)
+
+    def draw_hints(self) -> None:
+        """Draw the hints for the key bindings that are active."""
+        view = self.bridge.view
         runs_nodes = view.can_run_nodes or not view.opened
         offered = [
             each
@@ -61,7 +62,6 @@ class Status(Controller):
             if self.app.is_available(each.id)
         ]
         self.app.main_widget(Hints, "#hints").set_actions(offered, tag="READ-ONLY" if self.app.read_only else "")
-        return True
 
     def draw_message(self) -> bool:
         """Draw the guide and the message. Returns True if the message has changed the height of the view."""

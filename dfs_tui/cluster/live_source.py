@@ -102,7 +102,7 @@ class DrainMonitor:
 
 
 POLL_S = 0.5  # interval for polling the local node processes
-QUIET_POLL_S = 2.0  # the same while all nodes run and a connection reports changes
+QUIET_POLL_S = 10.0  # the same while all nodes run and a connection reports changes
 TARGETS_PAUSE_S = 1.0  # minimum time between two requests for the folders' numbers of copies
 ATTACHED = "node"  # name of the only connection to a cluster whose nodes this dashboard does not manage
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import cast
 
+from textual import events
 from textual._compositor import Compositor
 from textual.geometry import Region, Size
 from textual.reactive import Reactive
@@ -50,6 +51,11 @@ class MainScreen(Screen[None]):
         super().__init__(id="_default")
         self._main_list, self._draw = main_list, draw
         self._compositor = VisibleCompositor()
+        self._filled_size: Size | None = None  # the size for which the widgets were filled; None before the first frame
+
+    def on_screen_resume(self, event: events.ScreenResume) -> None:
+        if self._filled_size is None:
+            event.refresh_styles = False  # they have only just been computed
 
     def _reset_focus(self, widget: Widget, avoiding: list[Widget] | None = None) -> None:
         """Move the focus to the main list when the focused widget is hidden, as happens in a very small window.
@@ -65,13 +71,21 @@ class MainScreen(Screen[None]):
             if widget._layout_required:  # Textual would drop the cached positions only once the widget is idle
                 widget._clear_arrangement_cache()
                 cast("Widget", widget.parent)._clear_arrangement_cache()
-        self._refresh_layout()
+        with self.app.batch_update():  # delays painting until the caller has filled the widgets
+            self._refresh_layout()
 
-    def on_resize(self) -> None:
+    def on_resize(self, event: events.Resize) -> None:
         """Fill the widgets for the new size, once Textual's handler has set the classes for that size."""
-        if self.app._dom_ready:
-            self.call_next(self.lay_out)
-            self.call_next(self._draw)
+        if event.size != self.app.size:
+            event.prevent_default()  # a layout for an outdated size posts this event again, and may do so forever
+        elif self.app._dom_ready and event.size != self._filled_size:
+            self.call_next(self._fill, event.size)
+
+    def _fill(self, size: Size) -> None:
+        self.lay_out()
+        self._draw()
+        self._filled_size = size
+        self.refresh()
 
     def _screen_resized(self, size: Size) -> None:
         """Repaint the whole screen after a resize.
@@ -85,7 +99,9 @@ class MainScreen(Screen[None]):
     def _compositor_refresh(self) -> None:
         """Repaint the screen, treating every visible widget as changed.
 
-        This picks up changes that widgets have not reported yet, which would otherwise cause a second repaint.
+        This picks up changes that widgets have not reported yet, which would otherwise cause a second repaint. Until
+        the widgets are filled for the first time, the splash screen stays instead.
         """
-        self._compositor.update_widgets(set(self._compositor.visible_widgets))
-        super()._compositor_refresh()
+        if self._filled_size is not None:
+            self._compositor.update_widgets(set(self._compositor.visible_widgets))
+            super()._compositor_refresh()

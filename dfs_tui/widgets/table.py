@@ -12,6 +12,7 @@ change.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Container, Sequence
+from functools import cache
 from typing import ClassVar, Literal
 
 from rich.segment import Segment
@@ -158,6 +159,13 @@ class VirtualTable(LazyStyles, CachedScrollView, BoxTitles):  # type: ignore[mis
         self._placed: tuple[SizedColumn, ...] = ()
         self._placed_for = -1
         self._drawn_size = Size(0, 0)
+
+    @classmethod
+    @cache
+    def bound_keys(cls) -> frozenset[str]:
+        """Return the keys that this kind of table handles itself."""
+        declared = (binding for base in cls.__mro__ for binding in vars(base).get("BINDINGS", ()))
+        return frozenset(binding.key for binding in Binding.make_bindings(declared))
 
     def on_mount(self) -> None:
         self.set_columns(self.columns)
