@@ -88,7 +88,7 @@ class PaneCopy(Controller):
             self.app.lists.unmark()
 
         about = "Only files that differ get a new version; z undoes it."
-        self._confirm_overwrite(taken, "in the cluster", about, store)
+        self._confirm_overwrite(taken, about, store, is_local=False)
 
     async def _store(self, bridge: Bridge, request: UploadRequest) -> None:
         there, keys = bridge.keys.entries, [file.key for file in request.plan.files]
@@ -136,7 +136,7 @@ class PaneCopy(Controller):
             self.run(self._refresh_after(workers), "copied", "machine-copied")
 
         about = "Only files that differ are replaced. Their old content is lost unless the cluster has it."
-        self._confirm_overwrite([fmt.tilde(path) for path in taken], "here", about, retrieve)
+        self._confirm_overwrite([fmt.tilde(path) for path in taken], about, retrieve, is_local=True)
 
     async def _refresh_after(self, workers: Sequence[Worker[None]]) -> None:
         for task in workers:
@@ -146,7 +146,7 @@ class PaneCopy(Controller):
         self.app.local_pane.compare_again()
 
     def _confirm_overwrite(
-        self, taken: Sequence[str], where: str, about: str, operation: Callable[[str], None]
+        self, taken: Sequence[str], about: str, operation: Callable[[str], None], *, is_local: bool
     ) -> None:
         """Ask the user what to do about the existing files in `taken`, and call `operation` with the answer.
 
@@ -155,7 +155,8 @@ class PaneCopy(Controller):
         if not taken:
             operation("")
             return
+        where = "here" if is_local else "in the cluster"
         title = f"Replace this file {where}?" if len(taken) == 1 else f"Replace {fmt.count(len(taken))} files {where}?"
         text = [*self.app.keys.key_lines(taken), "", about]
         answers = [(key, label, partial(operation, choice)) for key, choice, label in OVERWRITE_CHOICES]
-        self.confirm(title, text, *answers, danger=True)
+        self.confirm(title, text, *answers, danger=True, accepts_yes=not is_local)  # a local file has no history

@@ -108,7 +108,7 @@ class SyncedFolders(Controller):
             return lambda: self._run_and_poll(tasks.send_request(self.bridge, one, request))
 
         answers: list[Answer] = [(key, label, send(request)) for key, label, request in prompt.choices]
-        self.confirm(prompt.title, text, *answers, danger=True)
+        self.confirm(prompt.title, text, *answers, danger=True, accepts_yes=False)
 
     async def _compare(self, copy: str, *, only_downloads: bool) -> None:
         from dfs_tui.sync.view import ConflictDialog

@@ -100,7 +100,7 @@ async def test_files_and_folders_are_copied_to_the_other_side(world, here):
         assert await world.names() == ["a.txt", "music/song"]
         await drive.press("tab", "g", "j", "space", "space", "f5")
         await drive.sees("Replace this file here?")
-        await drive.press("k")
+        await drive.press("y", "k")
         await drive.until(lambda: (here / "music" / "song").exists())
         assert (here / "a.txt").read_text() == "new"
         await drive.sees("music/ ")

@@ -42,7 +42,8 @@ async def test_a_folder_that_needs_confirmation_is_reported_and_can_be_confirmed
     await drive.press("8")
     await drive.until(lambda: "/srv/letters: is empty" in drive.text)
     await drive.press("enter")
-    assert "remove 3 files from letters/" in drive.text
+    await drive.press("y")
+    assert "remove 3 files from letters/" in drive.text, "y is no answer to this question"
     await drive.press("B")
     await drive.until(lambda: load_folders()[0].wish.act == "keep")
     await drive.press("P")
