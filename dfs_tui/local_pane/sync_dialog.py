@@ -106,10 +106,17 @@ class SyncDialog(ListDialog[tuple[SyncRequest, dict[str, int]]]):
 
     def _needs_review(self) -> bool:
         """Return whether the sync does something that the user must have seen before confirming it."""
-        found = self._preview
-        return not isinstance(found, SyncPreview) or bool(
-            found.newer or found.notes or any(step.act in _TONES for step in self._steps.values())
-        )
+        if not isinstance(self._preview, SyncPreview) or self._preview.notes:
+            return True
+        return any(step.act in _TONES or self._warning(step) for step in self._steps.values())
+
+    def _warning(self, step: SyncOutcome) -> str:
+        """Return the words that precede the name of a file whose content `step` overwrites, or ""."""
+        if not isinstance(self._preview, SyncPreview):
+            return ""
+        if step.act == "retrieve" and step.key in self._preview.replaced_local:
+            return "replaces the local file: "
+        return "replaces a newer one: " if step.key in self._preview.newer else ""
 
     def _draw(self) -> None:
         found = self._preview
@@ -151,9 +158,8 @@ class SyncDialog(ListDialog[tuple[SyncRequest, dict[str, int]]]):
         name = step.key.removeprefix(self._pair.key)
         if step.act == "rename":
             name = f"{step.other.rpartition('/')[2]} {self.glyphs.into} {name}"
-        newer = isinstance(self._preview, SyncPreview) and step.key in self._preview.newer
         return {
             "act": cell(words.get(step.act, step.act), _TONES.get(step.act, "")),
-            "name": (("replaces a newer one: " * newer, "warn"), (fmt.printable(name), "")),
+            "name": ((self._warning(step), "warn"), (fmt.printable(name), "")),
             "size": cell(fmt.size(step.size), "dim"),
         }

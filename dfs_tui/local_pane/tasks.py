@@ -206,6 +206,7 @@ class SyncPreview(NamedTuple):
     notes: list[str]
     newer: Collection[str] = ()  # keys that would be overwritten by a local file with an older mtime
     kept: int = 0  # files that exist only at the destination and would be kept
+    replaced_local: Collection[str] = ()  # keys whose local file would be overwritten
 
 
 class _SyncWatcher:
@@ -287,7 +288,10 @@ async def preview_sync(bridge: Bridge, pair: FolderPair, request: SyncRequest) -
         kept = sum(step.action == "keep" and not step.is_folder for step in planned)
         both = [(found, entry) for (_, found, entry), act, _ in planned if act == "store" and found and entry]
         newer = {entry.key for found, entry in both if newer_side(found, entry) == "store"}
-        return SyncPreview(watcher.steps, [*watcher.notes, *watcher.problems], newer, kept)
+        # A sync in both directions keeps a changed local file as a conflict copy.
+        replacing = planned if request.direction == "down" else ()
+        local = {key for (key, found, _), act, _ in replacing if act == "retrieve" and found}
+        return SyncPreview(watcher.steps, [*watcher.notes, *watcher.problems], newer, kept, local)
 
     return await bridge.result_or_error(ask())
 

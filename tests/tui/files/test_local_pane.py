@@ -260,13 +260,13 @@ def test_the_panes_follow_each_other_during_a_comparison(path, key, folder, othe
     assert other is None or found.path_for(other) == folder
 
 
-@pytest.mark.parametrize("replaces_newer", [False, True])
+@pytest.mark.parametrize("replaces", ["", "a newer one", "the local file"])
 async def test_enter_during_the_sync_preview_starts_the_sync_unless_it_needs_a_review(
-    world, here, monkeypatch, replaces_newer
+    world, here, monkeypatch, replaces
 ):
     write(here / "a.txt", "old")
     await world.put("theirs")
-    if replaces_newer:
+    if replaces:
         await world.client.store(world.key("a.txt"), b"newer", mtime_ns=NEW_NS)
     may_end, nearest = asyncio.Event(), tasks.nearest_directory
 
@@ -277,9 +277,11 @@ async def test_enter_during_the_sync_preview_starts_the_sync_unless_it_needs_a_r
     async with beside(world) as drive:
         monkeypatch.setattr(tasks, "nearest_directory", slow)
         await drive.until(lambda: not drive.app.transfers.why_not_store())
-        await drive.press("ctrl+s")
+        await drive.press(*["tab"] * (replaces == "the local file"), "ctrl+s")
         await drive.sees("comparing ...")
         await drive.press("enter")
         await drive.sees("The sync starts afterwards")
         may_end.set()
-        await (drive.sees("Not started: check the marked changes") if replaces_newer else told(drive, "stored 1 file"))
+        await (drive.sees("Not started: check the marked changes") if replaces else told(drive, "stored 1 file"))
+        assert (f"replaces {replaces}: a.txt" in drive.text) == bool(replaces)
+    assert (here / "a.txt").read_text() == "old"
