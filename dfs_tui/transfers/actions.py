@@ -203,22 +203,22 @@ class TransferActions(Controller):
 
     def retrieve(self, requests: Sequence[DownloadRequest]) -> list[Worker[None]]:
         """Start a download for each request, and return the workers that run them."""
+        requests = [*map(self._as_listed, requests)]
         if self.app.is_web:
             workers = [self.run(self._deliver(request), "retrieve", "transfers") for request in requests]
         else:
             self._download_serial += 1
             if requests[0].place.endswith("/"):
                 self.download_dir = requests[0].base or requests[0].place
-            workers = [
-                self.run(self._retrieve(self._as_listed(request), self._download_serial), "retrieve", "transfers")
-                for request in requests
-            ]
+            serial = self._download_serial
+            workers = [self.run(self._retrieve(request, serial), "retrieve", "transfers") for request in requests]
         self.app.lists.unmark()
         return workers
 
     def _as_listed(self, request: DownloadRequest) -> DownloadRequest:
-        """Return `request` adjusted to download the version that the Files view lists, which may be a past one."""
-        past, listed = self.bridge.past, self.bridge.listed
+        """Return `request` adjusted to download the version on screen. In the Files view, that may be a past one."""
+        past = self.bridge.past if self.app.view_name == "keys" else None
+        listed = self.bridge.keys if past is None else past.keys
         if request.is_folder:
             return replace(request, keys=frozenset(listed.below(request.key)), at_s=past.at_s if past else 0.0)
         if past is None or request.version or request.key not in listed.entries:

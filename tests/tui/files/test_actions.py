@@ -320,6 +320,13 @@ async def test_the_keys_of_an_earlier_point_in_time_are_listed_and_retrieved(tmp
         await drive.sees("Retrieved")
         (written,) = tmp_path.iterdir()
         assert written.read_text() == content(key, old.version)
+        await drive.press("1", "tab")
+        assert drive.app.pane.main_table().select(key)
+        await drive.press("r")
+        await drive.enter(f"{tmp_path}/now", instead=True)
+        await drive.until((tmp_path / "now").exists)
+        assert (tmp_path / "now").read_text() == content(key, newest.version), "Home lists the current version"
+        await drive.press("4")
         while drive.app.bridge.past is not None:
             await drive.press("escape")
         assert "shows the current files again" in drive.message
