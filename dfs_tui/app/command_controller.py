@@ -219,8 +219,10 @@ class Commands(Controller):
             what = "No file matches" if is_pattern(wanted) else "There is no file"
             self.show_message(f"{what} {wanted}", Level.WARNING)
             return False
+        if not self.bridge.listed.has(found[0]):  # the command would act on the row under the cursor instead
+            self.show_message(f"{found[0]} is not in this list: esc shows the current files.", Level.WARNING)
+            return False
         self.bridge.marks.reset()
-        self.app.lists.filter_by("")
         if wanted not in entries:
             self.bridge.marks.mark(found)
         self.app.folders.show(found[0])

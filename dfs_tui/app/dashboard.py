@@ -534,6 +534,7 @@ class DfsApp(App[None]):
                 self.nodes.edit_failed_node(message.row)
             case "newest":
                 self.enter("keys")
+                self.folders.return_to_now()
                 self.folders.show(message.row)
             case "home-transfers":
                 self.enter("transfers", self.pane.selected_transfer())

@@ -45,7 +45,8 @@ class FolderNavigation(Controller):
         return True
 
     def show(self, key: str) -> None:
-        """Put the cursor on `key`. If the view shows one folder at a time, first open the key's folder."""
+        """Remove the filter and put the cursor on `key`. If the view shows one folder at a time, open its folder."""
+        self.app.keys.filter_by("")
         if self.bridge.folders.is_shown(self.bridge.listed):
             self.bridge.folders.path = parent_of(key)
         self._select(key)
@@ -113,9 +114,8 @@ class FolderNavigation(Controller):
             self.show_message("No file is selected.", Level.WARNING)
         else:
             self.app.local_pane.follow_cluster(self.bridge.folders.path, parent_of(row))
-            self.bridge.folders.flat, self.bridge.folders.path = False, parent_of(row)
-            self.app.keys.filter_by("")
-            self._select(row)
+            self.bridge.folders.flat = False
+            self.show(row)
 
     def do_leave(self) -> None:
         if not self.bridge.folders.is_shown(self.bridge.listed):

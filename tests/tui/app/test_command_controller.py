@@ -190,3 +190,21 @@ async def test_an_action_that_cannot_be_repeated_shows_the_reason(drive):
     await drive.press("enter")
     assert "esc closes" in drive.text
     assert "r repeats it" not in drive.text
+
+
+async def test_a_command_never_acts_on_another_file_than_it_names(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    async with dashboard(folders=True, keys=0) as drive:
+        for key in ("named", "other"):
+            drive.cluster.hold(key, 9, "")
+        await drive.press("4")
+        await drive.sees("other")
+        await drive.filter("other")
+        await drive.press("m")
+        await drive.sees("This machine")
+        await drive.command("mv named to moved")
+        await drive.until(lambda: "moved" in drive.cluster.keys)
+        assert sorted(drive.cluster.keys) == ["moved", "other"]
+        await drive.command("at 1999-01-01")
+        await drive.command("history other")
+        await drive.sees("other is not in this list")
