@@ -181,6 +181,16 @@ class OrganizeActions(Controller):
             for row in (*(level.row_at(each.start) for each in level.subfolders), *index.folders.subfolders(parent))
         }
 
+    def _destination_problem(self, named: Mapping[str, str]) -> str:
+        """Return why a row in `named` cannot get its new name, or "" if all can."""
+        folders = self._folders_among(named)
+        for new, row in named.items():
+            if f"{new}/".startswith(f"{row.rstrip('/')}/"):
+                return f"The destination is {row} itself, or inside it."
+            if (row.endswith("/") or new in folders) and (clash := self._name_clash(row, new)):
+                return clash
+        return ""
+
     def _begin_into(self, folder: str, rows: Sequence[str], *, moves: bool) -> None:
         named = {folder + leaf_of(row): row for row in rows}
         if len(named) < len(rows):
@@ -191,18 +201,14 @@ class OrganizeActions(Controller):
     def _begin(self, named: Mapping[str, str], *, moves: bool) -> None:
         """Move or copy each row in `named` to its new name, which is its key in the mapping."""
         index = self.bridge.keys
-        if self.app.keys.refuse_incomplete(named.values()):
+        folders = {f"{new}/": row for new, row in named.items() if row.endswith("/")}
+        if self.app.keys.refuse_incomplete([*folders, *folders.values()]):
             return
-        folders = self._folders_among(named)
-        for new, row in named.items():
-            problem = self._name_clash(row, new) if row.endswith("/") or new in folders else ""
-            if f"{new}/".startswith(f"{row.rstrip('/')}/"):
-                problem = f"The destination is {row} itself, or inside it."
-            if problem:
-                self.show_message(problem, Level.WARNING)
-                return
         plan = {new: (row, index.below(row) if row.endswith("/") else [row]) for new, row in named.items()}
         taken = self._taken(plan, moves=moves)
+        if problem := self._destination_problem(named) or _overwritten_source(plan, taken):
+            self.show_message(problem, Level.WARNING)
+            return
 
         def transfer() -> None:
             self.run(self.bridge.files.move_or_copy(plan, moves=moves, replaces=frozenset(taken)), "rename")
@@ -212,11 +218,7 @@ class OrganizeActions(Controller):
             self.app.keys.pane.select_when_listed(new + "/" * row.endswith("/"))
             self.app.lists.unmark()
 
-        merged = [
-            f"{new}/"
-            for new, row in named.items()
-            if row.endswith("/") and index.has(f"{new}/") and not self._interrupted_ms(row, new)
-        ]
+        merged = [new for new, row in folders.items() if index.has(new) and not self._interrupted_ms(row, new[:-1])]
         if merged and not taken:
             title = "Merge into this folder?" if len(merged) == 1 else f"Merge into {fmt.count(len(merged))} folders?"
             text = [*self.app.keys.key_lines(merged), "", "A folder of this name exists. No file in it is replaced."]
@@ -234,6 +236,17 @@ class OrganizeActions(Controller):
                 targets = entries.sizes(target_of(key, row, new) for key in keys)
                 taken += [target for target in targets if not 0 < began_ms <= entries[target].stored_ms]
         return taken
+
+
+def _overwritten_source(plan: MovePlan, taken: Sequence[str]) -> str:
+    """Return a message if `plan` would replace one of its own sources, or else "".
+
+    Files are transferred concurrently, so that file could be overwritten before it has been transferred itself.
+    """
+    sources = {key for _, keys in plan.values() for key in keys} if taken else ()
+    if key := next((key for key in taken if key in sources), ""):
+        return f"{key} is selected, and another selected file would replace it: choose another destination."
+    return ""
 
 
 def _invalid_name(folder: str, name: str) -> str:

@@ -161,3 +161,13 @@ def test_the_preview_of_a_folder_says_how_much_it_leaves_out(files, last):
     index = index_of(*(entry_of(f"a/{number}.txt", 1, 1, WALL_S) for number in range(files)))
     lines = content_lines(ShortListingCache().get(index, "a/"), index, 30, 3, ASCII)
     assert len(lines) == 3 and text_of(lines[-1]).startswith(last)
+
+
+async def test_a_folder_is_not_moved_over_its_own_files():
+    async with dashboard(folders=True, keys=0) as drive:
+        for key in ("a/a/f", "a/a/a/f"):
+            drive.cluster.hold(key, 9, "")
+        await drive.press("4")
+        await drive.sees("2 files")
+        await drive.press("enter", "X", "left", "p")
+        assert "a/a/f is selected, and another selected file would replace it" in drive.message
