@@ -106,8 +106,12 @@ class KeyActions(Controller):
             self.show_message("The files are still being listed: try again in a moment.", Level.WARNING)
         return refused
 
+    def refuse_incomplete_selection(self) -> bool:
+        """Return whether a selected folder is still being listed. If so, tell the user."""
+        return self.refuse_incomplete(self._selected_rows())
+
     def do_remove(self) -> None:
-        if self.refuse_past() or self.refuse_incomplete(self._selected_rows()):
+        if self.refuse_past() or self.refuse_incomplete_selection():
             return
         if rows := [row for row in self.outermost_rows() if self.bridge.keys.has(row)]:
             self.ask_remove(self.selected(), [row for row in rows if row.endswith("/")])
@@ -115,7 +119,7 @@ class KeyActions(Controller):
             self.show_message("There is no file to delete.", Level.WARNING)
 
     def do_verify(self) -> None:
-        if self.refuse_incomplete(self._selected_rows()):
+        if self.refuse_incomplete_selection():
             return
         keys = self.selected()
         if not keys:
@@ -363,7 +367,7 @@ class KeyActions(Controller):
 
     def do_restore(self) -> None:
         """Restore the selected rows while the Files view lists deleted files or an earlier point in time."""
-        if self.refuse_incomplete(self._selected_rows()):
+        if self.refuse_incomplete_selection():
             return
         past, keys = self.bridge.past, self.selected()
         if past is None or not keys:

@@ -102,6 +102,8 @@ class PaneCopy(Controller):
         self.app.local_pane.compare_again()
 
     def _copy_to_local(self) -> None:
+        if self.app.keys.refuse_incomplete_selection():  # the question would name only some of the replaced files
+            return
         entries, into = self.app.keys.selected_entries(), self.app.local_pane.folder.path
         if not entries or not into:
             self.show_message("There is no file to copy.", Level.WARNING)

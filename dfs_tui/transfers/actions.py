@@ -175,11 +175,11 @@ class TransferActions(Controller):
             self.show_message("There is no file to retrieve.", Level.WARNING)
         elif self.bridge.past is not None and self.bridge.past.deleted and any(e.key.endswith("/") for e in entries):
             self.show_message("First restore this folder (R), then retrieve it.", Level.WARNING)
-        elif self.app.is_web:
+        elif not self.app.is_web:
+            self.ask_destination(entries, self.download_dir)
+        elif not self.app.keys.refuse_incomplete_selection():  # a browser gets the listed files one by one
             keys = [self.bridge.listed.entries[key] for key in self.app.keys.selected()]
             self.retrieve(tuple(DownloadRequest(entry.key, entry.size, "") for entry in keys))
-        else:
-            self.ask_destination(entries, self.download_dir)
 
     def _retrieve_newest(self) -> None:
         """Download the files that are selected in the Home view, whether or not their list has the focus."""

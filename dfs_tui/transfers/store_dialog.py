@@ -383,8 +383,11 @@ class StoreDialog(Dialog[UploadRequest | PendingUpload]):
     def _draw_scan(self) -> None:
         self._about.set_lines([*self._root_lines(), ()])
         lines = [cell("reading ...", "accent")]
-        if self._conflict is not Conflict.SAME:
-            lines.append(self._conflict_choice())
+        if self._existing:  # enter may be pressed before the plan shows which files exist
+            lines += [
+                cell("Existing files get a new version, unless you choose rename:", "dim"),
+                self._conflict_choice(),
+            ]
         buttons = self.buttons([("enter", "Store"), ("ctrl+x", "Exclude"), ("esc", "Cancel")])
         self._below.set_lines([*lines, (), buttons])
 

@@ -508,12 +508,17 @@ async def test_the_list_has_the_focus_after_a_dialog_that_opened_behind_another_
     assert "There is nothing to redo." in drive.message
 
 
-async def test_a_folder_is_not_deleted_until_the_listing_has_passed_it():
+async def test_a_folder_is_not_deleted_or_copied_until_the_listing_has_passed_it(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
     async with dashboard(keys=0, folders=True) as drive:
         first, rest = (entry_of(key, 1, 5, 0.0, 3) for key in ("a/1", "b"))
         for event in (KeysRestarted(), KeysListed((first,), complete=False)):
             drive.app.bridge.receive(event)
         await drive.press("4", "ctrl+d")
+        assert "still being listed" in drive.message
+        await drive.press("m")
+        await drive.sees("This machine")
+        await drive.press("tab", "Z", "c")
         assert "still being listed" in drive.message
         drive.app.bridge.receive(KeysListed((rest,), complete=False))
         await drive.look()

@@ -71,7 +71,7 @@ async def test_keys_that_are_pressed_during_the_scan_are_not_lost(tmp_path):
     paths, existing = (f"{tmp_path}/pics", f"{tmp_path}/film.mp4"), {"to/film.mp4": entry_of("to/film.mp4", 1, 5, 0.0)}
     async with shown(lambda: dialog_of(*paths, existing=existing, scan=slow)) as dialog:
         await dialog.sees("3 files, 9 B")
-        assert "pics/" in dialog.text
+        assert "pics/" in dialog.text and "Existing files get a new version" in dialog.text
         await dialog.write("to")
         await dialog.press("ctrl+t", "ctrl+t", "ctrl+x", "b", "asterisk", "enter")
         await dialog.sees("2 files, 6 B")
