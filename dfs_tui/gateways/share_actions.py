@@ -9,11 +9,13 @@ from typing import TYPE_CHECKING
 from dfs_core.client import InvalidInput, PeerStatus
 from dfs_core.util.format import shell_line
 from dfs_core.util.machine_addresses import machine_addresses
+from dfs_tui.cluster.connect import is_remote
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.gateways.own_gateways import OwnGateways
 from dfs_tui.gateways.state import LOOPBACK, Audience, Route, SharedLink
+from dfs_tui.nodes.state import node_rows
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.shell_commands import operands
 
@@ -52,8 +54,9 @@ class ShareActions(Controller):
         self.show_dialog(ShareDialog(key, public, route_to, make, self.bridge.wall, self.glyphs))
 
     def _peers(self) -> list[PeerStatus]:
-        newest = self.bridge.view.freshest
-        return newest.report.peers if newest is not None else []
+        """Return the nodes whose gateways are running. The status of a dead node keeps its last gateways."""
+        report, running = self.bridge.view.reference, {row.node for row in node_rows(self.bridge.view) if row.gateways}
+        return [peer for peer in report.peers if peer.node in running] if report is not None else []
 
     def _route(self, key: str, audience: Audience, endpoint: str) -> Route:
         if audience is Audience.ANYBODY:
@@ -77,6 +80,8 @@ class ShareActions(Controller):
         def is_loopback(url: str) -> bool:
             return reach_of(url) is Reach.THIS_MACHINE
 
+        if is_remote(self.app.clusters.location):
+            return ""
         here = [
             peer
             for peer in self._peers()

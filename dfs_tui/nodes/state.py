@@ -290,7 +290,7 @@ def _with_numbers(
         peers=len(others) if others is not None else -1,
         peers_up=sum(p.liveness == "up" for p in others) if others is not None else -1,
         rtt_ms=peer.rtt_ms if peer is not None else -1.0,
-        gateways=tuple(peer.gateways) if peer is not None else (),
+        gateways=tuple(peer.gateways) if peer is not None and row.state not in GONE else (),
         load=peer.load if peer is not None and row.state not in GONE else row.load,
     )
 

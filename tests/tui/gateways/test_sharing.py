@@ -75,6 +75,14 @@ async def test_a_link_ends_when_the_dashboard_switches_to_another_cluster(world)
             await fetch(link)
 
 
+async def test_the_loopback_gateway_of_a_remote_node_is_not_offered_for_this_machine(drive):
+    await drive.press("4", "L")
+    assert "Enter starts a gateway" not in drive.text
+    drive.app.clusters.known = {"nas:7400": lambda: drive.app.bridge.source}
+    await drive.press("escape", "L")
+    assert "Enter starts a gateway on 127.0.0.1" in drive.text
+
+
 async def test_an_access_key_is_created_and_revoked_and_its_secret_is_only_in_the_dialog(own_world):
     """It takes over a second because it drives a whole dashboard on a real node."""
     client = own_world.client

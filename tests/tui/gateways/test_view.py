@@ -1,7 +1,12 @@
-"""The table of access keys, including public access."""
+"""The tables of gateways and access keys, and the gateways that Share offers."""
 
 from dfs_core.client import AccessEntry
+from dfs_tui.cluster import events
+from dfs_tui.cluster.state import reduce
+from dfs_tui.gateways.state import gateways
 from dfs_tui.gateways.view import access_cells
+from tests.tui.values import replace
+from tests.tui.worlds import N2, report, view_of
 
 
 def test_public_access_is_shown_in_red():
@@ -10,3 +15,13 @@ def test_public_access_is_shown_in_red():
     backup = access_cells(AccessEntry("bk", "DFSKABC", False, "backups", 0, "add", "laptop/"))
     assert (backup["rights"], backup["bucket"]) == ((("read, add", "accent"),), (("backups/laptop/", ""),))
     assert access_cells(AccessEntry("laptop", "DFSKABC", True, "photos", 0))["rights"] == (("read", ""),)
+
+
+def test_the_gateway_of_a_dead_node_is_not_listed():
+    view = view_of()
+    for liveness, listed in (("up", 1), ("down", 0)):
+        status = report("n1", n2=liveness)
+        peers = [replace(peer, gateways=["https://n2:7480"] * (peer.node == N2)) for peer in status.peers]
+        view = reduce(view, events.LinkOpened("node"), 0.0)
+        view = reduce(view, events.NodeReported("node", replace(status, peers=peers)), 0.0)
+        assert len(gateways(view)) == listed
