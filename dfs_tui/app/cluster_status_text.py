@@ -14,7 +14,7 @@ from dfs_tui.cluster.shared_value_types import Direction, Level, TransferState
 from dfs_tui.cluster.state import ClusterView, Connection
 from dfs_tui.home.health import HEALTH_TONES
 from dfs_tui.logs.state import LEVELS
-from dfs_tui.nodes.state import GONE, UNRESPONSIVE, NodeState, is_creating_nodes, node_rows
+from dfs_tui.nodes.state import GONE, RESPONDING, UNRESPONSIVE, NodeState, is_creating_nodes, node_rows
 from dfs_tui.transfers.state import summarise
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Glyphs, Span, Tone, cell, text_of, wrap_cell
@@ -93,7 +93,7 @@ def _health_is_outdated(view: ClusterView) -> bool:
 def _statistics(view_model: ViewModel) -> list[Cell]:
     view, now, glyphs = view_model.view, view_model.now, view_model.glyphs
     rows = [row for row in node_rows(view) if row.state is not NodeState.UNMADE]
-    up = sum(row.state in (NodeState.UP, NodeState.DRAINING) for row in rows)
+    up = sum(row.state in RESPONDING for row in rows)
     newest = view.freshest
     tone: Tone = "" if up == len(rows) else "warn"
     if view.connection is not Connection.LIVE:

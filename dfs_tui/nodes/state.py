@@ -91,7 +91,7 @@ _LIVENESS = {
 UNRESPONSIVE = frozenset((NodeState.SUSPECT, NodeState.DOWN, NodeState.FAILED, NodeState.UNKNOWN))
 GONE = frozenset((NodeState.DOWN, NodeState.STOPPED, NodeState.KILLED, NodeState.FAILED, NodeState.OUT))
 _SHARED_BELOW = 0.95  # the total is measured a moment apart from the nodes' own figures
-_RESPONDING = (NodeState.UP, NodeState.DRAINING)
+RESPONDING = (NodeState.UP, NodeState.DRAINING)
 _last: tuple[ClusterView | None, list[NodeRow]] = (None, [])  # cache: one redraw needs the same rows seven times
 
 
@@ -118,7 +118,7 @@ def _rows_of(view: ClusterView) -> list[NodeRow]:
         (_other_row(view, report, own.get(node)) for node, report in others.items()), key=lambda row: row.name
     )
     leader, stale = view.leader, view.connection in (Connection.LOST, Connection.FAILED)
-    return [replace(row, leader=row.node == leader != "" and row.state in _RESPONDING, stale=stale) for row in rows]
+    return [replace(row, leader=row.node == leader != "" and row.state in RESPONDING, stale=stale) for row in rows]
 
 
 def count_writable(rows: Iterable[NodeRow]) -> int:
@@ -214,7 +214,7 @@ def _local_row(view: ClusterView, local: LocalNode, peer: PeerStatus | None) -> 
         note=note,
         wish=local.wish,
     )
-    return _with_numbers(view, row, received if state in _RESPONDING else None, received, peer)
+    return _with_numbers(view, row, received if state in RESPONDING else None, received, peer)
 
 
 def _running_state(link: Link | None, received: ReceivedReport | None) -> tuple[NodeState, str]:
@@ -306,5 +306,5 @@ def node_counts(view: ClusterView) -> dict[CounterId, int]:
     """
     rows = node_rows(view)
     return {
-        ("node", row.id): row.chunks for row in rows if row.state in _RESPONDING and row.chunks >= 0 and not row.stale
+        ("node", row.id): row.chunks for row in rows if row.state in RESPONDING and row.chunks >= 0 and not row.stale
     }

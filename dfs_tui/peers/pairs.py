@@ -6,7 +6,7 @@ peers it does not hear, so that node's report still tells whether those connecti
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from enum import IntEnum
 from itertools import chain, combinations, product
 from math import comb
@@ -92,9 +92,15 @@ class Pairs:
 
     def count_working(self, rows: Sequence[NodeRow]) -> int:
         """Return how many of the connections between these nodes are known to work."""
+        return comb(len(rows), 2) - sum(self._state(*pair) is not PairState.IDLE for pair in self._doubtful(rows))
+
+    def broken(self, rows: Sequence[NodeRow]) -> list[tuple[NodeRow, NodeRow]]:
+        """Return the pairs of these nodes whose connection is broken."""
+        return [pair for pair in self._doubtful(rows) if self._state(*pair) is PairState.BROKEN]
+
+    def _doubtful(self, rows: Sequence[NodeRow]) -> Iterator[tuple[NodeRow, NodeRow]]:
         sound, others = ([row for row in rows if (row.node in self._sound) is wanted] for wanted in (True, False))
-        doubtful = chain(combinations(others, 2), product(others, sound))
-        return comb(len(sound), 2) + sum(self._state(one, other) is PairState.IDLE for one, other in doubtful)
+        return chain(combinations(others, 2), product(others, sound))
 
     def outline(self, one: NodeRow, other: NodeRow) -> Pair:
         """Return the connection between two nodes, as `between` does, but faster: an idle one lacks its details."""

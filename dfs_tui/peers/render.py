@@ -289,6 +289,10 @@ def _connectivity_summary(reach: Reachability, glyphs: Glyphs) -> list[Cell]:
         lines.append(((f"{glyphs.attention} The running nodes are split into groups: ", "bad"), (message, "strong")))
     for one, other in reach.one_way():
         lines.append(cell(f"{glyphs.attention} {one} reaches {other}, but not the other way round", "warn"))
+    if not lines and reach.broken:
+        names, more = fmt.printable(" and ".join(reach.broken[0])), len(reach.broken) - 1
+        others = f", nor are {fmt.plural(more, 'other pair')}" if more > 1 else ", nor is another pair" * more
+        lines.append(cell(f"{glyphs.attention} {names} are not connected{others}", "warn"))
     if not lines:
         lines.append(cell(f"{glyphs.done} All responding nodes reach each other.", "good"))
     return lines

@@ -7,6 +7,9 @@ import msgspec
 from dfs_core.client import PeerStatus
 from dfs_tui.cluster.shared_value_types import address_of
 from dfs_tui.cluster.state import ClusterView, node_names
+from dfs_tui.nodes.metrics_history import Traffic
+from dfs_tui.nodes.state import RESPONDING, node_rows
+from dfs_tui.peers.pairs import Pairs
 from dfs_tui.widgets import format as fmt
 
 
@@ -45,11 +48,12 @@ class Reachability(msgspec.Struct, frozen=True):
     """A matrix of which nodes can reach each other.
 
     `seen[(a, b)]` is the liveness of `b` as reported by `a`; the pair is missing if `a` is not reporting. `nodes` holds
-    the sorted node names.
+    the sorted node names, and `broken` the pairs of responding nodes that Home shows as not connected.
     """
 
     nodes: tuple[str, ...]
     seen: dict[tuple[str, str], str]
+    broken: tuple[tuple[str, str], ...] = ()
 
     def groups(self) -> list[tuple[str, ...]]:
         """Split the reporting nodes into groups that are joined by working two-way connections, largest group first."""
@@ -87,4 +91,6 @@ def reachability_of(view: ClusterView) -> Reachability:
             if peer.member_state != "removed":
                 seen[one, names.get(peer.node, fmt.short_id(peer.node))] = peer.liveness
     nodes = {name for pair in seen for name in pair}
-    return Reachability(tuple(sorted(nodes, key=lambda name: (len(name), name))), seen)
+    responding = [row for row in node_rows(view) if row.state in RESPONDING]
+    broken = tuple((one.name, other.name) for one, other in Pairs(view, Traffic(), 0.0).broken(responding))
+    return Reachability(tuple(sorted(nodes, key=lambda name: (len(name), name))), seen, broken)

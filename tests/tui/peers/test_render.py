@@ -82,3 +82,10 @@ def test_a_one_way_connection_is_named():
     view = reduce(healthy(), events.NodeReported("n1", report("n1", n2="down")), 0.0)
     said = [text_of(line) for line in reachability_lines(reachability_of(view), ASCII, (80, 20))]
     assert any("n2 reaches n1, but not the other way round" in line for line in said)
+
+
+def test_a_connection_that_is_broken_in_both_directions_is_named():
+    view = healthy()
+    for name, other in (("n2", {"n3": "down"}), ("n3", {"n2": "down"})):
+        view = reduce(view, events.NodeReported(name, report(name, **other)), 0.0)
+    assert text_of(reachability_lines(reachability_of(view), ASCII, (80, 20))[0]) == "! n2 and n3 are not connected"
