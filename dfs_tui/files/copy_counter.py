@@ -105,7 +105,7 @@ class CopyCounter:
 
     def _observe_activity(self, report: NodeStatus, now: float) -> None:
         keys = self._bridge.keys
-        exact = keys.order.column == "copies" or any(column == "copies" for column, _ in keys.filter.tests)
+        exact = keys.order.column == "copies" or keys.filter.tests_copies
         activity = (report.copies_found, [peer.chunks for peer in report.peers], keys.key_changes)
         if activity != self._activity:
             self._activity = activity

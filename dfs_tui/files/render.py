@@ -59,6 +59,10 @@ def keys_empty(view_model: ViewModel) -> list[Cell]:
         if unknown := len(view_model.listed.unlocated):  # locations are fetched one key at a time
             where = f"The locations of {fmt.plural(unknown, 'file')} are not known"
             found.append(cell(f"{where}: only the first {LOOKUPS_MAX} are looked up.", "warn"))
+        if uncounted := view_model.listed.uncounted_for_filter:
+            found.append(cell(f"The copies of {fmt.plural(uncounted, 'file')} have not been counted.", "warn"))
+        if view_model.listed.loading:
+            found.append(cell("More files are still being listed.", "warn"))
         return [*found, (), cell("esc clears the filter", "dim")]
     if view_model.past is not None:
         none = "There are no deleted files." if view_model.past.deleted else "No files existed at that time."

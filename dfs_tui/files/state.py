@@ -186,6 +186,11 @@ class KeyIndex:
             self._by_copies = self.changes, dict(self.entries.count_by_copies(range(len(self.entries))))
         return self._by_copies[1]
 
+    @property
+    def uncounted_for_filter(self) -> int:
+        """The number of keys that a filter on copies hides because their copies are not known, if there is one."""
+        return self.by_copies.get(-1, 0) if self.filter.tests_copies else 0
+
     def newest(self, count: int) -> list[str]:
         """Return the `count` keys that were stored last, newest first. While `loading`, newer ones may be missing."""
         return self._newest.get(count)

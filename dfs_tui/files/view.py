@@ -219,8 +219,9 @@ class KeysPane(Pane):
         if index.filter:
             text = fmt.clip(fmt.printable(index.filter.text), 40, view_model.glyphs.ellipsis)
             jump = f"{dot}J opens its folder" if index.visible and not marked else ""
-            unknown = f"{dot}{fmt.count(len(index.unlocated))} unknown" if index.unlocated else ""
-            return f"{fmt.count(len(index.visible))} of {total}{dot}/{text}{unknown}{marked}{jump}"
+            undecided = len(index.unlocated) + index.uncounted_for_filter
+            unknown = f"{dot}{fmt.count(undecided)} unknown" if undecided else ""
+            return f"{fmt.count(len(index.visible))} of {total}{' so far' * index.loading}{dot}/{text}{unknown}{marked}{jump}"
         if index.loading and index.entries:
             return f"loading, {total} so far{marked}"
         if not index.entries:

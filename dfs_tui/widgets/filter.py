@@ -116,6 +116,10 @@ class Filter(msgspec.Struct, frozen=True):
         """Whether the filter tests more than key names, so that a change to an entry can hide or reveal it."""
         return bool(self.tests or self.nodes)
 
+    @property
+    def tests_copies(self) -> bool:
+        return any(column == "copies" for column, _ in self.tests)
+
     def select(self, entries: KeyTable, wall_s: float) -> Sequence[int]:
         """Return the positions of the matching entries. `wall_s` is the current time, for age comparisons."""
         found = entries.search(

@@ -47,6 +47,13 @@ def test_an_invalid_comparison_is_explained():
     assert "size>big was treated as part of a name.\nFilter conditions look like size>1g" in found
 
 
+def test_a_search_without_results_says_which_files_it_could_not_check():
+    keys = index_of(entry("a", 3), replace(entry("b", -1), chunks=1), loading=True)
+    keys.set_filter(filters.parse("copies<3"), WALL_S)
+    found = said(keys_empty(picture_of(healthy(), keys)))
+    assert "The copies of 1 file have not been counted.\nMore files are still being listed." in found
+
+
 def test_without_messages_the_line_offers_to_store_only_if_that_works():
     assert "press s" not in idle_text(Connection.LIVE, storing=False, read_only=False)
 
