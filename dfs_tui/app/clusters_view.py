@@ -44,7 +44,7 @@ def cluster_cells(cluster: KnownCluster, glyphs: Glyphs) -> Row:
         "name": name,
         "health": cell(f"{glyphs.up if tone == 'good' else glyphs.attention} {status.health or 'UNKNOWN'}", tone),
         "nodes": cell(f"{up}/{len(members)}", "" if up == len(members) else "warn"),
-        "keys": cell(fmt.count(status.keys)),
+        "keys": cell(fmt.count(-1 if status.role == "vault" else status.keys)),
         "space": (*bar, (f" {fmt.size(used)} / {fmt.size(capacity)}", "")),
         "alarms": cell(str(len(alarms)), "warn" if alarms else "dim"),
         "said": cell(fmt.printable(alarms[0]) if alarms else "", "warn"),

@@ -282,8 +282,8 @@ class Bridge(ClusterData):
             return
         self._sampled_at = now if due == 1 else self._sampled_at + due * SAMPLE_S
         moving = summarise(self.transfers.values(), now)
-        newest = self.view.freshest
-        repair = newest.report.repair.rate if newest is not None and newest.report.repair.left else 0.0
+        report = self.view.reference if self.view.live else None  # an old report says nothing about the present rate
+        repair = report.repair.rate if report is not None and report.repair.left else 0.0
         self.samples.extend([Sample(moving.store_rate, moving.retrieve_rate, repair)] * min(due, SAMPLES))
 
     async def watch(self) -> None:

@@ -103,7 +103,9 @@ def _summary(view_model: ViewModel, report: NodeStatus, width: int) -> Cell:
         "their target number of copies" if view_model.wanted.chosen else fmt.plural(report.copies, "copy", "copies")
     )
     line: Cell
-    if not report.keys:
+    if report.role == "vault":
+        line = cell(f"{glyphs.up} No problem is reported. This node is a vault, which has no list of files.")
+    elif not report.keys:
         line = ((f"{glyphs.up} ", "good"), ("Ready. Nothing is stored yet.", "strong"))
     elif report.health_age_s < 0 or report.under_chunks or view_model.timeline.current is not None:
         line = cell(f"{glyphs.suspect} Copies are being {'made' if report.under_chunks else 'counted'}.", "accent")

@@ -13,7 +13,7 @@ from dfs_tui.cluster.empty_view_placeholders import why_empty
 from dfs_tui.cluster.pane_base import Pane
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.state import ClusterView, node_names
-from dfs_tui.logs.action_history import ACTIVITY_COLUMNS, activity_cells, activity_empty
+from dfs_tui.logs.action_history import ACTIVITY_COLUMNS, ENTRIES_MAX, activity_cells, activity_empty
 from dfs_tui.logs.render import LogOptions, LogRows, line_of, log_empty
 from dfs_tui.logs.state import LINES_MAX, WINDOWS, EventLog
 from dfs_tui.logs.timeline import TIMELINE_LONG_COLUMNS, incident_step_cells, timeline_empty
@@ -136,7 +136,8 @@ class ActivityPane(Pane):
 
     def show(self, view_model: ViewModel) -> None:
         entries = view_model.activity.entries
-        self.table.set_title("Activity", "your actions, as commands")
+        which = f"last {ENTRIES_MAX} actions" if len(entries) >= ENTRIES_MAX else "actions"
+        self.table.set_title("Activity", f"your {which}, as commands")
         self.table.set_rows(
             view_model.activity.ids, lambda row: activity_cells(entries[row], view_model.glyphs), empty=activity_empty()
         )

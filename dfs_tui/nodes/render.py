@@ -378,5 +378,5 @@ def operator_lines(operators: Sequence[OperatorStatus], max_lines: int) -> list[
 def nodes_empty(view_model: ViewModel) -> list[Cell]:
     """Return the placeholder text for an empty node table."""
     if view_model.view.connection is Connection.OPENING and view_model.view.can_run_nodes:
-        return [cell("Starting three nodes on this machine. The first time this takes a few seconds.", "accent")]
+        return [cell("Starting the nodes on this machine. The first time this takes a few seconds.", "accent")]
     return why_empty(view_model, "Nodes") or [cell("No node has reported yet.", "dim")]

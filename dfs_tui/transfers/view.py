@@ -1,4 +1,4 @@
-"""The Transfers view (tab 5): all transfers since the dashboard started, in tabs by state."""
+"""The Transfers view (tab 5): the running and the recently finished transfers, in tabs by state."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from dfs_tui.transfers.render import (
     transfer_cells,
     transfers_empty,
 )
-from dfs_tui.transfers.state import Transfer, in_order, in_tab, summarise
+from dfs_tui.transfers.state import ENDED_MAX, Transfer, in_order, in_tab, summarise
 from dfs_tui.transfers.synced_folder_rows import watched_cells, watched_folders
 from dfs_tui.transfers.traffic_graphs import traffic_lines
 from dfs_tui.widgets.cells import Cell, Row, cell
@@ -120,6 +120,7 @@ class TransfersPane(Pane):
         subtitle += ["range: v ends it"] if marks is not None and marks.anchor else []
         subtitle += [*counts(summary), *remaining_phrases(summary)]
         subtitle += [f"{summary.failed} failed"] if summary.failed else []
+        subtitle += [f"the last {ENDED_MAX} finished"] if len(every) - summary.under_way >= ENDED_MAX else []
         self.table.set_title("Transfers", f" {view_model.glyphs.dot} ".join(subtitle))
         self.tabs.set_lines([tab_line(every, self.tab)])
         total = summary_line(summary, view_model.glyphs, self.total.size.width, pointer="")

@@ -34,7 +34,7 @@ def said(lines):
     return "\n".join(text_of(line) for line in lines)
 
 
-@pytest.mark.parametrize(("runs_nodes", "words"), [(True, "Starting three nodes"), (False, "Connecting")])
+@pytest.mark.parametrize(("runs_nodes", "words"), [(True, "Starting the nodes"), (False, "Connecting")])
 def test_an_empty_node_list_explains_itself(runs_nodes, words):
     view = view_of(events.SourceOpened("s", can_run_nodes=runs_nodes))
     assert words in said(nodes_empty(picture_of(view)))

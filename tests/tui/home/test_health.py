@@ -14,7 +14,7 @@ from dfs_tui.nodes.state import shared_disk_note
 from dfs_tui.space.render import summary_lines
 from dfs_tui.widgets.cells import ASCII, text_of
 from tests.tui.values import replace
-from tests.tui.worlds import IDS, healthy, local, picture_of, report
+from tests.tui.worlds import IDS, healthy, local, picture_of, report, view_of
 
 COUNTED = {"keys": 20_101, "health_age_s": 0.1, "recovery_confirmed": True}
 
@@ -38,6 +38,11 @@ def test_nothing_is_promised_before_the_copies_are_counted_or_while_no_node_answ
     for name in IDS:
         view = reduce(view, events.LinkLost(name, "silent", 9.0), 2.0)
     assert health(view, now=13.0) == ["? Health is unknown: the last report is 12 s old."]
+
+
+def test_a_vault_does_not_say_that_nothing_is_stored():
+    view = view_of(events.LinkOpened("node"), events.NodeReported("node", replace(report("n1"), role="vault")))
+    assert "This node is a vault" in health(view)[0]
 
 
 def test_problems_that_do_not_fit_are_counted():
