@@ -129,7 +129,7 @@ KEEP_COPIES = Advice("to keep {copies}, run 'dfs-core copies {path} {copies}'")
 FINISH_MOVE = Advice(
     "finish it with 'dfs-core mv -r {folders}', or leave the files where they are: 'dfs-core mv -r --give-up {folders}'"
 )
-FREE_DISK = Advice("delete other files on this node's disk; the node then resumes by itself")
+FREE_DISK = Advice("delete other files on {disk}; the node then resumes by itself", disk="this node's disk")
 FIT_CAPACITY = Advice("correct the layout: 'dfs-core layout set {node} --capacity {mib}M'")
 SEE_HELD = Advice(
     "add a vault ('dfs-core invite --role vault'), or wait for the deletion hold to end ('dfs-core held' shows when)"

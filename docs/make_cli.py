@@ -183,7 +183,7 @@ COMMON: dict[str, str] = {  # fields that have the same meaning in several objec
     "lost_chunks": "number of chunks without any copy, which no offline node could have either",
     "repair": (
         "progress of the repair: `total` and `left` (copies), `left_bytes`, `rate` (bytes per second) and `eta_s` (-1"
-        " if unknown)"
+        " if unknown, or if the copies do not fit); `waits_for` names the nodes that must get free space first"
     ),
     "vaults": VAULTS,
     "zone": "failure zone",
@@ -227,6 +227,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "actual_bytes": "disk space that they use now on the reachable nodes, from a sample; -1 from an older node",
         "surplus_bytes": "the part of `actual_bytes` that is waiting for deletion",
         "shared_bytes": "the part of `actual_bytes` that stays for files with the same content and more copies",
+        "blocked_bytes": "size of the missing copies that wait for a node without free space",
     },
     Difference: {
         "before": "the key's version at the start time (fields as for `ls`); null if it did not exist",
@@ -411,6 +412,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "unheard_by": "ids of the running nodes that receive nothing from this member",
         "banned_s": "seconds until its ban on the responding node ends; 0 if it is not banned",
         "full": "whether it has no room for another chunk",
+        "crowded": "whether other data has filled its disk or quota",
         "name": "its name, which is unique in the cluster; the start of its id if it has none",
         "gateways": "addresses of the S3 gateways that are attached to it (`dfs-core serve s3`)",
         "via": "id of the node that relays the connection, if neither side can connect to the other directly",

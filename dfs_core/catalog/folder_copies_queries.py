@@ -11,11 +11,13 @@ from collections.abc import Collection, Iterator
 from itertools import pairwise
 
 from dfs_core.catalog.folder_target_copies import AFTER_SLASH
+from dfs_core.catalog.moves import Moves
 from dfs_core.catalog.schema import IS_FOLDER
 from dfs_core.db.connection import Connection
 from dfs_core.model.ids import UPLOADS, is_hidden
 
 _END = chr(sys.maxunicode) * 2
+_VERSIONS_PER_READ = 1000
 
 
 def key_ranges(paths: Collection[str]) -> Iterator[tuple[str, str, str]]:
@@ -38,6 +40,20 @@ def paths_with_files(connection: Connection, paths: Collection[str]) -> set[str]
     """Return those of `paths` whose number applies to a current file, and "" if the setting `copies` does."""
     query = f"SELECT 1 FROM current WHERE key >= ? AND key < ? AND NOT {IS_FOLDER} LIMIT 1"
     return {path for path, *keys in key_ranges(paths) if connection.execute(query, keys).fetchone()}
+
+
+def chunked_versions_at(
+    connection: Connection, path: str, after: tuple[str, int]
+) -> tuple[list[tuple[str, bytes]], tuple[str, int] | None]:
+    """Return the next items of `CatalogReader.chunked_versions_at`, and the version to continue after, or None."""
+    query = (
+        "SELECT key, number, version_id FROM version WHERE (key, number) > (?, ?) AND key < ? AND page_count > 0"
+        " ORDER BY key, number LIMIT ?"
+    )
+    rows = connection.execute(query, (*after, path + AFTER_SLASH, _VERSIONS_PER_READ)).fetchall()
+    moves = Moves.reading(connection)
+    found = [(moves.current_key(key, number), version_id) for key, number, version_id in rows]
+    return [each for each in found if f"{each[0]}/".startswith(f"{path}/")], rows[-1][:2] if rows else None
 
 
 def sample_versions(connection: Connection, first: str, end: str, limit: int) -> list[tuple[bytes, int]]:

@@ -22,7 +22,7 @@ from msgspec.structs import replace
 from dfs_core.catalog import content_token_index, history_queries, trash
 from dfs_core.catalog import folder_target_copies as copies
 from dfs_core.catalog.apply_context import find_outcome
-from dfs_core.catalog.folder_copies_queries import paths_with_files, sample_versions
+from dfs_core.catalog.folder_copies_queries import chunked_versions_at, paths_with_files, sample_versions
 from dfs_core.catalog.folder_queries import FolderSum, changes, count_hidden, sum_folders
 from dfs_core.catalog.listing import key_range, rows_with_delimiter, select_versions, stale_multipart_parts
 from dfs_core.catalog.moves import Moves, not_moved
@@ -613,21 +613,24 @@ class CatalogReader:
         with self._borrowed() as connection:
             return self._chunk_copies(connection, "BETWEEN ? AND ?", (first, last))
 
-    def copies_of(self, addresses: Iterable[bytes]) -> dict[bytes, int]:
-        """Return the target number of copies, by address, for these chunks. Omits chunks that use the cluster
-        setting.
+    def copies_of(self, addresses: Iterable[bytes], *, setting: int = 0) -> dict[bytes, int]:
+        """Return the target number of copies, by address, for these chunks. Omits chunks that use the cluster setting.
+
+        `setting` is a value to assume for that setting, or 0 for its current value.
         """
         found: dict[bytes, int] = {}
         with self._borrowed() as connection:
             for among, batch in batched_in_clauses(addresses):
-                found |= self._chunk_copies(connection, among, batch)
+                found |= self._chunk_copies(connection, among, batch, setting)
         return found
 
-    def _chunk_copies(self, connection: Connection, where: str, values: Iterable[bytes]) -> dict[bytes, int]:
+    def _chunk_copies(
+        self, connection: Connection, where: str, values: Iterable[bytes], setting: int = 0
+    ) -> dict[bytes, int]:
         if not counter(connection, "chunk_copies"):
             return {}
         row = connection.execute("SELECT value FROM setting WHERE name = 'copies'").fetchone()
-        return dict(copies.target_copies(connection, row[0] if row else COPIES_DEFAULT, where, values))
+        return dict(copies.target_copies(connection, setting or (row[0] if row else COPIES_DEFAULT), where, values))
 
     def copies_for(self, keys: Iterable[str]) -> list[int]:
         """Return for each key the number of copies set for it or its nearest folder, or 0 for the cluster setting."""
@@ -674,6 +677,20 @@ class CatalogReader:
         """Return (version id, size) for up to `limit` current files from key `first` to `end` that have chunks."""
         with self._borrowed() as connection:
             return sample_versions(connection, first, end, limit)
+
+    def chunked_versions_at(self, path: str) -> Iterator[tuple[str, bytes]]:
+        """Yield (key, version id) for the versions with chunks of the file `path` and the files in the folder `path`.
+
+        Old versions and removed files are included. `key` is the key that the file has now.
+        """
+        after = path, 0
+        while True:
+            with self._borrowed() as connection:
+                found, last = chunked_versions_at(connection, path, after)
+            yield from found
+            if last is None:
+                return
+            after = last
 
     def is_recounting(self) -> bool:
         """Return whether chunk references are still being recounted after a folder's number of copies changed."""

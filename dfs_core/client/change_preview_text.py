@@ -128,7 +128,7 @@ def drain_needs(found: LayoutFound) -> int:
 
 
 def disk_usage_notes(found: CopiesListed) -> list[str]:
-    """Return sentences that explain why folders use more disk space than their target, or why that is not known."""
+    """Return sentences that explain why the disk usage of folders differs from their target, or is not known."""
     notes = []
     if surplus := sum(each.surplus_bytes for each in found.folders):
         why = found.surplus_wait or "they are deleted in the background"
@@ -139,6 +139,8 @@ def disk_usage_notes(found: CopiesListed) -> list[str]:
         for each in found.folders
         if each.shared_bytes
     ]
+    if blocked := sum(each.blocked_bytes for each in found.folders):
+        notes += [f"{format_size(blocked)} of copies are missing and wait for space", *found.space_wait]
     if found.uncounted:
         notes.append(f"the copies on {', '.join(found.uncounted)} could not be counted")
     return notes

@@ -506,7 +506,8 @@ class Repair(msgspec.Struct, frozen=True):
     left: int = 0  # still missing
     left_bytes: int = 0
     rate: float = 0.0  # bytes per second over the last seconds
-    eta_s: float = -1.0  # -1 if unknown
+    eta_s: float = -1.0  # -1 if unknown, or if the copies do not fit
+    waits_for: list[str] = []  # names of the full nodes on which missing copies belong
 
 
 class Drilled(msgspec.Struct, frozen=True):
@@ -595,6 +596,7 @@ class PeerStatus(msgspec.Struct, frozen=True):
     via: str = ""  # the node that relays the connection if neither side can dial the other; empty if direct
     load: Load = Load()
     full: bool = False  # it stores chunks, and has no room for the largest one (`model/fullness.py`)
+    crowded: bool = False  # other data has filled its disk or quota
 
 
 class Transfer(msgspec.Struct, frozen=True):

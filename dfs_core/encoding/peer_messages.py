@@ -551,6 +551,7 @@ class NodeReport(msgspec.Struct, frozen=True):
     log_room: int = -1  # bytes that may be added to its log and catalog (`model/fullness.py`); -1 if unknown
     crowded: bool = False  # other data has filled its disk or quota, so it has given up its reserve file
     reservations: list[Reservation] = []  # the largest ones in `coming`; never sent to vaults, which must not see keys
+    reserve_used: int = 0  # the part of `reserve` that its log or other data has taken
 
 
 class ReportNode(Message, frozen=True, tag="report_node"):

@@ -230,6 +230,7 @@ class FolderCopies(msgspec.Struct, frozen=True):
     actual_bytes: int = -1  # disk space that they use now, estimated from a sample; -1 if it was not measured
     surplus_bytes: int = 0  # the part of it that is waiting for deletion
     shared_bytes: int = 0  # the part of it that stays, because files with more copies have the same content
+    blocked_bytes: int = 0  # missing copies that belong on nodes without space
 
 
 class CopiesListed(Message, frozen=True, tag="copies_listed"):
@@ -243,6 +244,7 @@ class CopiesListed(Message, frozen=True, tag="copies_listed"):
     stale: bool = False
     surplus_wait: str = ""  # as in `HealthReport`
     uncounted: list[str] = msgspec.field(default_factory=list)  # names of the nodes that `actual_bytes` leaves out
+    space_wait: list[str] = msgspec.field(default_factory=list)  # the nodes that `blocked_bytes` wait for, with advice
     protocol = 10
 
 

@@ -23,13 +23,18 @@ def has_room(free_bytes: int, size_bytes: int) -> bool:
 
 
 def is_full(free_bytes: int, capacity_bytes: int, chunk_bytes: int = 0) -> bool:
-    """Return whether a node cannot take the largest chunk of a cluster whose setting is `chunk_bytes` (0 if unknown).
+    """Return whether a node cannot take the largest chunk of a cluster with the setting `chunk_bytes` (0: unknown)."""
+    return not has_room(free_bytes, full_below(capacity_bytes, chunk_bytes))
 
-    A node that is too small for two such chunks is not full until half of its capacity is used.
+
+def full_below(capacity_bytes: int, chunk_bytes: int = 0) -> int:
+    """Return the free space below which a node is full.
+
+    A node that is too small for two of the largest chunks is not full until half of its capacity is used.
     """
     # With the default chunk size or more, a file of up to CHUNK_BYTES_MAX is stored as one chunk.
     largest_bytes = (chunk_bytes if 0 < chunk_bytes < CHUNK_BYTES_DEFAULT else CHUNK_BYTES_MAX) + SEAL_OVERHEAD_BYTES
-    return not has_room(free_bytes, max(1, min(largest_bytes, capacity_bytes // 2)))
+    return max(1, min(largest_bytes, capacity_bytes // 2))
 
 
 def log_room(disk_free_bytes: int, reserve_bytes: int, catalog_bytes: int, unused_bytes: int) -> int:

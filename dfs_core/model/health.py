@@ -31,6 +31,7 @@ from dfs_core.advice import (
     ADD_OR_FEWER_IN,
     ADD_VAULT,
     FIND_DISK,
+    FREE_DISK,
     FREE_SPACE,
     IMPORT_CHUNKS,
     INVITE,
@@ -268,6 +269,7 @@ class Totals(ChunkCounts):
 
     left: int = 0  # copies still missing
     left_bytes: int = 0
+    left_on: dict[NodeId, int] = field(default_factory=dict)  # these bytes, by the node that lacks them
     uncounted_partitions: int = 0
     stored: bool = False  # a file uses the setting `copies`; small files have no chunks
     # The folders that have files and their own number of copies, in printable form.
@@ -310,11 +312,13 @@ def cluster_health(
     behind: Collection[NodeId] = (),
     rejected: Collection[NodeId] = (),
     add_command: str = INVITE,
+    crowded: Collection[NodeId] = (),
 ) -> tuple[str, list[str]]:
     """Return the health state of the cluster and the reasons for it. Runs on the leader.
 
     `counting` are the nodes whose copies count, `without_space` the nodes whose disks are full, `behind` the nodes that
     lag behind the log, and `rejected` the nodes that the leader has rejected permanently. `add_command` adds a node.
+    `crowded` are the nodes whose disks other data has filled.
     """
     state, reasons = HEALTHY, []
     # Older versions and catalog snapshots may want more copies than any current file.
@@ -360,12 +364,29 @@ def cluster_health(
     if single := [path for path, copies in totals.folder_copies.items() if copies == 1]:
         folders = ", ".join(single[:_NAMES_MAX]) + (" and others" if len(single) > _NAMES_MAX else "")
         reasons.append(f"these folders are set to 1 copy, so a disk failure loses files: {folders}")
-    if without_space:
-        reasons.append(with_advice(f"no room for another chunk on {_names(without_space)}", FREE_SPACE()))
+    reasons += space_reasons(without_space, crowded)
     if placed < wanted:
         state = _worse(state, AT_RISK if placed <= 1 else DEGRADED)
         reasons.append(_too_few_nodes_reason(totals, layout, wanted, away, add_command))
     return state, reasons
+
+
+def space_reasons(without_space: Collection[NodeId], crowded: Collection[NodeId]) -> Iterator[str]:
+    """Name the nodes that are full, and those whose disks other data has filled, with the advice for each cause."""
+    if crowded:
+        yield with_advice(
+            f"the disk or quota of {_names(crowded)} is full of other data", *space_advice(crowded, crowded)
+        )
+    if full := [node for node in without_space if node not in crowded]:
+        yield with_advice(f"no room for another chunk on {_names(full)}", FREE_SPACE())
+
+
+def space_advice(lacking: Collection[NodeId], crowded: Collection[NodeId]) -> Iterator[str]:
+    """Yield the advice for the nodes in `lacking`, which need more space."""
+    if filled := [node for node in lacking if node in crowded]:
+        yield FREE_DISK(disk=f"the disk of {_names(filled)}")
+    if len(filled) < len(lacking):
+        yield FREE_SPACE()
 
 
 def _unreachable_reasons(away: Sequence[NodeId], rejected: Collection[NodeId]) -> Iterator[str]:

@@ -39,6 +39,7 @@ from dfs_core.replication.workers.gc import ExpiryWorker
 from dfs_core.replication.workers.mark_out import MarkOutWorker
 from dfs_core.replication.workers.worker import Worker
 from dfs_core.server.api.bucket_config_guard import BucketGuard
+from dfs_core.server.api.copy_space import CopySpace
 from dfs_core.server.api.file_transfers import Transfers
 from dfs_core.server.api.key_operations import KeyDescriber, Lookup
 from dfs_core.server.api.object_lock import ObjectLockApi
@@ -73,7 +74,7 @@ class FullParts:
     writer: FileWriter
     reader: FileReader
     copier: FileCopier
-    added_copies: AddedCopies
+    copy_space: CopySpace
     object_lock: ObjectLockApi
     lookup: Lookup
     describer: KeyDescriber
@@ -270,7 +271,8 @@ def build_full_parts(
         reclaimer.make_room,
         partial(_aborted_upload_bytes, aborted_uploads, writer),
     )
-    added_copies = AddedCopies(context.catalog, writer, reservations.reserve)
+    copy_space = CopySpace(context.catalog, chunks, info.all_reports, reservations.wait_for_space)
+    added_copies = AddedCopies(writer, copy_space.check_file)
     expiry = ExpiryWorker(context, reader, lambda: recovery.gc_pause_reason)
     workers: list[Worker] = [audit.audit, expiry, MarkOutWorker(context), level_worker, gc.worker]
     for worker in (*workers, recovery.snapshot_worker, *([drill] if drill else [])):
@@ -283,7 +285,7 @@ def build_full_parts(
         reader=reader,
         copier=FileCopier(reader=reader, writer=writer, added_copies=added_copies, admit=replica.admission.admit),
         object_lock=ObjectLockApi(context, reader=reader, writer=writer, levels=levels),
-        added_copies=added_copies,
+        copy_space=copy_space,
         lookup=lookup,
         describer=describer,
         levels=levels,

@@ -91,7 +91,7 @@ def _file_handlers(parts: NodeParts, full: FullParts) -> list[object]:
     context, writer, reader, lookup, levels = full.context, full.writer, full.reader, full.lookup, full.levels
     object_lock = full.object_lock
     folder_moves = FolderMovesApi(
-        context, writer=writer, levels=levels, added_copies=full.added_copies, running=parts.local.info.moving
+        context, writer=writer, levels=levels, space=full.copy_space, running=parts.local.info.moving
     )
     return [
         folder_moves,
@@ -156,7 +156,7 @@ def _cluster_handlers(parts: NodeParts, full: FullParts, meter: NodeSpaceMeter) 
     return [
         survey,
         AccessApi(context, writer=full.writer, secrets=lambda: full.replica.keyring.secrets, levels=levels),
-        SettingsApi(context, full.writer, full.apply_listener.reload),
+        SettingsApi(context, full.writer, full.apply_listener.reload, full.copy_space.check_setting),
         ClusterApi(context, admission=full.admission, removal=full.removal, levels=levels),
         LayoutApi(context, parts.local.info, full.audit.audit.held_by, full.audit.only_on, full.removal, levels),
         ReclaimApi(
@@ -170,7 +170,7 @@ def _cluster_handlers(parts: NodeParts, full: FullParts, meter: NodeSpaceMeter) 
         ),
         full.reclaimer,
         FolderCopiesApi(
-            context, full.added_copies, levels, parts.chunk_service.chunks, parts.chunk_service.health_board.current
+            context, full.copy_space, levels, parts.chunk_service.chunks, parts.chunk_service.health_board.current
         ),
         ChunkImportApi(context, parts.chunk_service.chunks),
         *(full.reservations, full.aborted_uploads, full.gc, full.recovery, full.audit, full.replica),

@@ -45,6 +45,7 @@ class Usage:
     dead_bytes: int = 0  # deleted chunks that are still inside packs, until compaction; not included in `stored_bytes`
     header_bytes: int = 0  # the record headers of the chunks in packs; not included in `stored_bytes`
     reserve_bytes: int = 0  # disk space that chunks must leave free; 0 if the chunks are not on the node's disk
+    reserve_used_bytes: int = 0  # the part of it that the log or other data has taken
 
 
 class Count(NamedTuple):

@@ -517,6 +517,7 @@ class ChunkFiles:
             disk_free_bytes=on_disk,
             disk_is_pool=self._is_in_pool,
             reserve_bytes=reserve_bytes(capacity_bytes),
+            reserve_used_bytes=max(0, -free_above_reserve(disk, capacity_bytes)),
         )
 
 

@@ -78,7 +78,7 @@ def repair_progress(report: NodeStatus, glyphs: Glyphs) -> Cell:
     total = max(repair.total, repair.left)
     bar = charts.bar(min((total - repair.left) / total, 0.999), 2 * _BAR_SHORT, glyphs)
     share = fmt.percent(total - repair.left, total)
-    name = "repairing" if repair.rate > 0 or repair.left < total else "to repair"
+    name = "repairing" if repair.rate > 0 or (repair.left < total and not repair.waits_for) else "to repair"
     return ((f"{glyphs.repair} {name} ", "accent"), *bar, (f" {share}  ", "strong"), (_progress_text(report), ""))
 
 
@@ -89,6 +89,8 @@ def _progress_text(report: NodeStatus) -> str:
         parts.append(fmt.rate(repair.rate))
     if repair.eta_s >= 0:
         parts.append(f"{fmt.age(repair.eta_s)} to go")
+    if repair.waits_for:
+        parts.append(f"waiting for space on {fmt.printable(', '.join(repair.waits_for))}")
     return ", ".join(parts)
 
 

@@ -710,6 +710,12 @@ async def test_a_node_recovers_when_a_temporary_problem_ends(own_world, monkeypa
         await until_advice(own_world, advice.UPGRADE, "invite", "--role", "witness")
     await asyncio.sleep(0.6)
     await run_command(own_world, "dfs-core invite --role witness")
+    await run_command(own_world, "dfs-core settings copies 2")
+    await own_world.put("a", data=FILES["file 1"])
+    store = own_world.chunks[other.node_id]
+    store.set_capacity(1)
+    await until_advice(own_world, advice.FREE_SPACE)
+    store.set_capacity(GIB)
     save, is_full = LogStore.save, True
 
     def saved(self: LogStore, *args: Any) -> None:
@@ -722,11 +728,6 @@ async def test_a_node_recovers_when_a_temporary_problem_ends(own_world, monkeypa
     await until_advice(own_world, advice.FREE_DISK)
     is_full = False
     await storing
-    await own_world.put("a", data=FILES["file 1"])
-    store = own_world.chunks[other.node_id]
-    store.set_capacity(1)
-    await until_advice(own_world, advice.FREE_SPACE)
-    store.set_capacity(GIB)
     await until_output(own_world, "HEALTHY")
 
 

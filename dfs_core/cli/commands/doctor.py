@@ -20,6 +20,7 @@ from dfs_core.advice import (
     ALLOW_OFFLINE,
     CONNECT_DISK,
     FASTER_DISK,
+    FREE_DISK,
     FREE_SPACE,
     HOLD,
     INSTALL_APSW,
@@ -357,7 +358,10 @@ def _check_file_system(data_dir: Path) -> Iterator[Finding]:
 def _check_free_space(data_dir: Path, status: NodeStatus | None) -> Iterator[Finding]:
     total, _, free = shutil.disk_usage(data_dir)
     text = f"{format_size(free)} of {format_size(total)} free on the node's disk"
-    if status is not None and any(peer.full for peer in status.peers if peer.node == status.node):
+    own = [peer for peer in status.peers if peer.node == status.node] if status is not None else []
+    if any(peer.crowded for peer in own):
+        yield Finding("room", "wrong", f"other data has filled the disk or quota; {text}", FREE_DISK())
+    elif status is not None and any(peer.full for peer in own):
         left = f"{format_size(status.free)} of its capacity of {format_size(status.capacity)} left"
         yield Finding("room", "wrong", f"the node is full, with {left}; {text}", FREE_SPACE())
     elif is_full(free - RESERVE_BYTES_MIN, total) and (status is None or free < RESERVE_BYTES_MIN):

@@ -104,8 +104,14 @@ def format_repair(repair: Repair) -> str:
     if not repair.left:
         return ""
     done = f"{repair.total - repair.left:,} of {counted(repair.total, 'copy')} made"
-    rate = f", {format_size(repair.left_bytes)} left, {format_size(int(repair.rate))}/s"
-    return done + rate + (f", done in {format_duration(repair.eta_s)}" if repair.eta_s >= 0 else "")
+    parts = (
+        done,
+        f"{format_size(repair.left_bytes)} left",
+        f"{format_size(int(repair.rate))}/s" if repair.rate or not repair.waits_for else "",
+        f"done in {format_duration(repair.eta_s)}" if repair.eta_s >= 0 else "",
+        f"waiting for space on {printable(', '.join(repair.waits_for))}" if repair.waits_for else "",
+    )
+    return ", ".join(filter(None, parts))
 
 
 def _health_row(item: HealthItem) -> tuple[str, ...]:

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from dfs_core.advice import ADD_OR_FEWER, FREE_SPACE, with_advice
+from dfs_core.advice import ADD_OR_FEWER, with_advice
 from dfs_core.cli.options import json_option, with_node, yes_option
 from dfs_core.cli.output import out_json, out_table
 from dfs_core.cli.progress import with_wait_notice
@@ -45,8 +45,9 @@ async def settings(client: Client, name: str | None, value: str | None, yes: boo
     VALUE is a whole number, a duration (7d, 12h) for names ending in _ms, or a size (4M) for names ending in _bytes or
     _bytes_s.
 
-    Changing 'copies' first shows how much data will move. Lowering it needs confirmation. So does lowering history_ms,
-    history_versions, removed_ms or grace_ms, if that could delete anything. Without a terminal, confirm with --yes.
+    Changing 'copies' first shows how much data will move. Raising it is refused if the copies do not fit. Lowering it
+    needs confirmation. So does lowering history_ms, history_versions, removed_ms or grace_ms, if that could delete
+    anything. Without a terminal, confirm with --yes.
     """
     if name is not None and value is not None:
         _select(await client.settings(), name)
@@ -111,13 +112,6 @@ async def _print_effect_of_copies(client: Client, copies: int) -> bool:
             f"{counted(found.copies_after, 'copy')} instead of {found.copies_before}: {found.moved_chunks:,} new "
             f"copies, {format_size(found.moved_bytes)}; usable capacity {format_size(found.usable_after)} "
             f"(before: {format_size(found.usable_before)})"
-        )
-    stored_bytes = sum(node.before for node in found.nodes) // max(1, found.copies_before)
-    if found.copies_after > found.copies_before and stored_bytes > found.usable_after:
-        say(
-            with_advice(
-                f"the {format_size(stored_bytes)} that are stored do not fit with all these copies", FREE_SPACE()
-            )
         )
     if found.copies_after < copies:
         few = f"{few_nodes(found.copies_after)}, so files get {found.copies_after} of {copies} copies"

@@ -7,23 +7,16 @@ Copies beyond the quorum are made in the background, as after an upload.
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Sequence
-from itertools import islice
+from collections.abc import Awaitable, Callable, Sequence
 
-from dfs_core.advice import FOLLOW_HEALTH, FREE_SPACE, with_advice
-from dfs_core.catalog.query import CatalogReader
+from dfs_core.advice import FOLLOW_HEALTH, with_advice
 from dfs_core.errors import ChunksCondemned, NotEnoughCopies
-from dfs_core.limits import PAGE_CHUNKS_MAX
 from dfs_core.model.file_version import Version
-from dfs_core.model.ids import Address, split_addresses
+from dfs_core.model.ids import Address, is_hidden, split_addresses
 from dfs_core.replication.chunks.gc_race_recovery import recount_copies
 from dfs_core.replication.files.writer import FileWriter
-from dfs_core.util.format import format_size
 
-REMEMBERED_CHUNKS_MAX = 200_000  # bounds memory; beyond this, a chunk that several files share is counted for each
-
-Reserve = Callable[[int, int, int], Awaitable[None]]
+CheckSpace = Callable[[Sequence[tuple[bytes, int]], str], Awaitable[None]]
 
 
 class AddedCopies:
@@ -32,9 +25,9 @@ class AddedCopies:
     It checks that there is space for all additional copies, and makes as many as the new key's write quorum requires.
     """
 
-    def __init__(self, catalog: CatalogReader, writer: FileWriter, reserve: Reserve) -> None:
-        """`reserve(size, quorum, copies)` raises NotEnoughCopies if an upload of `size` bytes would not fit."""
-        self._catalog, self._writer, self._reserve = catalog, writer, reserve
+    def __init__(self, writer: FileWriter, check_space: CheckSpace) -> None:
+        """`check_space` is `CopySpace.check_file`."""
+        self._writer, self._check_space = writer, check_space
 
     async def raised_to(self, sources: Sequence[Version], key: str) -> int:
         """Return the target number of copies of `key` if it is higher than that of any one of `sources`, or else 0.
@@ -47,45 +40,14 @@ class AddedCopies:
         copies, *before = await self._writer.chunks.target_copies.of_each([key, *chunked])
         return copies if copies > min(before) else 0
 
-    async def check_space(self, files: Iterable[tuple[Version, int]], target: str) -> None:
-        """Raise NotEnoughCopies unless there is space to give each version in `files` its new number of copies.
+    async def check_space(self, sources: Sequence[Version], key: str, copies: int) -> None:
+        """Raise NotEnoughCopies unless there is space to give `sources` the `copies` copies of `key`.
 
-        `files` is read in a thread. `target` names the key or folder in the error message.
+        Hidden keys are not checked: their parts complete an upload, which needs only its write quorum, and a move to
+        such a key is a deletion.
         """
-        added_bytes, copies = await asyncio.to_thread(self._added_bytes, files)
-        if not added_bytes:
-            return
-        size = added_bytes // self._writer.chunks.layout().target_copies(copies)  # an upload that uses as much space
-        try:
-            await self._reserve(size, self._writer.write_quorum(copies=copies), copies)
-        except NotEnoughCopies as error:
-            problem = f"{target} needs {copies} copies, and the additional {format_size(added_bytes)} do not fit"
-            error.args = (with_advice(problem, FREE_SPACE()),)
-            raise
-
-    async def surely_fits(self, size: int, copies: int) -> bool:
-        """Return whether files of `size` bytes would fit with `copies` copies even if none of them were stored yet."""
-        try:
-            await self._reserve(size, self._writer.write_quorum(copies=copies), copies)
-        except NotEnoughCopies:
-            return False
-        return True
-
-    def _added_bytes(self, files: Iterable[tuple[Version, int]]) -> tuple[int, int]:
-        """Return the disk space of the additional copies, and the highest number of copies. Does blocking I/O."""
-        layout, added_bytes, highest = self._catalog.layout(), 0, 0
-        counted: dict[bytes, int] = {}
-        for version, copies in files:
-            chunks = self._catalog.chunks_of(version.version_id) if version.chunks else iter(())
-            while sizes := dict(islice(chunks, PAGE_CHUNKS_MAX)):
-                known = self._catalog.copies_of(sizes)
-                for address, size in sizes.items():
-                    before = counted.get(address) or known.get(address, 0)
-                    if (more := layout.target_copies(copies) - layout.target_copies(before)) > 0:
-                        added_bytes, highest = added_bytes + more * size, max(highest, copies)
-                        if len(counted) < REMEMBERED_CHUNKS_MAX:
-                            counted[address] = copies
-        return added_bytes, highest
+        if not any(map(is_hidden, (key, *(source.key for source in sources)))):
+            await self._check_space([(source.version_id, copies) for source in sources if source.chunks], key)
 
     async def reach_quorum(self, owner: object, packed: bytes, copies: int) -> int:
         """Bring the chunks with the addresses `packed` to the write quorum for a target of `copies` copies.

@@ -140,7 +140,7 @@ class FileCopier:
         epoch, chunks = self._writer.epoch, 0
         raised = await self._added_copies.raised_to([source.version for source in sources], request.key)
         if raised:
-            await self._added_copies.check_space([(source.version, raised) for source in sources], request.key)
+            await self._added_copies.check_space([source.version for source in sources], request.key, raised)
         pin_owner = object()
         self._writer.chunks.pins.pin_upload(pin_owner, request.version_id.digest)
         last: _PendingPage | None = None  # the last page is part of the commit command

@@ -247,6 +247,8 @@ class Audit:
         self._reported_at: dict[tuple[int, NodeId], int] = {}  # a node's chunk count when it was found lacking
         self._due: dict[int, float] = {}
         self._stored_at: dict[int, float] = {}  # when the references of each partition last changed
+        self._awaited: set[int] = set()  # partitions whose missing copies are not reported yet (`_awaits_copies`)
+        self._full: frozenset[NodeId] = frozenset()  # the nodes without space, as of the last pull
         self._unchecked = set(range(PARTITION_COUNT))
         self._complete: dict[int, Layout] = {}  # the last layout under which each partition was complete
         self._truncated: set[int] = set()  # partitions whose chunk lists were truncated
@@ -310,6 +312,9 @@ class Audit:
         for partition in self._touched():
             self._stored_at[partition] = now
             self._schedule(partition, now + SETTLE_S)
+        full_before, self._full = self._full, frozenset(self._without_space())
+        for partition in self._awaited if self._full - full_before else ():
+            self._schedule(partition, now)
         self._copies_in_use = await asyncio.to_thread(self._catalog.copies_in_use)
         if counting != self._counting or layout.revision != self._layout.revision or self._unchecked == _ALL:
             self._counting, self._layout = counting, layout
@@ -353,18 +358,19 @@ class Audit:
         self._unchecked.difference_update(done)
         self.stats.done += len(done)
         not_empty = expected.keys() | held.keys() | self._findings.keys()  # all others are and were empty
-        without_space = self._without_space()
+        self._awaited.difference_update(done)
         while_offline = self._grace.while_offline(layout) if self._grace.keepers else layout
         for partition in [partition for partition in done if partition in not_empty]:
             counting = self._counting_in(partition)
             all_count = len(counting) == storing  # no unreachable node can have a copy
             each = expected.get(partition, NO_EXPECTED_COPIES)
             finding, advice[partition] = audit_partition(
-                each, layout, counting, held.get(partition, {}), all_count=all_count, without_space=without_space
+                each, layout, counting, held.get(partition, {}), all_count=all_count, without_space=self._full
             )
             if self._grace.keepers:
                 keep_surplus(finding, advice[partition], self._grace, while_offline)
             if self._awaits_copies(partition, finding):
+                self._awaited.add(partition)
                 self._schedule(partition, self._stored_at[partition] + LATE_S)
             else:
                 self._store_finding(partition, finding)
@@ -375,8 +381,14 @@ class Audit:
         """Return whether the copies missing in `partition` may be from a recent upload and merely not fsynced yet.
 
         Such copies are not reported. Otherwise the cluster would be DEGRADED for a few seconds after every large
-        upload.
+        upload. Copies that are missing because their number was raised, or nodes are full, are reported at once.
         """
+        before = self._findings.get(partition)
+        if before is not None and (before.chunks, before.chunk_bytes) == (finding.chunks, finding.chunk_bytes):
+            return False  # no upload has added a chunk
+        with_space = len(set(self._counting) - self._full)
+        if not self._full.isdisjoint(finding.missing_on) and any(with_space < of for _, of in finding.by_shortfall):
+            return False  # no other node can have taken the copy instead
         stored_at = self._stored_at.get(partition, -LATE_S)
         missing = sum((wanted - copies) * chunks for (copies, wanted), chunks in finding.by_shortfall.items())
         return (
@@ -564,7 +576,8 @@ class Audit:
         for finding in self._findings.values():
             totals.add(finding)
             # The progress of repair is shown beside the numbers of copies, so both come from the same check.
-            for lack in finding.missing_on.values():
+            for node, lack in finding.missing_on.items():
+                totals.left_on[node] = totals.left_on.get(node, 0) + lack.chunk_bytes
                 totals.left += lack.copies
                 totals.left_bytes += lack.chunk_bytes
         return totals
@@ -678,15 +691,19 @@ class RepairProgress:
         self._done = self._left = self._left_bytes = self._done_bytes = 0
         self._rate = Rate()
 
-    def at(self, now: float, left: int, left_bytes: int) -> Repair:
-        """Record that `left` copies are still missing, and return the progress. It resets once nothing is missing."""
+    def at(self, now: float, left: int, left_bytes: int, *, fits: bool = True, stalled: bool = False) -> Repair:
+        """Record that `left` copies are still missing, and return the progress. It resets once nothing is missing.
+
+        There is no time left unless the nodes have room for all of them (`fits`), and no rate if they have room for
+        none (`stalled`).
+        """
         self._done += max(0, self._left - left)
         self._done_bytes += max(0, self._left_bytes - left_bytes)
         self._left, self._left_bytes = left, left_bytes
         if not left:
             self._done, self._rate = 0, Rate()
             return Repair()
-        self._rate = self._rate.observe(now, self._done_bytes)
+        self._rate = Rate() if stalled else self._rate.observe(now, self._done_bytes)
         rate = self._rate.per_s
-        eta_s = left_bytes / rate if left_bytes < rate * _ETA_MAX_S else -1.0
+        eta_s = left_bytes / rate if fits and left_bytes < rate * _ETA_MAX_S else -1.0
         return Repair(self._done + left, left, left_bytes, rate, eta_s)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Collection, Sequence
+from typing import NamedTuple
 
 import msgspec
 
@@ -25,10 +26,18 @@ CHUNKS_PER_FILE = 16  # at least; more in a folder with few files
 Sample = dict[Address, float]  # for how many bytes of files each chunk stands
 
 
+class FolderUsage(NamedTuple):
+    """Folders with their actual disk usage."""
+
+    folders: list[FolderCopies]
+    uncounted: list[NodeId]  # the nodes whose copies could not be counted
+    awaited: list[NodeId]  # the nodes that are full, and on which missing copies belong
+
+
 async def with_actual_bytes(
     folders: Sequence[FolderCopies], catalog: CatalogReader, chunks: ChunkManager, *, counting: bool
-) -> tuple[list[FolderCopies], list[NodeId]]:
-    """Return `folders` with their actual disk usage, and the nodes whose copies could not be counted.
+) -> FolderUsage:
+    """Measure the actual disk usage of `folders`.
 
     `counting` means that the catalog has not yet applied a changed number to all chunks.
     """
@@ -37,23 +46,32 @@ async def with_actual_bytes(
     held = await chunks.held_by(addresses, layout.possible_holders & chunks.reachable(), 0, settle=True)
     found = Counter(address for each in held.values() for address in each)
     targets = await chunks.target_copies.for_chunks(addresses)
+    full, awaited = chunks.space.full_nodes() & held.keys(), set[NodeId]()
 
     def measured(folder: FolderCopies) -> FolderCopies:
         if not (sample := samples[folder.path]):  # its files are stored in the catalog
             return msgspec.structs.replace(folder, actual_bytes=folder.disk_bytes)
-        scale, actual, shared, surplus = folder.bytes / sum(sample.values()), 0.0, 0.0, 0.0
+        scale, actual, shared, surplus, blocked = folder.bytes / sum(sample.values()), 0.0, 0.0, 0.0, 0.0
         for address, size in sample.items():
-            own = len(holders(address.digest, layout, folder.copies))
+            own = len(placed := holders(address.digest, layout, folder.copies))
+            if (missing := layout.target_copies(folder.copies) - found[address]) > 0:
+                lacking = [node for node in placed if node in full and address not in held[node]]
+                awaited.update(lacking)
+                blocked += scale * size * min(missing, len(lacking))
             needed = own if counting else len(holders(address.digest, layout, targets.get(address, 0)))
             actual += scale * size * found[address]
             shared += scale * size * max(0, min(found[address], needed) - own)
             surplus += scale * size * max(0, found[address] - max(own, needed))
         return msgspec.structs.replace(
-            folder, actual_bytes=round(actual), shared_bytes=round(shared), surplus_bytes=round(surplus)
+            folder,
+            actual_bytes=round(actual),
+            shared_bytes=round(shared),
+            surplus_bytes=round(surplus),
+            blocked_bytes=round(blocked),
         )
 
     uncounted = sorted(layout.possible_holders - held.keys()) if addresses else []
-    return await asyncio.to_thread(lambda: [*map(measured, folders)]), uncounted
+    return await asyncio.to_thread(lambda: FolderUsage([*map(measured, folders)], uncounted, sorted(awaited)))
 
 
 def _samples(catalog: CatalogReader, paths: Collection[str]) -> dict[str, Sample]:

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
 
 from dfs_core.encoding.commands import AnyCommand, BeginMove, EndMove, SetCopies
 from dfs_core.encoding.control_messages import WatchStarted
@@ -21,10 +21,10 @@ from dfs_core.model.file_version import Version
 from dfs_core.model.folder_move import check_folders, copies_at
 from dfs_core.model.ids import FOLDER_PART, check_key, is_hidden
 from dfs_core.model.layout import LEVEL_FOLDER_MOVES
-from dfs_core.replication.files.copy_durability import AddedCopies
 from dfs_core.replication.files.writer import FileWriter, refusal_error
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
+from dfs_core.server.api.copy_space import CopySpace
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.key_operations import catch_up_or_fail
 from dfs_core.server.api.unfinished_moves import MOVES_MAX, move_id
@@ -43,12 +43,12 @@ class FolderMovesApi:
         *,
         writer: FileWriter,
         levels: FeatureLevels,
-        added_copies: AddedCopies,
+        space: CopySpace,
         running: list[str],
     ) -> None:
         """`running` receives the `move_id` of each move that a client of this node is carrying out."""
         self._context, self._catalog, self._writer = context, context.catalog, writer
-        self._levels, self._added_copies, self._running = levels, added_copies, running
+        self._levels, self._space, self._running = levels, space, running
 
     @answers(AnnounceFolderMove)
     async def _announce(self, exchange: Exchange, request: AnnounceFolderMove) -> None:
@@ -69,7 +69,7 @@ class FolderMovesApi:
         moved = _at_or_below(before, source) if request.move else []
         carried = await asyncio.to_thread(self._carried, before, moved, source, target)
         if len(before) > 1:
-            await self._added_copies.check_space(self._raised(source, target, before, before | carried), f"{target}/")
+            await self._space.check_folder(self._raised(request, before, before | carried), f"{target}/")
         commands = self._set_copies(carried)
         if request.move and await self._raise_level() and request.record:
             by, wall_ms = (
@@ -172,16 +172,20 @@ class FolderMovesApi:
             after = page[-1].key
 
     def _raised(
-        self, source: str, target: str, before: Mapping[str, int], after: Mapping[str, int]
-    ) -> Iterator[tuple[Version, int]]:
-        """Yield (version, new number of copies) for each file below `source` that gets more copies in `target`.
+        self, request: PrepareFolderCopy, before: Mapping[str, int], after: Mapping[str, int]
+    ) -> Iterator[tuple[bytes, int]]:
+        """Yield (version id, new number of copies) for each version that gets more copies in the target folder.
 
-        Does blocking I/O.
+        A file takes its old versions along if it is moved, but not if it is copied. Does blocking I/O.
         """
-        for version in self._versions_below(source):
-            copies = copies_at(after, target + version.key.removeprefix(source))
-            if copies > copies_at(before, version.key):
-                yield version, copies
+        source, target = request.source, request.target
+        versions: Iterable[tuple[str, bytes]] = ((each.key, each.version_id) for each in self._versions_below(source))
+        if request.move:
+            versions = self._catalog.chunked_versions_at(source)
+        for key, version_id in versions:
+            copies = copies_at(after, target + key.removeprefix(source))
+            if copies > copies_at(before, key) and key != source and self._catalog.current(key) is not None:
+                yield version_id, copies
 
     def _set_copies(self, numbers: Mapping[str, int]) -> list[AnyCommand]:
         return [SetCopies(self._writer.command_id(), path, copies) for path, copies in numbers.items()]

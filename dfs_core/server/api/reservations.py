@@ -244,6 +244,16 @@ class SpaceReservations:
             await self._reclaim_on_all_nodes()
             await self._clock.sleep(POLL_INTERVAL_S)
 
+    async def wait_for_space(self, fits: Callable[[], Awaitable[bool]]) -> None:
+        """Make all nodes delete the chunks of failed uploads, until `fits()` or no more space becomes free."""
+        cleanup = _CleanupProgress(self._clock)
+        while not await fits():
+            is_cleaning = any(report.left_over or report.dead > 0 for report in self._reports().values())
+            if cleanup.has_stalled(self._reports(), CLEANUP_WAIT_S if is_cleaning else WAIT_S):
+                return
+            await self._reclaim_on_all_nodes()
+            await self._clock.sleep(POLL_INTERVAL_S)
+
     async def _is_plenty(self, size: int, copies: int) -> bool:
         now = self._clock.now()
         if now - self._checked_at.get(copies, -POLL_INTERVAL_S) >= POLL_INTERVAL_S:

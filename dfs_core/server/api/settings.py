@@ -22,10 +22,19 @@ class SettingsApi:
     A change is a log entry, so it takes effect at the same log index on every node.
     """
 
-    def __init__(self, context: FullContext, writer: FileWriter, reload: Callable[[], Awaitable[None]]) -> None:
-        """`reload()` refreshes this node's cached settings, so that a change is in effect here before the response."""
+    def __init__(
+        self,
+        context: FullContext,
+        writer: FileWriter,
+        reload: Callable[[], Awaitable[None]],
+        check_copies: Callable[[int], Awaitable[None]],
+    ) -> None:
+        """`reload()` refreshes this node's cached settings, so that a change is in effect here before the response.
+
+        `check_copies` is `CopySpace.check_setting`.
+        """
         self._consensus, self._catalog, self._events = context.consensus, context.catalog, context.events
-        self._writer, self._reload = writer, reload
+        self._writer, self._reload, self._check_copies = writer, reload, check_copies
 
     @answers(GetSettings)
     async def _get(self, exchange: Exchange, _: GetSettings) -> None:
@@ -49,6 +58,8 @@ class SettingsApi:
     async def _change(self, exchange: Exchange, request: ChangeSetting) -> None:
         if why := user_refusal(request.name, request.value):
             raise InvalidInput(why)
+        if request.name == "copies":
+            await self._check_copies(request.value)
         await self._writer.propose(SetSetting(self._writer.command_id(), request.name, request.value))
         await self._reload()
         self._events.record("info", f"the cluster setting {request.name} was set to {request.value:,}")

@@ -45,6 +45,7 @@ from dfs_core.model.ids import ClusterId, NodeId
 from dfs_core.model.layout import FEATURE_LEVEL
 from dfs_core.model.liveness import BrokenLink, broken_links
 from dfs_core.model.member import Member
+from dfs_core.replication.chunks.reported_space import crowded_nodes
 from dfs_core.replication.event_bus import EventBus
 from dfs_core.replication.log.member_list import MemberList
 from dfs_core.replication.log.node_context import FullContext, NodeContext
@@ -267,6 +268,7 @@ class StatusSource:
             awaited=[node.digest for node in self._awaited_voters()],
             dead=usage.dead_bytes,
             metadata=metadata,
+            reserve_used=usage.reserve_used_bytes,
             reserve=usage.reserve_bytes,
         )
         return info.own_report
@@ -289,6 +291,7 @@ class StatusSource:
         room = await asyncio.to_thread(cluster_capacity, layout, reports)
         if self._refuses_files():
             room = msgspec.structs.replace(room, free_bytes=0)
+        crowded = crowded_nodes(reports)
         health, missing, named = self._health(), self._broken_links(), info.names.in_text
         return NodeStatus(
             node=str(info.node),
@@ -321,7 +324,7 @@ class StatusSource:
             durability=info.config.durability,
             recovery_confirmed=info.recovery_confirmed,
             peers=[
-                self._peer(member, usage, reports.get(member.node), missing)
+                self._peer(member, usage, reports.get(member.node), missing, crowded=member.node in crowded)
                 for member in layout.members
                 if member.is_node
             ],
@@ -371,7 +374,9 @@ class StatusSource:
             for move in moves
         ]
 
-    def _peer(self, member: Member, usage: Usage, report: NodeReport | None, missing: list[BrokenLink]) -> PeerStatus:
+    def _peer(
+        self, member: Member, usage: Usage, report: NodeReport | None, missing: list[BrokenLink], *, crowded: bool
+    ) -> PeerStatus:
         info, consensus = self._info, self._consensus
         own = member.node == info.node
         link = self._mesh.status(member.node)
@@ -393,6 +398,7 @@ class StatusSource:
             capacity=member.capacity,
             free=free,
             full=member.stores_chunks and free >= 0 and is_full(free, capacity, self._agreed.chunk_bytes),
+            crowded=crowded,
             applied=self.applied_index if own else report.applied if report else 0,
             version=__version__ if own else report.version if report else "",
             up_s=self._clock.now() - info.ready_at if own else report.started_s if report else 0.0,

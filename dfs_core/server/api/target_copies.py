@@ -3,23 +3,23 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 
 from dfs_core.encoding.admin_messages import HealthFound
 from dfs_core.encoding.commands import SetCopies
 from dfs_core.encoding.message_base import Done
 from dfs_core.encoding.space_messages import ChooseCopies, CopiesListed, FolderCopies, ListCopies
 from dfs_core.errors import InvalidInput, Refused
-from dfs_core.limits import COPIES_MAX, LIST_PAGE_MAX
-from dfs_core.model.file_version import Version
+from dfs_core.limits import COPIES_MAX
 from dfs_core.model.folder_move import copies_at
-from dfs_core.model.ids import NodeId, check_key, known_normal_form
+from dfs_core.model.health import space_reasons
+from dfs_core.model.ids import check_key, known_normal_form
 from dfs_core.model.layout import LEVEL_FOLDER_COPIES, LEVEL_QUORUM_AFTER_PURGE
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager
-from dfs_core.replication.files.copy_durability import AddedCopies
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
-from dfs_core.server.api.actual_copies import with_actual_bytes
+from dfs_core.server.api.actual_copies import FolderUsage, with_actual_bytes
+from dfs_core.server.api.copy_space import CopySpace
 from dfs_core.server.api.dispatch import answers
 from dfs_core.transport.exchange import Exchange
 
@@ -32,12 +32,12 @@ class FolderCopiesApi:
     def __init__(
         self,
         context: FullContext,
-        added_copies: AddedCopies,
+        space: CopySpace,
         levels: FeatureLevels,
         chunks: ChunkManager,
         health: Callable[[], HealthFound],
     ) -> None:
-        self._added_copies, self._chunks, self._health = added_copies, chunks, health
+        self._space, self._chunks, self._health = space, chunks, health
         self._context, self._catalog, self._levels = context, context.catalog, levels
 
     @answers(ListCopies)
@@ -46,11 +46,14 @@ class FolderCopiesApi:
         path = await asyncio.to_thread(self._normal_form, request.path) if request.path else ""
         folders = await asyncio.to_thread(self._folders, path, sizes=request.sizes)
         counting = await asyncio.to_thread(self._catalog.is_recounting)
-        uncounted: list[NodeId] = []
+        found = FolderUsage(folders, [], [])
         if request.sizes:
-            folders, uncounted = await with_actual_bytes(folders, self._catalog, self._chunks, counting=counting)
-        names = [self._context.events.name_nodes(node.short) for node in uncounted]
-        await exchange.respond(CopiesListed(folders, counting, stale, self._health().report.surplus_wait, names))
+            found = await with_actual_bytes(folders, self._catalog, self._chunks, counting=counting)
+        named, crowded = self._context.events.name_nodes, self._chunks.space.crowded_nodes()
+        uncounted = [named(node.short) for node in found.uncounted]
+        space_wait = [*map(named, space_reasons(found.awaited, sorted(crowded.intersection(found.awaited))))]
+        surplus_wait = self._health().report.surplus_wait
+        await exchange.respond(CopiesListed(found.folders, counting, stale, surplus_wait, uncounted, space_wait))
 
     @answers(ChooseCopies)
     async def _choose(self, exchange: Exchange, request: ChooseCopies) -> None:
@@ -77,17 +80,14 @@ class FolderCopiesApi:
         if layout.target_copies(copies) <= layout.target_copies(copies_at(before, path)):
             return
         _, size = await asyncio.to_thread(self._size, path)
-        if size and not await self._added_copies.surely_fits(size, copies):  # the exact check reads every manifest
-            raised = (one for one in self._versions_at(path) if copies_at(after, one.key) > copies_at(before, one.key))
-            await self._added_copies.check_space(((one, copies) for one in raised), path)
-
-    def _versions_at(self, path: str) -> Iterator[Version]:
-        """Yield the file `path` and the files in the folder `path`. Does blocking I/O."""
-        yield from filter(None, [self._catalog.current(path)])
-        after = ""
-        while page := self._catalog.list(f"{path}/", after, LIST_PAGE_MAX):
-            yield from page
-            after = page[-1].key
+        counts = await asyncio.to_thread(self._catalog.counts)
+        raised = (
+            (version_id, copies)
+            for key, version_id in self._catalog.chunked_versions_at(path)
+            if copies_at(after, key) > copies_at(before, key)
+        )
+        most_bytes = 2 * (size + counts.history_bytes - counts.logical_bytes)  # with all old versions, and padding
+        await self._space.check_folder(raised, path, most_bytes)
 
     def _normal_form(self, path: str) -> str:
         """Return `path` spelled as the cluster stores it, in Unicode NFC or NFD. Does blocking I/O.

@@ -21,7 +21,7 @@ from typing import NamedTuple
 import msgspec
 from blake3 import blake3
 
-from dfs_core.advice import FREE_SPACE, SEE_FOLDERS, START, with_advice
+from dfs_core.advice import FREE_DISK, FREE_SPACE, SEE_FOLDERS, START, with_advice
 from dfs_core.encoding.admin_messages import HealthFound
 from dfs_core.encoding.alert_messages import (
     AddAlert,
@@ -44,6 +44,7 @@ from dfs_core.model.alerts import AlertEvaluator, Problem, ReportedProblem
 from dfs_core.model.fullness import is_full
 from dfs_core.model.health import STATES, rejected_node_text
 from dfs_core.model.ids import NodeId
+from dfs_core.replication.chunks.reported_space import crowded_nodes
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.status import NodeInfo
@@ -185,15 +186,19 @@ class Alerts:
                     text = self._info.names.in_text(rejected_node_text(node))
                 found[f"away {node}"] = Problem(text, delay_s, f"{name} is back", part_of=known_by)
         reports = (*self._info.reports.values(), *filter(None, [self._info.own_report]))
-        with_report = {report.node for report in reports}
+        with_report, crowded = (
+            {report.node for report in reports},
+            crowded_nodes({NodeId(each.node): each for each in reports}),
+        )
         for report in reports:
             node = NodeId(report.node)
             problem, threshold = f"full {node}", RESOLVED_FRACTION if f"full {node}" in reported else FULL_FRACTION
             full = report.capacity > 0 and is_full(report.free, report.capacity, report.chunk_bytes)
             if self._is_listed(node) and (full or report.free < threshold * report.capacity):
-                how = "full" if full else "nearly full"
+                how = "full of other data" if node in crowded else "full" if full else "nearly full"
                 text = f"{label(node)} is {how}: {report.free >> 20:,} of {report.capacity >> 20:,} MiB are free"
-                found[problem] = Problem(with_advice(text, FREE_SPACE()), out_s, f"{label(node)} has free space again")
+                advice = FREE_DISK(disk="its disk") if node in crowded else FREE_SPACE()
+                found[problem] = Problem(with_advice(text, advice), out_s, f"{label(node)} has free space again")
         for name, known in reported.items():  # without a report, assume that the node is still full
             if name.startswith("full ") and NodeId.parse(name[5:]).digest not in with_report:
                 found[name] = Problem("", out_s, known.resolved_text, known.level)

@@ -66,6 +66,8 @@ class AuditService:
             context,
             chunk_service.health_board,
             without_space=chunk_service.without_space,
+            crowded=chunk_service.crowded,
+            has_room=chunk_service.chunks.space.has_room,
             behind=FollowerLag(context).behind,
             sealed=sealed,
             drilled=drilled,

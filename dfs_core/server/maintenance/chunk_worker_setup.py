@@ -312,6 +312,11 @@ class ChunkService:
         full = self.chunks.space.full_nodes() & self.chunks.reachable()
         return [each.node for each in self._members.layout.storing() if each.node in full]
 
+    def crowded(self) -> list[NodeId]:
+        """Return the reachable nodes whose disks other data has filled, according to their reports."""
+        crowded = self.chunks.space.crowded_nodes() & self.chunks.reachable()
+        return [each.node for each in self._members.layout.members if each.is_node and each.node in crowded]
+
     def reachable_reports(self) -> dict[NodeId, NodeReport]:
         """Return the latest report of this node and of each reachable peer."""
         alive = self._peers.alive()

@@ -82,6 +82,8 @@ class HealthBoard:
         if report.surplus_copies:
             wait = self._events.name_nodes(report.surplus_wait or OLDER_LEADER_TEXT)
             report = msgspec.structs.replace(report, surplus_wait=wait)
+        if waits_for := [*map(self._events.name_nodes, report.repair.waits_for)]:
+            report = msgspec.structs.replace(report, repair=msgspec.structs.replace(report.repair, waits_for=waits_for))
         return HealthFound(report, state, reasons, silent_s if has_report else -1.0)
 
     @answers(GetHealth)
@@ -142,6 +144,8 @@ class HealthSharer:
         board: HealthBoard,
         *,
         without_space: Callable[[], list[NodeId]],
+        crowded: Callable[[], list[NodeId]] = list,
+        has_room: Callable[[NodeId, int], bool] = lambda _node, _size: True,
         sealed: Callable[[], LatestSnapshot] = LatestSnapshot,
         drilled: Callable[[], Drilled] = Drilled,
         behind: Callable[[], list[NodeId]] = list,
@@ -150,6 +154,8 @@ class HealthSharer:
         """The callbacks supply the parts of the report that do not come from the audit.
 
         - `without_space()` returns the nodes with no free space for chunks.
+        - `crowded()` returns the nodes whose disks other data has filled.
+        - `has_room(node, size)` returns whether a node can take that many more bytes.
         - `sealed()` returns the newest catalog snapshot that the vaults know of.
         - `drilled()` returns the result of the last restore drill.
         - `behind()` returns the nodes that have stopped following the log.
@@ -160,6 +166,7 @@ class HealthSharer:
         self._clock, self._consensus = context.clock, context.consensus
         self._board, self._without_space, self._add_command = board, without_space, add_command
         self._sealed, self._drilled, self._behind = sealed, drilled, behind
+        self._crowded, self._has_room = crowded, has_room
         self._progress = RepairProgress()
         self._report = HealthReport()
         self._recipients: frozenset[NodeId] = frozenset()
@@ -195,6 +202,7 @@ class HealthSharer:
             self._behind(),
             self._peers.rejected(),
             self._add_command,
+            self._crowded(),
         )
         return HealthReport(
             state=state,
@@ -214,11 +222,16 @@ class HealthSharer:
             unknown_chunks=totals.orphan_chunks,
             unknown_bytes=totals.orphan_bytes,
             uncounted_buckets=totals.uncounted_partitions,
-            repair=self._progress.at(now, totals.left, totals.left_bytes)
-            if not totals.uncounted_partitions
-            else Repair(),
+            repair=Repair() if totals.uncounted_partitions else self._repair(totals, now),
             vaults=self._vault_cover(totals),
         )
+
+    def _repair(self, totals: Totals, now: float) -> Repair:
+        full = [node for node in self._without_space() if node in totals.left_on]
+        fits = not full and all(self._has_room(node, size) for node, size in totals.left_on.items())
+        stalled = len(full) == len(totals.left_on)
+        progress = self._progress.at(now, totals.left, totals.left_bytes, fits=fits, stalled=stalled)
+        return msgspec.structs.replace(progress, waits_for=[node.short for node in full])
 
     def _vault_cover(self, totals: Totals) -> VaultCover:
         layout, sealed = self._members.layout, self._sealed()

@@ -136,6 +136,7 @@ def _relevant(report: NodeReport) -> NodeReport:
         held=0,
         dead=0,
         metadata=0,
+        reserve_used=0,
         stored_bytes=0,
         served_bytes=0,
         resync_length=min(report.resync_length, 1),

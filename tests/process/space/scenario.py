@@ -335,7 +335,8 @@ class Scenario:
 
     @step
     async def lower_copies(self) -> None:
-        await self.client.set_copies(self.random.choice([*FOLDERS]), self.random.choice((1, 2)))
+        with unless_full():  # from 1 to 2 is no lowering
+            await self.client.set_copies(self.random.choice([*FOLDERS]), self.random.choice((1, 2)))
 
     @step
     async def free_one_kind(self) -> None:

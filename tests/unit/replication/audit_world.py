@@ -30,12 +30,16 @@ class FakeCatalog:
     def __init__(self) -> None:
         self.references: dict[bytes, int] = {}
         self.touched: set[int] = set()
+        self.copies: dict[bytes, int] = {}  # the chunks with their own number of copies
         self.questions = 0
 
     def referenced(self, first: bytes, last: bytes, limit: int) -> Sequence[tuple[bytes, int]]:
         self.questions += 1
         found = sorted((address, size) for address, size in self.references.items() if first <= address <= last)
         return found if limit < 0 else found[:limit]
+
+    def chunk_copies(self, first: bytes, last: bytes) -> dict[bytes, int]:
+        return self.copies
 
     def copies_in_use(self) -> dict[str, int]:
         return {}
@@ -77,6 +81,7 @@ class AuditWorld:
         self.clock, self.catalog = ManualClock(now=1000.0), FakeCatalog()
         self.leads, self.term = True, 3
         self.down: set[NodeId] = set()
+        self.full: set[NodeId] = set()
         self.mute: set[NodeId] = set()  # alive, and silent about buckets
         self.asked: list[Message] = []
         self.told: list[tuple[NodeId, Message]] = []  # the notices that somebody took
@@ -97,6 +102,7 @@ class AuditWorld:
             reports=self.reports,
             notices=self.notices,
             audited=self.audits.append,
+            without_space=lambda: self.full,
         )
 
     def _members(self, states: dict[NodeId, State]) -> list[Member]:

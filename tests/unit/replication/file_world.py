@@ -86,7 +86,7 @@ class Files:
             admit=AsyncMock(),
             reader=self.reader,
             writer=self.writer,
-            added_copies=AddedCopies(self.catalog, self.writer, AsyncMock()),
+            added_copies=AddedCopies(self.writer, AsyncMock()),
         )
         self.remover = KeyRemover(self.context, self.writer)
 

@@ -47,6 +47,7 @@ class Cluster:
         self.error = ""  # what each receiver answers
         self.waiting: list[str] = []
         self.free = 100  # of 100, on each node
+        self.crowded = False
         self.silent: dict[NodeId, float] = {}
         self.removed: set[NodeId] = set()
         self.disks: dict[NodeId, dict[str, bytes]] = {}
@@ -130,6 +131,8 @@ class Cluster:
                         free=self.free << 30,
                         capacity=100 << 30,
                         chunk_bytes=0,
+                        crowded=self.crowded,
+                        reserve=0,
                         waiting=self.waiting,
                     )
                     for other in self.alive(node)
@@ -239,6 +242,10 @@ async def test_the_nearly_full_alert_fires_and_resolves(monkeypatch):
     for cluster.free, said in ((1, "is nearly full"), (100, "has free space again"), (0, "is full")):
         await cluster.let_pass(1000)
         assert f"{second.short} {said}" in cluster.sent.pop()[1]
+    for cluster.free, cluster.crowded in ((100, False), (0, True)):
+        await cluster.let_pass(1000)
+        said = cluster.sent.pop()[1]
+    assert "is full of other data" in said and "delete other files on its disk" in said
     assert cluster.sent == []
 
 

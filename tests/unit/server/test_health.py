@@ -144,3 +144,24 @@ def test_a_changed_report_is_sent_within_a_second_and_an_equal_one_rarely():
     assert board.current().report.repair.left == 1
     totals = Totals(uncounted_partitions=7, left=5, left_bytes=50)
     assert sent(SHARE_S) and board.current().report.repair == Repair(), "an incomplete count shows no progress"
+
+
+@pytest.mark.parametrize(
+    ("full", "free", "has_rate", "has_time"),
+    [([], 500, True, True), ([], 300, True, False), ([VAULT], 500, True, False), ([OTHER, VAULT], 500, False, False)],
+)
+def test_repair_has_a_remaining_time_only_if_the_missing_copies_fit(full, free, has_rate, has_time):
+    clock, everybody = ManualClock(now=1000.0), (ME, OTHER, VAULT)
+    members = known_members(1, 3, [Member(node, b"", "full", "", 1 << 40, "joined", (), 0) for node in everybody])
+    peers = SimpleNamespace(alive=frozenset, rejected=frozenset)
+    board = HealthBoard(context(clock=clock))
+    here = context(node=ME, members=MemberList(members), peers=peers, clock=clock, consensus=SimpleNamespace(term=3))
+    sharer = HealthSharer(here, board, without_space=lambda: full, has_room=lambda _, size: size <= free)
+    for each in (500, 400):
+        totals = Totals(left=each // 50, left_bytes=2 * each, left_on={OTHER: each, VAULT: each})
+        sharer.share(
+            SimpleNamespace(totals=lambda totals=totals: totals, counted_nodes=tuple, why_surplus_waits=lambda _: "")
+        )
+        clock.advance(SHARE_S)
+    repair = board.current().report.repair
+    assert (repair.rate > 0, repair.eta_s >= 0, len(repair.waits_for)) == (has_rate, has_time, len(full))

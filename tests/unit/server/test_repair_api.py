@@ -229,3 +229,15 @@ async def test_a_full_disk_is_reported_until_there_is_enough_space_again(own_wor
     assert await after_a_look() == []
     reserve[0] = False
     assert "the disk or quota of this node is full of other data" in str(await after_a_look())
+
+
+async def test_every_node_says_that_other_data_has_filled_the_disk_of_one(own_world, monkeypatch):
+    vault = await own_world.join("vault")
+    data_dir = own_world.place / own_world.folders[vault.node_id]
+    monkeypatch.setattr(DiskReserve, "adjust", lambda reserve: data_dir not in vars(reserve).values())
+    await status_when(own_world.client, lambda status: "other data" in str(status.reasons))
+    name = own_world.node.in_text(vault.node_id.short)
+    for command in ("status", "health", "doctor"):
+        shown = (await own_world.run(command))[1]
+        assert f"the disk or quota of {name} is full of other data" in shown
+        assert f"delete other files on the disk of {name}" in shown and "'dfs-core free' shows" not in shown

@@ -1,7 +1,9 @@
 """Uploads that do not fit on a nearly full node, and the chunks that cancelled or failed uploads leave behind."""
 
 import asyncio
+import itertools
 import os
+import re
 import time
 from unittest.mock import patch
 
@@ -21,7 +23,7 @@ from dfs_core.replication.files.writer import FileWriter
 from dfs_core.server.api import reservations, reserved_source
 from dfs_core.server.maintenance import aborted_uploads, reclaimable
 from dfs_core.transport.mesh import Mesh
-from tests.world import CHUNK, status_when, until
+from tests.world import CHUNK, answer_when, status_when, until
 
 pytestmark = pytest.mark.usefixtures("hurried")
 
@@ -117,33 +119,80 @@ async def test_a_slow_upload_is_named_and_then_keeps_only_what_it_can_use_soon(o
     await asyncio.gather(slow, return_exceptions=True)
 
 
-@pytest.mark.slow
-async def test_more_copies_of_a_folder_are_refused_if_they_do_not_fit(own_world):
-    """Takes seconds, because it waits for the reports of two nodes."""
-    client, second = own_world.client, await own_world.join("vault")
-    await client.change_layout(MemberChange(str(second.node_id), capacity=CAPACITY))
-    await fill(own_world)
-    await client.set_copies("films", 1)
-    for name in "abc":
-        await client.store(f"films/{name}", os.urandom(8 * MIB))
-    await status_when(client, lambda status: sum(peer.bytes for peer in status.peers) >= 24 * MIB)
-    with pytest.raises(NotEnoughCopies, match=r"films needs 2 copies, and the additional 24\.\d MiB do not fit"):
-        await client.set_copies("films", 2)
-    assert (await client.copies("films")).folders[0].copies == 1
+async def with_a_small_third_node(world):
+    """Add two vaults, and return the one that has only `CAPACITY`. Every chunk's third copy then belongs on it."""
+    _, small_node = await world.join("vault"), await world.join("vault")
+    await world.client.change_setting("chunk_bytes", MIB)
+    await world.client.change_layout(MemberChange(str(small_node.node_id), capacity=CAPACITY))
+    await status_when(world.client, lambda status: sum(0 < peer.free <= CAPACITY for peer in status.peers) == 1)
+    return small_node
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("size", [8 * MIB, 22 * MIB])
-async def test_raising_the_setting_copies_warns_if_the_files_do_not_fit(own_world, size):
-    """Takes seconds, because it waits for the reports of two nodes."""
-    client, second = own_world.client, await own_world.join("vault")
-    await client.change_layout(MemberChange(str(second.node_id), capacity=CAPACITY))
-    await fill(own_world)
+async def test_more_copies_are_refused_if_one_node_has_no_room_for_its_share(own_world):
+    """Takes seconds, because it waits for the reports of three nodes."""
+    client, small_node = own_world.client, await with_a_small_third_node(own_world)
     await client.change_setting("copies", 1)
-    await status_when(client, lambda status: status.copies == 1 and status.room.free_bytes > CAPACITY)
-    await client.store("film", os.urandom(size))
-    code, shown = await own_world.run("settings", "copies", "2")
-    assert (code, "that are stored do not fit with all these copies" in shown) == (0, size > CAPACITY)
+    await client.set_copies("safe", 3)
+    await client.set_copies("films", 1)
+    await client.store("films/film", os.urandom(CAPACITY + 4 * MIB))
+    await client.store("other/edited", os.urandom(CAPACITY + 4 * MIB))
+    await client.store("other/edited", os.urandom(MIB))
+    name = own_world.node.in_text(small_node.node_id.short)
+    for command in (
+        "copies films 3 --yes",
+        "copies other 3 --yes",  # only an old version is too large
+        "settings copies 3",
+        "mv films/film safe/film",
+        "cp films/film safe/film",
+        "mv -r other safe/other",
+    ):
+        code, shown = await own_world.run(*command.split())
+        assert code and re.search(rf"needs 3 copies, .* do not fit: they need [\d.]+ MiB more on {name} →", shown), (
+            shown
+        )
+    assert [each.copies for each in (await client.copies()).folders] == [1, 1, 3]
+    await client.remove("other/edited", purge=True)
+    await client.change_setting("copies", 3)  # the folder with its own number needs no space
+
+
+@pytest.mark.slow
+async def test_more_copies_need_room_for_missing_copies_but_not_for_existing_ones(own_world):
+    """Takes seconds, because it waits for the reports of three nodes."""
+    client, _ = own_world.client, await with_a_small_third_node(own_world)
+    clients = [await own_world.client_of(node) for node in own_world.nodes.values()]
+
+    async def set_repair(action):
+        for each, worker in itertools.product(clients, ("resync", "rebalance")):
+            await each.set_worker(worker, action)
+
+    await set_repair("pause")
+    for folder in ("first", "second"):
+        await client.set_copies(folder, 1)
+        await client.store(f"{folder}/film", os.urandom(CAPACITY * 7 // 10))
+    await client.set_copies("first", 3)
+    await answer_when(client.copies, lambda found: not found.counting)
+    with pytest.raises(NotEnoughCopies, match="second needs 3 copies"):
+        await client.set_copies("second", 3)
+    await set_repair("resume")
+    await status_when(client, lambda status: status.copies_found[3:] >= [14] and not status.under_chunks)
+    await set_repair("pause")
+    for copies in (1, 3):  # the surplus copies still exist
+        await client.set_copies("first", copies)
+        await answer_when(client.copies, lambda found: not found.counting)
+
+
+@pytest.mark.slow
+async def test_repair_and_copies_name_the_full_node_that_they_wait_for(own_world):
+    """Takes seconds, because it waits for the reports of three nodes."""
+    client, small_node = own_world.client, await with_a_small_third_node(own_world)
+    name = own_world.node.in_text(small_node.node_id.short)
+    await client.store("film", os.urandom(CAPACITY + 4 * MIB))
+    await status_when(client, lambda status: status.under_chunks and status.repair.waits_for == [name])
+    assert f"left, waiting for space on {name}\n" in (await own_world.run("health"))[1]
+    shown = (await own_world.run("copies"))[1]
+    assert "MiB of copies are missing and wait for space" in shown
+    assert f"no room for another chunk on {name} → 'dfs-core free'" in shown
 
 
 @pytest.mark.slow

@@ -77,6 +77,29 @@ async def test_the_last_copies_of_an_upload_do_not_count_as_missing_while_they_a
     assert world.audit.totals().by_copies == {3: 51, 1: 1}
 
 
+@pytest.mark.parametrize(("nodes", "full_after_s", "missing"), [(3, 0, 1), (3, SETTLE_S + 2, 1), (4, 0, 0)])
+async def test_a_copy_for_a_full_node_counts_as_missing_unless_another_may_have_taken_it(nodes, full_after_s, missing):
+    world = AuditWorld(nodes)
+    await world.count()
+    await world.rest(2)
+    full = world.placed(77)[0]
+    await world.store(77, lacking=[full])
+    await world.rest(full_after_s)
+    world.full.add(full)
+    await world.rest(SETTLE_S + 1)
+    assert world.audit.totals().under_chunks == missing
+
+
+async def test_copies_that_a_higher_number_adds_count_as_missing_immediately(world):
+    await world.rest(5)
+    raised = world.address(1)
+    world.notices.has_folder_copies = lambda: True
+    world.catalog.copies[raised.digest] = 4
+    world.catalog.touched.add(raised.partition)
+    await world.rest(SETTLE_S + 1)
+    assert world.audit.totals().by_shortfall == {(3, 4): 1}
+
+
 async def test_a_copy_that_a_returning_node_lacks_counts_as_missing_immediately(world):
     await world.rest()
     away = next(node for node in world.placed(77) if node != ME)
