@@ -16,8 +16,8 @@ from typing import Any
 from textual.theme import Theme
 
 from dfs_tui.app import preference_files
-from dfs_tui.app.cluster_status_text import Guide
 from dfs_tui.app.config import parse_settings as read_settings
+from dfs_tui.app.guide import Guide
 from dfs_tui.app.saved_state_format import SavedState, merge_states, parse_state, state_to_json
 from dfs_tui.app.view_switcher import HOME_VIEW
 from dfs_tui.cluster.controller_base import Controller

@@ -4,16 +4,15 @@ import pytest
 from rich.cells import cell_len
 
 from dfs_tui.app.cluster_status_text import (
-    GUIDE_STEPS,
     NOTICE_EACH_S,
     NOTICE_MIN_S,
     NOTICE_S,
     WAITING_LONG,
-    Guide,
     Notices,
     headline,
     idle_text,
 )
+from dfs_tui.app.guide import GUIDE_STEPS, Guide
 from dfs_tui.cluster import events
 from dfs_tui.cluster.events import Noted
 from dfs_tui.cluster.shared_value_types import Direction, Level, LocalNode, ProcessState, TransferState
