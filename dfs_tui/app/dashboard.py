@@ -43,6 +43,7 @@ from dfs_tui.cluster.state import Connection
 from dfs_tui.files.actions import KeyActions
 from dfs_tui.files.actions_menu import FileMenu
 from dfs_tui.files.folder_listing import PARENT
+from dfs_tui.files.inspector import KeyInspector
 from dfs_tui.files.navigation import FolderNavigation
 from dfs_tui.files.organize import OrganizeActions
 from dfs_tui.files.view import KeysPane
@@ -140,6 +141,7 @@ class DfsApp(App[None]):
         self.views = ViewSwitcher(self)
         self.lists = ListActions(self)
         self.keys = KeyActions(self)
+        self.inspector = KeyInspector(self)
         self.folders = FolderNavigation(self)
         self.organize = OrganizeActions(self)
         self.file_menu = FileMenu(self)
@@ -289,7 +291,7 @@ class DfsApp(App[None]):
         if view == "space":
             self.space.measure_soon()
         if view == "keys":
-            self.keys.inspect_soon()
+            self.inspector.inspect_soon()
 
     # -- drawing
 
@@ -321,14 +323,14 @@ class DfsApp(App[None]):
 
     def pump(self) -> None:
         """Apply new events, redraw what changed, and run the controllers' periodic work."""
-        self.keys.apply_new_locations()
+        self.inspector.apply_new_locations()
         changed = self.bridge.pump()
         news = self.status.notices.add(self.bridge.take_notices(), self.bridge.now())
         if changed or news or int(self.bridge.wall()) != self._drawn_second:  # ages are drawn once a second
             self._drawn_second = int(self.bridge.wall())
             self.draw()
         self.preferences.save_changes()
-        self.keys.inspect_when_due()
+        self.inspector.inspect_when_due()
         self.access.poll_when_due()
         self.synced.poll_when_due()
         self.space.poll_when_due()
@@ -509,7 +511,7 @@ class DfsApp(App[None]):
     def on_cursor_moved(self, message: CursorMoved) -> None:
         """Update the detail box after the cursor of a table has moved."""
         if message.table == "keys":
-            self.keys.inspect_soon()
+            self.inspector.inspect_soon()
         else:
             self.draw_soon()
 

@@ -153,7 +153,7 @@ class ListActions(Controller):
         """Apply the filter `text` to `table`, which defaults to the main table of the current view."""
         table = table or self.app.pane.main_table()
         if table.table == "keys":
-            self.app.keys.filter_by(text)
+            self.app.inspector.filter_by(text)
         elif table.table == MACHINE:
             self.app.local_pane.filter_by(text)
         elif table.table == "logs":

@@ -18,7 +18,7 @@ class FolderNavigation(Controller):
         self.app.draw()
         if self.app.keys.pane.table.select(row):
             self.app.draw()
-        self.app.keys.inspect_soon()
+        self.app.inspector.inspect_soon()
 
     def open(self, folder: str) -> None:
         """Show the contents of `folder`, with the cursor on its first entry."""
@@ -46,7 +46,7 @@ class FolderNavigation(Controller):
 
     def show(self, key: str) -> None:
         """Remove the filter and put the cursor on `key`. If the view shows one folder at a time, open its folder."""
-        self.app.keys.filter_by("")
+        self.app.inspector.filter_by("")
         if self.bridge.folders.is_shown(self.bridge.listed):
             self.bridge.folders.path = parent_of(key)
         self._select(key)

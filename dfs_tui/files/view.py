@@ -163,7 +163,7 @@ class KeysPane(Pane):
         if not self.detail.display or not self.detail.size.width:
             return
         row, width = self.table.cursor_id, self.detail.size.width
-        if row != self.app.keys.inspected_key:  # the cursor has moved on, and has not come to rest yet
+        if row != self.app.inspector.inspected_key:  # the cursor has moved on, and has not come to rest yet
             view_model = replace(view_model, key_detail=None, preview=None)
         lines = self._detail(view_model, row, *self.detail.size)
         name = fmt.printable(leaf_of(row)) + "/" * row.endswith("/") if lines else ""

@@ -15,7 +15,8 @@ from dfs_tui.app.dashboard import DfsApp
 from dfs_tui.cluster.events import KeysListed, KeysRestarted
 from dfs_tui.cluster.state import ClusterView
 from dfs_tui.files import actions as key_module
-from dfs_tui.files.actions import REFRESH_S
+from dfs_tui.files import inspector
+from dfs_tui.files.inspector import REFRESH_S
 from dfs_tui.files.undo import RECENT_S
 from dfs_tui.transfers import actions, open_with
 from dfs_tui.widgets import format as fmt
@@ -159,7 +160,7 @@ async def test_on_a_narrow_screen_enter_opens_the_details_and_escape_closes_them
 
 
 async def test_the_content_of_a_key_is_read_once_the_cursor_rests_on_it_and_again_after_a_failure(monkeypatch, drive):
-    monkeypatch.setattr(key_module, "DEBOUNCE_S", 3600.0)
+    monkeypatch.setattr(inspector, "DEBOUNCE_S", 3600.0)
     answers, look = iter(["no answer within 30 s"]), drive.app.bridge.files.preview
 
     async def once(*what: object) -> object:
@@ -169,12 +170,12 @@ async def test_the_content_of_a_key_is_read_once_the_cursor_rests_on_it_and_agai
     await drive.press("4", "j", "j", "j")
     assert "asking the nodes" in drive.text
     assert drive.app.bridge.key_detail is None
-    monkeypatch.setattr(key_module, "DEBOUNCE_S", 0.001)
+    monkeypatch.setattr(inspector, "DEBOUNCE_S", 0.001)
     await drive.press("j")
     await drive.sees("no answer within 30 s")
     await drive.sees(text := content(drive.app.keys.pane.table.cursor_id, 0).splitlines()[0][:30])
     assert "3 of 3 complete" in drive.text
-    monkeypatch.setattr(key_module, "DEBOUNCE_S", 3600.0)
+    monkeypatch.setattr(inspector, "DEBOUNCE_S", 3600.0)
     await drive.press("j")
     drive.app.draw()
     assert text not in drive.text and "reading ..." in drive.text, "it is not shown under the next file's name"
@@ -205,7 +206,7 @@ async def test_a_file_is_previewed_and_the_arrows_switch_to_adjacent_files(drive
 async def test_a_filter_by_node_asks_which_keys_it_holds_and_counts_those_that_are_not_known(monkeypatch, drive):
     await drive.press("4")
     with monkeypatch.context() as patch:
-        patch.setattr(key_module, "LOOKUPS_MAX", 0)
+        patch.setattr(inspector, "LOOKUPS_MAX", 0)
         drive.app.lists.filter_by("node:n9 photos")
         await drive.look()
     unknown = sum("photos" in key for key in drive.cluster.keys)
