@@ -53,7 +53,7 @@ class KeyActions(Controller):
 
     def selected(self) -> list[str]:
         """Return the selected files, including all keys below selected folders."""
-        return self.pane.keys_of(self._selected_rows(), self.bridge.listed)
+        return self.bridge.listed.keys_of(self._selected_rows())
 
     def selected_entries(self) -> list[KeyEntry]:
         """Return an entry for each selected file and folder. A folder's entry has its total size and no version."""

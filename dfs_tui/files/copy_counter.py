@@ -22,6 +22,7 @@ from dfs_core.client import KeyEntry, NodeStatus
 from dfs_tui.cluster.events import CopiesCounted, CopiesReset
 from dfs_tui.cluster.shared_value_types import NOT_RUNNING
 from dfs_tui.cluster.source import SourceError
+from dfs_tui.files.key_index import end_of
 from dfs_tui.files.target_copies_lookup import TargetCopies
 
 if TYPE_CHECKING:
@@ -182,7 +183,7 @@ class CopyCounter:
         for folder in sorted(folders, key=lambda row: len(folders[row])):
             rest = range(table.position_after(self._folders_counted.get(folder, folder)), folders[folder].stop)
             span = self._first_batch(table.with_copies(UNKNOWN, rest, chunked=True))
-            self._folders_counted[folder] = span.last if span else f"{folder[:-1]}0"  # "0" is the character after "/"
+            self._folders_counted[folder] = span.last if span else end_of(folder)
             if span is not None:
                 return span
         return None
@@ -194,7 +195,7 @@ class CopyCounter:
                 return None
             self._sweep_after, self._sweep_all, self._next_sweep = "", self._next_sweep, None
         view, table = self._bridge.view, self._bridge.keys.entries
-        targets = TargetCopies(view.freshest.report.copies if view.freshest else 0, view.copies_chosen)
+        targets = TargetCopies(view.reference.copies if view.reference else 0, view.copies_chosen)
         rest = range(table.position_after(self._sweep_after), len(table))
         span = self._first_batch(
             chain.from_iterable(

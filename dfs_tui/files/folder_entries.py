@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from dfs_core.client import KeyEntry
 from dfs_core.client.filename_key_mapping import FOLDER_PART, is_folder_key
 from dfs_tui.cluster.events import KeyEvent, KeyRemoved, KeysListed, KeysRestarted, KeyStored
+from dfs_tui.files.key_index import end_of, row_in
 
 
 class FolderEntries:
@@ -78,6 +79,6 @@ class FolderEntries:
         paths = self._paths
         at = bisect_left(paths, f"{folder}\0")
         while at < len(paths) and paths[at].startswith(folder):
-            child = paths[at][: paths[at].index("/", len(folder)) + 1]
+            child = row_in(folder, paths[at])
             yield child
-            at = bisect_left(paths, f"{child[:-1]}0")  # "0" is the character after "/"
+            at = bisect_left(paths, end_of(child))

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain
 from typing import NamedTuple, overload
 
-from dfs_tui.files.key_index import KeyTable
+from dfs_tui.files.key_index import KeyTable, end_of, row_in
 from dfs_tui.files.target_copies_lookup import TargetCopies
 
 PARENT = ".."  # row id of the link to the parent folder; no key has this name
@@ -70,7 +70,7 @@ class Level:
                 self.files.append(range(at, deeper))
             at = deeper
             if at < self.keys.stop:
-                self.subfolders.append(range(at, table.position(f"{self.row_at(at)[:-1]}0")))  # "0" follows "/"
+                self.subfolders.append(range(at, table.position(end_of(self.row_at(at)))))
                 at = self.subfolders[-1].stop
 
     def __len__(self) -> int:
@@ -78,8 +78,7 @@ class Level:
 
     def row_at(self, position: int) -> str:
         """Return the id of the row that contains the key at `position`."""
-        name = self.table.name(position)
-        return name[: name.find("/", len(self.folder)) + 1] or name
+        return row_in(self.folder, self.table.name(position))
 
     def names(self) -> list[str]:
         """Return the ids of all rows, subfolders first."""

@@ -28,6 +28,16 @@ Aggregate = Callable[[Iterable[int]], int]  # sum, min or max
 _NAME, _WRITER, _WRITERS = attrgetter("key"), attrgetter("stored_by"), attrgetter("writers")
 
 
+def end_of(folder: str) -> str:
+    """Return the first name that sorts after all keys below `folder`, which ends in a slash."""
+    return f"{folder[:-1]}0"  # "0" is the character after "/"
+
+
+def row_in(folder: str, key: str) -> str:
+    """Return the row of `folder` that stands for `key`: the key itself, or the subfolder that contains it."""
+    return key[: key.find("/", len(folder)) + 1] or key
+
+
 class _Page:
     """Up to 2 * PAGE_KEYS consecutive keys: their names joined by NUL characters, and an array per numeric field."""
 
@@ -219,8 +229,7 @@ class KeyTable(MutableMapping[str, KeyEntry]):
 
     def below(self, folder: str) -> range:
         """Return the positions of all keys below `folder`, which ends in a slash, or of all keys if `folder` is ""."""
-        # "0" is the character after "/"
-        return range(self.position(folder), self.position(folder[:-1] + "0")) if folder else range(len(self))
+        return range(self.position(folder), self.position(end_of(folder))) if folder else range(len(self))
 
     def name(self, position: int) -> str:
         """Return the key at `position`."""

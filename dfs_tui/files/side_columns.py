@@ -15,6 +15,7 @@ from textual import events
 
 from dfs_tui.files.file_types import tone_of
 from dfs_tui.files.folder_listing import folders_first
+from dfs_tui.files.key_index import row_in
 from dfs_tui.files.natural_order import sorted_naturally
 from dfs_tui.files.state import KeyIndex, leaf_of, parent_of
 from dfs_tui.widgets import format as fmt
@@ -55,8 +56,7 @@ def _read(index: KeyIndex, folder: str, including: str) -> ShortListing:
     entries, positions = index.entries, index.entries.below(folder)
     rows, at = set[str](), positions.start
     while at < positions.stop and len(rows) < ROWS_MAX:
-        name = entries.name(at)
-        row = name[: name.find("/", len(folder)) + 1] or name
+        row = row_in(folder, entries.name(at))
         rows.add(row)
         at = entries.below(row).stop if row.endswith("/") else at + 1
     with_entries = [*islice(index.folders.subfolders(folder), ROWS_MAX)]

@@ -20,7 +20,7 @@ from dfs_tui.cluster.events import (
     KeyStored,
 )
 from dfs_tui.files.folder_entries import FolderEntries
-from dfs_tui.files.key_index import KeySequence, KeyTable
+from dfs_tui.files.key_index import KeySequence, KeyTable, end_of
 from dfs_tui.files.lazy_order import sorted_by
 from dfs_tui.files.newest_keys import NewestKeys
 from dfs_tui.files.target_copies_lookup import TargetCopies
@@ -396,9 +396,17 @@ class KeyIndex:
         """Return those files and folders in `rows` that exist, sorted."""
         return sorted([*self.entries.sizes(rows), *(row for row in rows if row.endswith("/") and self.has(row))])
 
+    def keys_of(self, rows: Sequence[str]) -> list[str]:
+        """Return the existing files among `rows` and all files below its folders, without duplicates."""
+        found: list[str] = []
+        files = self.entries.sizes(rows)
+        for row in rows:
+            found += self.below(row) if row.endswith("/") else [row] if row in files else []
+        return list(dict.fromkeys(found))  # a key may be marked together with its folder
+
     def is_complete(self, folder: str) -> bool:
         """Return whether the listing has passed all keys below `folder`, which ends in a slash or is ""."""
-        return not self.loading or (bool(folder) and (self._listed_to or "") >= f"{folder[:-1]}0")  # "0" follows "/"
+        return not self.loading or (bool(folder) and (self._listed_to or "") >= end_of(folder))
 
     def below(self, folder: str) -> list[str]:
         """Return the sorted keys below `folder`, which ends in a slash, or all keys if `folder` is ""."""

@@ -13,6 +13,7 @@ from dfs_tui.cluster.pane_base import Pane
 from dfs_tui.cluster.state import Connection
 from dfs_tui.files.detail import key_detail, key_preview, stacked
 from dfs_tui.files.folder_listing import FOLDER_COLUMNS, PARENT, folder_cells, folder_summary
+from dfs_tui.files.key_index import end_of
 from dfs_tui.files.render import KEY_COLUMNS, key_cells, keys_empty
 from dfs_tui.files.side_columns import ParentColumn, ShortListingCache, content_lines
 from dfs_tui.files.state import KeyIndex, leaf_of
@@ -187,16 +188,6 @@ class KeysPane(Pane):
         content = content_lines(listing, index, width, height - len(summary) - 1, glyphs)
         return stacked(content, summary, width, height, glyphs)
 
-    def keys_of(self, rows: Sequence[str], index: KeyIndex) -> list[str]:
-        """Return the keys that the table `rows` represent, without duplicates. A folder row represents all keys below
-        it.
-        """
-        found: list[str] = []
-        files = index.entries.sizes(rows)
-        for row in rows:
-            found += index.below(row) if row.endswith("/") else [row] if row in files else []
-        return list(dict.fromkeys(found))  # a key may be marked together with its folder
-
     @staticmethod
     def _heading(view_model: ViewModel, *, one_folder: bool) -> str:
         folder = fmt.clip_middle(fmt.printable(view_model.folders.path), 60, view_model.glyphs.ellipsis)
@@ -244,8 +235,8 @@ class KeysPane(Pane):
                 if (keys := table.below(folder)) and keys.start >= end:  # otherwise it is inside a marked folder
                     in_folders += table.aggregate(sum, "size", keys)
                     end = keys.stop
-                    for key in files[bisect_left(files, folder) : bisect_left(files, f"{folder[:-1]}0")]:
-                        del sizes[key]  # "0" follows "/", so these files are in the folder
+                    for key in files[bisect_left(files, folder) : bisect_left(files, end_of(folder))]:
+                        del sizes[key]
             self._marked_bytes = in_folders + sum(sizes.values())
         return self._marked_bytes
 
