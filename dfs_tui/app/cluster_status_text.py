@@ -68,8 +68,8 @@ def _state(view_model: ViewModel) -> list[Cell]:
                 cells.append(((f"data is {fmt.age(view.age_s(now))} old", "warn"),))
             return cells
         case Connection.LIVE:
-            newest = view.freshest
-            health = newest.report.health if newest is not None else ""
+            report = view.reference
+            health = report.health if report is not None else ""
             tone = HEALTH_TONES.get(health, "warn")
             if tone != "good" and view_model.starting:
                 return [((f"{glyphs.starting} STARTING", "accent"),)]
@@ -93,23 +93,23 @@ def _statistics(view_model: ViewModel) -> list[Cell]:
     view, now, glyphs = view_model.view, view_model.now, view_model.glyphs
     rows = [row for row in node_rows(view) if row.state is not NodeState.UNMADE]
     up = sum(row.state in RESPONDING for row in rows)
-    newest = view.freshest
+    report = view.reference
     tone: Tone = "" if up == len(rows) else "warn"
     if view.connection is not Connection.LIVE:
         tone = "dim"
     cells: list[Cell] = [(("nodes ", "dim"), (f"{up}/{len(rows)}", tone))] if rows else []
-    if newest is None:
+    if report is None:
         return cells
     figure: Tone = "" if view.connection is Connection.LIVE else "dim"
-    if newest.report.role != "vault":  # a vault has no catalog
-        cells.append((("files ", "dim"), (fmt.count(newest.report.keys), figure)))
-        cells.append(((fmt.size(newest.report.logical_bytes), figure),))
+    if report.role != "vault":  # a vault has no catalog
+        cells.append((("files ", "dim"), (fmt.count(report.keys), figure)))
+        cells.append(((fmt.size(report.logical_bytes), figure),))
     moving = summarise(view_model.transfers.values(), now)
     if moving.active:
         cells.append(((f"{glyphs.store} ", "accent"), (fmt.rate(moving.store_rate), figure)))
         cells.append(((f"{glyphs.retrieve} ", "accent"), (fmt.rate(moving.retrieve_rate), figure)))
     if not view.copies_chosen:
-        cells.append(((f"target {fmt.plural(newest.report.copies, 'copy', 'copies')}", "dim"),))
+        cells.append(((f"target {fmt.plural(report.copies, 'copy', 'copies')}", "dim"),))
     return cells
 
 

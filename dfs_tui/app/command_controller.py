@@ -90,8 +90,8 @@ class Commands(Controller):
         """Return the completions for `attach`: known clusters, earlier locations, this cluster's nodes and "demo"."""
         past = self.app.preferences.saved_state.commands
         attached_before = [line.removeprefix("attach ") for line in past if line.startswith("attach ")]
-        newest = self.bridge.view.freshest
-        nodes = [address_of(peer) for peer in newest.report.peers] if newest is not None else []
+        report = self.bridge.view.reference
+        nodes = [address_of(peer) for peer in report.peers] if report is not None else []
         found = dict.fromkeys([*self.app.clusters.known, *reversed(attached_before), *nodes, "demo"])
         return [location for location in found if location and location != self.app.clusters.shown]
 

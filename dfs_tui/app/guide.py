@@ -64,8 +64,7 @@ class Guide(msgspec.Struct, frozen=True):
             text = "Press K, then k, to kill the selected node."
         elif self.step == len(GUIDE_STEPS):
             text = _why_not_done(view_model) or text
-        elif self.step == _REPAIR_STEP and view_model.view.freshest is not None:
-            report = view_model.view.freshest.report
+        elif self.step == _REPAIR_STEP and (report := view_model.view.reference) is not None:
             lacking = fmt.plural(report.under_chunks, "chunk lacks", "chunks lack")
             text += f": {lacking} a copy, {fmt.count(report.absent_chunks + report.lost_chunks)} unreadable."
         return ((f" First minute {self.step}/{len(GUIDE_STEPS)} ", "accent"), (f" {text}", "strong"))

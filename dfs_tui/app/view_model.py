@@ -139,8 +139,8 @@ class ViewModel(ClusterData):
     @property
     def copies_wanted(self) -> int:
         """The cluster's `copies` setting, which applies to files in folders that do not override it."""
-        newest = self.view.freshest
-        return newest.report.copies if newest is not None else 3
+        report = self.view.reference
+        return report.copies if report is not None else 3
 
     @property
     def wanted(self) -> TargetCopies:

@@ -164,15 +164,15 @@ class ClusterView(msgspec.Struct, frozen=True, dict=True):
 
     @property
     def leader(self) -> str:
-        """The leader's id according to the newest report. Empty if there is no leader or no node responds."""
-        newest = self.freshest
-        return newest.report.leader if newest is not None and self.connection is Connection.LIVE else ""
+        """The leader's id according to `reference`. Empty if there is no leader or no node responds."""
+        report = self.reference
+        return report.leader if report is not None and self.connection is Connection.LIVE else ""
 
     @property
     def can_store(self) -> bool:
         """True if any connected node knows a leader, which uploads need.
 
-        All reports are checked, because the newest may come from a node that has not learned of the leader yet.
+        All reports are checked, because `reference` may come from a node that has not learned of the leader yet.
         """
         return any(found.report.leader for found in self.live)
 
@@ -182,8 +182,8 @@ class ClusterView(msgspec.Struct, frozen=True, dict=True):
 
         A limit that the user has just requested takes precedence over the reported one.
         """
-        newest = self.freshest
-        reported = newest.report.repair_bytes_s if newest is not None else -1
+        report = self.reference
+        reported = report.repair_bytes_s if report is not None else -1
         return self.requested_limit.bytes_s if self.requested_limit.bytes_s >= 0 else reported
 
     @property

@@ -13,10 +13,10 @@ CounterId = tuple[Literal["node", "copies"], str | int]
 
 def copy_counts(view: ClusterView) -> dict[CounterId, int]:
     """Return the leader's latest count of chunks by number of copies. Surplus copies count as the target number."""
-    newest = view.freshest
-    if newest is None or not newest.report.copies_found:
+    report = view.reference
+    if report is None or not report.copies_found:
         return {}
-    found, wanted = newest.report.copies_found, newest.report.copies
+    found, wanted = report.copies_found, report.copies
     counts: dict[CounterId, int] = {("copies", number): sum(found[number : number + 1]) for number in range(wanted)}
     return counts | {("copies", wanted): sum(found[wanted:])}
 

@@ -157,8 +157,8 @@ class OrganizeActions(Controller):
 
     def _interrupted_ms(self, row: str, new: str) -> int:
         """Return when the unfinished move of the folder `row` to `new` began, or 0 if the nodes report none."""
-        newest = self.bridge.view.freshest
-        moves = newest.report.unfinished_moves if newest is not None else ()
+        report = self.bridge.view.reference
+        moves = report.unfinished_moves if report is not None else ()
         return next((move.started_ms for move in moves if (f"{move.source}/", move.target) == (row, new)), 0)
 
     # -- checks and questions

@@ -316,10 +316,8 @@ class Consequences(msgspec.Struct, frozen=True):
 
 def consequences(view: ClusterView, *rows: NodeRow, moving: int = 0) -> Consequences:
     """Describe what would happen if the nodes `rows` stopped now. `moving` is the number of transfers in progress."""
-    newest = view.freshest
-    if newest is None:
+    if (report := view.reference) is None:
         return Consequences((), False)
-    report = newest.report
     lines: list[str] = []
     grave = False
     names = fmt.join_names([row.name for row in rows])

@@ -56,8 +56,8 @@ class Pairs:
     def __init__(self, view: ClusterView, traffic: Traffic, now: float) -> None:
         self._traffic, self._now = traffic, now
         self._seen = {each.report.node: {peer.node: peer for peer in each.report.peers} for each in view.live}
-        newest = view.freshest
-        self._members = self._seen.get(newest.report.node, {}) if newest is not None else {}
+        report = view.reference
+        self._members = self._seen.get(report.node, {}) if report is not None else {}
         doubted = {
             peer.node
             for each in view.live

@@ -157,12 +157,12 @@ class RepairActions(Controller):
     def do_recovery(self) -> None:
         from dfs_tui.repair.recovery_sheet import SheetDialog  # imported late, to keep startup fast
 
-        newest = self.bridge.view.freshest
-        if newest is None:
+        report = self.bridge.view.reference
+        if report is None:
             self.show_message("No node answers.", Level.WARNING)
             return
         read = None if self.app.is_web else partial(recovery_sheet, self.bridge, self.app.clusters.location)
-        dialog = SheetDialog(read, self.glyphs, confirmed=newest.report.recovery_confirmed)
+        dialog = SheetDialog(read, self.glyphs, confirmed=report.recovery_confirmed)
         self.ask(dialog, lambda _: self.run(confirm_recovery(self.bridge), "confirm"))
 
     # -- repair
@@ -189,11 +189,11 @@ class RepairActions(Controller):
     def _limit(self, step: int) -> None:
         self.app.pump()  # apply pending events: the last key press may have changed the limit
         view = self.bridge.view
-        newest = view.freshest
-        if newest is None or view.repair_limit < 0:
+        report = view.reference
+        if report is None or view.repair_limit < 0:
             self.show_message("The repair limit is not known yet.", Level.WARNING)
             return
-        limit = next_limit(view.repair_limit, step, newest.report.repair.rate)
+        limit = next_limit(view.repair_limit, step, report.repair.rate)
         if limit == view.repair_limit:
             self.show_message(
                 f"Repair cannot go {'faster' if step > 0 else 'slower'}: the limit is {format_limit(limit)}."

@@ -89,9 +89,9 @@ class RepairPane(Pane):
             lambda row: worker_cells(*rows[row], view_model.glyphs),
             empty=why_empty(view_model, "Workers") or workers_empty(view_model.view),
         )
-        newest = view_model.view.freshest
-        counted = newest is not None and newest.report.copies_found and newest.report.health_age_s >= 0
-        age = f"counted {fmt.duration(newest.report.health_age_s)} ago" if newest is not None and counted else ""
+        report = view_model.view.reference
+        counted = report is not None and report.copies_found and report.health_age_s >= 0
+        age = f"counted {fmt.duration(report.health_age_s)} ago" if report is not None and counted else ""
         self.reach.set_title("Copies, and which nodes reach each other", age)
         most, lines = self.size.height * 3 // 5, self._copies(view_model)
         lines += [()] * bool(lines)
@@ -104,31 +104,31 @@ class RepairPane(Pane):
 
     def _empty_text(self, view_model: ViewModel) -> Cell:
         self._under_replicated.rows(view_model)
-        newest, uncounted = view_model.view.freshest, self._under_replicated.uncounted
-        if newest is None:
+        report, uncounted = view_model.view.reference, self._under_replicated.uncounted
+        if report is None:
             return ()
         if uncounted or view_model.keys.loading:
             return cell(f"Counting the copies of {fmt.plural(uncounted, 'file') if uncounted else 'files'} ...", "dim")
         enough = "enough" if view_model.wanted.chosen else str(view_model.copies_wanted)
-        if newest.report.under_chunks:
+        if report.under_chunks:
             return cell(f"Every current file has {enough} copies. Old versions and deleted files may have fewer.")
         return cell(f"Every file has {enough} copies.", "dim" if view_model.age_note else "good")
 
     def _copies(self, view_model: ViewModel) -> list[Cell]:
-        newest = view_model.view.freshest
-        if newest is None:
+        report = view_model.view.reference
+        if report is None:
             return []
-        if not newest.report.copies_found:
+        if not report.copies_found:
             return [cell("The leader has not counted the chunks yet.", "dim")]
-        line = repair_summary(newest.report, view_model.glyphs)
+        line = repair_summary(report, view_model.glyphs)
         return [
             *histogram(
-                newest.report,
+                report,
                 view_model.glyphs,
                 "" if view_model.view.leader else "dim",
                 view_model.direction,
                 self.reach.size.width,
             ),
             *([line, *outlook(view_model, brackets=False)] if line else []),
-            *surplus_lines(newest.report),
+            *surplus_lines(report),
         ]

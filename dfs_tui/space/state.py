@@ -81,9 +81,8 @@ def freeable(found: FreeableFound, group: Group) -> Freeable | None:
 
 def fingerprint(view: ClusterView) -> object:
     """Return a value that changes when the cluster's use of space changes, or None while no node has reported."""
-    if view.freshest is None:
+    if (report := view.reference) is None:
         return None
-    report = view.freshest.report
     nodes = [(peer.node, peer.bytes, peer.capacity, peer.liveness in ("self", "up")) for peer in report.peers]
     deleted = {each.report.node: (each.report.held.bytes, each.report.dead) for each in view.live}
     return nodes, deleted, report.keys, report.versions, report.copies_found

@@ -144,12 +144,12 @@ class TransferActions(Controller):
         The space is counted before replication, so an upload needs its size times the number of copies.
         """
         view_model = self.bridge.view_model(self.glyphs)
-        newest, copies = view_model.view.freshest, view_model.wanted.of(key)
-        if newest is None:
+        report, copies = view_model.view.reference, view_model.wanted.of(key)
+        if report is None:
             return copies, -1
-        if newest.report.room.free_bytes >= 0:
-            return copies, newest.report.room.free_bytes * view_model.copies_wanted
-        return copies, sum(max(peer.free, 0) for peer in newest.report.peers) or -1  # an older node reports no total
+        if report.room.free_bytes >= 0:
+            return copies, report.room.free_bytes * view_model.copies_wanted
+        return copies, sum(max(peer.free, 0) for peer in report.peers) or -1  # an older node reports no total
 
     def retrieve_to(self, place: str, if_exists: IfExists) -> None:
         """Download the selected files to the local path `place`.
