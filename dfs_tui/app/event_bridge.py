@@ -55,7 +55,7 @@ class RunningAction:
         self._report_progress = report_progress
 
     def advance(self, done: int, total: int, participle: str) -> None:
-        """Report the action's progress, as in "3 of 10 keys removed". `participle` is the last word of that text."""
+        """Report the action's progress, as in "3 of 10 files removed". `participle` is the last word of that text."""
         if done < total:
             self._report_progress(f"{fmt.count(done)} of {fmt.plural(total, 'file')} {participle}")
 

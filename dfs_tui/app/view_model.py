@@ -50,9 +50,7 @@ class ClusterData:
     samples: Sequence[Sample] = ()
     activity: Activity = field(default_factory=Activity)
     folders: FolderList = field(default_factory=FolderList)
-    past: PastListing | None = (
-        None  # earlier or deleted files, which the Files view then shows instead of the current ones
-    )
+    past: PastListing | None = None  # earlier or deleted files, shown in Files instead of the current ones
     marks: Marks = field(default_factory=Marks)
     cut: frozenset[str] = frozenset()  # the files and folders that the next paste moves
     # By view name; includes `marks`, those of the Files view

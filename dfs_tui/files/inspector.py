@@ -8,7 +8,6 @@ each key.
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING
 
 from textual.geometry import Size
 from textual.timer import Timer
@@ -20,9 +19,6 @@ from dfs_tui.files.detail import preview_height
 from dfs_tui.files.state import LOOKUPS_MAX
 from dfs_tui.files.view import KeysPane
 from dfs_tui.widgets import filter as filters
-
-if TYPE_CHECKING:
-    pass
 
 DEBOUNCE_S = 0.12  # how long the cursor must stay on a key before the key is inspected
 REFRESH_S = 5.0

@@ -85,7 +85,7 @@ class OrganizeActions(Controller):
             return
         if self.bridge.cut == frozenset(rows):
             self.bridge.cut = frozenset()
-            self.show_message("Nothing is cut any more.")
+            self.show_message("The cut was cancelled.")
         else:
             self.bridge.cut = frozenset(rows)
             self.show_message(f"Cut {describe_rows(rows)}: open another folder, then press p to paste.")
@@ -99,7 +99,7 @@ class OrganizeActions(Controller):
         if moving:
             self._begin_into(folder, moving, moves=True)
         elif rows:
-            self.show_message("What you have cut is in this folder already.", Level.WARNING)
+            self.show_message("The cut files are in this folder already.", Level.WARNING)
         else:
             self.bridge.cut = frozenset()
             self.show_message("There is nothing to paste: X cuts files and folders.", Level.WARNING)

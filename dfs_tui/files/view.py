@@ -212,7 +212,8 @@ class KeysPane(Pane):
             jump = f"{dot}J opens its folder" if index.visible and not marked else ""
             undecided = len(index.unlocated) + index.uncounted_for_filter
             unknown = f"{dot}{fmt.count(undecided)} unknown" if undecided else ""
-            return f"{fmt.count(len(index.visible))} of {total}{' so far' * index.loading}{dot}/{text}{unknown}{marked}{jump}"
+            found = f"{fmt.count(len(index.visible))} of {total}{' so far' * index.loading}"
+            return f"{found}{dot}/{text}{unknown}{marked}{jump}"
         if index.loading and index.entries:
             return f"loading, {total} so far{marked}"
         if not index.entries:

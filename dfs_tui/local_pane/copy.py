@@ -98,7 +98,7 @@ class PaneCopy(Controller):
             await bridge.own_transfers.store(request, made)
         finally:
             if made:
-                bridge.steps.record_upload(fmt.names_or_count(list(made), "files"), made, over)
+                bridge.steps.record_upload(fmt.names_or_count(list(made)), made, over)
         self.app.local_pane.compare_again()
 
     def _copy_to_local(self) -> None:

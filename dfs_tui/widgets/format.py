@@ -158,7 +158,7 @@ def quote_path(path: str) -> str:
 
 
 def names_or_count(names: Sequence[str], many: str = "files") -> str:
-    """Return up to two names in full ("a and b"), or only their count if there are more ("12 keys")."""
+    """Return up to two names in full ("a and b"), or only their count if there are more ("12 files")."""
     if len(names) <= 2:
         return " and ".join(names)
     return f"{count(len(names))} {many}"
