@@ -187,6 +187,8 @@ class OrganizeActions(Controller):
         for new, row in named.items():
             if f"{new}/".startswith(f"{row.rstrip('/')}/"):
                 return f"The destination is {row} itself, or inside it."
+            if row.endswith("/") and row.startswith(f"{new}/"):  # as nodes do, but before any question
+                return f"{row} cannot be merged into {new}/, which contains it: open it and select its files."
             if (row.endswith("/") or new in folders) and (clash := self._name_clash(row, new)):
                 return clash
         return ""

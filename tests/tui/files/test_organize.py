@@ -163,11 +163,13 @@ def test_the_preview_of_a_folder_says_how_much_it_leaves_out(files, last):
     assert len(lines) == 3 and text_of(lines[-1]).startswith(last)
 
 
-async def test_a_folder_is_not_moved_over_its_own_files():
+async def test_files_are_not_moved_to_where_other_selected_files_are():
     async with dashboard(folders=True, keys=0) as drive:
-        for key in ("a/a/f", "a/a/a/f"):
+        for key in ("a/a/a/f", "d/x", "e/d/x"):
             drive.cluster.hold(key, 9, "")
         await drive.press("4")
-        await drive.sees("2 files")
-        await drive.press("enter", "X", "left", "p")
-        assert "a/a/f is selected, and another selected file would replace it" in drive.message
+        await drive.sees("3 files")
+        for cut, refusal in ((["a/a/"], "a/a/ cannot be merged into a/"), (["d/x", "e/d/"], "d/x is selected")):
+            drive.app.bridge.cut = frozenset(cut)
+            await drive.press("p")
+            assert refusal in drive.message
