@@ -38,6 +38,22 @@ def row_in(folder: str, key: str) -> str:
     return key[: key.find("/", len(folder)) + 1] or key
 
 
+class _Aggregates(dict[tuple[Aggregate, str], int]):
+    """The sums, minima and maxima of the columns `numbers`, by function and column name. Each is computed on first use.
+
+    A lookup costs no call of a Python function, which matters for totals over thousands of pages.
+    """
+
+    __slots__ = ("_numbers",)
+
+    def __init__(self, numbers: dict[str, array[int]]) -> None:
+        self._numbers = numbers
+
+    def __missing__(self, key: tuple[Aggregate, str]) -> int:
+        function, name = key
+        return self.setdefault(key, function(self._numbers[name]))
+
+
 class _Page:
     """Up to 2 * PAGE_KEYS consecutive keys: their names joined by NUL characters, and an array per numeric field."""
 
@@ -45,21 +61,16 @@ class _Page:
 
     def __init__(self, text: str, numbers: dict[str, array[int]], writers: list[str]) -> None:
         self.text, self.numbers, self.writers = text, numbers, writers
-        self.aggregates: dict[tuple[Aggregate, str], int] = {}  # a cache, which every change must clear
+        self.aggregates = _Aggregates(numbers)  # a cache, which every change must clear
         self.counts: Counter[int] | None = None  # likewise: the number of keys by their number of copies
 
     def __len__(self) -> int:
         return len(self.writers)
 
-    def aggregate(self, function: Aggregate, name: str) -> int:
-        """Return the sum, minimum or maximum of the column `name`."""
-        if (found := self.aggregates.get((function, name))) is None:
-            found = self.aggregates[function, name] = function(self.numbers[name])
-        return found
-
     def forget(self) -> None:
         """Clear all cached values."""
-        self.aggregates, self.counts = {}, None
+        self.aggregates.clear()
+        self.counts = None
 
     def forget_copies(self) -> None:
         """Clear the cached values of the column "copies", which changes more often than the others."""
@@ -264,14 +275,15 @@ class KeyTable(MutableMapping[str, KeyEntry]):
     def aggregate(self, function: Aggregate, name: str, positions: range) -> int:
         """Return the `sum`, `min` or `max` of the field `name` in a range of positions, which must not be empty."""
         whole, edges = self._cover(positions)
-        values = [page.aggregate(function, name) for page in whole]
+        key = function, name
+        values = [page.aggregates[key] for page in whole]
         return function([*values, *(function(page.numbers[name][start:end]) for page, start, end in edges)])
 
     def newest(self, count: int) -> list[tuple[int, int, str]]:
         """Return the time, the version and the name of the `count` keys that were stored last, newest first."""
         found: list[tuple[int, int, int]] = []  # a heap of (time, version, position)
         latest = [
-            (page.aggregate(max, "stored_ms"), page.aggregate(max, "version"), number)
+            (page.aggregates[max, "stored_ms"], page.aggregates[max, "version"], number)
             for number, page in enumerate(self._pages)
         ]
         for *bound, number in sorted(latest, reverse=True):
@@ -299,7 +311,7 @@ class KeyTable(MutableMapping[str, KeyEntry]):
     def fill_copies(self, positions: range, *, inline: int, chunked: int) -> None:
         """Set the number of copies of all keys in a range: to `chunked`, or to `inline` for files without chunks."""
         for page, start, end in self._parts(positions):
-            if page.aggregate(min, "chunks") or not page.aggregate(max, "chunks"):
+            if page.aggregates[min, "chunks"] or not page.aggregates[max, "chunks"]:
                 values = array("q", [chunked if page.numbers["chunks"][0] else inline]) * (end - start)
             else:
                 values = array("q", [chunked if chunks else inline for chunks in page.numbers["chunks"][start:end]])
@@ -320,8 +332,9 @@ class KeyTable(MutableMapping[str, KeyEntry]):
         """Iterate over those `positions` whose number of copies is in `wanted`. `chunked` skips inline files."""
         base = positions.start
         for page, start, end in self._parts(positions):
-            may_match = page.aggregate(min, "copies") < wanted.stop and page.aggregate(max, "copies") >= wanted.start
-            if may_match and (not chunked or page.aggregate(max, "chunks")):
+            known = page.aggregates
+            has_files = not chunked or known[max, "chunks"]
+            if has_files and known[min, "copies"] < wanted.stop and known[max, "copies"] >= wanted.start:
                 copies, chunks = page.numbers["copies"], page.numbers["chunks"]
                 for at in range(start, end):
                     if copies[at] in wanted and (not chunked or chunks[at]):

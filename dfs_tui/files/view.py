@@ -218,9 +218,8 @@ class KeysPane(Pane):
             return f"loading, {total} so far{marked}"
         if not index.entries:
             return ""
-        count, size_bytes = len(index.entries), index.size_bytes
-        if one_folder:
-            count, size_bytes = folders.all.keys, folders.all.size_bytes
+        count = folders.all.keys if one_folder else len(index.entries)
+        size_bytes = folders.all.size_bytes if one_folder else index.size_bytes
         return f"{fmt.plural(count, 'file')}{dot}{fmt.size(size_bytes)}{marked}"
 
     def _marked_size(self, index: KeyIndex, marks: Marks) -> int:
