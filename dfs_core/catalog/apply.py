@@ -43,22 +43,18 @@ from dfs_core.catalog.schema import (
     CHECKPOINT_PAGES,
     CLUSTER,
     FOLDER_INDEX,
-    MARKER,
-    NEWEST_VERSION,
     PAGE_BYTES,
-    SCHEMA,
-    SCHEMA_VERSION,
     SHORT_CHECKPOINT_PAGES,
     VOTING,
     References,
     Rows,
     open_catalog,
+    open_catalog_for_writing,
 )
 from dfs_core.db.connection import (
     checkpoint,
     close_writable,
     fsync_committed,
-    open_writable,
     replace_content,
     transaction,
     translate_errors,
@@ -178,16 +174,7 @@ class Applier:
         self.keeps_wal_short = False  # set while the disk is nearly full
         self._results: list[ApplyResult] = []  # not returned yet
         self.last_compared = (0, b"")  # the newest (index, digest) at a multiple of COMPARED_EVERY
-        self._connection = open_writable(
-            self._path,
-            marker=MARKER,
-            schema_version=SCHEMA_VERSION,
-            schema=SCHEMA,
-            durable=False,
-            page_bytes=PAGE_BYTES,
-            newest_version=NEWEST_VERSION,
-            shrinkable=True,
-        )
+        self._connection = open_catalog_for_writing(self._path, durable=False)
         self.unused_space = UnusedSpace(self._connection, self._path, self._applying)
         with translate_errors(self._path):
             self._connection.execute(f"PRAGMA cache_size = -{CACHE_BYTES // 1024}")

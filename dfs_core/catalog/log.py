@@ -111,6 +111,16 @@ class LoadedLog:
         return self.start.last_index
 
 
+_WAL_PAGES, _SHORT_WAL_PAGES = 1000, 240  # SQLite's default, and a little less than 1 MiB
+
+
+def open_log_for_writing(path: Path) -> Connection:
+    """Open or create a log's database with `open_writable`, which describes the errors."""
+    return open_writable(
+        path, marker=MARKER, schema_version=SCHEMA_VERSION, schema=SCHEMA, durable=True, shrinkable=True
+    )
+
+
 class LogStore:
     """A node's Raft log in SQLite.
 
@@ -123,9 +133,7 @@ class LogStore:
         own_marker = LogEndMarker(self._path.with_suffix(".end"))
         self._end_markers: list[EndMarker] = [own_marker]
         is_new = not self._path.exists()
-        self._writer = open_writable(
-            self._path, marker=MARKER, schema_version=SCHEMA_VERSION, schema=SCHEMA, durable=True, shrinkable=True
-        )
+        self._writer = open_log_for_writing(self._path)
         self._reader = open_readonly(self._path, marker=MARKER, schema_version=SCHEMA_VERSION)
         self._writing, self._reading = threading.Lock(), threading.Lock()
         self.unused_space = UnusedSpace(self._writer, self._path, self._writing)
@@ -395,6 +403,12 @@ class LogStore:
         """Return the size of the empty pages, which new entries fill before the file grows."""
         with self._reading, translate_errors(self._path), translate_os_errors(self._path):
             return page_usage(self._reader, self._path).unused_bytes
+
+    def keep_wal_short(self, is_short: bool) -> None:
+        """Set whether the write-ahead log is checkpointed early, which is slower but needs less disk space."""
+        pages = _SHORT_WAL_PAGES if is_short else _WAL_PAGES
+        with self._writing, translate_errors(self._path):
+            self._writer.execute(f"PRAGMA wal_autocheckpoint = {pages}").fetchall()
 
     def tail_start(self, bytes_kept: int) -> int:
         """Return the first index of the longest tail of the log that fits in `bytes_kept` bytes."""

@@ -17,7 +17,7 @@ from typing import Any
 import msgspec
 from blake3 import blake3
 
-from dfs_core.db.connection import Connection, batched_in_clauses, open_readonly
+from dfs_core.db.connection import Connection, batched_in_clauses, open_readonly, open_writable
 from dfs_core.errors import StoreError
 from dfs_core.model.ids import FOLDER_PART, partition_of
 from dfs_core.model.layout import (
@@ -46,6 +46,20 @@ SHORT_CHECKPOINT_PAGES = 1024  # the same on a nearly full disk
 def open_catalog(path: Path) -> Connection:
     """Open an existing catalog read-only. Raises StoreError if the file is not a catalog, or is from a newer dfs."""
     return open_readonly(path, marker=MARKER, schema_version=SCHEMA_VERSION, newest_version=NEWEST_VERSION)
+
+
+def open_catalog_for_writing(path: Path, *, durable: bool) -> Connection:
+    """Open or create a catalog with `open_writable`, which describes `durable` and the errors."""
+    return open_writable(
+        path,
+        marker=MARKER,
+        schema_version=SCHEMA_VERSION,
+        schema=SCHEMA,
+        durable=durable,
+        page_bytes=PAGE_BYTES,
+        newest_version=NEWEST_VERSION,
+        shrinkable=True,
+    )
 
 
 @dataclass(frozen=True)

@@ -18,17 +18,16 @@ from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 
-from dfs_core.catalog import log, schema
+from dfs_core.catalog import schema
 from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.apply_rollback import first_version_after_gap, skip_versions
-from dfs_core.catalog.log import LogStore
-from dfs_core.catalog.schema import Rows, check_rows, open_catalog
+from dfs_core.catalog.log import LogStore, open_log_for_writing
+from dfs_core.catalog.schema import Rows, check_rows, open_catalog, open_catalog_for_writing
 from dfs_core.catalog.untrusted_snapshot import add_checksums
 from dfs_core.db.connection import (
     Connection,
     copy_content,
     fsync_directory,
-    open_writable,
     snapshot,
     transaction,
     translate_errors,
@@ -146,17 +145,7 @@ def move_catalog(
     older snapshot than the newest. Raises StoreError if the catalog cannot be written.
     """
     with (
-        closing(
-            open_writable(
-                catalog,
-                marker=schema.MARKER,
-                schema_version=schema.SCHEMA_VERSION,
-                schema=schema.SCHEMA,
-                durable=True,
-                page_bytes=schema.PAGE_BYTES,
-                newest_version=schema.NEWEST_VERSION,
-            )
-        ) as connection,
+        closing(open_catalog_for_writing(catalog, durable=True)) as connection,
         translate_errors(catalog),
         transaction(connection),
     ):
@@ -177,20 +166,7 @@ def begin_log(path: Path, *, index: int, term: int, founder: bytes, entries: Seq
     the log cannot be created.
     """
     configuration = Configuration.of([founder])
-    with (
-        closing(
-            open_writable(
-                path,
-                marker=log.MARKER,
-                schema_version=log.SCHEMA_VERSION,
-                schema=log.SCHEMA,
-                durable=True,
-                shrinkable=True,
-            )
-        ) as connection,
-        translate_errors(path),
-        transaction(connection),
-    ):
+    with closing(open_log_for_writing(path)) as connection, translate_errors(path), transaction(connection):
         connection.execute(
             "UPDATE cut SET first_index = ?, before_term = ?, configuration = ?",
             (index + 1, term, configuration.encode()),
