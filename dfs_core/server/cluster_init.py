@@ -44,8 +44,9 @@ CAPACITY_STEP = GIB  # the default capacity is rounded to this, so that nodes on
 def capacity_to_offer(data_dir: Path, capacity: int | None, *, chunks: str = "") -> int:
     """Return the capacity in bytes of a new node in `data_dir`: `capacity` if given, else 90% of the free disk space.
 
-    `chunks` is the URL of the node's chunks if they are kept in object storage. Raises InvalidInput if `chunks` is
-    given without `capacity`, and StoreFull if the disk has too little free space for a node.
+    On a small disk, the default is the space that the reserve and the reserve file leave. `chunks` is the URL of the
+    node's chunks if they are kept in object storage. Raises InvalidInput if `chunks` is given without `capacity`, and
+    StoreFull if the disk has too little free space for a node.
     """
     if chunks and capacity is None:
         raise InvalidInput("--chunks also needs --capacity, such as 500G, because object storage has no fixed size")
@@ -56,11 +57,12 @@ def capacity_to_offer(data_dir: Path, capacity: int | None, *, chunks: str = "")
             f"the disk of {data_dir} has {free // MIB} MiB free, but a new node needs {needed // MIB} MiB: free some "
             "space, or choose a directory on another disk with --data-dir"
         )
-    return _rounded(free) if capacity is None else capacity
+    return _rounded(min(free * 9 // 10, free - needed)) if capacity is None else capacity
 
 
-def _rounded(free: int) -> int:
-    return max(CAPACITY_STEP, free * 9 // 10 // CAPACITY_STEP * CAPACITY_STEP)
+def _rounded(capacity: int) -> int:
+    step = CAPACITY_STEP if capacity >= CAPACITY_STEP else MIB
+    return max(step, capacity // step * step)
 
 
 class DiskUsage(NamedTuple):

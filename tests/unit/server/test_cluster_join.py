@@ -27,7 +27,7 @@ from dfs_core.errors import (
     StoreError,
     StoreFull,
 )
-from dfs_core.limits import GIB
+from dfs_core.limits import GIB, MIB
 from dfs_core.model.ids import NodeId
 from dfs_core.server import Node, NodeConfig, cluster_init, cluster_join
 from dfs_core.server.cluster_init import CAPACITY_STEP, capacity_to_offer, init
@@ -242,6 +242,8 @@ def test_a_node_offers_nine_tenths_of_what_its_disk_has_free(tmp_path, monkeypat
     for _ in range(2):  # nodes on one disk offer the same
         free -= 10_000_000
         assert capacity_to_offer(tmp_path, None) == 90 * GIB - CAPACITY_STEP
+    for free, offered in ((1000 * MIB, 900 * MIB), (150 * MIB, 70 * MIB), (80 * MIB, MIB)):  # noqa: B007
+        assert capacity_to_offer(tmp_path, None) == offered
     monkeypatch.setattr(shutil, "disk_usage", denied)
     with pytest.raises(StoreError, match="Permission denied"):
         capacity_to_offer(tmp_path, None)
