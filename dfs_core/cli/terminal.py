@@ -9,6 +9,7 @@ results.
 from __future__ import annotations
 
 import contextlib
+import select
 import sys
 from collections.abc import Sequence
 from typing import TextIO
@@ -105,20 +106,38 @@ def read_answer(question: str) -> str:
     return sys.stdin.readline().strip().lower()
 
 
-def confirm_with_yes(described: Sequence[str], *, yes: bool) -> bool:
+def confirm_with_yes(described: Sequence[str], *, yes: bool, otherwise: str = "") -> bool:
     """Print the lines in `described`, and return whether the user confirms by typing the whole word 'yes'.
 
-    Scripts may send the word through a pipe. If `yes` is set (--yes), there is no prompt.
+    Scripts may send the word through a pipe. If `yes` is set (--yes), there is no prompt. `otherwise` is printed
+    without a confirmation, such as "nothing was deleted".
     """
     for line in described:
         say(line)
-    answer = "yes" if yes else read_answer("Continue? Type 'yes': ")
+    if yes:
+        return True
+    question = "Continue? Type 'yes': "
+    may_wait = sys.stdin.isatty() or not _has_input()  # a person may be typing into a pipe, as with ssh
+    answer = read_answer(question if may_wait else "")
+    if answer and not may_wait:  # so that a script's output shows the question that it has answered
+        sys.stderr.write(question)
     if not answer and not sys.stdin.isatty():
-        sys.stderr.write("\n")
-        say(_NO_TERMINAL)
-    elif answer == "y":
+        sys.stderr.write("\n" * may_wait)
+        say(f"{otherwise}: {_NO_TERMINAL}" if otherwise else _NO_TERMINAL)
+        return False
+    if answer == "y":
         say("only the whole word 'yes' confirms")
+    if answer != "yes" and otherwise:
+        say(f"not confirmed: {otherwise}")
     return answer == "yes"
+
+
+def _has_input() -> bool:
+    """Return whether standard input can be read without waiting, because it has data or has ended."""
+    try:
+        return bool(select.select([sys.stdin], [], [], 0)[0])
+    except (OSError, ValueError):  # it is in memory
+        return True
 
 
 def confirmed(question: str) -> bool:

@@ -100,14 +100,15 @@ class AdministrationCalls(Calls):
         except PeerTooOld:
             return await self.free()
 
-    async def free(self, kinds: str | Iterable[str] = (), *, as_of: int = -1) -> FreeableFound:
+    async def free(self, kinds: str | Iterable[str] = (), *, as_of: int = -1, report: bool = True) -> FreeableFound:
         """Report what could be deleted to free up space, and delete the given `kinds` in the background.
 
         `kinds` are values of `Freeable.kind`. Pass the `as_of` of the report that the user has confirmed, so that files
-        which were removed or changed since keep their history. Raises InvalidInput if a kind is unknown, and Refused if
-        a lock prevents the deletion or a member runs an older release.
+        which were removed or changed since keep their history. With `report=False`, the node skips the count, which
+        takes a while for millions of chunks, and the result may be empty. Raises InvalidInput if a kind is unknown, and
+        Refused if a lock prevents the deletion or a member runs an older release.
         """
-        request = FreeSpace(as_list(kinds, str), as_of)
+        request = FreeSpace(as_list(kinds, str), as_of, report)
         return await self._call(request, FreeableFound, timeout_s=FREE_TIMEOUT_S)
 
     async def copies(self, path: str = "", *, sizes: bool = True) -> CopiesListed:

@@ -13,7 +13,7 @@ import msgspec
 
 from dfs_core.encoding.control_messages import Load
 from dfs_core.encoding.message_base import FULL, JOINER, NODES, OPERATOR, RECOVERY, Done, Message
-from dfs_core.encoding.space_messages import Reservation
+from dfs_core.encoding.space_messages import LeftOver, Reservation
 
 RawId = bytes  # for classes with a field called `bytes`
 PARTITION_SUM = struct.Struct(">H16sI")  # partition, digest of its addresses, number of chunks
@@ -552,6 +552,7 @@ class NodeReport(msgspec.Struct, frozen=True):
     crowded: bool = False  # other data has filled its disk or quota, so it has given up its reserve file
     reservations: list[Reservation] = []  # the largest ones in `coming`; never sent to vaults, which must not see keys
     reserve_used: int = 0  # the part of `reserve` that its log or other data has taken
+    left_over_on: list[LeftOver] = []  # the copies of `left_over` that nodes have confirmed; empty from an older node
 
 
 class ReportNode(Message, frozen=True, tag="report_node"):

@@ -39,6 +39,13 @@ class Reservation(msgspec.Struct, frozen=True):
     node: str  # hex id of the node through which it is uploaded
 
 
+class LeftOver(msgspec.Struct, frozen=True):
+    """How many bytes the failed uploads of the reporting node have left on the node with the id `node`."""
+
+    node: bytes
+    size: int
+
+
 class RoomPromised(Message, frozen=True, tag="room_promised"):
     """The response to PromiseRoom: space is reserved for `size` bytes of a file."""
 
@@ -50,12 +57,14 @@ class PromiseRoom(Message, frozen=True, tag="promise_room"):
     """A request that the leader reserve space for `size` bytes of a file. It may grant as few as `least` bytes.
 
     `copies` is the upload's write quorum. `wanted` is its target number of copies, or 0 for the cluster's setting.
+    `key` is set if the upload has a reservation already, so that a refusal does not blame that.
     """
 
     size: int
     least: int
     copies: int
     wanted: int = 0
+    key: str = ""
     reply = RoomPromised
     senders = FULL
     protocol = 9
@@ -205,11 +214,12 @@ class FreeSpace(Message, frozen=True, tag="free_space"):
     """A request to delete these kinds of `Freeable` data now. With no kinds, it only reports what could be freed.
 
     Full nodes forward it to the leader. It spares each file that has changed since the version number `as_of`, unless
-    that is -1. A leader older than release 0.10.0 ignores `as_of`.
+    that is -1. Without `report`, the response is empty. A leader older than release 0.10.0 ignores both fields.
     """
 
     kinds: list[str] = msgspec.field(default_factory=list)
     as_of: int = -1
+    report: bool = True
     reply = FreeableFound
     senders = CLIENTS | FULL
     protocol = 9

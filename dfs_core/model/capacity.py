@@ -10,8 +10,10 @@ Intermittent nodes are not counted, because they only hold additional copies.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Mapping
 from functools import lru_cache
+from math import isqrt
 from typing import NamedTuple
 
 from dfs_core.model.ids import Address, NodeId
@@ -21,6 +23,7 @@ from dfs_core.model.placement import ranked
 _ORDERS_MAX, _ORDERS_OF_ALL = 2048, 16_384  # sample size per layout; many nodes need fewer samples
 _SIGNIFICANT_BITS = 10  # significant bits of a size, so that small changes in free space still hit the cache
 _FULL_FRACTION = 0.005  # a node counts as full with less than this fraction of its initial free space
+_OVERHEAD_DIVISOR = 32  # this fraction covers the padding, encryption and catalog rows of files from about 100 KiB on
 
 
 class NodeSpace(NamedTuple):
@@ -89,6 +92,28 @@ def estimate_capacity(
         for node, space in ((node, spaces[node]) for node in storing)
     )
     return _fit(layout, rounded, copies, wanted)
+
+
+def storable_bytes(
+    layout: Layout, spaces: Mapping[NodeId, NodeSpace], copies: int, chunk_bytes: int, wanted: int = 0
+) -> int:
+    """Return the size of files that can be relied on to fit with `copies` copies, in chunks of up to `chunk_bytes`.
+
+    `estimate_capacity` gives the average. Real chunks are placed at random, so a node may get more than its share, and
+    the end of each node is too small for a chunk. Neither matters as long as `copies` nodes could each take everything.
+    The other arguments are as for `estimate_capacity`.
+    """
+    average = estimate_capacity(layout, spaces, copies, wanted).stored_bytes
+    storing = [spaces[each.node] for each in layout.without_intermittent.storing() if each.node in spaces]
+    sharing = Counter(space.disk for space in storing if space.disk)
+    sizes = sorted(min(space.own_bytes, space.disk_bytes // max(1, sharing[space.disk])) for space in storing)
+    if not 0 < copies <= len(sizes):
+        return 0
+    # When no chunk fits any more, fewer than `copies` nodes have room, so all others are filled to within a chunk.
+    filled = sum(max(0, size - chunk_bytes) for size in sizes[: len(sizes) - copies + 1])
+    certain = min(average, max(sizes[-copies], filled // copies))
+    size = max(certain, average - 2 * isqrt(average * chunk_bytes) - chunk_bytes * len(sizes) // copies)
+    return size - size // _OVERHEAD_DIVISOR
 
 
 def _rounded(size_bytes: int) -> int:

@@ -12,7 +12,7 @@ Every part of a node that reports or acts on a lack of space uses these function
 
 from __future__ import annotations
 
-from dfs_core.limits import CHUNK_BYTES_DEFAULT, CHUNK_BYTES_MAX, MIB, SEAL_OVERHEAD_BYTES
+from dfs_core.limits import CHUNK_BYTES_DEFAULT, CHUNK_BYTES_MAX, KIB, MIB, SEAL_OVERHEAD_BYTES
 
 _WRITE_AHEAD_BYTES = 8 * MIB  # for the write-ahead logs, which cannot use empty pages
 
@@ -20,6 +20,12 @@ _WRITE_AHEAD_BYTES = 8 * MIB  # for the write-ahead logs, which cannot use empty
 def has_room(free_bytes: int, size_bytes: int) -> bool:
     """Return whether a node with `free_bytes` of space can take `size_bytes` more."""
     return size_bytes <= free_bytes
+
+
+def largest_chunk_bytes(chunk_bytes: int) -> int:
+    """Return the size of the largest chunk of a cluster whose setting is `chunk_bytes` (0 if unknown)."""
+    # With the default chunk size or more, a file of up to CHUNK_BYTES_MAX is stored as one chunk.
+    return (chunk_bytes if 0 < chunk_bytes < CHUNK_BYTES_DEFAULT else CHUNK_BYTES_MAX) + SEAL_OVERHEAD_BYTES
 
 
 def is_full(free_bytes: int, capacity_bytes: int, chunk_bytes: int = 0) -> bool:
@@ -32,9 +38,13 @@ def full_below(capacity_bytes: int, chunk_bytes: int = 0) -> int:
 
     A node that is too small for two of the largest chunks is not full until half of its capacity is used.
     """
-    # With the default chunk size or more, a file of up to CHUNK_BYTES_MAX is stored as one chunk.
-    largest_bytes = (chunk_bytes if 0 < chunk_bytes < CHUNK_BYTES_DEFAULT else CHUNK_BYTES_MAX) + SEAL_OVERHEAD_BYTES
-    return max(1, min(largest_bytes, capacity_bytes // 2))
+    return max(1, min(largest_chunk_bytes(chunk_bytes), capacity_bytes // 2))
+
+
+def why_full(chunk_bytes: int) -> str:
+    """Return why a node with some free space is full, for messages. `chunk_bytes` is the cluster's setting."""
+    size = largest_chunk_bytes(chunk_bytes)
+    return f"a chunk needs up to {size // MIB} MiB" if size >= MIB else f"a chunk needs up to {size // KIB} KiB"
 
 
 def log_room(disk_free_bytes: int, reserve_bytes: int, catalog_bytes: int, unused_bytes: int) -> int:

@@ -44,6 +44,7 @@ from dfs_core.advice import (
     strip_advice,
     with_advice,
 )
+from dfs_core.model.fullness import why_full
 from dfs_core.model.ids import EMPTY_SUM, PARTITION_COUNT, Address, NodeId, PartitionSum, digest_term
 from dfs_core.model.layout import Layout
 from dfs_core.model.member import Member
@@ -313,12 +314,13 @@ def cluster_health(
     rejected: Collection[NodeId] = (),
     add_command: str = INVITE,
     crowded: Collection[NodeId] = (),
+    chunk_bytes: int = 0,
 ) -> tuple[str, list[str]]:
     """Return the health state of the cluster and the reasons for it. Runs on the leader.
 
     `counting` are the nodes whose copies count, `without_space` the nodes whose disks are full, `behind` the nodes that
     lag behind the log, and `rejected` the nodes that the leader has rejected permanently. `add_command` adds a node.
-    `crowded` are the nodes whose disks other data has filled.
+    `crowded` are the nodes whose disks other data has filled. `chunk_bytes` is the cluster's setting.
     """
     state, reasons = HEALTHY, []
     # Older versions and catalog snapshots may want more copies than any current file.
@@ -364,21 +366,27 @@ def cluster_health(
     if single := [path for path, copies in totals.folder_copies.items() if copies == 1]:
         folders = ", ".join(single[:_NAMES_MAX]) + (" and others" if len(single) > _NAMES_MAX else "")
         reasons.append(f"these folders are set to 1 copy, so a disk failure loses files: {folders}")
-    reasons += space_reasons(without_space, crowded)
+    reasons += space_reasons(without_space, crowded, chunk_bytes)
     if placed < wanted:
         state = _worse(state, AT_RISK if placed <= 1 else DEGRADED)
         reasons.append(_too_few_nodes_reason(totals, layout, wanted, away, add_command))
     return state, reasons
 
 
-def space_reasons(without_space: Collection[NodeId], crowded: Collection[NodeId]) -> Iterator[str]:
-    """Name the nodes that are full, and those whose disks other data has filled, with the advice for each cause."""
+def space_reasons(
+    without_space: Collection[NodeId], crowded: Collection[NodeId], chunk_bytes: int = 0
+) -> Iterator[str]:
+    """Name the nodes that are full, and those whose disks other data has filled, with the advice for each cause.
+
+    If `chunk_bytes`, the cluster's setting, is given, the text says how much space a chunk needs.
+    """
     if crowded:
         yield with_advice(
             f"the disk or quota of {_names(crowded)} is full of other data", *space_advice(crowded, crowded)
         )
     if full := [node for node in without_space if node not in crowded]:
-        yield with_advice(f"no room for another chunk on {_names(full)}", FREE_SPACE())
+        why = f" ({why_full(chunk_bytes)})" if chunk_bytes else ""
+        yield with_advice(f"no room for another chunk on {_names(full)}{why}", FREE_SPACE())
 
 
 def space_advice(lacking: Collection[NodeId], crowded: Collection[NodeId]) -> Iterator[str]:

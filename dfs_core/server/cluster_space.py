@@ -2,16 +2,23 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Mapping
+
+from msgspec.structs import replace
 
 from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.encoding.space_messages import Room
-from dfs_core.model.capacity import NodeSpace, as_if_empty, estimate_capacity, offered_bytes
+from dfs_core.limits import MIB
+from dfs_core.model.capacity import NodeSpace, as_if_empty, estimate_capacity, offered_bytes, storable_bytes
+from dfs_core.model.fullness import largest_chunk_bytes
 from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import Layout
 from dfs_core.model.member import Member
 
 Reports = Mapping[NodeId, NodeReport]
+
+DATABASE_GROWTH_BYTES = 3 * MIB  # on each node: write-ahead logs, and catalog snapshots of a small cluster
 
 
 def free_spaces(layout: Layout, reports: Reports, current: Layout | None = None) -> dict[NodeId, NodeSpace]:
@@ -37,7 +44,7 @@ def spaces_if_empty(layout: Layout, reports: Reports, current: Layout) -> dict[N
 
 
 def cluster_capacity(layout: Layout, reports: Reports) -> Room:
-    """Estimate how much more data the cluster can store.
+    """Estimate how much more data the cluster can store with all copies. The estimate errs on the low side.
 
     This can take up to a second after a large layout has changed, so call it in a thread.
 
@@ -52,14 +59,9 @@ def cluster_capacity(layout: Layout, reports: Reports) -> Room:
     copies = min(layout.target_copies(), len(permanent))
     estimate = estimate_capacity(layout, spaces, copies)
     if_empty = {node: space for node, space in spaces_if_empty(layout, reports, layout).items() if node in storing}
-    free_bytes = estimate.stored_bytes
-    if copies and (left_over := sum(report.left_over for report in reports.values())):
-        # The chunks of failed uploads are deleted when their space is needed. But an upload may have gone on after the
-        # smallest disk was full, so no more is gained than the empty cluster holds beside the other data.
-        sizes = [reports[node].bytes for node in permanent]
-        other_bytes = max(0, max(*sizes, sum(sizes) // copies) - left_over)
-        most_bytes = estimate_capacity(layout, if_empty, copies).stored_bytes - other_bytes
-        free_bytes = max(free_bytes, min(free_bytes + left_over, most_bytes))
+    chunk_bytes = largest_chunk_bytes(max(report.chunk_bytes for report in reports.values()))
+    for_uploads = free_spaces(layout, _as_seen_by_uploads(reports))
+    free_bytes = storable_bytes(layout, {node: for_uploads[node] for node in spaces}, copies, chunk_bytes)
     is_uneven = estimate.left_bytes > 0
     return Room(
         free_bytes=free_bytes,
@@ -67,6 +69,33 @@ def cluster_capacity(layout: Layout, reports: Reports) -> Room:
         full=sorted(map(str, estimate.full)) if is_uneven else [],
         left_bytes=estimate.left_bytes,
     )
+
+
+def _as_seen_by_uploads(reports: Reports) -> Reports:
+    """Return `reports` with the free space that uploads will find.
+
+    The chunks of failed uploads are deleted when their space is needed, except on a vault, which may hold them. On the
+    other hand, the databases grow on the same disk while files are stored.
+    """
+    left_over = Counter[NodeId]()
+    for report in reports.values():
+        left_over.update({NodeId(each.node): each.size for each in report.left_over_on})
+    # A disk without any free space may lack more than these chunks use.
+    gains = {
+        node: min(left_over[node], report.bytes)
+        for node, report in reports.items()
+        if report.role == "full" and (report.disk_free or not report.reserve)
+    }
+    on_disks = Counter[str | NodeId]()
+    for node, report in reports.items():
+        on_disks[report.disk or node] += gains.get(node, 0) - (DATABASE_GROWTH_BYTES if report.reserve else 0)
+
+    def adjusted(node: NodeId, report: NodeReport) -> NodeReport:
+        gain, disk_free = gains.get(node, 0), max(0, report.disk_free + on_disks[report.disk or node])
+        free = min(report.free + gain, disk_free) if report.reserve else report.free + gain
+        return replace(report, bytes=report.bytes - gain, free=free, disk_free=disk_free)
+
+    return {node: adjusted(node, report) for node, report in reports.items()}
 
 
 def _space(member: Member, current: Member, report: NodeReport | None, pools: Mapping[str, int]) -> NodeSpace:

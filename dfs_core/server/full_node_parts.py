@@ -22,6 +22,8 @@ from dfs_core.limits import CHUNK_BYTES_DEFAULT
 from dfs_core.model.health import LatestSnapshot
 from dfs_core.model.ids import NodeId
 from dfs_core.paths import local_add_command
+from dfs_core.replication.chunks.chunk_transfer import ChunkManager
+from dfs_core.replication.chunks.transfer_limits import WindowSizes
 from dfs_core.replication.files.copy_durability import AddedCopies
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.files.version_operations import FileCopier
@@ -52,6 +54,7 @@ from dfs_core.server.maintenance.audit import AuditService
 from dfs_core.server.maintenance.catalog_check import CatalogComparison, own_digests
 from dfs_core.server.maintenance.chunk_worker_setup import ChunkService
 from dfs_core.server.maintenance.gc import GcService
+from dfs_core.server.maintenance.oversized_snapshots import OversizedSnapshots
 from dfs_core.server.maintenance.pack_compaction import PackCompaction
 from dfs_core.server.maintenance.saved_leftovers import SavedLeftovers
 from dfs_core.server.maintenance.space_reclaimer import SpaceReclaimer
@@ -184,27 +187,10 @@ def build_full_parts(
     """
     context, keyring, info, chunks = replica.context, replica.keyring, local.info, chunk_service.chunks
     settings, levels = _Settings(chunk_service.agreed), FeatureLevels(context)
-    health = chunk_service.health_board.current
     is_real = environment.network is None  # a simulated node has no TLS, sends no alerts and restores nothing
 
     aborted_uploads = AbortedUploads(context, chunks, SavedLeftovers(local.state), send_report)
-    writer = FileWriter(
-        context,
-        secrets=keyring.for_sealing,
-        chunks=chunks,
-        durable_copies=partial(_write_quorum, context),
-        chunk_bytes=lambda: settings.chunk_bytes,
-        windows=environment.windows,
-        leftovers=aborted_uploads,
-    )
-    reader = FileReader(
-        cluster=context.cluster,
-        secrets=lambda: keyring.secrets,
-        chunks=chunks,
-        catalog=context.catalog,
-        windows=environment.windows,
-        fetch_many=chunks.fetch_many,
-    )
+    writer, reader = _build_file_access(replica, chunks, settings, environment.windows, aborted_uploads)
     lookup = Lookup(context.consensus, reader)
     describer = KeyDescriber(
         catalog=context.catalog, chunks=chunks, members=context.members, full_nodes_up=partial(_full_nodes_up, context)
@@ -224,17 +210,7 @@ def build_full_parts(
     replica.observe(apply_listener)
     replica.observe(recovery)
 
-    drill, alerts = None, None
-    if is_real:
-        drill = DrillWorker(
-            context,
-            data_dir=local.data_dir.path,
-            keyring=keyring,
-            addresses=context.peers.addresses,
-            state=local.state,
-            vault_cover=lambda: health().report.vaults,
-        )
-        alerts = Alerts(context, info=info, state=local.state, health=health, out_s=lambda: settings.out_s)
+    drill, alerts = _build_monitors(replica, local, chunk_service, settings) if is_real else (None, None)
     returns = ReturnGrace(context, local.state, kept_s=environment.spared_s)
     replica.observe(returns)
     level_worker = FeatureLevelWorker(context, levels)
@@ -260,6 +236,7 @@ def build_full_parts(
         audit=audit.audit,
         aborted_uploads=aborted_uploads,
         compaction=compaction,
+        snapshots=OversizedSnapshots(context, recovery.snapshot_worker),
         forbidden=lambda: recovery.gc_pause_reason,
         in_background=writer.finish_in_background,
     )
@@ -313,6 +290,49 @@ def build_full_parts(
         drill=drill,
         alerts=alerts,
     )
+
+
+def _build_file_access(
+    replica: LogReplica,
+    chunks: ChunkManager,
+    settings: _Settings,
+    windows: WindowSizes,
+    aborted_uploads: AbortedUploads,
+) -> tuple[FileWriter, FileReader]:
+    context, keyring = replica.context, replica.keyring
+    writer = FileWriter(
+        context,
+        secrets=keyring.for_sealing,
+        chunks=chunks,
+        durable_copies=partial(_write_quorum, context),
+        chunk_bytes=lambda: settings.chunk_bytes,
+        windows=windows,
+        leftovers=aborted_uploads,
+    )
+    reader = FileReader(
+        cluster=context.cluster,
+        secrets=lambda: keyring.secrets,
+        chunks=chunks,
+        catalog=context.catalog,
+        windows=windows,
+        fetch_many=chunks.fetch_many,
+    )
+    return writer, reader
+
+
+def _build_monitors(
+    replica: LogReplica, local: LocalState, chunk_service: ChunkService, settings: _Settings
+) -> tuple[DrillWorker, Alerts]:
+    context, health = replica.context, chunk_service.health_board.current
+    drill = DrillWorker(
+        context,
+        data_dir=local.data_dir.path,
+        keyring=replica.keyring,
+        addresses=context.peers.addresses,
+        state=local.state,
+        vault_cover=lambda: health().report.vaults,
+    )
+    return drill, Alerts(context, info=local.info, state=local.state, health=health, out_s=lambda: settings.out_s)
 
 
 def _write_quorum(context: FullContext, copies: int) -> int:

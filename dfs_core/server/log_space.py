@@ -17,6 +17,7 @@ import asyncio
 import logging
 import os
 import sys
+from collections import deque
 from pathlib import Path
 
 from dfs_core.catalog.apply import Applier
@@ -34,6 +35,10 @@ FIXED_LOG_MARGIN_BYTES = 16 * MIB  # above the reserve; smaller, because a short
 UNCOPIED_BYTES_MAX = 2 * MIB
 CATALOG_SPARE_BYTES, LOG_SPARE_BYTES = 2 * MIB, MIB  # for the removal of several thousand files
 LAST_KEPT_BYTES = 256 * KIB  # of log entries on a disk without free space, so that new ones fit in the spare pages
+QUIET_CHECKS, QUIET_BYTES = (
+    4,
+    16 * KIB,
+)  # a log is quiet if it has changed less than this during these calls of `adjust`
 
 _log = logging.getLogger(__name__)
 
@@ -44,7 +49,8 @@ class LogSpace:
     def __init__(self, data_dir: Path, log: LogStore, applier: Applier, compactor: LogCompactor) -> None:
         self._data_dir, self._applier, self._compactor = data_dir, applier, compactor
         self._databases = {applier.unused_space: CATALOG_SPARE_BYTES, log.unused_space: LOG_SPARE_BYTES}
-        self._is_short = False
+        self._log, self._is_short = log, False
+        self._log_sizes: deque[int] = deque(maxlen=QUIET_CHECKS)
         self._wanted, self._released = asyncio.Event(), asyncio.Event()
 
     def unused(self) -> UnusedBytes:
@@ -84,6 +90,8 @@ class LogSpace:
         free_bytes, total_bytes = self._disk()
         reserve = reserve_bytes(min(capacity_bytes, total_bytes))
         self._is_short = self._applier.keeps_wal_short = free_bytes < reserve + SHORT_WAL_MARGIN_BYTES
+        self._log.keep_wal_short(self._is_short)
+        self._log_sizes.append(self._log.size_bytes)
         self._compactor.may_grow = free_bytes >= reserve + FIXED_LOG_MARGIN_BYTES
         for database, spare_bytes in self._databases.items():
             database.spare_bytes = spare_bytes if self._is_short else 0
@@ -99,7 +107,12 @@ class LogSpace:
         """Return how much of the log is worth keeping. Beyond the size of the catalog, a snapshot is cheaper."""
         if free_bytes < LOG_SPARE_BYTES:
             return LAST_KEPT_BYTES
-        return max(KEPT_BYTES_MIN, catalog_bytes) if self._is_short else sys.maxsize
+        if not self._is_short:
+            return sys.maxsize
+        sizes = self._log_sizes
+        if len(sizes) == QUIET_CHECKS and max(sizes) - min(sizes) < QUIET_BYTES:  # connected nodes have caught up
+            return max(LAST_KEPT_BYTES, catalog_bytes // 2)  # it is compacted at twice this size
+        return max(KEPT_BYTES_MIN, catalog_bytes)
 
     def _disk(self) -> tuple[int, int]:
         """Return the free and the total bytes of the disk."""

@@ -14,7 +14,7 @@ failed uploads sends status reports. Neither reference is used before `Node.star
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from functools import partial
@@ -49,6 +49,8 @@ from dfs_core.store.deletion_hold import DeletionHoldStore
 from dfs_core.transport.listener import TlsNetwork
 from dfs_core.transport.mesh import Mesh
 from dfs_core.util.forward_reference import Forward
+
+_Role = FullParts | CatalogRenewal | WitnessRole
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -146,7 +148,7 @@ async def build_node_parts(
         await hold.record_known_roots({pointer.root: pointer.root_bytes for pointer in pointers.pointers})
 
     full, renewal, witness_role = None, None, None
-    role: FullParts | CatalogRenewal | WitnessRole
+    role: _Role
     if replica is not None:
         context = replica.context
         role = full = build_full_parts(
@@ -169,26 +171,8 @@ async def build_node_parts(
         await witness_role.start()
 
     links = LinksApi(context)
-    status = StatusSource(
-        context,
-        info=info,
-        store=local.chunk_store,
-        transfers=transfers,
-        agreed=chunk_service.agreed,
-        health=chunk_service.health_board.current,
-        met_voters=rollback_check.voter_incarnations,
-        alarms=[part.alarms for part in (rollback_check, chunk_service, hold, role, links) if part is not None],
-        pending=full.gc.pending if full else PendingFree,
-        digests=full.catalog_digests if full else list,
-        coming=full.reservations.reserved_bytes if full else int,
-        reservations=full.reservations.largest if full else list,
-        refuses_files=replica.admission.refusal if replica else bool,
-        left_over=full.aborted_upload_bytes if full else int,
-        abandoned_files=full.recovery.abandoned_files.counts_by_node if full else dict,
-        awaited=renewal.awaited if renewal else 0,
-        witnessed=witness_role.voters if witness_role else tuple,
-        awaited_voters=voter.awaited_voters if (voter := full.consensus if full else witness_role) else tuple,
-    )
+    alarms = [part.alarms for part in (rollback_check, chunk_service, hold, role, links) if part is not None]
+    status = _build_status(context, local, transfers, chunk_service, rollback_check, role, alarms)
     heartbeat = Heartbeat(
         context,
         book=address_book,
@@ -267,6 +251,40 @@ def _build_mesh(
         judge=screening.check_hello,
         rejection=screening.rejection,
         network=(environment.network or TlsNetwork)(local.identity),
+    )
+
+
+def _build_status(
+    context: NodeContext,
+    local: LocalState,
+    transfers: Transfers,
+    chunk_service: ChunkService,
+    rollback_check: RollbackCheck,
+    role: _Role,
+    alarms: Sequence[Callable[[], list[str]]],
+) -> StatusSource:
+    full = role if isinstance(role, FullParts) else None
+    witness_role = role if isinstance(role, WitnessRole) else None
+    return StatusSource(
+        context,
+        info=local.info,
+        store=local.chunk_store,
+        transfers=transfers,
+        agreed=chunk_service.agreed,
+        health=chunk_service.health_board.current,
+        met_voters=rollback_check.voter_incarnations,
+        alarms=alarms,
+        pending=full.gc.pending if full else PendingFree,
+        digests=full.catalog_digests if full else list,
+        coming=full.reservations.reserved_bytes if full else int,
+        reservations=full.reservations.largest if full else list,
+        refuses_files=full.replica.admission.refusal if full else bool,
+        left_over=full.aborted_upload_bytes if full else int,
+        left_over_on=full.aborted_uploads.left_over_on if full else list,
+        abandoned_files=full.recovery.abandoned_files.counts_by_node if full else dict,
+        awaited=role.awaited if isinstance(role, CatalogRenewal) else 0,
+        witnessed=witness_role.voters if witness_role else tuple,
+        awaited_voters=voter.awaited_voters if (voter := full.consensus if full else witness_role) else tuple,
     )
 
 

@@ -537,6 +537,9 @@ def _hash(document: bytes) -> bytes:
     return blake3(document).digest(16)
 
 
+_WAL_PAGES = 256  # a write-ahead log never shrinks, and SQLite's default would take 4 MiB from the space for chunks
+
+
 class StateFile(SharedDatabase):
     """The connection to state.sqlite, shared by `NodeState` and `ResyncQueue`."""
 
@@ -545,3 +548,4 @@ class StateFile(SharedDatabase):
         super().__init__(path, marker=MARKER, schema_version=SCHEMA_VERSION, schema=_SCHEMA)
         with self.writing() as connection:
             connection.execute(_SEAL)  # files of older releases lack it
+            connection.execute(f"PRAGMA wal_autocheckpoint = {_WAL_PAGES}").fetchall()

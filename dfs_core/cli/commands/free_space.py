@@ -10,7 +10,7 @@ import click
 from dfs_core.cli.options import json_option, with_node, yes_option
 from dfs_core.cli.output import out_json, out_table
 from dfs_core.cli.progress import with_wait_notice
-from dfs_core.cli.terminal import confirm_with_yes, out, say
+from dfs_core.cli.terminal import confirm_with_yes, out
 from dfs_core.client.change_preview_text import FREEABLE, HARMLESS
 from dfs_core.client.space_text import available, categories_in, count_text, freed_text, notes, size_text, total_text
 from dfs_core.util.format import format_size
@@ -32,10 +32,11 @@ async def free(client: Client, kinds: tuple[str, ...], yes: bool, as_json: bool)
     Shows how each node uses its space. Then shows what can be deleted, how much space that frees and what you lose by
     it, and deletes it after confirmation. SIZE is for one copy, and ON DISK for all nodes together.
 
-    WHAT is 'deleted' (orphans of permanently deleted files and failed uploads, dead bytes in packs, and unused
-    database pages), 'unfinished' (abandoned uploads), 'copies' (surplus copies), 'removed' (removed files), 'versions'
-    (older versions) or 'all'. The default is deleted, unfinished and copies, which loses no file and no version. All of
-    this is also freed automatically when it expires (see 'dfs-core settings').
+    WHAT is 'deleted' (orphans of permanently deleted files and failed uploads, dead bytes in packs, unused database
+    pages, and snapshots of a much larger catalog), 'unfinished' (abandoned uploads), 'copies' (surplus copies),
+    'removed' (removed files), 'versions' (older versions) or 'all'. The default is deleted, unfinished and copies,
+    which loses no file and no version. All of this is also freed automatically when it expires (see 'dfs-core
+    settings').
     """
     found = await with_wait_notice(client, client.space())
     chosen = HARMLESS if not kinds else tuple(FREEABLE) if "all" in kinds else kinds
@@ -51,10 +52,9 @@ async def free(client: Client, kinds: tuple[str, ...], yes: bool, as_json: bool)
         return 0
     size = freed_text(to_free)
     described = [f"{' and '.join(each.kind for each in to_free)}: {size} will be freed"]
-    if not confirm_with_yes(described, yes=yes):
-        say("not confirmed: nothing was deleted")
+    if not confirm_with_yes(described, yes=yes, otherwise="nothing was deleted"):
         return 1
-    await client.free([each.kind for each in to_free], as_of=found.as_of)
+    await client.free([each.kind for each in to_free], as_of=found.as_of, report=False)
     if as_json:
         out_json(found)
     else:

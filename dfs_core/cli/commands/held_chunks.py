@@ -13,7 +13,7 @@ import click
 
 from dfs_core.cli.options import POINT_IN_TIME, json_option, with_local_node, yes_option
 from dfs_core.cli.output import out_json, out_table
-from dfs_core.cli.terminal import confirm_with_yes, out, say
+from dfs_core.cli.terminal import confirm_with_yes, out
 from dfs_core.client.version_history import wall_ms
 from dfs_core.util.format import counted, format_duration, format_size
 
@@ -53,8 +53,7 @@ async def held(
     found = await client.held(*after)
     if release and found.chunks:
         described = [f"{_amount(found)} will be deleted from this vault. Not even a recovery sheet can undo this."]
-        if not confirm_with_yes(described, yes=yes):
-            say("not confirmed: nothing was deleted")
+        if not confirm_with_yes(described, yes=yes, otherwise="nothing was deleted"):
             return 1
         found = await client.held(*after, release=True)
     if as_json:

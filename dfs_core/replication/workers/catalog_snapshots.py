@@ -64,6 +64,20 @@ from dfs_core.replication.workers.worker import WorkerStats
 from dfs_core.util.format import format_size
 
 GROUP = 8
+SMALL_CHUNK_BYTES = 128 * KIB
+
+
+def snapshot_chunk_bytes(size: int) -> int:
+    """Return the chunk size for a snapshot of `size` bytes.
+
+    A small snapshot gets small chunks, or its parity chunk would be as large as the snapshot itself.
+    """
+    return min(SNAPSHOT_CHUNK_BYTES, 1 << max(SMALL_CHUNK_BYTES, size // GROUP).bit_length() - 1)
+
+
+def stored_size_max(size: int) -> int:
+    """Return an upper bound of the space that a snapshot of `size` bytes uses, with parity, padding and root."""
+    return size + size // GROUP + min(size, snapshot_chunk_bytes(size)) + 32 * KIB + size // 32
 
 
 def group_size(chunks: int) -> int:
@@ -172,19 +186,20 @@ class SnapshotMaker:
         self._data_dir, self._secrets, self._writer = data_dir, secrets, writer
         self._one_at_a_time = asyncio.Lock()
 
-    async def take(self, used: int = 0) -> KeptSnapshot:
+    async def take(self, used: int = 0, times: int = 1) -> KeptSnapshot:
         """Create and store a snapshot of the catalog. Return its record once this node has applied the commit.
 
-        `used` is the highest snapshot number that any node knows. Raises Refused if another node created a snapshot
-        concurrently, and StoreFull if there is no disk space for the temporary copy. It can also raise any error of
-        an upload.
+        `used` is the highest snapshot number that any node knows. The snapshot is recorded under `times` numbers.
+        Raises Refused if another node created a snapshot concurrently, and StoreFull if there is no disk space for the
+        temporary copy. It can also raise any error of an upload.
         """
         async with self._one_at_a_time:
             temp_path = self._data_dir / "tmp" / _TEMP_NAME
             try:
                 info = await asyncio.to_thread(_write_copy, self._data_dir / "catalog.sqlite", temp_path)
-                with await asyncio.to_thread(temp_path.open, "rb") as file:
-                    number = await self._store(info, file, used)
+                for _ in range(times):
+                    with await asyncio.to_thread(temp_path.open, "rb") as file:
+                        number = await self._store(info, file, used)
             finally:
                 self._writer.chunks.pins.unpin(self)
                 await asyncio.to_thread(temp_path.unlink, missing_ok=True)
@@ -192,7 +207,7 @@ class SnapshotMaker:
         return next(each for each in kept if each.number == number)
 
     async def _store(self, info: SnapshotInfo, file: BufferedReader, used: int) -> int:
-        epoch, chunk_bytes = self._writer.epoch, min(self._writer.chunk_bytes(), SNAPSHOT_CHUNK_BYTES)
+        epoch, chunk_bytes = self._writer.epoch, min(self._writer.chunk_bytes(), snapshot_chunk_bytes(info.size_bytes))
         snapshot_id = VersionId(self._token(VersionId.size))
         request = UploadRequest(SNAPSHOT_KEY, snapshot_id, info.size_bytes, 0, 0)
         upload = Upload(self._writer, request, epoch, chunk_bytes, lambda *_: None)
@@ -453,6 +468,10 @@ class SnapshotWorker:
             self.stats.done += 1
             self.stats.done_bytes += taken.size
             return True
+        return await self.drop_oldest(kept)
+
+    async def drop_oldest(self, kept: Sequence[KeptSnapshot]) -> bool:
+        """Drop the oldest of the snapshots `kept` if it is no longer needed, and return whether it was dropped."""
         old = self.droppable(kept)
         if old is None:
             return False
@@ -466,10 +485,13 @@ class SnapshotWorker:
         """
         await self._clock.sleep(STEP_S)
 
-    async def take(self) -> None:
-        """Create a snapshot now and sign its pointer. This works on any full node, not only on the leader."""
-        taken = await self.maker.take(self._highest_known())
-        await self._sign([taken])
+    async def take(self, times: int = 1) -> None:
+        """Create a snapshot now and sign its pointer. This works on any full node, not only on the leader.
+
+        `times` is as for `SnapshotMaker.take`.
+        """
+        await self.maker.take(self._highest_known(), times)
+        await self._sign(await asyncio.to_thread(self._catalog.snapshots))
 
     def _highest_known(self) -> int:
         """Return the highest snapshot number that a reachable node has a pointer to."""

@@ -34,7 +34,7 @@ from dfs_core.errors import (
     StaleLayout,
 )
 from dfs_core.limits import CHUNK_BYTES_MAX, FILE_BYTES_MAX, INLINE_BYTES_MAX, REPORT_LAG_S
-from dfs_core.model.capacity import CapacityEstimate, estimate_capacity
+from dfs_core.model.capacity import CapacityEstimate, NodeSpace, estimate_capacity, storable_bytes
 from dfs_core.model.ids import NodeId
 from dfs_core.model.member import Member
 from dfs_core.replication.files.writer import ByteSource, UploadRequest
@@ -190,12 +190,13 @@ class SpaceReservations:
             self._batch_bytes -= size
             self.record_written(size)
 
-    async def request(self, size: int, copies: int, least: int, wanted: int = 0) -> int:
+    async def request(self, size: int, copies: int, least: int, wanted: int = 0, key: str = "") -> int:
         """Ask the leader to reserve `size` bytes, or failing that at least `least`. Return the number of bytes granted.
 
-        Returns `size` if no leader can be queried. Raises NotEnoughCopies if not even `least` bytes fit.
+        `key` is as in `PromiseRoom`. Returns `size` if no leader can be queried. Raises NotEnoughCopies if not even
+        `least` bytes fit.
         """
-        request, deadline = PromiseRoom(size, least, copies, wanted), self._clock.now() + START_WAIT_S
+        request, deadline = PromiseRoom(size, least, copies, wanted, key), self._clock.now() + START_WAIT_S
         while await self._is_too_early(request) and self._clock.now() < deadline:
             await self._clock.sleep(START_POLL_S)
         leader = self._context.consensus.leader
@@ -258,7 +259,8 @@ class SpaceReservations:
         now = self._clock.now()
         if now - self._checked_at.get(copies, -POLL_INTERVAL_S) >= POLL_INTERVAL_S:
             self._checked_at[copies] = now
-            self._small_budgets[copies] = (await self._estimate_capacity(copies)).stored_bytes // 4 - self._needed()
+            estimate = await self._estimate_capacity(self._all_copies() if self._has_left_over() else copies)
+            self._small_budgets[copies] = estimate.stored_bytes // 4 - self._needed()
         self._small_budgets[copies] = self._small_budgets.get(copies, 0) - size
         return self._small_budgets[copies] >= 0
 
@@ -270,6 +272,7 @@ class SpaceReservations:
         await exchange.respond(RoomPromised(await self._grant(exchange.link.peer, request)))
 
     async def _grant(self, node: NodeId, request: PromiseRoom) -> int:
+        await self._make_room_for_all_copies(request)
         cleanup, checks, all_responded = _CleanupProgress(self._clock), 0, True
         while True:
             checks += 1
@@ -286,10 +289,31 @@ class SpaceReservations:
             # The first reports may count bytes twice, so always check again.
             is_late = cleanup.has_stalled(reports, CLEANUP_WAIT_S if is_cleaning else WAIT_S) and checks > RECHECKS_MIN
             if is_late or not await self._may_fit_soon(request, in_flux):
-                raise self._does_not_fit(request, estimate, needed)
+                raise self._does_not_fit(node, request, estimate, needed)
             if checks >= RECHECKS_MIN:
                 await self._clock.sleep(POLL_INTERVAL_S)
             all_responded = await self._reclaim_on_all_nodes()  # in every round: another upload may have failed since
+
+    async def _make_room_for_all_copies(self, request: PromiseRoom) -> None:
+        """Delete the chunks of failed uploads if they are in the way of any copy, since they count as free space.
+
+        A reservation needs room only for the write quorum, so it would be granted without that.
+        """
+        if self._has_left_over():
+            layout, copies = self._context.members.layout, self._all_copies(request.wanted)
+            free_bytes = await asyncio.to_thread(
+                storable_bytes, layout, self._available_spaces(), copies, CHUNK_BYTES_MAX, request.wanted
+            )
+            if free_bytes - self._needed() < request.size:
+                await self._reclaim_on_all_nodes()
+
+    def _has_left_over(self) -> bool:
+        return any(report.left_over_on for report in self._reports().values())
+
+    def _all_copies(self, wanted: int = 0) -> int:
+        """Return how many of `wanted` copies the available nodes can make."""
+        layout, available = self._context.members.layout.without_intermittent, self._available_nodes()
+        return min(layout.target_copies(wanted), sum(each.node in available for each in layout.storing()))
 
     async def _reclaim_on_all_nodes(self) -> bool:
         """Make all reachable full nodes delete the chunks of their failed uploads and send a fresh report.
@@ -340,17 +364,22 @@ class SpaceReservations:
         """Return the nodes that are connected or are expected to reconnect shortly, including this one."""
         return self._context.peers.alive() | self._context.peers.returning() | {self._context.node}
 
+    def _available_spaces(self) -> dict[NodeId, NodeSpace]:
+        spaces, available = free_spaces(self._context.members.layout, self._reports()), self._available_nodes()
+        return {node: space for node, space in spaces.items() if node in available}
+
     async def _estimate_capacity(self, copies: int, wanted: int = 0) -> CapacityEstimate:
         layout, available = self._context.members.layout, self._available_nodes()
         storing = layout.without_intermittent.storing()
         if sum(each.node in available for each in storing) < min(copies, len(storing)):
             # Too few nodes are reachable, and the upload will report that itself.
             return CapacityEstimate(FILE_BYTES_MAX, frozenset(), 0)
-        spaces = {node: space for node, space in free_spaces(layout, self._reports()).items() if node in available}
-        estimate = await asyncio.to_thread(estimate_capacity, layout, spaces, copies, wanted)
+        estimate = await asyncio.to_thread(estimate_capacity, layout, self._available_spaces(), copies, wanted)
         return estimate._replace(stored_bytes=estimate.stored_bytes - estimate.stored_bytes // OVERHEAD_DIVISOR)
 
-    def _does_not_fit(self, request: PromiseRoom, estimate: CapacityEstimate, needed: int) -> NotEnoughCopies:
+    def _does_not_fit(
+        self, node: NodeId, request: PromiseRoom, estimate: CapacityEstimate, needed: int
+    ) -> NotEnoughCopies:
         missing = request.least - max(0, estimate.stored_bytes - needed)
         full, available, layout = sorted(estimate.full), self._available_nodes(), self._context.members.layout
         wanted = layout.target_copies(request.wanted)
@@ -361,9 +390,7 @@ class SpaceReservations:
             problem = f"{format_size(request.least)} do not fit{even}: {_names(full)} would be full, "
             problem += f"{format_size(missing)} more are needed"
         if needed:
-            # A stream has a reservation already, which is included.
-            uploads = "the uploads in progress" if request.least < request.size else "other uploads"
-            problem += f", and {uploads} need {format_size(needed)}{self._largest_text()}"
+            problem += self._other_uploads_text(node, request, needed)
         unreachable = [
             each for each in sorted(layout.possible_holders - available) if not _is_draining(layout.member(each))
         ]
@@ -371,11 +398,15 @@ class SpaceReservations:
         error.args = (with_advice(problem, START(it=_names(unreachable)) if unreachable else "", FREE_SPACE()),)
         return error
 
-    def _largest_text(self) -> str:
-        """Return the part of a refusal that names the largest reservations in the cluster, or "" if there are none."""
-        largest = reported_reservations(self._reports(), self._available_nodes())
+    def _other_uploads_text(self, node: NodeId, request: PromiseRoom, needed: int) -> str:
+        """Return the part of a refusal that names the reservations of other uploads, or "" if none is known."""
+        reported = reported_reservations(self._reports(), self._available_nodes())
+        largest = [each for each in reported if (each.node, each.key) != (str(node), request.key)]
+        if request.least < request.size:  # `needed` includes what this stream has reserved and written
+            needed = sum(each.bytes for each in largest)
         names = (f"{each.key!r} on {NodeId.parse(each.node).short}: {format_size(each.bytes)}" for each in largest)
-        return f"{LARGEST_RESERVATIONS}{', '.join(names)})" if largest else ""
+        named = f"{LARGEST_RESERVATIONS}{', '.join(names)})" if largest else ""
+        return f", and other uploads need {format_size(needed)}{named}" if needed else ""
 
 
 def _time_of(report: NodeReport | None) -> float:

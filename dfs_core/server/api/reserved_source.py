@@ -1,4 +1,4 @@
-"""The reservation of one upload, which is made before its data is read and shrinks if the data arrives slowly.
+"""The reservation of one upload, which is made before its data is sent and shrinks if the data arrives slowly.
 
 The whole size of an upload is checked when it starts. After `FULL_CLAIM_S`, it keeps only as much as it would use
 within `HORIZON_S` at its recent speed. Otherwise a client that announces a large file and sends next to nothing could
@@ -32,13 +32,13 @@ class Reservations(Protocol):
     """The methods of `SpaceReservations` that an upload uses. This is a protocol to avoid a circular import."""
 
     async def reserve(self, size: int, copies: int, wanted: int = 0) -> None: ...
-    async def request(self, size: int, copies: int, least: int, wanted: int = 0) -> int: ...
+    async def request(self, size: int, copies: int, least: int, wanted: int = 0, key: str = "") -> int: ...
     async def new_bytes(self, contents: Sequence[memoryview], wanted: int) -> int: ...
     def record_written(self, size: int) -> None: ...
 
 
 class ReservedSource:
-    """Wraps an upload's source, and reserves space in the cluster before the data is read."""
+    """Wraps an upload's source, and reserves space in the cluster before the data is sent."""
 
     def __init__(
         self,
@@ -85,7 +85,7 @@ class ReservedSource:
         return moved
 
     async def read_into(self, buffer: memoryview) -> int:
-        """Read the next bytes into `buffer`, after reserving space for them if necessary. Return how many were read.
+        """Read the next bytes into `buffer`, and reserve space for them if necessary. Return how many were read.
 
         Raises NotEnoughCopies if the rest of the upload does not fit.
         """
@@ -99,15 +99,20 @@ class ReservedSource:
                 self._resembles_stored = True
                 return count
             self._reserved = self._size
-        elif self._size < 0 and self._read + len(buffer) > self._reserved:
-            least, size = (CHUNK_BYTES_MAX, STREAM_RESERVATION_BYTES) if self._read else (len(buffer), CHUNK_BYTES_MAX)
-            self._reserved = self._read + await self._reservations.request(size, self._copies, least, self._wanted)
         count = await self._read_next(buffer)
-        if self._resembles_stored and count and await self._reservations.new_bytes([buffer[:count]], self._wanted):
+        if self._size < 0 and self._read > max(self._reserved, INLINE_BYTES_MAX):
+            await self._reserve_section(count)
+        elif self._resembles_stored and count and await self._reservations.new_bytes([buffer[:count]], self._wanted):
             # As for a stream, the size of the rest is unknown: more of it may be stored already.
-            await self._reservations.request(2 * count, self._copies, count, self._wanted)
+            await self._reservations.request(2 * count, self._copies, count, self._wanted, self.key)
             self._reserved = self._read
         return count
+
+    async def _reserve_section(self, count: int) -> None:
+        """Reserve space for the `count` bytes that a stream has just delivered, and more if possible."""
+        self._reserved = start = self._read - count
+        size = STREAM_RESERVATION_BYTES if start else CHUNK_BYTES_MAX
+        self._reserved += await self._reservations.request(size, self._copies, count, self._wanted, self.key)
 
     async def _read_next(self, buffer: memoryview) -> int:
         self._reading = len(buffer)

@@ -37,7 +37,7 @@ from dfs_core.encoding.control_messages import (
 )
 from dfs_core.encoding.message_base import Message
 from dfs_core.encoding.peer_messages import CatalogDigest, Met, NodeReport, OperatorSeen, Silence
-from dfs_core.encoding.space_messages import HeldHere, Reservation, Room
+from dfs_core.encoding.space_messages import HeldHere, LeftOver, Reservation, Room
 from dfs_core.errors import InvalidInput, NotFound, Refused
 from dfs_core.limits import BAN_S_MAX
 from dfs_core.model.fullness import is_full
@@ -163,6 +163,7 @@ class StatusSource:
         reservations: Callable[[], list[Reservation]] = list,
         refuses_files: Callable[[], object] = bool,
         left_over: Callable[[], int],
+        left_over_on: Callable[[], list[LeftOver]] = list,
         abandoned_files: Callable[[], dict[NodeId, int]],
         awaited: int,
         witnessed: Callable[[], Sequence[NodeId]],
@@ -178,7 +179,8 @@ class StatusSource:
         - `refuses_files()` is true while the log of a full node has no room for new files.
         - Each function in `alarms` returns the problems of one part of the node.
         - `abandoned_files()` returns, by node, the number of lost files that its old catalogs list.
-        - `met_voters`, `digests`, `coming`, `reservations` and `left_over` supply these fields of NodeReport.
+        - `met_voters`, `digests`, `coming`, `reservations`, `left_over` and `left_over_on` supply these fields of
+          NodeReport.
         """
         self._mesh, self._members, self._clock = context.peers, context.members, context.clock
         full = context if isinstance(context, FullContext) else None
@@ -187,6 +189,7 @@ class StatusSource:
         self._health, self._pending, self._awaited, self._witnessed = health, pending, awaited, witnessed
         self._met_voters, self._alarms, self._digests = met_voters, alarms, digests
         self._coming, self._left_over, self._abandoned_files = coming, left_over, abandoned_files
+        self._left_over_on = left_over_on
         self._awaited_voters, self._reservations, self._refuses_files = awaited_voters, reservations, refuses_files
 
     @property
@@ -255,6 +258,7 @@ class StatusSource:
             disk_free=usage.disk_free_bytes,
             coming=coming,
             left_over=self._left_over(),
+            left_over_on=self._left_over_on(),
             held=usage.held_bytes,
             abandoned_files=self._abandoned_files().get(info.node, 0),
             moving=info.moving[-MOVES_MAX:],

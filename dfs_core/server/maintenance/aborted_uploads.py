@@ -26,7 +26,7 @@ from itertools import compress, islice
 from dfs_core.clock import awake_timeout
 from dfs_core.encoding.commands import Condemn
 from dfs_core.encoding.message_base import Done
-from dfs_core.encoding.space_messages import AskRelied, MakeRoom, ReliedTold
+from dfs_core.encoding.space_messages import AskRelied, LeftOver, MakeRoom, ReliedTold
 from dfs_core.errors import DfsError, RemoteProtocolError
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager
@@ -61,6 +61,7 @@ class AbortedUploads:
         # The bytes left by each aborted upload, keyed by an event that is set to start their deletion.
         self._leftover_bytes: dict[asyncio.Event, int] = {}
         self._waiting: dict[asyncio.Event, dict[bytes, int]] = {}  # their chunks, until the deletion starts
+        self._left_over_on: list[LeftOver] = []
 
     async def run(self) -> None:
         """Resume the cleanup that a restart has interrupted, and keep `left_over_bytes` true. Never returns."""
@@ -85,6 +86,17 @@ class AbortedUploads:
                 references = await asyncio.to_thread(self._context.catalog.references, addresses)
                 counted = now
                 await self._forget({address for address in addresses if references[address]})
+                await self._count_copies()
+
+    async def _count_copies(self) -> None:
+        """Query which nodes hold the leftover chunks. The last chunks of an upload have reached few nodes or none."""
+        uploads = [*self._waiting]
+        sizes = {Address(address): size for chunks in self._waiting.values() for address, size in chunks.items()}
+        held = await self._chunks.held_by(list(sizes), self._chunks.reachable(), 0, settle=True)
+        if all(upload in self._waiting for upload in uploads):
+            self._left_over_on = [
+                LeftOver(node.digest, sum(sizes[each] for each in of)) for node, of in held.items() if of
+            ]
 
     async def _forget(self, addresses: set[bytes]) -> None:
         for upload, chunks in self._waiting.items():
@@ -96,6 +108,10 @@ class AbortedUploads:
     def left_over_bytes(self) -> int:
         """Return the bytes left by this node's aborted uploads, counting one copy of each chunk."""
         return sum(self._leftover_bytes.values())
+
+    def left_over_on(self) -> list[LeftOver]:
+        """Return how much each node would gain by deleting the leftover chunks, as far as that has been counted."""
+        return self._left_over_on
 
     @answers(MakeRoom)
     async def _free_space_for_peer(self, exchange: Exchange, _: MakeRoom) -> None:
@@ -141,6 +157,7 @@ class AbortedUploads:
             with suppress(TimeoutError):
                 async with awake_timeout(KEPT_S):
                     await delete_now.wait()
+            self._left_over_on = []  # until the others are counted again
             if chunks := self._waiting.pop(delete_now):
                 await self._delete({Address(each): size for each, size in sorted(chunks.items())}, delete_now)
                 await self._saved.remove(chunks)

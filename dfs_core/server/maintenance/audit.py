@@ -72,6 +72,7 @@ class AuditService:
             sealed=sealed,
             drilled=drilled,
             add_command=add_command,
+            chunk_bytes=lambda: chunk_service.agreed.chunk_bytes,
         )
         notices = RepairNotices(
             context,

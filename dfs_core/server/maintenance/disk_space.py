@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 
 from dfs_core.advice import FREE_DISK, with_advice
 from dfs_core.errors import StoreError
-from dfs_core.model.fullness import is_full
+from dfs_core.model.fullness import is_full, why_full
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.server.api.settings import SharedSettings
 from dfs_core.server.api.status import NodeInfo
@@ -55,7 +55,8 @@ class DiskSpaceMonitor:
         """Return a warning if the disk is full, otherwise an empty list."""
         if self._info.crowded:
             return [with_advice("the disk or quota of this node is full of other data", FREE_DISK())]
-        return ["this node has no room for another chunk; new chunks go to other nodes"] if self._full else []
+        why = why_full(self._agreed.chunk_bytes)
+        return [f"this node has no room for another chunk ({why}); new chunks go to other nodes"] if self._full else []
 
     async def run(self) -> None:
         """Check the free space every second until cancelled."""

@@ -150,6 +150,7 @@ class HealthSharer:
         drilled: Callable[[], Drilled] = Drilled,
         behind: Callable[[], list[NodeId]] = list,
         add_command: str = INVITE,
+        chunk_bytes: Callable[[], int] = int,
     ) -> None:
         """The callbacks supply the parts of the report that do not come from the audit.
 
@@ -159,13 +160,14 @@ class HealthSharer:
         - `sealed()` returns the newest catalog snapshot that the vaults know of.
         - `drilled()` returns the result of the last restore drill.
         - `behind()` returns the nodes that have stopped following the log.
+        - `chunk_bytes()` returns the cluster's setting.
 
         `add_command` is the command that the advice names for adding a node.
         """
         self._node, self._members, self._peers = context.node, context.members, context.peers
         self._clock, self._consensus = context.clock, context.consensus
         self._board, self._without_space, self._add_command = board, without_space, add_command
-        self._sealed, self._drilled, self._behind = sealed, drilled, behind
+        self._sealed, self._drilled, self._behind, self._chunk_bytes = sealed, drilled, behind, chunk_bytes
         self._crowded, self._has_room = crowded, has_room
         self._progress = RepairProgress()
         self._report = HealthReport()
@@ -203,6 +205,7 @@ class HealthSharer:
             self._peers.rejected(),
             self._add_command,
             self._crowded(),
+            self._chunk_bytes(),
         )
         return HealthReport(
             state=state,

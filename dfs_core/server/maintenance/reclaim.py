@@ -11,7 +11,7 @@ import asyncio
 from collections.abc import Callable, Collection, Sequence
 
 from dfs_core.encoding.commands import AnyCommand, EndVersion, Remove
-from dfs_core.encoding.space_messages import CompactPacks, FreeSpace
+from dfs_core.encoding.space_messages import CompactPacks, FreeableFound, FreeSpace
 from dfs_core.errors import InvalidInput, PeerTooOld, Refused
 from dfs_core.limits import COMMIT_TIMEOUT_S, ENTRY_COMMANDS_MAX
 from dfs_core.model.layout import LEVEL_S3
@@ -72,7 +72,7 @@ class ReclaimApi:
             await consensus.catch_up()
         elif not await consensus.catch_up(leader_wait_s=COMMIT_TIMEOUT_S):  # as patient as any other deletion
             raise consensus.no_majority()  # a deposed leader may take a current version for old
-        found = await self._survey.measure(directories=not request.kinds)
+        found = await self._survey.measure(directories=not request.kinds) if request.report else FreeableFound([], [])
         if request.kinds:
             await self._delete(request.kinds, request.as_of)
         await exchange.respond(found)

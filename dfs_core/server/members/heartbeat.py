@@ -133,6 +133,7 @@ def _relevant(report: NodeReport) -> NodeReport:
         coming=0,
         reservations=[],
         left_over=0,
+        left_over_on=[],
         held=0,
         dead=0,
         metadata=0,

@@ -348,7 +348,7 @@ class Scenario:
             await self.free([kind], then_store=kind == VERSIONS)
 
     async def free(self, kinds: Collection[str], *, then_store: bool = True) -> None:
-        """Free `kinds`, wait until the promised space is free, and store 90 % of the space that is then reported."""
+        """Free `kinds`, wait until the promised space is free, and store all the space that is then reported."""
         before = await self.accounts()
         await self.client.free(kinds)
         self.forget(kinds)
@@ -364,7 +364,7 @@ class Scenario:
 
     async def store_what_is_free(self) -> None:
         await self.until_repair_rests()
-        content = os.urandom(await self.free_bytes() * 9 // 10)
+        content = os.urandom(await self.free_bytes())
         print(f"    storing {len(content) / MIB:.1f} MiB")
         if content:
             await self.client.store("most of the free space", content)

@@ -1,7 +1,7 @@
 """The space account stays true on small disks, through a seeded series of additions, deletions and crashes.
 
 After every step the account matches the disks, `rm` works, and all acknowledged files are intact. After `free`, the
-reclaimable space becomes free, and 90 % of the reported free space can be stored on the first try.
+reclaimable space becomes free, and all the reported free space can be stored on the first try.
 
 `make space SEEDS=20` runs more seeds, and `DFS_SPACE_SEEDS=7-7` selects seed 7 for pytest. A seed fixes the disks, the
 steps and their order, but not the timing.

@@ -261,5 +261,5 @@ def test_only_the_complete_word_confirms(typed, goes_on, monkeypatch, capsys):
     monkeypatch.setattr(sys, "stdin", io.StringIO(typed))
     assert confirm_with_yes([], yes=False) is goes_on
     shown, asked = capsys.readouterr()
-    assert (shown, asked.startswith("Continue? Type 'yes': ")) == ("", True)
+    assert (shown, "Continue?" in asked) == ("", bool(typed))
     assert ("add --yes" in asked) is (not typed), "the input has ended"

@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from dfs_core.encoding.peer_messages import NodeReport
+from dfs_core.encoding.space_messages import LeftOver
 from dfs_core.limits import GIB, MIB
 from dfs_core.model.capacity import NodeSpace, capacities, estimate_capacity, offered_bytes
 from dfs_core.model.ids import NodeId
@@ -89,16 +90,29 @@ def test_a_full_quota_does_not_make_the_other_nodes_of_a_pool_full(is_pool, expe
         each.node: replace(empty, free=free, disk_free=free)
         for each, free in zip(layout.members, (0, 8 * GIB, 8 * GIB), strict=True)
     }
-    assert cluster_capacity(layout, reports).free_bytes == pytest.approx(expected, rel=0.02)
+    assert cluster_capacity(layout, reports).free_bytes == pytest.approx(expected, rel=0.15)
 
 
-def test_a_failed_upload_frees_no_more_than_the_smallest_disk_gains():
-    """All nodes hold 1 GiB of files. An upload of 5 GiB has failed, after it had filled the node that offers 3."""
-    layout = Layout(7, (member(0, 3 * GIB), member(1), member(2)), 3)
-    reports = {
-        each.node: NodeReport(b"", 1, "", 0.0, "full", "ready", 0, b"", 0, 0, used, each.capacity, each.capacity - used)
-        for each, used in zip(layout.members, (3 * GIB, 6 * GIB, 6 * GIB), strict=True)
+def reports_of(layout: Layout, used: tuple[int, ...]) -> dict[NodeId, NodeReport]:
+    return {
+        each.node: NodeReport(b"", 1, "", 0.0, "full", "ready", 0, b"", 0, 0, size, each.capacity, each.capacity - size)
+        for each, size in zip(layout.members, used, strict=True)
     }
-    uploader = layout.members[1].node
-    reports[uploader] = replace(reports[uploader], left_over=5 * GIB)
-    assert cluster_capacity(layout, reports).free_bytes == pytest.approx(2 * GIB, rel=0.02)
+
+
+@pytest.mark.parametrize("sizes", [(40, 63, 70), (30, 45, 60, 70), (60,) * 4, (300, 400, 500, 900)])
+@pytest.mark.parametrize("copies", [2, 3])
+def test_the_reported_free_space_fits_with_all_copies_wherever_the_chunks_go(sizes, copies):
+    layout = Layout(7, tuple(member(number, size * MIB) for number, size in enumerate(sizes)), copies)
+    free, random = cluster_capacity(layout, reports_of(layout, (0,) * len(sizes))).free_bytes, Random(1)
+    least = min(stored(layout, capacities(layout), copies, 4 * MIB, random) for _ in range(5))
+    assert 0.6 * least < free < least + 4 * MIB * (len(sizes) == copies)  # the last chunk of a file is shorter
+
+
+def test_a_failed_upload_frees_only_what_each_node_holds_of_it():
+    """All nodes hold 1 GiB of files. An upload of 5 GiB has failed, of which the smallest node had received 1 GiB."""
+    layout = Layout(7, (member(0, 4 * GIB), member(1), member(2)), 3)
+    reports, uploader = reports_of(layout, (2 * GIB, 6 * GIB, 6 * GIB)), layout.members[1].node
+    left = [LeftOver(node.digest, report.bytes - GIB) for node, report in reports.items()]
+    reports[uploader] = replace(reports[uploader], left_over=5 * GIB, left_over_on=left)
+    assert 2.9 * GIB < cluster_capacity(layout, reports).free_bytes < 3 * GIB

@@ -46,9 +46,9 @@ async def test_each_kind_frees_its_estimate_and_nothing_else_and_nothing_during_
         pytest.raises(Refused, match="recovery lift"),
     ):
         await client.free("deleted")
-    await client.free(["deleted"])
+    assert (await client.free(["deleted"], report=False)).kinds == []
     await until(lambda: len(held) == 10)
-    await client.free(["versions"])
+    assert {each.kind: each.count for each in (await client.free(["versions"])).kinds}["versions"] == 1
     await until(lambda: len(held) == 8)
     assert [entry.key async for entry in client.history("gone")] == ["gone", "gone"]
     await client.free(["removed"])

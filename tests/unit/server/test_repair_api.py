@@ -217,9 +217,9 @@ async def test_a_full_disk_is_reported_until_there_is_enough_space_again(own_wor
     await client.store("film", bytes(2 * MIB))
     store.set_capacity(0)
     await recorded(watcher, "no space left for chunks")
-    full = "this node has no room for another chunk; new chunks go to other nodes"
+    full = "this node has no room for another chunk (a chunk needs up to 2 MiB); new chunks go to other nodes"
     assert await after_a_look() == [full]
-    await status_when(client, lambda status: "no room for another chunk on" in " ".join(status.reasons))
+    await status_when(client, lambda status: "(a chunk needs up to 2 MiB)" in " ".join(status.reasons))
     store.set_capacity(3 * MIB)
     assert await after_a_look() == [full], "some space is left, but less than a chunk"
     status = await status_when(client, lambda status: status.free and "no room" in " ".join(status.reasons))

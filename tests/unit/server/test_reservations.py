@@ -60,10 +60,10 @@ async def test_a_file_that_does_not_fit_is_refused_before_it_is_sent_or_ends_ear
     with pytest.raises(NotEnoughCopies, match=r"21\.0 MiB do not fit: .* would be full, 1\.\d* MiB more are needed"):
         await own_world.client.store_stream(parts(MIB), "film", size=CAPACITY + MIB)
     assert not chunks(own_world)
-    with pytest.raises(NotEnoughCopies, match="the rest of the upload does not fit"):  # of unknown size
+    with pytest.raises(NotEnoughCopies, match=r"the rest of the upload does not fit: \S+ would be full →"):
         await own_world.client.store_stream(parts(2 * CAPACITY, ends=True), "film")
     await until(lambda: not chunks(own_world))
-    await own_world.client.store("photo", os.urandom(CAPACITY * 9 // 10))
+    await own_world.client.store_stream(parts(CAPACITY * 19 // 20, ends=True), "photo")
 
 
 async def test_content_that_is_already_stored_needs_no_space(own_world):
@@ -271,6 +271,37 @@ async def test_a_cancelled_upload_frees_its_space_for_others(own_world):
     assert held.chunks
     await status_when(own_world.client, lambda status: 0.9 * CAPACITY < status.room.free_bytes <= CAPACITY)
     await own_world.client.store("photo", os.urandom(CAPACITY * 9 // 10))
+
+
+async def test_cancelled_uploads_count_as_free_only_with_the_chunks_that_arrived(own_world):
+    await fill(own_world)
+    client, uploads = own_world.client, own_world.node.full.aborted_uploads
+    await client.store("photo", os.urandom(4 * MIB))
+    before = await status_when(client, lambda status: status.room.free_bytes < CAPACITY - 4 * MIB)
+    own_world.node.full.writer.finish_in_background(
+        asyncio.create_task(uploads.discard({os.urandom(32): 2 * MIB}, immediately=False))  # it was still in flight
+    )
+    await begin(own_world, 6)
+    await until(lambda: bool(uploads.left_over_on()) and uploads.left_over_bytes() > 4 * MIB)
+    await status_when(client, lambda s: s.free < before.free and s.room.free_bytes == before.room.free_bytes)
+
+
+@pytest.mark.slow
+async def test_a_stream_of_the_reported_size_gets_all_copies_although_a_cancelled_upload_is_in_the_way(own_world):
+    """Takes seconds, because it waits for the reports of three nodes. The other two have room for the quorum."""
+    client = own_world.client
+    for _ in range(2):
+        await own_world.join("vault")
+    await client.change_setting("chunk_bytes", MIB)
+    await client.change_layout(MemberChange(str(own_world.node.node_id), capacity=CAPACITY))
+    empty = await status_when(client, lambda status: status.copies == 3 and 0 < status.room.free_bytes < CAPACITY)
+    await begin(own_world, 8)
+    await until(lambda: bool(own_world.node.full.aborted_uploads.left_over_on()))
+    await status_when(client, lambda status: status.free < 13 * MIB and status.room.free_bytes == empty.room.free_bytes)
+    stored = await client.store_stream(parts(empty.room.free_bytes, ends=True), "film")
+    await until(lambda: not own_world.node.full.aborted_uploads.left_over_on())
+    assert stored.size > 19 * MIB
+    await until(lambda: chunks(own_world) == stored.chunks)
 
 
 @pytest.mark.parametrize("upload", ["multipart", "large"])

@@ -32,6 +32,7 @@ from dfs_core.replication.workers.catalog_snapshots import (
     fetch_snapshot,
     group_size,
     open_snapshot_root,
+    snapshot_chunk_bytes,
     snapshot_interval_ms,
 )
 from dfs_core.server import Node, NodeConfig
@@ -124,6 +125,11 @@ def test_any_lost_chunk_is_reconstructed(lengths):
         assert combine([spare, *others], 100)[: len(block)] == block
 
 
+@pytest.mark.parametrize("size", [1 << 20, 3 << 20, 100 << 20])
+def test_the_parity_chunks_are_a_small_part_of_a_snapshot(size):
+    assert size // snapshot_chunk_bytes(size) >= GROUP
+
+
 def test_the_parity_chunks_of_any_snapshot_fit_one_page():
     assert group_size(1) == GROUP
     for chunks in (1, 8_192, 8_193, 500_000):
@@ -188,7 +194,7 @@ class Bench:
     def snapshots(self):
         return self.kept
 
-    async def take(self, used=0):
+    async def take(self, used=0, times=1):
         self.kept.append(snapshot(len(self.kept) + 1, self.log_ms))
         return self.kept[-1]
 
