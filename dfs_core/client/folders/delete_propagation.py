@@ -141,15 +141,32 @@ async def has_surviving_folders(run: SyncRun, steps: Sequence[Step]) -> bool:
     """Return whether a directory that these steps were to delete still exists, and needs its folder entry back.
 
     That happens if one machine writes into a directory while another one removes it. No event follows, so the caller
-    must compare again.
+    must compare again. A directory that exists only for the files of another machine gets no entry: that machine has
+    created it again, so the permissions here stay on this machine.
     """
-    deleted = [step.pair for step in steps if step.action is SyncAction.DELETE and step.is_folder]
+    deleted = [step for step in steps if step.action is SyncAction.DELETE and step.is_folder]
     if not deleted or not run.is_two_way or run.dry_run:
         return False
     adopted = run.planner.directory_modes.adopted
-    return await asyncio.to_thread(
-        any, (found and disk.is_dir(found.path) and needs_step(found, adopted.get(key)) for key, found, _ in deleted)
-    )
+    foreign = _folders_with(steps, SyncAction.RETRIEVE) - _folders_with(steps, SyncAction.STORE, SyncAction.CONFLICT)
+
+    def needs_entry_back(step: Step) -> bool:
+        (key, found, _), _, base = step
+        if found is None or not disk.is_dir(found.path):
+            return False
+        folder, is_unchanged = key.rpartition("/")[0], base is not None and base.mode == found.facts.st_mode
+        if is_unchanged and folder in foreign and not run.planner.overlap.has_common_files_below(folder):
+            with contextlib.suppress(OSError):  # a download may have created the directory again, under the umask
+                adopted[key] = SyncBaseEntry.of_directory(disk.lstat(found.path).st_mode)
+                return False
+        return needs_step(found, adopted.get(key))
+
+    return bool(await asyncio.to_thread(list, filter(needs_entry_back, deleted)))
+
+
+def _folders_with(steps: Sequence[Step], *actions: SyncAction) -> set[str]:
+    """Return the keys of all directories above the steps that have one of `actions`."""
+    return {above for step in steps if step.action in actions for above in folders_above(step.pair.key)}
 
 
 async def remove_empty(run: SyncRun) -> None:

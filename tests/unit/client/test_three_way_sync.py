@@ -372,3 +372,20 @@ async def test_a_file_that_is_renamed_back_is_not_replaced_by_a_new_file_with_th
     write(other / "first", "new")
     await both(world, other, folder, other)
     assert sorted(on_disk(other).values()) == [b"first", b"new", b"same"]
+
+
+@pytest.mark.parametrize("excluded", [[], ["d/x.env"]], ids=["created again", "stays"])
+async def test_a_new_directory_does_not_get_the_permissions_of_a_deleted_one(world, folder, other, excluded):
+    fill(folder, "d/old", "same", *excluded)
+    write(folder / ".dfsignore", "*.env")
+    (folder / "d").chmod(0o750)
+    await both(world, folder, other)
+    shutil.rmtree(other / "d")
+    await both(world, other)
+    fill(other, "d/new")
+    await both(world, other)
+    with umask(0o077):
+        await both(world, folder, folder)
+    await both(world, other)
+    assert modes(other, "d") == [0o755]
+    assert modes(folder, "d") == [0o750 if excluded else 0o700]
