@@ -28,6 +28,7 @@ from dfs_core.gateway.cors import cors_headers
 from dfs_core.gateway.dispatch import S3Dispatcher
 from dfs_core.gateway.download_streaming import send_blocks
 from dfs_core.gateway.errors import S3Error
+from dfs_core.gateway.key_mapping import SIGNER
 from dfs_core.gateway.metadata import hoisted_headers
 from dfs_core.gateway.post_object import read_form
 from dfs_core.gateway.request import (
@@ -357,7 +358,7 @@ class _Responder:
         if claim.version == 2 and by_host:  # SigV2 signs the bucket as part of the path, and not the host name
             signed = signed._replace(path=f"/{bucket}{signed.path}")
         access = await self._access_of(claim)
-        claim.check(signed, access.secret_access_key)
+        claim.check(signed, access.secret_access_key, head_as_get=access.name == SIGNER)
         if claim.version == 2 and subresources(dict(query)) - V2_RESOURCE:
             raise S3Error(
                 "AccessDenied",

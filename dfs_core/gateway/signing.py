@@ -13,6 +13,7 @@ from base64 import b64encode
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import UTC, datetime
 from functools import lru_cache
+from itertools import chain
 from operator import itemgetter
 from typing import NamedTuple
 from urllib.parse import quote, unquote_to_bytes, urlsplit
@@ -96,10 +97,12 @@ class Claim(NamedTuple):
     scope: str = ""
     expires: str = ""
 
-    def check(self, request: SignedRequest, secret: str) -> None:
+    def check(self, request: SignedRequest, secret: str, *, head_as_get: bool = False) -> None:
         """Raise S3Error unless the signature is valid for `request` and `secret`.
 
-        A SigV4 presigned request is also rejected if it has an unsigned header that affects permissions.
+        A SigV4 presigned request is also rejected if it has an unsigned header that affects permissions. With
+        `head_as_get`, a URL that was presigned for GET is also valid for HEAD. S3 refuses that, but link previews and
+        download managers send HEAD first.
         """
         if self.presigned and self.version == 4:
             added = {name for name in request.headers if name.startswith(_PERMISSION_HEADERS)} - set(
@@ -108,7 +111,10 @@ class Claim(NamedTuple):
             if added:  # the recipient of the URL added them, not its signer
                 raise S3Error("AccessDenied", f"These headers must be signed: {', '.join(sorted(added))}")
         given = self.signature.encode("utf-8", "replace")
-        if not any(hmac.compare_digest(one.encode(), given) for one in self._expected(request, secret)):
+        expected = self._expected(request, secret)
+        if head_as_get and self.presigned and request.method == "HEAD":
+            expected = chain(expected, self._expected(request._replace(method="GET"), secret))
+        if not any(hmac.compare_digest(one.encode(), given) for one in expected):
             raise S3Error(
                 "SignatureDoesNotMatch",
                 "The signature does not match; check the secret access key, and that no proxy changes Host or the path",

@@ -71,24 +71,32 @@ class TemporaryGateway:
 
     async def _handle(self, request: BaseRequest) -> web.StreamResponse:
         signed = self._links.get(request.raw_path.removeprefix("/").partition("/")[0])
-        is_link = signed is not None and request.method in ("GET", "HEAD")
-        if signed is not None and is_link:
-            headers = request.headers.copy()
-            headers["host"] = urlsplit(_INTERNAL).netloc
-            request = request.clone(rel_url=signed, headers=headers)
-        elif not self.serves_s3:
-            return web.Response(status=404, text="There is no such link.\n")
+        if signed is not None and request.method in ("GET", "HEAD"):
+            return await self._serve_link(request, signed)
+        if self.serves_s3:
+            return await self._forward(request)
+        return web.Response(status=404, text="There is no such link.\n")
+
+    async def _serve_link(self, request: BaseRequest, signed: URL) -> web.StreamResponse:
+        """Respond to the request for a short link as if it were for the presigned URL `signed`."""
+        headers = request.headers.copy()
+        headers["host"] = urlsplit(_INTERNAL).netloc
+        response = await self._forward(request.clone(rel_url=signed, headers=headers))
+        is_error = response.status >= HTTPStatus.BAD_REQUEST
+        if is_error and isinstance(response, web.Response) and response.content_type == "application/xml":
+            is_gone = response.status in (HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND)
+            response.content_type = "text/plain"  # the error document of S3 would reveal the file's path
+            response.text = "This link no longer works.\n" if is_gone else f"{response.reason}\n"
+        return response
+
+    async def _forward(self, request: BaseRequest) -> web.StreamResponse:
+        """Pass a request to the S3 gateway of the current client."""
         client = await self._client()
         if client is None:
             return web.Response(status=503, text="No node answers. Try again later.\n", headers={"retry-after": "5"})
         if self._current is None or self._current[0] is not client:
             self._current = client, S3Gateway(client)
-        response = await self._current[1].handle(request)
-        if is_link and isinstance(response, web.Response) and response.status >= HTTPStatus.BAD_REQUEST:
-            is_gone = response.status in (HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND)
-            response.content_type = "text/plain"  # the error document of S3 would reveal the file's path
-            response.text = "This link no longer works.\n" if is_gone else f"{response.reason}\n"
-        return response
+        return await self._current[1].handle(request)
 
 
 def _download_name(key: str) -> str:

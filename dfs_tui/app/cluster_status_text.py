@@ -162,6 +162,11 @@ class Notices:
         self._shown, self._since = notice, now
         self._until = now + min(max(len(notice.text) / READ_CHARACTERS_S, NOTICE_S), NOTICE_MAX_S)
 
+    def end_information(self) -> None:
+        """End the message on screen, unless it is a warning or an error."""
+        if self._shown is not None and self._shown.level is Level.INFO:
+            self._until = 0.0
+
     def at(self, now: float) -> Noted | None:
         """Return the message to show at the time `now`, or None if the last one has expired."""
         return self._shown if now < self._until else None

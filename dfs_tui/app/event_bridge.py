@@ -12,6 +12,7 @@ from asyncio import CancelledError, create_task
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
+from itertools import count
 from typing import TypeVar
 
 from dfs_tui.app.view_model import DATA_FIELDS, ClusterData, Sample, ViewModel
@@ -37,6 +38,7 @@ from dfs_tui.widgets.row_marks import Marks
 R = TypeVar("R")
 # These events are rare and the user is waiting for them, so they trigger an immediate redraw.
 URGENT = (events.LocalNodesListed, events.LinkOpened, events.LinkLost, events.SourceFailed)
+PROGRESS_STEP_MAX = 100  # an action reports its progress after every percent, or after this many files
 FROZEN_MAX = 200_000  # events that may queue up while the screen is frozen: forty seconds of a very busy cluster
 
 
@@ -58,6 +60,17 @@ class RunningAction:
         """Report the action's progress, as in "3 of 10 files removed". `participle` is the last word of that text."""
         if done < total:
             self._report_progress(f"{fmt.count(done)} of {fmt.plural(total, 'file')} {participle}")
+
+    def start_counting(self, total: int, participle: str) -> Callable[[], None]:
+        """Report that none of `total` files is done yet, and return a function to call for each finished file."""
+        finished, step = count(1), min(max(total // 100, 1), PROGRESS_STEP_MAX)
+
+        def count_file() -> None:
+            if (done := next(finished)) % step == 0:
+                self.advance(done, total, participle)
+
+        self.advance(0, total, participle)
+        return count_file
 
 
 class Bridge(ClusterData):

@@ -38,6 +38,12 @@ class KeyQueue:
         self._released: deque[events.Key] = deque()  # older keys, which the drop handler has let through
         self._pending: events.Key | None = None  # the last key, until it has had its effect
         self._pending_is_text = False
+        self._has_started = False
+
+    def start(self) -> None:
+        """Begin to handle keys. Until the initial view is open, they would act on another view."""
+        self._has_started = True
+        self._app.call_next(self._advance)
 
     @property
     def has_unseen_keys(self) -> bool:
@@ -55,7 +61,7 @@ class KeyQueue:
         self._app.call_next(self._advance)
 
     async def _advance(self) -> None:
-        while (keys := self._released or self._arrived) and self._may_pass(keys[0]):
+        while self._has_started and (keys := self._released or self._arrived) and self._may_pass(keys[0]):
             key = keys.popleft()
             if keys is self._arrived:
                 self._app.accept_key(key)

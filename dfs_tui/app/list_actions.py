@@ -34,7 +34,7 @@ _COLUMNS = {
     "copies": "fewest first",
     "age": "newest first",
 }
-_TITLES = {"key": "Name", "keys": "Files"}  # the columns whose heading differs from their name
+_TITLES = {"key": "Name", "keys": "Files", "age": "Changed"}  # the columns whose heading differs from their name
 _KEY_EXAMPLE = "words   *.jpg   !without   ~fzy   size>1g   copies<3   age<1d   node:n3"
 _DEFAULT_ORDER = "-"  # menu id for the default order; no column has this name
 

@@ -141,6 +141,7 @@ class Preferences(Controller):
         if view in VIEW_NAMES and view != self.app.view_name and not asked:
             self.app.enter(view)
         self._applied = True
+        self.app.key_queue.start()
         if self.file is not None and not self.saved_state.welcomed and not self.app.read_only:
             self.guide = Guide()
 

@@ -40,6 +40,7 @@ class Status(Controller):
         self.notices = Notices()
         self.docked = False
         self._last_transfer_at = float("-inf")
+        self._had_progress = False
 
     def show_message(self, text: str, level: Level = Level.INFO) -> None:
         self.notices.show(Noted(level, text), self.bridge.now())
@@ -86,6 +87,9 @@ class Status(Controller):
         if self.app.clusters.quit_message:
             return ((f" {self.app.clusters.quit_message}", "accent"),)
         view_model, view = self.app.view_model(), self.app.view_name
+        if view_model.activity.progress and not self._had_progress:
+            self.notices.end_information()  # a message such as "press p to paste" would hide the progress for seconds
+        self._had_progress = bool(view_model.activity.progress)
         notice = self.notices.at(view_model.now)
         problem = banner(view_model)
         if notice is not None and (not problem or notice.level is not Level.INFO):

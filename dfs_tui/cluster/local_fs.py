@@ -9,7 +9,7 @@ import asyncio
 import contextlib
 import os
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future
 from pathlib import Path
 from typing import TypeVar
@@ -17,7 +17,7 @@ from typing import TypeVar
 from dfs_core.client import IfExists
 from dfs_core.client.filename_key_mapping import file_name
 from dfs_tui.cluster.source import SourceError
-from dfs_tui.widgets.path_completion import free_name
+from dfs_tui.widgets.path_completion import free_name, numbered
 
 DISK_TIMEOUT_S = 5.0
 READ_S = 20.0  # timeout for operations on very many files
@@ -111,6 +111,20 @@ async def prepare_target(typed: str, name: str, if_exists: IfExists, *, folder: 
     return await with_deadline(DISK_TIMEOUT_S, lambda: _target_for(typed, name, if_exists, folder=folder))
 
 
+async def find_target(typed: str, name: str, if_exists: IfExists, *, folder: bool = False) -> tuple[str, bool]:
+    """Return the path that a download would write now, and whether something exists there. Nothing is created.
+
+    The arguments are those of `prepare_target`. Raises SourceError if the download could not use this destination.
+    """
+
+    def find() -> tuple[str, bool]:
+        with _as_source_error(typed):
+            path = _choose_path(_wanted_path(typed, name), if_exists, folder=folder, numbers_files=True)
+            return str(path), os.path.lexists(path)
+
+    return await with_deadline(DISK_TIMEOUT_S, find)
+
+
 def local_names(directory: str, base: str, leaf: str) -> tuple[str, str]:
     """Return the local directory and file name for a download.
 
@@ -137,33 +151,44 @@ def _list_directory(directory: str) -> tuple[str, ...]:
         return ()
 
 
-def _target_for(typed: str, name: str, if_exists: IfExists, *, folder: bool) -> str:
-    parent, leaf = _prepare_directory(typed, name)
-    path = parent / leaf
+@contextlib.contextmanager
+def _as_source_error(path: str | Path) -> Iterator[None]:
     try:
-        if if_exists is IfExists.NUMBER:
-            while path.is_dir() or (folder and os.path.lexists(path)):
-                path = parent / free_name(leaf, {entry.name for entry in parent.iterdir()})
-            if folder:
-                path.mkdir()
-        elif path.exists() and not (path.is_dir() if folder else path.is_file()):
-            what = "a directory" if path.is_dir() else "a file" if path.is_file() else "a special file"
-            raise SourceError(
-                f"{path}: {what} already exists there and will not be replaced; choose another destination"
-            )
+        yield
     except OSError as error:
         raise SourceError(f"{path}: {error.strerror or error}") from error
+
+
+def _target_for(typed: str, name: str, if_exists: IfExists, *, folder: bool) -> str:
+    with _as_source_error(typed):
+        wanted = _wanted_path(typed, name)
+    _prepare_directory(wanted.parent)
+    with _as_source_error(wanted):
+        path = _choose_path(wanted, if_exists, folder=folder, numbers_files=False)
+        if folder and if_exists is IfExists.NUMBER:
+            path.mkdir()
     return str(path)
 
 
-def _prepare_directory(typed: str, name: str) -> tuple[Path, str]:
-    """Return the destination directory and the file name in it, after creating the directory if necessary.
-
-    Raises SourceError if the directory cannot be created or is not writable.
-    """
+def _wanted_path(typed: str, name: str) -> Path:
+    """Return the path of `name` inside `typed` if that is a directory or ends with a slash, or else `typed` itself."""
     wanted = expand_home(typed).absolute()
-    into_directory = typed.endswith("/") or wanted.is_dir()
-    directory, leaf = (wanted, name) if into_directory else (wanted.parent, wanted.name)
+    return wanted / name if typed.endswith("/") or wanted.is_dir() else wanted
+
+
+def _choose_path(wanted: Path, if_exists: IfExists, *, folder: bool, numbers_files: bool) -> Path:
+    """Return `wanted`, or a numbered path if it is taken. Raises SourceError if an entry of another type is there."""
+    if if_exists is IfExists.NUMBER:
+        if wanted.is_dir() or ((folder or numbers_files) and os.path.lexists(wanted)):
+            return next(path for name in numbered(wanted.name) if not os.path.lexists(path := wanted.parent / name))
+    elif wanted.exists() and not (wanted.is_dir() if folder else wanted.is_file()):
+        what = "a directory" if wanted.is_dir() else "a file" if wanted.is_file() else "a special file"
+        raise SourceError(f"{wanted}: {what} already exists there and will not be replaced; choose another destination")
+    return wanted
+
+
+def _prepare_directory(directory: Path) -> None:
+    """Create `directory` if necessary. Raises SourceError if it cannot be created or is not writable."""
     try:
         directory.mkdir(parents=True, exist_ok=True)
     except (FileExistsError, NotADirectoryError) as error:
@@ -172,7 +197,6 @@ def _prepare_directory(typed: str, name: str) -> tuple[Path, str]:
         raise SourceError(f"{directory}: {error.strerror or error}") from error
     if not os.access(directory, os.W_OK):
         raise SourceError(f"{directory}: not writable; choose another destination")
-    return directory, leaf
 
 
 def _write_file(wanted: Path, text: str) -> str:

@@ -11,6 +11,7 @@ from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.util.format import shell_word
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.shared_value_types import Level, with_defaults
+from dfs_tui.cluster.source import SourceError
 from dfs_tui.cluster.state import node_names
 from dfs_tui.files.folder_listing import PARENT
 from dfs_tui.files.version_list_and_diff import comparison_lines
@@ -307,11 +308,26 @@ class KeyActions(Controller):
         if self.bridge.steps.busy_message:
             self.show_message(self.bridge.steps.busy_message, Level.WARNING)
         elif (step := self.bridge.steps.unexpected_undo()) is not None:
-            self._ask_undo(step)
+            self.run(self._offer_undo(step), "undo", "offer undo", exclusive=True)
         elif self.bridge.steps.next_undo():
             self.run(self.bridge.steps.undo(), "undo")
         else:
             self.show_message("There is nothing to undo; h shows a file's history.", Level.WARNING)
+
+    async def _offer_undo(self, step: Step) -> None:
+        """Ask whether to undo an earlier step, unless a purge has made that impossible."""
+        self.show_message(f"Checking whether the {step.description} can be undone ...")
+        try:
+            is_purged = await self.bridge.steps.drop_if_purged(step)
+        except SourceError as error:
+            self.show_message(f"Nothing was undone: {error}", Level.WARNING)
+            return
+        if is_purged:
+            why = "what it would bring back has been purged or has expired"
+            self.show_message(f"The {step.description} cannot be undone: {why}.", Level.WARNING)
+        else:
+            self.app.status.notices.end_information()
+            self._ask_undo(step)
 
     def _ask_undo(self, step: Step) -> None:
         steps = self.bridge.steps

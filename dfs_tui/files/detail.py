@@ -64,6 +64,13 @@ def _known_detail(entry: KeyEntry, view_model: ViewModel) -> KeyDetail | None:
     return detail if isinstance(detail, KeyDetail) and detail.entry.key == entry.key else None
 
 
+def _content_time(known: KeyDetail | None) -> Cell:
+    """Return the line with the file's modification time, which a rename keeps, or () if it has none."""
+    if known is None or known.entry.mtime_ns <= 0:
+        return ()
+    return (("content ", "dim"), (f"from {fmt.when(known.entry.mtime_ns / 1e9)}", ""))
+
+
 def _summary(entry: KeyEntry, known: KeyDetail | None, view_model: ViewModel) -> list[Cell]:
     size = "a symlink; its target is shown above" if is_symlink(entry) else fmt.size(entry.size)
     copies = cell("asking the nodes ...", "dim") if known is None else _copies(known, view_model)
@@ -71,7 +78,7 @@ def _summary(entry: KeyEntry, known: KeyDetail | None, view_model: ViewModel) ->
         copies = cell("may be out of date", "warn")
     return [
         (("size    ", "dim"), (size, "")),
-        (("stored  ", "dim"), (fmt.when(entry.stored_ms / 1000), "")),
+        _content_time(known) or (("changed ", "dim"), (fmt.when(entry.stored_ms / 1000), "")),
         (("copies  ", "dim"), *copies),
         (("enter", "accent"), (" details  ", "dim"), ("i", "accent"), (" full screen", "dim")),
     ]
@@ -101,8 +108,10 @@ def _facts(entry: KeyEntry, known: KeyDetail | None, view_model: ViewModel) -> l
     on = f" on {fmt.printable(by)}" if by else ""
     lines: list[Cell] = [
         (("size    ", "dim"), (size, ""), (chunks, "dim")),
-        (("stored  ", "dim"), (fmt.when(entry.stored_ms / 1000), ""), (f"  {age} ago{on}", "dim")),
+        (("changed ", "dim"), (fmt.when(entry.stored_ms / 1000), ""), (f"  {age} ago{on}", "dim")),
     ]
+    if content_time := _content_time(known):
+        lines.append(content_time)
     if known is not None and known.entry.hash:
         lines.append((("hash    ", "dim"), (f"b3:{known.entry.hash}", "")))
     if known is not None and known.stale:

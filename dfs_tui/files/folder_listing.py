@@ -10,6 +10,7 @@ from dfs_tui.files.folder_rows import Level, LevelRows, RowTotals, Totals
 from dfs_tui.files.key_index import KeyTable
 from dfs_tui.files.lazy_order import sorted_by
 from dfs_tui.files.natural_order import sorted_naturally
+from dfs_tui.files.render import CHANGED_COLUMN
 from dfs_tui.files.state import KeyIndex, Order, leaf_of, parent_of
 from dfs_tui.files.target_copies_lookup import TargetCopies
 from dfs_tui.widgets import charts
@@ -118,7 +119,7 @@ FOLDER_COLUMNS = (
     Column("share", "", _BAR_CELLS, flex=1, priority=2),
     Column("keys", "FILES", 7, align="right", priority=4),
     Column("copies", "COPIES", 7, priority=1),
-    Column("age", "AGE", 6, align="right", priority=3),
+    CHANGED_COLUMN,
 )
 
 
@@ -168,7 +169,7 @@ def folder_summary(row: str, folders: FolderList, glyphs: Glyphs, *, stale: bool
     figures: list[Cell] = [
         (("files   ", "dim"), (fmt.count(totals.keys), "")),
         (("size    ", "dim"), (fmt.size(totals.size_bytes), ""), (f"  {share} {where}", "dim")),
-        (("newest  ", "dim"), (fmt.when(totals.stored_s), "")),
+        (("changed ", "dim"), (fmt.when(totals.stored_s), "")),
         (("copies  ", "dim"), *copies),
     ]
     changes: Cell = (("  N", "accent"), (" copies", "dim")) if changeable else ()

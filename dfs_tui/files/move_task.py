@@ -6,7 +6,7 @@ so a file that another client stores there in the meantime is not overwritten ei
 
 from __future__ import annotations
 
-from collections.abc import Container, Mapping, Sequence
+from collections.abc import Callable, Container, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import islice
@@ -52,6 +52,7 @@ class MoveTask:
         self._folders: list[tuple[str, str]] = []  # the folders that an undo moves back, as in `Step`
         self._targets: dict[str, str] = {}  # the new key of each key
         self._unanswered: dict[str, int] = {}  # keys whose request is unanswered, with the version that a move removes
+        self._count_file: Callable[[], None] = lambda: None
 
     async def run(self) -> None:
         """Carry out the plan and report the result. The completed part can be undone even if other keys fail."""
@@ -65,16 +66,17 @@ class MoveTask:
             bridge.steps.record_changes(f"{'move' if self._moves else 'copy'} of {what}", self._folders) as changes,
             bridge.track_action(self._command_line(), f"{what} {was} not {self._did}", again) as action,
         ):
-            self._changes = changes
+            files = sum(len(keys) for _, keys in self._plan.values())
+            self._changes, self._count_file = changes, action.start_counting(files, self._did)
             before = after = await bridge.source.call(numbers_of_copies)
             try:
-                await self._transfer_all(action, before)
+                await self._transfer_all(before)
             except SourceError as error:
                 self._describe_failure(action, error, f"{what} {was} {self._did} to {new if one else where}")
                 raise
             with suppress(SourceError):  # the files have arrived, even if this query fails
                 after = await bridge.source.call(numbers_of_copies)
-            action.outcome = f"{fmt.plural(sum(len(keys) for _, keys in self._plan.values()), 'file')} {self._did}"
+            action.outcome = f"{fmt.plural(files, 'file')} {self._did}"
             action.message = f"{self._did.capitalize()} {what} to {where}{'; z undoes it' * bool(changes)}"
             for notice in copies_notices(before, after, self._targets, move=self._moves):
                 action.message, action.level = f"{action.message}; {notice}", Level.WARNING
@@ -98,7 +100,7 @@ class MoveTask:
         elif self._changes:
             action.error_prefix = f"{result} only in part (z undoes that)"
 
-    async def _transfer_all(self, action: RunningAction, numbers: Mapping[str, int]) -> None:
+    async def _transfer_all(self, numbers: Mapping[str, int]) -> None:
         """Transfer the single files, then the folders. All are attempted before the first error is raised."""
         from dfs_core.client.folders.batch_listing_and_hashing import (  # imported here for a faster start
             as_async,
@@ -111,13 +113,13 @@ class MoveTask:
 
         async def folder(new: str) -> None:
             try:
-                await self._transfer_folder(action, new, numbers)
+                await self._transfer_folder(new, numbers)
             except SourceError as error:
                 errors.append(error)
 
         files = {old: new for new, (old, _) in self._plan.items() if not old.endswith("/")}
         try:
-            await self._transfer_keys(action, files)
+            await self._transfer_keys(files)
         except SourceError as error:
             errors.append(error)
         folders = [new for new, (old, _) in self._plan.items() if old.endswith("/")]
@@ -125,7 +127,7 @@ class MoveTask:
         if errors:
             raise max(errors, key=lambda error: isinstance(error, NoResponse))
 
-    async def _transfer_folder(self, action: RunningAction, new: str, numbers: Mapping[str, int]) -> None:
+    async def _transfer_folder(self, new: str, numbers: Mapping[str, int]) -> None:
         """Transfer one folder, or finish its interrupted move. `numbers` are the numbers of copies from before."""
         bridge, (old, keys) = self._bridge, self._plan[new]
         source = old.rstrip("/")
@@ -134,18 +136,22 @@ class MoveTask:
         merges = self._moves and bool(bridge.keys.entries.below(f"{new}/"))
         self._folders += [(source, new)] * self._moves
         async with folder_transfers(bridge, [(source, new)], move=self._moves):
-            await self._transfer_keys(action, targets, resumed.started_ms if resumed else 0)
+            await self._transfer_keys(targets, resumed.started_ms if resumed else 0)
         if merges:  # the target has its own files and number, so only the numbers that have moved go back
             self._folders.remove((source, new))
             with suppress(SourceError):
                 gone = numbers.keys() - (await bridge.source.call(numbers_of_copies)).keys()
                 self._folders += [(at, new + at.removeprefix(source)) for at in gone if f"{at}/".startswith(old)]
 
-    async def _transfer_keys(self, action: RunningAction, targets: Mapping[str, str], began_ms: int = 0) -> None:
+    async def _transfer_keys(self, targets: Mapping[str, str], began_ms: int = 0) -> None:
         """Transfer each key in `targets`. `began_ms` is when their interrupted move began, or 0 for a new one."""
         self._targets |= targets
         one = partial(self._transfer_key, began_ms=began_ms)
-        await run_for_each(self._bridge, action, self._did, [*targets], one)
+        await run_for_each(self._bridge, [*targets], one, self._count)
+
+    def _count(self, key: str) -> None:
+        if not is_folder_key(key):
+            self._count_file()
 
     async def _transfer_key(self, client: Client, key: str, began_ms: int) -> None:
         target, is_file = self._targets[key], not is_folder_key(key)

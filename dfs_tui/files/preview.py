@@ -8,13 +8,13 @@ listing of a large archive or the start of a long log costs only a few pieces, h
 from __future__ import annotations
 
 import contextlib
-import gzip
 import io
 import struct
 import tarfile
 import zipfile
 import zlib
 from collections.abc import Iterator, Sequence
+from importlib import import_module
 from typing import IO, TYPE_CHECKING, cast
 
 import msgspec
@@ -41,6 +41,8 @@ _DECODE_ERRORS = (
     *(ArithmeticError, EOFError, LookupError, OSError, RuntimeError, SyntaxError, TypeError, ValueError),
     *(struct.error, zlib.error),
 )
+# The module that unpacks a compressed file and the file's usual suffix, by its first bytes.
+_COMPRESSIONS = {b"\x1f\x8b": ("gzip", ".gz"), b"\xfd7zXZ\0": ("lzma", ".xz"), b"BZh": ("bz2", ".bz2")}
 _HEX_BYTES = 4096
 _HEX_WIDTH = 74  # columns needed to show 16 bytes per line
 
@@ -154,7 +156,7 @@ def render_preview(
     return (
         _render_image(file, start, width, height, sharp=abs(text_bytes) >= TEXT_BYTES)
         or _render_archive(file, start)
-        or _render_gzip(name, file, start, text_bytes)
+        or _render_compressed(name, file, start, text_bytes)
         or _render_text(name, file, start, text_bytes)
         or FilePreview(
             f"{fmt.size(file.size)} of data",
@@ -267,7 +269,7 @@ def _merge_spans(spans: Sequence[Span]) -> Iterator[Span]:
 def _render_archive(file: PartialFile, start: bytes) -> FilePreview | None:
     """List the names and sizes in a zip or tar archive, or return None if the file is not a readable archive.
 
-    A gzip-compressed tar file can only be read sequentially, so only the entries near its start are listed.
+    A compressed tar file can only be read sequentially, so only the entries near its start are listed.
     """
     file.seek(0)
     entries: list[tuple[str, int]] = []
@@ -278,12 +280,12 @@ def _render_archive(file: PartialFile, start: bytes) -> FilePreview | None:
                 entries = [(entry.filename, entry.file_size) for entry in zipped.infolist()]
         elif start[257:262] == b"ustar":
             more = not _list_tar(file, entries)
-        elif start[:2] == b"\x1f\x8b" and zlib.decompressobj(wbits=31).decompress(start, 262)[257:] == b"ustar":
-            with gzip.GzipFile(fileobj=file) as packed:
+        elif _is_compressed_tar(file, start):
+            with _unpacked(file, start) as packed:
                 more = not _list_tar(_UnpackedStart(packed), entries)
         else:
             return None
-    except (zipfile.BadZipFile, tarfile.TarError, zlib.error, EOFError, OSError, RuntimeError, ValueError):
+    except (zipfile.BadZipFile, tarfile.TarError, EOFError, OSError, RuntimeError, ValueError):
         return None
     count = fmt.plural(min(len(entries), ARCHIVE_ENTRIES_MAX) if more else len(entries), "entry", "entries")
     return FilePreview(
@@ -292,10 +294,37 @@ def _render_archive(file: PartialFile, start: bytes) -> FilePreview | None:
     )
 
 
-class _UnpackedStart(io.RawIOBase):
-    """The content of a gzip file. Raises ReadLimitExceeded instead of unpacking more than _UNPACKED_BYTES_MAX."""
+def _compression(start: bytes) -> tuple[str, str]:
+    """Return the entry of _COMPRESSIONS for a file that begins with `start`, or ("", "") if it is not compressed."""
+    return next((found for magic, found in _COMPRESSIONS.items() if start.startswith(magic)), ("", ""))
 
-    def __init__(self, packed: gzip.GzipFile) -> None:
+
+@contextlib.contextmanager
+def _unpacked(file: PartialFile, start: bytes) -> Iterator[io.BufferedIOBase]:
+    """Yield the content of a compressed file. Raises OSError or EOFError if it cannot be unpacked."""
+    try:
+        module = import_module(_compression(start)[0])
+    except ImportError as error:  # Python can be built without lzma and bz2
+        raise OSError(error) from error
+    file.seek(0)
+    try:
+        with module.open(file) as packed:
+            yield packed
+    except getattr(module, "LZMAError", zlib.error) as error:
+        raise OSError(error) from error
+
+
+def _is_compressed_tar(file: PartialFile, start: bytes) -> bool:
+    if not _compression(start)[0]:
+        return False
+    with _unpacked(file, start) as packed:
+        return packed.read(262)[257:] == b"ustar"
+
+
+class _UnpackedStart(io.RawIOBase):
+    """The content of a compressed file. Raises ReadLimitExceeded instead of unpacking more than _UNPACKED_BYTES_MAX."""
+
+    def __init__(self, packed: io.BufferedIOBase) -> None:
         self._packed = packed
 
     def tell(self) -> int:
@@ -330,13 +359,12 @@ def _entry(entry: tuple[str, int]) -> Cell:
     return (f"{size_text:>9}  ", "dim"), (folder + slash, "dim"), (leaf, "")
 
 
-def _render_gzip(name: str, file: PartialFile, start: bytes, text_bytes: int) -> FilePreview | None:
-    """Render the start of a gzip-compressed text, such as a rotated log. Returns None for any other file."""
-    if start[:2] != b"\x1f\x8b":
+def _render_compressed(name: str, file: PartialFile, start: bytes, text_bytes: int) -> FilePreview | None:
+    """Render the start of a compressed text, such as a rotated log. Returns None for any other file."""
+    if not (suffix := _compression(start)[1]):
         return None
-    file.seek(0)
     unpacked, more = bytearray(), True
-    with contextlib.suppress(EOFError, OSError, zlib.error), gzip.GzipFile(fileobj=file) as packed:
+    with contextlib.suppress(EOFError, OSError), _unpacked(file, start) as packed:
         while more and len(unpacked) <= abs(text_bytes):  # read one extra byte to detect whether there is more
             part = packed.read1(abs(text_bytes) + 1 - len(unpacked))
             unpacked += part
@@ -346,7 +374,7 @@ def _render_gzip(name: str, file: PartialFile, start: bytes, text_bytes: int) ->
         data = data[: data.rfind(b"\n") + 1] or data
     whole = PartialFile(len(data), len(data))
     whole.add(0, data)
-    found = _render_text(name.removesuffix(".gz"), whole, data[:PIECE_BYTES], len(data)) if data else None
+    found = _render_text(name.removesuffix(suffix), whole, data[:PIECE_BYTES], len(data)) if data else None
     if found is None:
         return None
     return FilePreview(f"{'the first ' * more}{found.what}, compressed", found.lines, more)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from dfs_core.client import KeyEntry
@@ -16,11 +17,13 @@ from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, Tone, cell
 if TYPE_CHECKING:
     from dfs_tui.app.view_model import ViewModel
 
+# A rename, move or restore also makes a version, so the time of a version is not the age of its content.
+CHANGED_COLUMN = Column("age", "CHANGED", 7, align="right", priority=3)
 KEY_COLUMNS = (
     Column("key", "NAME", 24, flex=1),
     Column("size", "SIZE", 9, align="right"),
     Column("copies", "COPIES", 7, priority=1),
-    Column("age", "AGE", 6, align="right", priority=2),
+    replace(CHANGED_COLUMN, priority=2),
 )
 
 

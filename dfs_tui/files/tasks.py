@@ -238,6 +238,7 @@ class FileOperations:
             self.bridge.steps.record_changes(f"deletion of {names}") as changes,
             self.bridge.track_action(line, error_prefix, again) as action,
         ):
+            action.advance(0, len(keys), "removed")
             wanted = [*keys]
             for folder in folders:
                 found = await self.folder_entries(folder)
@@ -369,10 +370,11 @@ class FileOperations:
                     stored = await client.restore(key, wanted[key])
                     changes.append({key: made(stored.version, replaced)})
 
+            count = action.start_counting(len(wanted), "restored")
             try:
-                await run_for_each(self.bridge, action, "restored", [key for key in wanted if key not in last], one)
+                await run_for_each(self.bridge, [key for key in wanted if key not in last], one, lambda _: count())
                 if markers := [key for key in wanted if key in last]:
-                    await run_for_each(self.bridge, action, "restored", markers, one)
+                    await run_for_each(self.bridge, markers, one, lambda _: count())
             except NoResponse:
                 action.error_prefix = f"It is not known whether the restore of {names} completed; press R again"
                 raise

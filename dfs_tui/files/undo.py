@@ -5,6 +5,7 @@ Every request names the version that must be current (`expects`), so the node re
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
 from functools import partial
@@ -21,12 +22,11 @@ from dfs_tui.widgets import format as fmt
 
 if TYPE_CHECKING:
     from dfs_core.client import Client
-    from dfs_tui.app.event_bridge import Bridge, RunningAction
+    from dfs_tui.app.event_bridge import Bridge
 
 UNDO_MAX = 20
 RECENT_S = 120.0  # an older step is undone only after a confirmation
 CONCURRENCY = 256  # concurrent requests; the log commits this many in one batch
-PROGRESS_EVERY = 100  # a bulk action reports its progress after every this many keys
 SKIPPED_NAMED = 20  # keys listed by name when an undo skips some; the rest are only counted
 COPY_TIMEOUT_S = 3600.0  # per file: in a folder with more copies, its chunks are replicated first
 _REST = "rest of the "
@@ -132,6 +132,15 @@ class Reversal:
                 self.copied[key, before.version] = inverse[key].now
             del group[key]
 
+    async def is_kept(self, client: Client, group: Group) -> bool:
+        """Return whether the cluster still has the versions that `revert` would restore. Nothing is changed."""
+        try:
+            with confirmed_reads():
+                await self._plan(client, dict(group))
+        except NotFound:
+            return False
+        return True
+
     async def _move_back(
         self, client: Client, group: Group, plan: Mapping[str, KeyEntry | None], inverse: Group
     ) -> bool:
@@ -211,6 +220,13 @@ class Reversal:
             for group in step.changes:
                 for key, change in group.items():
                     group[key] = change._replace(now=self.copied.get((key, change.now), change.now))
+
+
+async def _is_any_kept(client: Client, groups: Sequence[Group]) -> bool:
+    reversal = Reversal()
+    if await reversal.is_kept(client, groups[0]):  # the usual case, which needs only one request
+        return True
+    return any(await asyncio.gather(*(reversal.is_kept(client, group) for group in groups[1:])))
 
 
 async def current_entry(client: Client, key: str) -> KeyEntry | None:
@@ -361,6 +377,17 @@ class UndoStack:
             return None
         return self._steps[-1]
 
+    async def drop_if_purged(self, step: Step) -> bool:
+        """Remove `step` from the undo stack if no version that it would restore is kept, and return whether it was.
+
+        Any client can purge versions, and they expire, so only a node knows. Raises SourceError if none responds.
+        """
+        for start in range(0, len(step.changes), CONCURRENCY):
+            if await self.bridge.source.call(partial(_is_any_kept, groups=step.changes[start : start + CONCURRENCY])):
+                return False
+        self._steps[:] = [each for each in self._steps if each is not step]
+        return True
+
     def next_redo(self) -> Step | None:
         """Return the step that `redo` would repeat, or None if there is nothing to redo."""
         return self._undone[-1] if self._undone else None
@@ -409,8 +436,9 @@ class UndoStack:
             self.bridge.track_action(line, f"The {step.description} was not {did}") as action,
         ):
             try:
+                count = action.start_counting(len(step.changes), did)
                 async with folder_transfers(self.bridge, back, move=True, may_leave_files=True):
-                    await run_for_each(self.bridge, action, did, step.changes, reversal.revert)
+                    await run_for_each(self.bridge, step.changes, reversal.revert, lambda _: count())
             except SourceError as error:
                 if any(reversal.changes) and len(step.changes) > 1:
                     action.error_prefix = f"The {step.description} was {did} only in part"
@@ -464,12 +492,11 @@ async def folder_transfers(
 
 async def run_for_each(
     bridge: Bridge,
-    action: RunningAction,
-    did: str,
     items: Sequence[Item],
     operation: Callable[[Client, Item], Awaitable[object]],
+    on_done: Callable[[Item], object],
 ) -> None:
-    """Run `operation` concurrently for all `items`, and report the progress with the word `did`, such as "moved".
+    """Run `operation` concurrently for all `items`, and call `on_done` with each item for which it has succeeded.
 
     An operation is repeated after a lost connection. All items are attempted even if some fail, unless no node responds
     any more. Afterwards, raises NoResponse if the outcome of any is unknown, or else SourceError if any has failed.
@@ -494,8 +521,7 @@ async def run_for_each(
             is_cut_off |= isinstance(error.__cause__, DfsError) and is_node_unreachable(error.__cause__)
             return
         done += 1
-        if done % PROGRESS_EVERY == 0:
-            action.advance(done, len(items), did)
+        on_done(item)
 
     await run_concurrently(as_async(items), one, CONCURRENCY)
     if failed:

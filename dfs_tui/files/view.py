@@ -126,6 +126,8 @@ class KeysPane(Pane):
         self.table.marked = view_model.marks
         order = folders.order_of(index)
         columns = _keeping(FOLDER_COLUMNS if one_folder else KEY_COLUMNS, order.column)
+        if view_model.past is not None and view_model.past.deleted:
+            columns = [replace(each, title="DELETED") if each.name == "age" else each for each in columns]
         local_table = self.local_table if self.local_table is not None and self.local_table.display else None
         self.table.set_columns(local_table.cluster_columns(columns) if local_table is not None else columns)
         wide, bar = self.table.column_width("key"), self.table.column_width("share")
@@ -242,5 +244,10 @@ class KeysPane(Pane):
 
 
 def _keeping(columns: Sequence[Column], name: str) -> list[Column]:
-    """Return `columns`, changed so that a narrow table hides the column `name` last."""
-    return [replace(each, priority=min(each.priority, 1)) if each.name == name else each for each in columns]
+    """Return `columns`, changed so that the column `name` is hidden last and has room for the sort sign."""
+    return [
+        replace(each, priority=min(each.priority, 1), width=max(each.width, len(each.title) + 2))
+        if each.name == name
+        else each
+        for each in columns
+    ]

@@ -48,8 +48,15 @@ class AccessActions(Controller):
     def do_add_access(self) -> None:
         from dfs_tui.gateways.access_key_dialog import AccessKeyDialog  # imported on first use, for a faster start
 
-        dialog = AccessKeyDialog(partial(create_access, self.bridge), self.glyphs)
+        dialog = AccessKeyDialog(partial(self._create, self.bridge), self.glyphs)
         self.show_dialog(dialog, lambda _: self.app.access.poll_now())
+
+    async def _create(self, bridge: Bridge, new: NewAccessKey) -> AccessKey | str:
+        key = await create_access(bridge, new)
+        if not isinstance(key, str):
+            self.app.main_widget(GatewaysPane, "#gateways").select_key(key.access_key_id)
+            self.app.access.poll_now()
+        return key
 
     def do_revoke(self) -> None:
         row = self.app.main_widget(GatewaysPane, "#gateways").selected()

@@ -17,7 +17,9 @@ from dfs_tui.gateways.form_dialog import FormDialog
 from dfs_tui.gateways.render import terms, unbroken
 from dfs_tui.gateways.state import Audience, Route, SharedLink
 from dfs_tui.widgets.cells import Cell, Glyphs, cell
+from dfs_tui.widgets.dialog import MARGIN
 from dfs_tui.widgets.fields import Field
+from dfs_tui.widgets.plain_text import show_plain_text
 from dfs_tui.widgets.qr_code import Code, QrCode, size_of
 from dfs_tui.widgets.text_lines import Lines
 
@@ -105,17 +107,21 @@ class ShareDialog(FormDialog[Audience, SharedLink]):
     # -- the link
 
     def on_key(self, event: events.Key) -> None:
-        if self.outcome is None or event.key not in ("c", "q"):
+        if self.outcome is None or event.key not in ("c", "q", "t"):
             return
         event.stop()
         if event.key == "c":
             self.app.copy_to_clipboard(self.outcome.url)
+        elif event.key == "t":
+            if not self.app.is_web:
+                self.run_worker(show_plain_text(self.app, self.outcome.url), exclusive=True, exit_on_error=False)
         else:
             self._only_code = not self._only_code
             self.draw()
 
     def _draw_link(self, link: SharedLink) -> None:
-        width = self.line_width
+        fits = len(link.url) <= self.app.size.width - MARGIN
+        width = max(self.line_width, len(link.url) if fits else 0)
         above = [*unbroken(link.url, width), (), *terms(link.route, link.expires_s, width)]
         above += self.paragraphs([cell(_LATER_CONTENT, "dim")], width)
         below = self.paragraphs([cell("The link was copied, if the terminal allows clipboard access.", "dim")], width)
@@ -125,11 +131,13 @@ class ShareDialog(FormDialog[Audience, SharedLink]):
         if not alone:
             below += self._why_no_code(link.url)
         shows_code = [("q", "QR code")] if alone and not code else []
+        shows_text = [] if fits or self.app.is_web else [("t", "Text to select")]
         self._above.set_lines(above)
-        self._below.set_lines([*below, self.buttons([("c", "Copy again"), *shows_code, ("esc", "Close")])])
+        self._below.set_lines([*below, self.buttons([("c", "Copy again"), *shows_text, *shows_code, ("esc", "Close")])])
         self._above.display = self._below.display = not only_code
         self._frame.styles.padding = (0, 0) if only_code else (1, 2)
-        self._frame.styles.width = max(size_of(alone)[0] + _BORDER, 76) if only_code else 76
+        self._frame.styles.width = max(size_of(alone)[0] + _BORDER, 76) if only_code else width + MARGIN
+        self._frame.styles.max_width = "100%"
         self._frame.border_subtitle = "q shows the link, esc closes" if only_code else ""
         self._code.set_code(alone if only_code else code)
 

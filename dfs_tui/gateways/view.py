@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING, cast
+
+from textual.app import ComposeResult
 
 from dfs_core.advice import MAKE_KEY
 from dfs_core.client import AccessEntry
 from dfs_core.client.change_preview_text import describe_access
 from dfs_tui.cluster.empty_view_placeholders import why_empty
 from dfs_tui.cluster.pane_base import Pane
+from dfs_tui.gateways.detail import client_section, links_section, selected_section
 from dfs_tui.gateways.state import Gateway, gateways
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Column, Row, cell
+from dfs_tui.widgets.sections import SectionsBox
 from dfs_tui.widgets.table import VirtualTable
 
 if TYPE_CHECKING:
@@ -82,18 +87,33 @@ class GatewaysPane(Pane):
     """
 
     view = "gateways"
+    detail: SectionsBox
     from_catalog = True
 
     def __init__(self) -> None:
-        super().__init__(VirtualTable("gateways", GATEWAY_COLUMNS, sorts="rows", noun="gateway"))
+        super().__init__(
+            VirtualTable("gateways", GATEWAY_COLUMNS, sorts="rows", noun="gateway"), SectionsBox("sharing-detail")
+        )
         self.keys = VirtualTable("access", ACCESS_COLUMNS, sorts="rows", noun="access key")
         self.boxes.append(self.keys)
         self._gateways: dict[str, Gateway] = {}
         self._access: dict[str, AccessEntry] = {}
+        self._awaited = ""  # the id of an access key to select once it is listed
+
+    def compose(self) -> ComposeResult:
+        yield from (self.table, self.keys, self.detail)
+
+    def on_descendant_focus(self) -> None:
+        cast("DfsApp", self.app).draw_soon()  # the details follow the list that has the focus
+
+    def select_key(self, access_key_id: str) -> None:
+        """Focus the access keys, and select this one as soon as it is listed."""
+        self._awaited = access_key_id
+        self.screen.set_focus(self.keys, scroll_visible=False)
 
     def selected(self) -> Gateway | AccessEntry | None:
         """Return the row under the cursor of the list that has the focus. Without gateways, that is an access key."""
-        if self.app.focused is self.keys or not self._gateways:
+        if self.screen.focused is self.keys or not self._gateways:
             return self._access.get(self.keys.cursor_id)
         return self._gateways.get(self.table.cursor_id)
 
@@ -116,4 +136,11 @@ class GatewaysPane(Pane):
         self.keys.set_title("Access keys", fmt.plural(len(keys), "access key") if keys else "")
         self.keys.set_rows(
             list(keys), lambda row: access_cells(keys[row]), empty=[] if absent else access_empty(listed)
+        )
+        if self._awaited and self.keys.select(self._awaited):
+            self._awaited = ""
+        self.fit_height(self.table, self.table.full_height + 2, self.size.height * 2 // 5)
+        self.detail.set_title("Details")
+        self.detail.show(
+            partial(selected_section, self.selected()), partial(client_section, found.values()), links_section
         )

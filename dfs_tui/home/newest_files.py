@@ -9,7 +9,7 @@ from rich.cells import cell_len
 from dfs_tui.cluster.empty_view_placeholders import brief
 from dfs_tui.cluster.state import Connection
 from dfs_tui.files.file_types import tone_of
-from dfs_tui.files.render import key_cells
+from dfs_tui.files.render import CHANGED_COLUMN, key_cells
 from dfs_tui.keymap import NEWEST
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Column, Row, cell
@@ -23,7 +23,7 @@ _COLUMNS = (
     Column("key", "NAME", 14, flex=1),
     Column("size", "SIZE", 9, align="right", priority=2),
     Column("copies", "COPIES", 6, priority=1),
-    Column("age", "AGE", 6, align="right", priority=3),
+    CHANGED_COLUMN,
 )
 _NAME_MIN = 20  # narrower names would have to drop their folder, and are not worth the column of ages
 
@@ -42,7 +42,7 @@ class NewestFiles(VirtualTable):
         if marks:
             marks.keep(keys)
         self.marked = marks or None
-        roomy = self.size.width >= _NAME_MIN + 32
+        roomy = self.size.width >= _NAME_MIN + 33
         self.set_columns(_COLUMNS if roomy else _COLUMNS[:-1])
         width, stale = self.column_width("key"), view_model.view.connection is not Connection.LIVE
 

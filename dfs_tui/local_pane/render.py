@@ -15,7 +15,7 @@ from dfs_tui.widgets.cells import EMPTY_CELL, Cell, Column, Glyphs, Row, cell
 LOCAL_COLUMNS = (
     Column("key", "NAME", 20, flex=1),
     Column("size", "SIZE", 9, align="right"),
-    Column("age", "AGE", 6, align="right", priority=2),
+    Column("age", "CHANGED", 7, align="right", priority=2),
 )
 _COMPARED = Column("like", "", 7)
 _NAME_WIDTH = 13  # minimum width of the name column while the comparison column is shown

@@ -7,6 +7,7 @@ follows new lines.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 from typing import TYPE_CHECKING
 
 from dfs_tui.cluster.empty_view_placeholders import why_empty
@@ -14,12 +15,14 @@ from dfs_tui.cluster.pane_base import Pane
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.state import ClusterView, node_names
 from dfs_tui.logs.action_history import ACTIVITY_COLUMNS, ENTRIES_MAX, activity_cells, activity_empty
+from dfs_tui.logs.detail import actions_section, counts_section, line_section
 from dfs_tui.logs.render import LogOptions, LogRows, line_of, log_empty
 from dfs_tui.logs.state import LINES_MAX, WINDOWS, EventLog
 from dfs_tui.logs.timeline import TIMELINE_LONG_COLUMNS, incident_step_cells, timeline_empty
 from dfs_tui.nodes.state import NAME_MAX, row_id
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Row, cell, text_of, widen_column
+from dfs_tui.widgets.sections import SectionsBox
 from dfs_tui.widgets.table import VirtualTable
 
 if TYPE_CHECKING:
@@ -35,10 +38,11 @@ class LogsPane(Pane):
     """
 
     view = "logs"
+    detail: SectionsBox
     reported = False
 
     def __init__(self) -> None:
-        super().__init__(VirtualTable("logs", LogOptions().columns, follow="end"))
+        super().__init__(VirtualTable("logs", LogOptions().columns, follow="end"), SectionsBox("log-detail"))
         self.options = LogOptions()
         self._rows = LogRows()
         self._view = ClusterView()
@@ -92,6 +96,12 @@ class LogsPane(Pane):
 
         self.table.set_rows(self._rows.ids, cells, empty=log_empty(view_model))
         self.table.set_title("Logs", f" {glyphs.dot} ".join(self._status_parts(view_model)))
+        self.detail.set_title("Details")
+        self.detail.show(
+            partial(line_section, log.lines.get(self.line)),
+            partial(counts_section, view_model),
+            partial(actions_section, view_model),
+        )
 
     def _status_parts(self, view_model: ViewModel) -> list[str]:
         log = view_model.log

@@ -7,19 +7,21 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from dfs_core.client import Freeable, FreeableFound
-from dfs_core.client.change_preview_text import FREEABLE, HARMLESS
+from dfs_core.client.change_preview_text import HARMLESS
 from dfs_core.client.space_text import available, freed_text
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.events import SpaceMeasured
 from dfs_tui.cluster.shared_value_types import Level
+from dfs_tui.space.render import loss_lines, purge_question
 from dfs_tui.space.state import GROUPS, fingerprint
+from dfs_tui.widgets.confirm_dialogs import ask_word
 
 if TYPE_CHECKING:
     from dfs_tui.app.event_bridge import Bridge
 
 # A measurement reads all chunk references and walks all data directories. It is therefore repeated only after a
 # change, and only after a pause that is a multiple of its duration.
-PAUSE_S_MIN, PAUSE_FACTOR = 2.0, 20
+PAUSE_S_MIN, PAUSE_FACTOR = 2.0, 5
 WAIT_S = 600.0  # millions of chunks take minutes
 RETRY_S = 5.0  # after a failed measurement
 UNCHANGED_S = 60.0  # the pause after which it is repeated anyway, since some changes show in no report
@@ -32,26 +34,39 @@ class SpaceActions(Controller):
         self._measuring: Bridge | None = None
         self._measured: object = None  # the `fingerprint` at the start of the last measurement
         self._measured_on: Bridge | None = None
+        self._is_requested = False  # whether `measure_soon` was called since the last measurement began
         self._ended_at = self._pause_s = 0.0
+
+    @property
+    def is_measuring(self) -> bool:
+        return self._measuring is self.bridge
+
+    @property
+    def is_outdated(self) -> bool:
+        """Whether the nodes have reported a change since the last measurement began."""
+        return self._measured != fingerprint(self.bridge.view)
 
     def measure_soon(self) -> None:
         """Measure at the next `poll_when_due`, even if nothing seems to have changed."""
-        self._measured, self._pause_s = None, 0.0
+        self._is_requested = True
 
     def poll_when_due(self) -> None:
         """Start a measurement if the Space view is open and its figures may be out of date."""
-        if not self.app.is_drawn or self.app.view_name != "space" or self._measuring is self.bridge:
+        if not self.app.is_drawn or self.app.view_name != "space" or self.is_measuring:
             return
-        state, waited_s = fingerprint(self.bridge.view), self.bridge.now() - self._ended_at
-        pause_s = self._pause_s + (UNCHANGED_S if state == self._measured else 0.0)
-        if state is not None and (waited_s >= pause_s or self._measured_on is not self.bridge):
+        pause_s = self._pause_s + (0.0 if self.is_outdated else UNCHANGED_S)
+        is_due = (
+            self._is_requested or self._measured_on is not self.bridge or self.bridge.now() >= self._ended_at + pause_s
+        )
+        if is_due and self.bridge.view.freshest is not None:
             self._measuring = self.bridge
             self.run(self._measure(), "space", "space", exclusive=True)
 
     async def _measure(self) -> FreeableFound | str:
         """Measure the space, and post the result or the error message as a `SpaceMeasured` event."""
         bridge = self._measuring = self.bridge
-        state, begun = fingerprint(bridge.view), bridge.now()
+        state, begun, self._is_requested = fingerprint(bridge.view), bridge.now(), False
+        self.app.draw_soon()
         try:
             found = await bridge.result_or_error(bridge.source.call(lambda client: client.space(), wait_s=WAIT_S))
         finally:
@@ -80,7 +95,9 @@ class SpaceActions(Controller):
 
     async def _offer(self, kinds: Sequence[str]) -> None:
         """Measure again, so that the question names current sizes, and delete `kinds` if the user confirms."""
+        self.show_message("Measuring what can be freed ...")
         found = await self._measure()
+        self.app.status.notices.end_information()
         if isinstance(found, str):
             self.show_message(found, Level.WARNING)
             return
@@ -88,15 +105,20 @@ class SpaceActions(Controller):
         if not offered:
             self.show_message("Nothing can be deleted to free up space." if len(kinds) > 1 else "Nothing to free here.")
             return
-        names = {group.kind: group.name for group in GROUPS}
-        lines = [
-            f"{names[each.kind]}: {freed_text([each])}. What you lose: {FREEABLE[each.kind][1]}." for each in offered
-        ]
         harmless = [each for each in offered if each.kind in HARMLESS]
-        answers = [("F", "Free without losing files", partial(self._delete, harmless, found.as_of))] if harmless else []
-        label = "Free all" if len(offered) > 1 else f"Purge all {names[offered[0].kind].lower()}"
-        answers += [("A", label, partial(self._delete, offered, found.as_of))] if len(harmless) < len(offered) else []
-        self.confirm("Free up space?", lines, *answers, danger=True, accepts_yes=bool(harmless))
+        if not harmless:
+            self._ask_purge(offered, found.as_of)
+            return
+        answers = [("F", "Free without losing files", partial(self._delete, harmless, found.as_of))]
+        if len(harmless) < len(offered):
+            answers.append(("A", "Purge all ...", partial(self._ask_purge, offered, found.as_of)))
+        self.confirm("Free up space?", loss_lines(offered), *answers, danger=True)
+
+    def _ask_purge(self, chosen: Sequence[Freeable], as_of: int) -> None:
+        """Ask for a typed confirmation, because `chosen` includes old versions or deleted files."""
+        text = [*loss_lines(chosen), "", "This is final. z cannot undo earlier changes that need this data."]
+        dialog = ask_word(purge_question(chosen), "purge", text, self.glyphs, label="confirm", answer="Purge them")
+        self.ask(dialog, lambda _: self._delete(chosen, as_of))
 
     def _delete(self, chosen: Sequence[Freeable], as_of: int) -> None:
         self.run(self._free(self.bridge, chosen, as_of), "free")

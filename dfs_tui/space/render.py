@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from dfs_core.client import FreeableFound, NodeStatus, SpaceAccount
+from dfs_core.client import Freeable, FreeableFound, NodeStatus, SpaceAccount
 from dfs_core.client.change_preview_text import FREEABLE
 from dfs_core.client.space_text import categories_in, count_text, freed_text, is_known, notes, total_text
 from dfs_tui.cluster.events import SpaceMeasured
@@ -14,6 +14,7 @@ from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, Span, Tone, cell
 from dfs_tui.widgets.charts import bar
 
 _ON_EVERY_NODE = [group for group in GROUPS if group.is_always_shown]
+_PURGED = {"removed": "deleted file", "versions": "old version"}
 GROUP_COLUMNS = (
     Column("name", "WHAT", 16),
     Column("size", "ON DISK", 9, align="right"),
@@ -50,11 +51,30 @@ def usage_bar(accounts: Sequence[SpaceAccount], free_bytes: int, width: int, gly
     return (*spans, (glyphs.rest * (width - drawn), "dim"))
 
 
-def measured_text(measured: SpaceMeasured | None) -> str:
-    """Return when the figures were measured, or "" if there are none."""
+def measured_text(measured: SpaceMeasured | None, *, is_measuring: bool, is_outdated: bool) -> str:
+    """Return when the figures were measured and whether they are still current, or "" if there are none."""
     if measured is None or isinstance(measured.found, str):
         return ""
-    return f"measured at {fmt.clock(measured.wall_s)}{', without a majority' if measured.found.stale else ''}"
+    text = f"measured at {fmt.clock(measured.wall_s)}{', without a majority' if measured.found.stale else ''}"
+    if is_measuring:
+        return f"{text}; measuring again ..."
+    return f"{text}; changed since, ctrl+r measures" if is_outdated else text
+
+
+def loss_lines(kinds: Sequence[Freeable]) -> list[str]:
+    """Return a paragraph for each of `kinds`, with its number, its size and what is lost by deleting it."""
+    names = {group.kind: group.name for group in GROUPS}
+    return [
+        f"{names[each.kind]}: {f'{count_text(each)}, ' if each.count else ''}{freed_text([each])}. "
+        f"What you lose: {FREEABLE[each.kind][1]}."
+        for each in kinds
+    ]
+
+
+def purge_question(kinds: Sequence[Freeable]) -> str:
+    """Return a question such as "Purge 3 deleted files and 5 old versions permanently?"."""
+    lost = [fmt.plural(each.count, _PURGED[each.kind]) for each in kinds if each.kind in _PURGED and each.count]
+    return f"Purge {fmt.join_names(lost) if lost else 'this history'} permanently?"
 
 
 def summary_lines(found: FreeableFound, status: NodeStatus | None, width: int, glyphs: Glyphs) -> list[Cell]:

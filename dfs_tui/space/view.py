@@ -26,6 +26,7 @@ from dfs_tui.widgets.table import VirtualTable
 from dfs_tui.widgets.text_lines import Lines
 
 if TYPE_CHECKING:
+    from dfs_tui.app.dashboard import DfsApp
     from dfs_tui.app.view_model import ViewModel
 
 _FRAME_LINES = 2
@@ -35,6 +36,7 @@ class SpacePane(Pane):
     """The Space view. Its figures come from the last measurement, whose time it shows."""
 
     view = "space"
+    app: DfsApp
 
     def __init__(self) -> None:
         super().__init__(VirtualTable("space", GROUP_COLUMNS), Lines("space-detail", "panel"))
@@ -46,8 +48,9 @@ class SpacePane(Pane):
         yield from (self.summary, self.table, self.detail, self.accounts)
 
     def show(self, view_model: ViewModel) -> None:
-        measured = view_model.view.space
-        self.summary.set_title("Space", measured_text(measured))
+        measured, actions = view_model.view.space, self.app.space
+        when = measured_text(measured, is_measuring=actions.is_measuring, is_outdated=actions.is_outdated)
+        self.summary.set_title("Space", when)
         self.table.set_title("What uses it", "all copies on all nodes; Home and Nodes leave out the overhead")
         self.accounts.set_title("Nodes", shared_disk_note(view_model.view))
         if measured is None:

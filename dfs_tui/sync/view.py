@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 from typing import TYPE_CHECKING, ClassVar
 
+from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
 
 from dfs_core.util.format import tilde
 from dfs_tui.cluster.pane_base import Pane
+from dfs_tui.sync.detail import conflicts_section, deletions_section, service_section, settings_section, state_section
 from dfs_tui.sync.render import (
     FOLDER_COLUMNS,
     ISSUE_COLUMNS,
@@ -24,6 +27,7 @@ from dfs_tui.sync.state import FolderIssue, FolderWithState, issues_of
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Glyphs, cell
 from dfs_tui.widgets.list_dialog import ListDialog
+from dfs_tui.widgets.sections import SectionsBox
 from dfs_tui.widgets.table import VirtualTable
 from dfs_tui.widgets.text_lines import Lines
 
@@ -35,16 +39,22 @@ class SyncedPane(Pane):
     """The Sync view. It lists this machine's synced folders, whichever cluster the dashboard is showing."""
 
     view = "folders"
+    detail: SectionsBox
     reported = False
 
     def __init__(self) -> None:
-        super().__init__(VirtualTable("synced", FOLDER_COLUMNS, sorts="rows", noun="folder"))
+        super().__init__(
+            VirtualTable("synced", FOLDER_COLUMNS, sorts="rows", noun="folder"), SectionsBox("folder-detail")
+        )
         self.issues = VirtualTable("matters", ISSUE_COLUMNS, follow="start", noun="file")
         self.boxes.append(self.issues)
         self.known: Sequence[FolderWithState] | str | None = (
             None  # the folders, an error message, or None before the first poll
         )
         self.shown: dict[str, FolderIssue] = {}  # the selected folder's issues, by row id
+
+    def compose(self) -> ComposeResult:
+        yield from (self.table, self.issues, self.detail)
 
     @property
     def selected(self) -> FolderWithState | None:
@@ -68,10 +78,21 @@ class SyncedPane(Pane):
         if self.issues.display != (chosen is not None):
             self.issues.display = chosen is not None
             self.lay_out()
-        if chosen is not None:
-            self.issues.set_title(fmt.printable(tilde(chosen.folder.path)))
+        self._fit(has_issues=chosen is not None)
+        if chosen is None:
+            self.detail.set_title("How sync works")
+            self.detail.show(service_section, conflicts_section, deletions_section)
+        else:
+            self.issues.set_title(fmt.printable(tilde(chosen.folder.path)), "issues and recent changes")
+            self.detail.set_title("Details")
+            self.detail.show(partial(state_section, chosen), partial(settings_section, chosen), conflicts_section)
         empty = [cell("Nothing has happened yet.", "dim")]
         self.issues.set_rows(list(self.shown), lambda row: issue_cells(self.shown[row]), empty=empty)
+
+    def _fit(self, *, has_issues: bool) -> None:
+        """Fit the table of folders to its rows, so that the issues get the other lines."""
+        spare = self.size.height - (self.detail.outer_size.height if self.detail.display else 0)
+        self.fit_height(self.table, self.table.full_height + 2 if has_issues else spare, spare // (1 + has_issues))
 
 
 class ConflictDialog(ListDialog[str]):

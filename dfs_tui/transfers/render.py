@@ -218,7 +218,7 @@ def _outcome(transfer: Transfer, glyphs: Glyphs, width: int) -> Cell:
     many = f"{fmt.plural(transfer.files, 'file')}, " if transfer.files > 1 else ""
     size, mean = fmt.size(max(transfer.size_bytes, 0)), transfer.mean_per_s
     rate = f", {fmt.rate(mean)}" if mean else ""
-    done = f"{glyphs.done} {_DONE_WORDS[transfer.direction]}"
+    done = f"{glyphs.done} {DONE_WORDS[transfer.direction]}"
     variants = [f"{many}{size} in {fmt.duration(took)}{rate}", f"{many}{size}{rate}", f"{size}{rate}", size, ""]
     fitting = (variant for variant in variants if not width or len(done) + 2 + len(variant) <= width)
     spans: list[Span] = [(done, "good"), (f"  {next(fitting, variants[-1])}", "")]
@@ -229,7 +229,7 @@ def _outcome(transfer: Transfer, glyphs: Glyphs, width: int) -> Cell:
     return tuple(spans)
 
 
-_DONE_WORDS = {Direction.STORE: "stored", Direction.RETRIEVE: "retrieved", Direction.REPAIR: "repaired"}
+DONE_WORDS = {Direction.STORE: "stored", Direction.RETRIEVE: "retrieved", Direction.REPAIR: "repaired"}
 
 
 def counts(summary: Summary) -> list[str]:

@@ -6,9 +6,12 @@ import posixpath
 from collections.abc import Sequence
 from typing import ClassVar
 
+from textual import work
 from textual.binding import Binding, BindingType
 
 from dfs_core.client import IfExists, KeyEntry
+from dfs_tui.cluster import local_fs
+from dfs_tui.cluster.source import SourceError
 from dfs_tui.files.state import leaf_of, parent_of
 from dfs_tui.transfers.state import DownloadRequest
 from dfs_tui.widgets import format as fmt
@@ -56,6 +59,8 @@ class RetrieveDialog(PathDialog[tuple[DownloadRequest, ...]]):
         self._shared = shared_folder([entry.key for entry in entries])
         self._if_exists = if_exists
         self._many, self._flat = len(entries) > 1, False
+        self._looked_up: DownloadRequest | None = None
+        self._destination = [cell("writes", "dim")]  # the result of the last finished `_look_up`
         noun = "folders" if all(entry.key.endswith("/") for entry in entries) else "files"
         title = f"Retrieve {f'{len(entries)} {noun}' if self._many else entries[0].key}"
         above = self._header_lines(glyphs.ellipsis)
@@ -115,20 +120,40 @@ class RetrieveDialog(PathDialog[tuple[DownloadRequest, ...]]):
         self.update_preview()
 
     def _destination_lines(self, typed: str) -> Sequence[Cell]:
-        leaf = fmt.printable(self._file_name or leaf_of(self._entries[0].key))
-        leaf += "/ with everything in it" if self._entries[0].key.endswith("/") else ""
         if self._many:
             where = f"{typed.rstrip('/')}/, each under its own name"
-            destination = f"{where}, {'all in this directory' if self._flat else 'in subdirectories'}"
-        elif typed.endswith("/"):
-            destination = f"{typed}{leaf}"
+            return [self._writes(f"{where}, {'all in this directory' if self._flat else 'in subdirectories'}")]
+        (request,) = self._requests(typed)
+        if request != self._looked_up:
+            self._looked_up = request
+            self._look_up(request)
+        return self._destination
+
+    def _writes(self, destination: str) -> Cell:
+        return (("writes  ", "dim"), (fmt.clip_middle(fmt.printable(destination), 60, self.glyphs.ellipsis), ""))
+
+    @work(group="destination", exclusive=True, exit_on_error=False)
+    async def _look_up(self, request: DownloadRequest) -> None:
+        """Show the path that `request` would write, which depends on what exists there."""
+        place, leaf = local_fs.local_names(request.place, request.base, request.leaf)
+        try:
+            path, exists = await local_fs.find_target(place, leaf, request.if_exists, folder=request.is_folder)
+        except SourceError as error:
+            self._destination = [cell(fmt.printable(str(error)), "warn")]
         else:
-            return [(("writes  ", "dim"), (typed, ""), (", or into it if it is a directory", "dim"))]
-        return [(("writes  ", "dim"), (fmt.clip_middle(destination, 60, self.glyphs.ellipsis), ""))]
+            shown = fmt.tilde(path)
+            if request.is_folder:
+                shown = f"into {shown}/, which exists" if exists else f"{shown}/ with everything in it"
+            elif exists:
+                shown = f"nothing: {shown} exists" if request.if_exists is IfExists.SKIP else f"over {shown}"
+            self._destination = [self._writes(shown)]
+        self.update_preview()
 
     def _footer_lines(self) -> Sequence[Cell]:
         warns = self._if_exists is IfExists.REPLACE
         words = (f"{self.glyphs.attention} " if warns else "") + IF_EXISTS_TEXTS[self._if_exists]
+        if self._if_exists is IfExists.NUMBER and any(entry.key.endswith("/") for entry in self._entries):
+            words = words.replace("a file", "a file or folder" if self._many else "the folder")
         if_exists = option_line("ctrl+t", ("number", "skip", "overwrite"), IF_EXISTS_CHOICES.index(self._if_exists))
         lines: list[Cell] = [if_exists, ((f"        {words}", "warn" if warns else "dim"),)]
         if self._many:

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from functools import partial
 from typing import TYPE_CHECKING
 
 from textual.app import ComposeResult
 
 from dfs_tui.cluster.pane_base import Pane
 from dfs_tui.cluster.state import node_names
+from dfs_tui.transfers.detail import selected_section, totals_section
 from dfs_tui.transfers.render import (
     TRANSFER_COLUMNS,
     activity_line,
@@ -23,6 +25,7 @@ from dfs_tui.transfers.state import ENDED_MAX, Transfer, in_order, in_tab, summa
 from dfs_tui.transfers.synced_folder_rows import watched_cells, watched_folders
 from dfs_tui.transfers.traffic_graphs import traffic_lines
 from dfs_tui.widgets.cells import Cell, Row, cell
+from dfs_tui.widgets.sections import SectionsBox
 from dfs_tui.widgets.table import VirtualTable
 from dfs_tui.widgets.text_lines import Lines
 
@@ -83,10 +86,13 @@ class TransfersPane(Pane):
     """The pane of the Transfers view. It lists all transfers, unfinished ones first, and shows their total progress."""
 
     view = "transfers"
+    detail: SectionsBox
     reported = False
 
     def __init__(self) -> None:
-        super().__init__(VirtualTable("transfers", TRANSFER_COLUMNS, sorts="rows", noun="transfer"))
+        super().__init__(
+            VirtualTable("transfers", TRANSFER_COLUMNS, sorts="rows", noun="transfer"), SectionsBox("transfer-detail")
+        )
         self.tabs = Lines("transfer-tabs")
         self.total = Lines("transfer-total")
         self.traffic = Lines("transfer-traffic", classes="panel")
@@ -97,6 +103,7 @@ class TransfersPane(Pane):
         yield self.tabs
         yield self.table
         yield self.total
+        yield self.detail
         yield self.traffic
 
     def selected_transfer(self) -> str:
@@ -129,6 +136,10 @@ class TransfersPane(Pane):
         shown, folders = in_tab(every, self.tab), self.tab in ("all", "active")
         self._unfinished = [transfer.id for transfer in shown if not transfer.ended]
         list_transfers(self.table, view_model, shown, self._empty(view_model), folders=folders)
+        self.detail.set_title("Details")
+        self.detail.show(
+            partial(selected_section, view_model, self.table.cursor_id), partial(totals_section, view_model)
+        )
         show_traffic(self.traffic, view_model)
 
     def _activity(self, view_model: ViewModel, transfers: Sequence[Transfer]) -> list[Cell]:

@@ -159,21 +159,26 @@ def ask_file_name(
 
 
 def ask_name(name: str, text: Sequence[str | Cell], glyphs: Glyphs, *, verb: str = "Remove") -> AskDialog[str]:
-    """Return a dialog in which the user must type `name` to confirm an irreversible action.
+    """Return a dialog in which the user must type `name` to confirm an irreversible action."""
+    return ask_word(f"{verb} {name}?", name, text, glyphs, label="name", answer=f"{verb} it")
 
-    A single key could be pressed out of habit.
+
+def ask_word(
+    title: str, word: str, text: Sequence[str | Cell], glyphs: Glyphs, *, label: str, answer: str
+) -> AskDialog[str]:
+    """Return a dialog in which the user must type `word` to confirm an irreversible action.
+
+    A single key could be pressed out of habit. `label` is that of the field, and `answer` says what enter does.
     """
 
     def preview(typed: str) -> Sequence[Cell]:
-        if typed == name:
-            return [(), Dialog.buttons([("enter", f"{verb} it"), ("esc", "Cancel")])]
-        return [(("Type ", ""), (name, "strong"), (" to confirm.", "")), Dialog.buttons([("esc", "Cancel")])]
+        if typed == word:
+            return [(), Dialog.buttons([("enter", answer), ("esc", "Cancel")])]
+        return [(("Type ", ""), (word, "strong"), (" to confirm.", "")), Dialog.buttons([("esc", "Cancel")])]
 
-    refusal = f"What you typed is not {name}: nothing was changed."
-    parse = {name: name}.get
-    return AskDialog(
-        f"{verb} {name}?", "name", parse, preview, glyphs, above=[*text, ""], danger=True, invalid_message=refusal
-    )
+    refusal = f"What you typed is not {word}: nothing was changed."
+    parse = {word: word}.get
+    return AskDialog(title, label, parse, preview, glyphs, above=[*text, ""], danger=True, invalid_message=refusal)
 
 
 def ask_point_in_time(parse: Callable[[str], float | str], now_s: float, glyphs: Glyphs) -> AskDialog[float]:

@@ -15,6 +15,7 @@ from collections.abc import Callable, Collection, Container, Sequence
 from functools import cache
 from typing import ClassVar, Literal
 
+from rich.cells import cell_len
 from rich.segment import Segment
 from rich.style import Style
 from textual import events
@@ -46,6 +47,7 @@ from dfs_tui.widgets.text_lines import BoxTitles, LazyStyles, base_style, blanks
 
 Cells = Callable[[str], Row]
 TableContents = tuple[Sequence[str], Cells, Sequence[Cell]]
+_LARGE = Size(140, 14)
 _FILTER_TEXT_WIDTH = 30  # maximum width of the filter text in the border
 
 
@@ -427,8 +429,7 @@ class VirtualTable(LazyStyles, CachedScrollView, BoxTitles):  # type: ignore[mis
             return (cell("header" if self.ids else "", ""), cell(f"{self.ordering}{self.margin_width}"))
         row = self.scroll_offset.y + y - 1
         if row >= len(self.ids):
-            placeholder = self._placeholder_lines() if not self.ids else ()
-            return (placeholder[y - 2],) if 0 <= y - 2 < len(placeholder) else ()
+            return () if self.ids else self._placeholder_at(y)
         if (cells := self._known_cells.get(row_id := self.ids[row])) is None:
             cells = self._known_cells[row_id] = self._cells(row_id)
         marked = self.marked is not None and row_id in self.marked
@@ -442,6 +443,16 @@ class VirtualTable(LazyStyles, CachedScrollView, BoxTitles):  # type: ignore[mis
                 break
             found.append(cells.get(placed.column.name, EMPTY_CELL))
         return tuple(found)
+
+    def _placeholder_at(self, y: int) -> tuple[Cell, ...]:
+        """Return the content of screen line `y` of an empty table. A large table has its text in the middle."""
+        lines, (width, height) = self._placeholder_lines(), self.size
+        is_large = width >= _LARGE.width and height >= _LARGE.height
+        at = y - ((height - len(lines)) // 2 if is_large else 2)
+        if not 0 <= at < len(lines):
+            return ()
+        indent = (width - cell_len(text_of(lines[at]))) // 2 - GUTTER if is_large else 0
+        return (((blanks(max(indent, 0)), ""), *lines[at]),)
 
     def _placeholder_lines(self) -> list[Cell]:
         """Return the placeholder text of an empty table, wrapped to its width."""

@@ -185,7 +185,6 @@ def opened(home: Path) -> Iterator[Callable[[str], DrawingTerminal]]:
             terminal.sees("READY>")
             # Use a parent shell, as `make run` does: bash gets the terminal back only when both have stopped.
             terminal.child.send(f"/bin/sh -c '{sys.executable} {home / 'program.py'}; true'\r")
-            terminal.sees("All files")  # a key for Files is ignored until that view is drawn
             terminal.sees("backups/")
             return terminal
 

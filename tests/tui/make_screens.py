@@ -24,6 +24,7 @@ from dfs_tui.cluster.shared_value_types import Level, LocalNode, NewNode, Proces
 from dfs_tui.local_pane import tasks
 from dfs_tui.local_pane.state import CompareResult, Comparison
 from dfs_tui.transfers import open_with
+from dfs_tui.transfers.retrieve_dialog import RetrieveDialog
 from tests.tui.app_driver import dashboard, make_tree
 from tests.tui.states import states
 from tests.tui.values import entry_of, replace
@@ -92,6 +93,8 @@ async def screens(size):
         app = drive.app
         if app.view_name == "keys" and app.keys.pane.table.cursor_id in app.bridge.listed.entries:
             await _inspected(drive)
+        if isinstance(app.screen, RetrieveDialog):  # it looks up its destination in a thread
+            await _settle(drive, lambda: all(worker.group != "destination" for worker in app.workers))
         found[name] = "\n".join(line.rstrip() for line in drive.text.splitlines()) + "\n"
 
     with fixed_environment() as tree:
@@ -133,7 +136,7 @@ async def _large(drive, keep):
     drive.cluster.busy = True
     for _ in range(30):
         await drive.pass_time(1.0)
-    for key, name in (("2", "nodes"), ("1", "cluster")):
+    for key, name in (("2", "nodes"), ("1", "cluster"), ("5", "transfers"), ("6", "logs"), ("9", "gateways")):
         await drive.press(key)
         await keep(name, drive)
 

@@ -6,6 +6,7 @@ import threading
 from unittest import mock
 
 import pytest
+from textual import events
 from textual.color import Color
 from textual.drivers.headless_driver import HeadlessDriver
 
@@ -17,7 +18,7 @@ from dfs_tui.app.saved_state_format import SavedState, state_to_json
 from dfs_tui.files.state import Order
 from dfs_tui.transfers import sample_files
 from dfs_tui.widgets.cells import UNICODE
-from tests.tui.app_driver import dashboard
+from tests.tui.app_driver import Drive, dashboard
 from tests.tui.generated.cluster import GeneratedCluster
 from tests.tui.generated.source import GeneratedSource
 from tests.tui.worlds import HandClock
@@ -73,6 +74,17 @@ async def test_a_view_requested_during_the_start_overrides_the_saved_one(tmp_pat
             await pilot.pause()
         await pilot.pause()
         assert app.view_name == "logs"
+
+
+async def test_a_key_pressed_during_the_start_acts_on_the_saved_view(tmp_path):
+    path = tmp_path / "state.json"
+    path.write_text(state_to_json(SavedState(view="keys", flat=False)))
+    clock = HandClock()
+    app = DfsApp(Bridge(GeneratedSource(GeneratedCluster(seed=7, keys_wanted=5, busy=False), clock), clock), UNICODE)
+    app.preferences.load(path)
+    app.call_later(app.on_event, events.Key("e", "e"))  # it waited in the terminal
+    async with app.run_test(size=(80, 24)) as pilot:
+        await Drive(app, pilot, clock, None).until(lambda: app.bridge.folders.flat)
 
 
 @pytest.mark.parametrize(

@@ -1,6 +1,8 @@
 """Files and folders are renamed, created, cut, pasted and found in the dashboard, on a real node."""
 
+import asyncio
 from contextlib import asynccontextmanager
+from unittest import mock
 
 import pytest
 
@@ -173,3 +175,43 @@ async def test_files_are_not_moved_to_where_other_selected_files_are():
             drive.app.bridge.cut = frozenset(cut)
             await drive.press("p")
             assert refusal in drive.message
+
+
+@pytest.mark.slow
+@on_the_loop_of_the_node
+async def test_z_does_not_offer_to_undo_a_deletion_that_was_purged(world):
+    async with files_view(world, "a", "b") as drive:
+        for name in "ab":
+            await drive.app.bridge.files.remove([world.key(name)])
+        await world.client.remove(world.key("b"), purge=True)
+        drive.app.bridge.begin(":free")  # after another action, z asks first
+        await drive.press("z")
+        await drive.until(lambda: "b cannot be undone" in drive.message)
+        await drive.press("z")
+        await drive.sees("Undo an earlier change?")
+        await undo(drive, "deletion")
+        assert await world.names() == ["a"]
+
+
+@pytest.mark.slow
+@on_the_loop_of_the_node
+async def test_a_merge_shows_its_progress_from_the_start_and_a_move_keeps_the_time_of_the_content(world):
+    await world.client.store(world.key("a/old"), b"1", mtime_ns=1_000_000_000 * 10**9)
+    async with files_view(world, "a/two", "b/a/three") as drive:
+        drive.app.keys.pane.table.select(world.key("a/"))
+        await drive.press("X")
+        drive.app.folders.open(world.key("b/"))
+        await drive.press("p")
+        source, may_move = drive.app.bridge.source, asyncio.Event()
+
+        async def held(*arguments, call=source.call, **options):
+            await may_move.wait()
+            return await call(*arguments, **options)
+
+        with mock.patch.object(source, "call", held):
+            await drive.press("m")
+            assert "0 of 2 files moved" in drive.message
+        may_move.set()
+        await drive.sees("z undoes it")
+        drive.app.folders.show(world.key("b/a/old"))
+        await drive.sees("content from 2001-09-")

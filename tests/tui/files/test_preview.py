@@ -199,11 +199,15 @@ def test_archives_are_listed_without_reading_what_is_in_them():
 
 
 @pytest.mark.parametrize(
-    ("size", "what"), [(100_000, "archive with 3 entries"), (9 << 20, "archive, the first 2 entries")]
+    ("compression", "size", "what"),
+    [
+        *((compression, 100_000, "archive with 3 entries") for compression in ("gz", "xz", "bz2")),
+        ("gz", 9 << 20, "archive, the first 2 entries"),
+    ],
 )
-def test_a_compressed_tar_file_is_listed_as_far_as_a_limit(size, what):
-    packed = io.BytesIO()
-    with tarfile.open(fileobj=packed, mode="w:gz", compresslevel=1) as tar:
+def test_a_compressed_tar_file_is_listed_as_far_as_a_limit(compression, size, what):
+    packed, level = io.BytesIO(), {"preset" if compression == "xz" else "compresslevel": 1}
+    with tarfile.open(fileobj=packed, mode=f"w:{compression}", **level) as tar:
         for number in range(3):
             entry = tarfile.TarInfo(f"photos/{number}")
             entry.size = size
@@ -211,7 +215,8 @@ def test_a_compressed_tar_file_is_listed_as_far_as_a_limit(size, what):
     found, _ = seen("a.tgz", packed.getvalue())
     assert found.what == what
     assert texts(found)[1].endswith("photos/1")
-    assert seen("a.tgz", packed.getvalue()[:5000])[0].what == "4.88 KiB of data"
+    for damaged in (packed.getvalue()[:5000], packed.getvalue()[:10].ljust(5000, b"\0")):
+        assert seen("a.tgz", damaged)[0].what == "4.88 KiB of data"
 
 
 @pytest.mark.parametrize(

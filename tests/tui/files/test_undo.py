@@ -420,7 +420,7 @@ async def test_an_undo_that_fails_in_part_counts_only_the_files_that_are_back(br
 
     monkeypatch.setattr(GeneratedClient, "compose", refuse_some)
     await bridge.steps.undo()
-    assert progress == ["100 of 250 files undone"]
+    assert progress[::65] == ["0 of 250 files undone", "130 of 250 files undone"]
     assert said(bridge) == "The deletion of 250 files was undone only in part: 120 of 250 failed: no majority"
     broken -= set(keys[20:])
     await bridge.steps.undo()

@@ -89,12 +89,14 @@ async def test_an_access_key_is_created_and_revoked_and_its_secret_is_only_in_th
     async with on(own_world, (80, 24)) as (drive, events):
         await drive.press("9")
         await drive.sees("There are no access keys")
+        await client.store("a", b"sun")
+        await drive.app.shares.gateways.link(drive.app.bridge.source, LOOPBACK, "a", 60)  # a gateway and its key
         await drive.press("A")
         await drive.type("nas")
         await drive.press("down", "tab")
         await drive.enter("backups/")
         await drive.sees("it will not be shown again")
-        (listed,) = await client.list_access()
+        (listed,) = [key for key in await client.list_access() if key.name == "nas"]
         assert (listed.name, listed.bucket, listed.can, listed.read_only) == ("nas", "backups", "add", False)
         secret = (await client.find_access(listed.access_key_id)).secret_access_key
         await drive.press("enter", "c")
@@ -104,9 +106,10 @@ async def test_an_access_key_is_created_and_revoked_and_its_secret_is_only_in_th
         await drive.press("escape")
         await drive.sees("read, add")
         await drive.press("ctrl+d")
+        assert "Revoke nas?" in drive.text
         await drive.enter("nas")
-        await drive.sees("There are no access keys")
-        assert await client.list_access() == []
+        await drive.sees("1 access key")
+        assert [key.name for key in await client.list_access()] == ["links"]
         assert "access create nas --no-delete --bucket backups" in repr(events)
         assert secret not in repr(events)
 
@@ -125,3 +128,15 @@ def test_the_terms_of_a_link_say_who_can_use_it_and_when_it_ends(route, said, un
     text = " ".join(map(text_of, terms(route, 0.0, 200)))
     assert said in text
     assert unsaid not in text
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("width", [80, 120])
+async def test_a_long_link_is_on_one_line_or_can_be_shown_without_frames(own_world, width):
+    await own_world.client.store("a long name that does not fit into the dialog.txt", b"sun")
+    async with on(own_world, (width, 24)) as (drive, _):
+        await drive.press("4")
+        await drive.sees("a long name")
+        await drive.press("L", "enter")
+        await drive.sees("The link was copied")
+        assert (drive.app.clipboard in drive.text, "t Text to select" in drive.text) == (width == 120, width == 80)

@@ -1,5 +1,7 @@
 """The Space view: freeing space, and figures that are missing or old."""
 
+import asyncio
+
 from dfs_core.client import FreeableFound, SpaceAccount
 from dfs_tui.cluster.events import SpaceMeasured
 
@@ -7,7 +9,7 @@ from dfs_tui.cluster.events import SpaceMeasured
 async def test_freeing_space_can_be_limited_to_what_loses_no_file_and_the_view_follows(drive):
     await drive.command("free")
     await drive.sees("Free up space?")
-    assert "Old versions: 25.0 MiB. What you lose: files can no longer be" in drive.text
+    assert "Old versions: 5 versions, 25.0 MiB. What you lose: files can no longer" in drive.text
     await drive.press("F")
     await drive.sees("will be freed within a minute")
     assert drive.cluster.freed == {"deleted"}
@@ -21,10 +23,44 @@ async def test_only_the_selected_row_is_freed(drive):
     await drive.press("ctrl+d")
     await drive.sees("This row cannot be freed")
     await drive.press("j", "ctrl+d")
-    await drive.sees("Purge all old versions")
-    await drive.press("A")
+    await drive.sees("Purge 5 old versions permanently?")
+    await drive.enter("purge")
     await drive.sees("will be freed within a minute")
     assert drive.cluster.freed == {"versions"}
+
+
+async def test_old_versions_are_purged_only_after_a_typed_confirmation(drive):
+    await drive.command("free")
+    await drive.sees("Free up space?")
+    await drive.press("A", "A", "y", "enter")
+    assert "Purge 5 old versions permanently?" in drive.text
+    assert not drive.cluster.freed
+    await drive.enter("purge", instead=True)
+    await drive.sees("will be freed within a minute")
+    assert drive.cluster.freed == {"deleted", "versions"}
+
+
+async def test_the_view_says_that_it_measures_and_that_its_figures_are_out_of_date(drive):
+    await drive.press("u")
+    await drive.sees("measured at")
+    found, answered = drive.app.bridge.view.space.found, asyncio.Event()
+
+    async def space():
+        await answered.wait()
+        return found
+
+    drive.answer(space=space)
+    await drive.press("F")
+    assert "Measuring what can be freed" in drive.message
+    assert "measuring again" in drive.text
+    drive.cluster.hold("new", 1 << 30, "")
+    await drive.pass_time(3)
+    answered.set()
+    await drive.sees("Free up space?")
+    await drive.press("escape")
+    assert "changed since" in drive.text
+    await drive.press("ctrl+r")
+    await drive.until(lambda: "changed since" not in drive.text and "measuring" not in drive.text)
 
 
 async def test_missing_figures_are_marked(drive):

@@ -135,3 +135,11 @@ async def test_a_conflict_marks_the_tab_and_a_download_only_folder_cannot_keep_t
         write_state(FolderState(made.id, "same"), default_config_dir())
         await drive.sees("[8 Sync] 9 Sharing")
     assert (home / "letters/tea.txt").read_text() == "theirs"
+
+
+async def test_a_large_window_shows_the_settings_of_the_selected_folder(drive):
+    await drive.press("8")
+    await drive.sees("How sync works")
+    keep("/srv/letters", "down", state="same", files=12)
+    await drive.sees("only from the cluster")
+    assert "12 on both sides" in drive.text

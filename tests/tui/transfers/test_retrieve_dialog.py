@@ -119,3 +119,21 @@ def test_a_number_added_to_a_name_avoids_existing_names():
 )
 def test_the_common_prefix_of_the_keys_is_omitted_below_the_target(keys, shared):
     assert shared_folder(keys) == shared
+
+
+@pytest.mark.parametrize(
+    ("key", "texts"),
+    [
+        ("photos/", ["~/photos-2/ with everything in it", "into ~/photos/, which exists"]),
+        ("photos/a.jpg", ["~/a-2.jpg", "nothing: ~/a.jpg exists", "over ~/a.jpg"]),
+    ],
+)
+async def test_the_dialog_names_the_path_that_is_written_if_the_name_is_taken(key, texts, tmp_path, monkeypatch):
+    monkeypatch.setenv("HOME", str(tmp_path))
+    (tmp_path / "photos").mkdir()
+    (tmp_path / "a.jpg").touch()
+    async with shown(lambda: RetrieveDialog([entry_of(key, 1, 5, 0.0, 3)], "~", listed, UNICODE)) as dialog:
+        for text in texts:
+            await dialog.sees(f"writes  {text}")
+            await dialog.press("ctrl+t")
+    assert sorted(path.name for path in tmp_path.iterdir()) == ["a.jpg", "photos"]

@@ -84,3 +84,15 @@ async def test_a_gateway_for_the_network_serves_only_its_links_until_they_expire
         now = time.time
         monkeypatch.setattr("dfs_core.gateway.server.time.time", lambda: now() + 62)
         assert await fetch(link) == 403
+
+
+async def test_a_link_answers_head_although_other_presigned_urls_do_not(own_world):
+    client = own_world.client
+    await client.store("box/a.jpg", b"shared")
+    async with running(own_world, serves_s3=True) as gateway:
+        links = await gateway.add_link(client, "box/a.jpg", 60), await link_to(client, "box/a.jpg", 60, gateway.url)
+        for link in links:
+            async with aiohttp.request("HEAD", URL(link, encoded=True)) as response:
+                assert (response.status, response.content_length) == (200, 6)
+        assert await fetch(links[1].replace("a.jpg", "b.jpg"), "HEAD") == 403
+        assert await fetch(signed_by(await client.create_access("laptop"), gateway, "box/a.jpg"), "HEAD") == 403
