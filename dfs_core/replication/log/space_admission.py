@@ -14,15 +14,17 @@ Otherwise a program on one machine could stop all uploads of the cluster.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 
-from dfs_core.advice import FREE_DISK, FREE_SPACE, with_advice
+from dfs_core.advice import with_advice
 from dfs_core.encoding.commands import AnyCommand, BeginMove, Commit, KeepSnapshot
 from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.errors import NO_ROOM, NotEnoughCopies
 from dfs_core.limits import REPORT_LAG_S
 from dfs_core.model.fullness import has_room
+from dfs_core.model.health import space_advice
 from dfs_core.model.ids import Address, NodeId, is_hidden
+from dfs_core.replication.chunks.reported_space import crowded_nodes
 from dfs_core.replication.log.node_context import NodeContext
 
 # Estimates of the disk space that the log and the catalog need together, including indexes and partly filled pages.
@@ -77,9 +79,9 @@ class LogAdmission:
         Returns this node's share of the smallest room, or None if no node reports its room.
         """
         reports = self._deciding_reports()
-        lacking = {node: report for node, report in reports.items() if not has_room(report.log_room, size)}
+        lacking = [node for node, report in reports.items() if not has_room(report.log_room, size)]
         if lacking:
-            raise _refusal(lacking)
+            raise _refusal(sorted(lacking), crowded_nodes(self._reports()))
         return min(report.log_room for report in reports.values()) // len(reports) if reports else None
 
     def refusal(self) -> str:
@@ -106,10 +108,9 @@ class LogAdmission:
         return reports
 
 
-def _refusal(lacking: Mapping[NodeId, NodeReport]) -> NotEnoughCopies:
-    names = ", ".join(node.short for node in sorted(lacking))
+def _refusal(lacking: Sequence[NodeId], crowded: Collection[NodeId]) -> NotEnoughCopies:
+    names = ", ".join(node.short for node in lacking)
     problem = f"no files can be added, because the disk space that is left on {names} is reserved for deleting"
-    steps = (FREE_DISK(),) if any(report.crowded for report in lacking.values()) else ()
     error = NotEnoughCopies(1, 0, dict.fromkeys(map(str, lacking), NO_ROOM))
-    error.args = (with_advice(problem, *steps, FREE_SPACE()),)
+    error.args = (with_advice(problem, *space_advice(lacking, crowded)),)
     return error

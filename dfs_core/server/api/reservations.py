@@ -35,8 +35,10 @@ from dfs_core.errors import (
 )
 from dfs_core.limits import CHUNK_BYTES_MAX, FILE_BYTES_MAX, INLINE_BYTES_MAX, REPORT_LAG_S
 from dfs_core.model.capacity import CapacityEstimate, NodeSpace, estimate_capacity, storable_bytes
+from dfs_core.model.health import space_advice
 from dfs_core.model.ids import NodeId
 from dfs_core.model.member import Member
+from dfs_core.replication.chunks.reported_space import crowded_nodes
 from dfs_core.replication.files.writer import ByteSource, UploadRequest
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.log.space_admission import LogAdmission
@@ -395,7 +397,8 @@ class SpaceReservations:
             each for each in sorted(layout.possible_holders - available) if not _is_draining(layout.member(each))
         ]
         error = NotEnoughCopies(request.copies, 0, dict.fromkeys(map(str, full), NO_ROOM))
-        error.args = (with_advice(problem, START(it=_names(unreachable)) if unreachable else "", FREE_SPACE()),)
+        for_space = [*space_advice(full, crowded_nodes(self._reports()))] or [FREE_SPACE()]
+        error.args = (with_advice(problem, START(it=_names(unreachable)) if unreachable else "", *for_space),)
         return error
 
     def _other_uploads_text(self, node: NodeId, request: PromiseRoom, needed: int) -> str:
