@@ -6,7 +6,6 @@ import threading
 from unittest import mock
 
 import pytest
-from textual import events
 from textual.color import Color
 from textual.drivers.headless_driver import HeadlessDriver
 
@@ -82,9 +81,12 @@ async def test_a_key_pressed_during_the_start_acts_on_the_saved_view(tmp_path):
     clock = HandClock()
     app = DfsApp(Bridge(GeneratedSource(GeneratedCluster(seed=7, keys_wanted=5, busy=False), clock), clock), UNICODE)
     app.preferences.load(path)
-    app.call_later(app.on_event, events.Key("e", "e"))  # it waited in the terminal
+    finish_start, app.preferences.apply = app.preferences.apply, lambda: None  # as if the first frame were slow
     async with app.run_test(size=(80, 24)) as pilot:
-        await Drive(app, pilot, clock, None).until(lambda: app.bridge.folders.flat)
+        drive = Drive(app, pilot, clock, None)
+        await drive.press("e")
+        finish_start()
+        await drive.until(lambda: app.bridge.folders.flat)
 
 
 @pytest.mark.parametrize(
