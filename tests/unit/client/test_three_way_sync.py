@@ -17,6 +17,7 @@ from dfs_core.client.folders.file_list_upload import store_named
 from dfs_core.client.folders.state_db import SyncBase
 from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.sync_service.status_text import details
+from dfs_core.client.tree import Found
 from dfs_core.disk import mounts
 from dfs_core.encoding.control_messages import RetrieveFile, RetrieveFiles, StoreFile, StoreFiles
 from dfs_core.encoding.sync_checkpoint_messages import GetSyncCheckpoint
@@ -389,3 +390,12 @@ async def test_a_new_directory_does_not_get_the_permissions_of_a_deleted_one(wor
     await both(world, other)
     assert modes(other, "d") == [0o755]
     assert modes(folder, "d") == [0o750 if excluded else 0o700]
+
+
+async def test_a_version_with_the_size_and_mtime_of_a_failed_upload_is_not_taken_for_it(world, folder):
+    path = write(folder / "a", "ours", when_ns=10**18)
+    with contextlib.closing(SyncBase((await world.client.status()).cluster, folder, world.key("k"))) as base:
+        base.record_uploads([Found(str(path), world.key("k/a"), path.stat())])
+    await put(world, "a", b"hers", mtime_ns=10**18)
+    await both(world, folder)
+    assert sorted((await in_store(world)).values()) == [b"hers", b"ours"]
