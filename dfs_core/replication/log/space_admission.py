@@ -24,7 +24,7 @@ from dfs_core.limits import REPORT_LAG_S
 from dfs_core.model.fullness import has_room
 from dfs_core.model.health import space_advice
 from dfs_core.model.ids import Address, NodeId, is_hidden
-from dfs_core.replication.chunks.reported_space import crowded_nodes
+from dfs_core.replication.crowded_nodes import crowded_nodes
 from dfs_core.replication.log.node_context import NodeContext
 
 # Estimates of the disk space that the log and the catalog need together, including indexes and partly filled pages.

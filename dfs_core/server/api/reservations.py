@@ -38,7 +38,7 @@ from dfs_core.model.capacity import CapacityEstimate, NodeSpace, estimate_capaci
 from dfs_core.model.health import space_advice
 from dfs_core.model.ids import NodeId
 from dfs_core.model.member import Member
-from dfs_core.replication.chunks.reported_space import crowded_nodes
+from dfs_core.replication.crowded_nodes import crowded_nodes
 from dfs_core.replication.files.writer import ByteSource, UploadRequest
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.log.space_admission import LogAdmission

@@ -45,7 +45,7 @@ from dfs_core.model.ids import ClusterId, NodeId
 from dfs_core.model.layout import FEATURE_LEVEL
 from dfs_core.model.liveness import BrokenLink, broken_links
 from dfs_core.model.member import Member
-from dfs_core.replication.chunks.reported_space import crowded_nodes
+from dfs_core.replication.crowded_nodes import crowded_nodes
 from dfs_core.replication.event_bus import EventBus
 from dfs_core.replication.log.member_list import MemberList
 from dfs_core.replication.log.node_context import FullContext, NodeContext

@@ -44,7 +44,7 @@ from dfs_core.model.alerts import AlertEvaluator, Problem, ReportedProblem
 from dfs_core.model.fullness import is_full
 from dfs_core.model.health import STATES, rejected_node_text
 from dfs_core.model.ids import NodeId
-from dfs_core.replication.chunks.reported_space import crowded_nodes
+from dfs_core.replication.crowded_nodes import crowded_nodes
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.status import NodeInfo

@@ -405,7 +405,7 @@ class GeneratedClient:
         ]
         return api.FreeableFound(kinds, [], accounts)
 
-    async def free(self, kinds=(), *, as_of=-1):
+    async def free(self, kinds=(), *, as_of=-1, report=True):
         self._cluster.freed.update(kinds)
 
     async def copies(self, path="", *, sizes=True):

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.limits import GIB, MIB
-from dfs_core.replication.chunks.reported_space import crowded_nodes
+from dfs_core.replication.crowded_nodes import crowded_nodes
 
 from .chunk_world import node_id
 
