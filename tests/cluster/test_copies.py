@@ -88,6 +88,7 @@ async def delete_surplus_copies(steps: RaceSteps) -> None:
     assert steps.copies(NEW, *steps.cluster.nodes) <= 1
 
 
+@pytest.mark.slow
 def test_a_surplus_copy_is_deleted_if_nothing_needs_it():
     run_race(delete_surplus_copies)
 
@@ -105,6 +106,7 @@ def test_uploads_keep_their_write_quorum_under_random_faults(seed):
 
 
 @pytest.mark.parametrize("race", [upload_that_reuses_a_surplus_copy, raise_the_number_again])
+@pytest.mark.slow
 def test_without_approval_by_all_full_nodes_a_needed_copy_is_deleted(race, monkeypatch):
     async def approve_everything(_: object, request: resync.AskRelied, **__: object) -> list[bool]:
         return [True] * len(request.copies)

@@ -30,6 +30,7 @@ SECONDS = float(os.environ.get("DFS_SIM_S", "2"))
 
 
 @pytest.mark.timeout(SECONDS + 180)
+@pytest.mark.slow
 def test_random_runs_delete_every_unused_chunk_and_no_used_one():
     until = time.monotonic() + SECONDS
     for seed in range(1, 1_000_000):
@@ -177,6 +178,7 @@ def test_a_chunk_is_lost_without_the_safeguard(name):
 
 
 @pytest.mark.parametrize("safeguard", SAFEGUARDS, ids=lambda safeguard: safeguard.name)
+@pytest.mark.slow
 def test_the_scenario_loses_data_without_the_safeguard(safeguard):
     safeguard.scenario()
     with pytest.MonkeyPatch.context() as patch:

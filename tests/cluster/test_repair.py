@@ -56,6 +56,7 @@ def all_chunks_placed(cluster: SimCluster) -> bool:
     )
 
 
+@pytest.mark.slow
 def test_lost_copies_are_replaced_and_are_surplus_when_the_node_returns_and_every_node_reports_it(tmp_path):
     """A vault has no log to compare with the newest deletion record, so it must not be required to have read it."""
 
@@ -88,6 +89,7 @@ def test_lost_copies_are_replaced_and_are_surplus_when_the_node_returns_and_ever
     simulated(tmp_path, work, nodes=3, vaults=1)
 
 
+@pytest.mark.slow
 def test_a_second_node_lost_during_repair_costs_no_file_and_both_return(tmp_path):
     async def work(cluster: SimCluster) -> None:
         first, _, second, third = cluster.nodes
@@ -209,6 +211,7 @@ def store_with_slow_disks_and_lose_the_power_and_one_disk(folder: Path) -> bytes
     return run_scenario(1, folder, work, windows=WindowSizes(defer_fsync_after=0))
 
 
+@pytest.mark.slow
 def test_an_upload_that_counts_copies_before_fsync_is_lost_with_the_power_and_one_disk(tmp_path, monkeypatch):
     assert store_with_slow_disks_and_lose_the_power_and_one_disk(tmp_path / "with the rule") == FILE_CONTENT
     take = DeferredFsyncQueue.put

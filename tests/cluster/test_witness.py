@@ -13,6 +13,7 @@ from .test_intermittent_nodes import DATA, simulated
 
 
 @pytest.mark.parametrize("damaged", [False, True])
+@pytest.mark.slow
 def test_a_vault_that_lost_its_votes_keeps_its_chunks_and_votes_no_more(tmp_path, damaged):
     async def scenario(cluster: SimCluster) -> None:
         first, second, vault = cluster.nodes

@@ -21,6 +21,7 @@ pytestmark = pytest.mark.usefixtures("cluster")
 NODES = 2
 
 
+@pytest.mark.slow
 def test_a_command_without_standard_streams_works(cli, tmp_path):
     """Schedulers and service managers may close them."""
     (tmp_path / "file").write_bytes(b"tea")
@@ -96,6 +97,7 @@ printf '<%s>' "$@"
 
 
 @pytest.mark.parametrize("name", [*filter(shutil.which, SHELLS)])  # those that are installed
+@pytest.mark.slow
 def test_tab_completes_commands_keys_by_folder_and_names_of_nodes(cli, tmp_path, name):
     for key in ("letters/2024/may", "letters/first one.txt", "list"):
         cli.ok("store", "-", "--key", key, given=b"x")
@@ -121,6 +123,7 @@ def test_tab_completes_commands_keys_by_folder_and_names_of_nodes(cli, tmp_path,
             shell.expect_exact(completed)
 
 
+@pytest.mark.slow
 async def test_sync_watch_survives_a_node_restart_and_reports_its_activity(cluster, cli, tmp_path):
     folder = tmp_path / "tree"
     folder.mkdir()

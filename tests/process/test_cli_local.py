@@ -54,6 +54,7 @@ def test_nodes_outlive_the_command_and_start_again_with_their_files(make_cluster
     assert own.ok("cat", "file", node="n2") == b"tea" * 1000
 
 
+@pytest.mark.slow
 async def test_a_node_is_added_restarted_and_removed_although_cluster_json_was_damaged(tmp_path):
     cluster = LocalCluster(tmp_path / "local")
     steps: list[str] = []
@@ -81,6 +82,7 @@ async def test_a_node_is_added_restarted_and_removed_although_cluster_json_was_d
 
 
 @pytest.mark.parametrize("is_running", [True, False], ids=["removed while it runs", "removed after a crash"])
+@pytest.mark.slow
 async def test_a_removed_node_is_shown_neither_as_crashed_nor_as_ready(make_cluster, tmp_path, is_running):
     """Takes some seconds, because real nodes start twice."""
     cluster, cli = await asyncio.to_thread(make_cluster), Cli(tmp_path)

@@ -46,6 +46,7 @@ def memory_peaks(cluster: LocalCluster) -> dict[str, int]:
     return {name: int(text.partition("VmHWM:")[2].split()[0]) * 1024 for name, text in statuses.items()}
 
 
+@pytest.mark.slow
 async def test_stalled_clients_do_not_block_others(cluster):
     """One node has many uploads that stop sending, and many downloads that are never read."""
     data = content("not read", 40 * MIB)
@@ -87,6 +88,7 @@ def peak_of(command: list[str], environment: dict[str, str]) -> int:
     return int(done.stdout) * 1024
 
 
+@pytest.mark.slow
 def test_memory_of_nodes_and_clients_is_bounded_and_does_not_grow_with_the_file(cluster, cli, tmp_path):
     peaks: list[dict[str, int]] = []
     for size in (40 * MIB, 80 * MIB):  # more than all buffers together

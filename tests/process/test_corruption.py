@@ -198,6 +198,7 @@ async def test_a_node_rebuilds_its_damaged_catalog(cluster, cli):
     await everywhere(cluster, "rows", content("rows", 1 * MIB))
 
 
+@pytest.mark.slow
 async def test_a_node_without_its_disk_stops_with_a_message_and_reports_no_loss(cluster):
     data, newer = content("unmounted", 2 * CHUNK), content("stored meanwhile", 2 * CHUNK)
     addresses = await store(cluster, "unmounted/before", data)

@@ -149,6 +149,7 @@ async def test_files_are_deleted_although_another_program_takes_every_free_byte(
     assert (disk / "node" / "catalog.sqlite-wal").stat().st_size > MIB, "the next start needs this space"
 
 
+@pytest.mark.slow
 async def test_a_node_with_a_full_disk_still_deletes_and_stores_again_with_free_space(mount, tmp_path):
     disk, old, new = mount(150), content("old", 4 * MIB), content("new", 4 * MIB)
     async with AsyncExitStack() as running:
@@ -188,6 +189,7 @@ async def test_a_node_with_a_full_disk_still_deletes_and_stores_again_with_free_
 
 
 @pytest.mark.parametrize("size", [20 * KIB, MIB])
+@pytest.mark.slow
 async def test_packs_are_compacted_on_a_disk_without_a_free_block(mount, size):
     """A few chunks are deleted, none of them at the end of the pack, so truncating alone frees nothing."""
     disk = mount(100)

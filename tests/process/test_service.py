@@ -20,6 +20,7 @@ def systemd(tmp_path: Path) -> Cli:
     return Cli(tmp_path / "home", {"PATH": path, "XDG_CONFIG_HOME": str(tmp_path)})
 
 
+@pytest.mark.slow
 def test_a_service_runs_the_node_and_syncs_folders_until_it_is_removed(systemd, tmp_path):
     """The sync daemon is a separate process, because a system-wide node must not read home directories."""
     absent = systemd.run("service", "install")

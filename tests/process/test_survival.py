@@ -42,6 +42,7 @@ async def three_nodes_run(cluster: LocalCluster) -> None:
     await copies_are(cluster, "kept", 3)
 
 
+@pytest.mark.slow
 async def test_with_two_of_three_nodes_down_reads_go_on_and_are_marked_stale(cluster, cli):
     survivor = await leader_of(cluster)
     killed, stopped = (name for name in NAMES if name != survivor)

@@ -49,6 +49,7 @@ def found_in_memory(pid: int, *texts: bytes) -> set[bytes]:
     return {text for region in memory_of(pid) for text in texts if text in region}
 
 
+@pytest.mark.slow
 async def test_a_vault_stores_chunks_but_neither_secrets_nor_key_names(cluster, client, cli, tmp_path):
     line = (await client.invite("vault", 600)).line
     vault = tmp_path / "vault"

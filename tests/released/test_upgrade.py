@@ -36,6 +36,7 @@ def query_catalogs(cluster: LocalCluster, query: str) -> set[tuple[Any, ...]]:
 
 
 @pytest.mark.timeout(240)
+@pytest.mark.slow
 async def test_nodes_and_clients_of_both_versions_work_in_one_cluster(program, tmp_path):
     old = LocalCluster(tmp_path / "local", environment={"PYTHONPATH": str(program)})
     last = LocalCluster(tmp_path / "local", environment={"PYTHONPATH": str(released(LAST_COMMIT))})
@@ -138,6 +139,7 @@ async def test_once_all_nodes_are_upgraded_a_cluster_keeps_the_released_program_
 
 
 @pytest.mark.timeout(240)
+@pytest.mark.slow
 async def test_parts_that_the_released_program_stored_are_composed_once_all_nodes_are_upgraded(program, tmp_path):
     """Attributes and composed versions need a head that the released program cannot read (`LEVEL_S3`)."""
     old = LocalCluster(tmp_path / "local", environment={"PYTHONPATH": str(program)})

@@ -13,6 +13,7 @@ SEEDS = range(40)
 VOTERS = [node_id(number) for number in (1, 2, 3)]
 
 
+@pytest.mark.slow
 def test_nothing_acknowledged_is_lost_with_one_of_two_full_nodes():
     assert sum(WitnessChaos(seed).run() for seed in SEEDS[:20]) > 20 * 20, "the runs must do useful work"
 

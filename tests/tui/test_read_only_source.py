@@ -3,6 +3,8 @@
 import re
 from functools import cache
 
+import pytest
+
 from dfs_tui.cluster.shared_value_types import ProcessState
 from dfs_tui.keymap import ACTIONS, DEFAULT_KEY_TABLE, key_name
 from dfs_tui.widgets.table import VirtualTable
@@ -36,6 +38,7 @@ def test_the_test_finds_hints_that_name_a_disabled_key():
     assert not named("12 s ago; r retrieves the selected file; h lists all 9; n2 stops", "keys")
 
 
+@pytest.mark.slow
 async def test_no_hint_names_a_disabled_key_in_any_view_and_state():
     seen = 0
 

@@ -3,6 +3,7 @@
 import hashlib
 import time
 
+import pytest
 import urllib3
 
 from tests.support.cli import Cli
@@ -168,6 +169,7 @@ def test_an_unknown_operation_is_not_mistaken_for_another_one(endpoint, s3, buck
     assert refusal(s3.head_bucket, Bucket="new-bucket") == "404"
 
 
+@pytest.mark.slow
 def test_minio_extensions_are_refused(endpoint, s3, bucket):
     s3.put_object(Bucket=bucket, Key="a/b", Body=b"x")
     for method, target, header in (

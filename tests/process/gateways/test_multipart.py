@@ -63,6 +63,7 @@ async def served(cluster: LocalCluster, endpoint: Endpoint, work: Callable[[Any,
         return client.hashes
 
 
+@pytest.mark.slow
 def test_the_node_reads_parts_again_only_if_the_gateway_has_not_hashed_them(cluster, endpoint):
     one, two, three = os.urandom(PART), os.urandom(PART), b"the end"
 
@@ -143,6 +144,7 @@ def test_an_aborted_upload_rejects_further_parts(endpoint):
         s3.upload_part(**where, PartNumber=2, Body=b"x")
 
 
+@pytest.mark.slow
 def test_slow_and_simultaneous_clients_with_tls_get_the_right_bytes(endpoint, cli, tmp_path):
     size, certificate = 20_000_003, self_signed(tmp_path)
     contents = {f"k{number}": os.urandom(size + number) for number in range(3)}

@@ -8,6 +8,8 @@ import time
 import urllib.request
 from functools import partial
 
+import pytest
+
 from dfs_core.client import Client
 from tests.support.cli import Cli, draw_base_port
 
@@ -51,6 +53,7 @@ async def test_the_s3_gateway_of_a_node_exits_with_the_node(make_cluster, webhoo
     await eventually(lambda: answers(port), lambda there: not there)
 
 
+@pytest.mark.slow
 def test_a_gateway_fails_over_and_reports_whether_the_cluster_is_writable(make_cluster, tmp_path):
     cluster, cli = make_cluster(), Cli(tmp_path)
     process, url = start_endpoint(cli)

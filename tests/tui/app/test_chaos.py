@@ -39,6 +39,7 @@ def bans(drive: Drive) -> int:
     return sum(len(node.bans) for node in drive.cluster.nodes.values())
 
 
+@pytest.mark.slow
 async def test_chaos_cuts_and_restores_a_link_without_killing_nodes():
     async with dashboard(nodes=3) as drive:
         drive.app.chaos.run_command(("30s", "8"))

@@ -16,6 +16,7 @@ from tests.tui.generated.source import GeneratedClient
 from tests.tui.worlds import HandClock
 
 
+@pytest.mark.slow
 async def test_w_switches_to_the_other_cluster(drive):
     drive.offer()
     known = drive.app.clusters.known

@@ -2,12 +2,15 @@
 
 import json
 
+import pytest
+
 from dfs_tui.app.command_prompt import PromptDialog
 from dfs_tui.transfers.retrieve_dialog import RetrieveDialog
 from dfs_tui.widgets.confirm_dialogs import ConfirmDialog
 from tests.tui.app_driver import Drive, dashboard, make_tree
 
 
+@pytest.mark.slow
 async def test_a_command_that_names_a_node_or_a_key_asks_the_same_question(drive):
     await drive.command("node kill n3")
     await drive.sees("Kill n3?")
@@ -80,6 +83,7 @@ async def test_commands_limit_repair_and_verify_a_key(drive):
     await drive.sees(f"{key}: 468 good copies of 156 chunks")
 
 
+@pytest.mark.slow
 async def test_a_command_accepts_a_pattern_of_keys_and_a_target(tmp_path, drive):
     keys = sorted(key for key in drive.cluster.keys if key.startswith("photos/"))
     await drive.command(f"retrieve photos/* to {tmp_path}/")

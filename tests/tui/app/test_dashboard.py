@@ -107,6 +107,7 @@ async def test_the_first_report_and_a_killed_node_are_shown_immediately():
                 await pilot.pause()
 
 
+@pytest.mark.slow
 async def test_after_a_quiet_time_the_clock_advances_and_a_change_is_shown_immediately():
     clock = HandClock()
     app = DfsApp(Bridge(GeneratedSource(GeneratedCluster(seed=7, keys_wanted=5, busy=False), clock), clock), UNICODE)

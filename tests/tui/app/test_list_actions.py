@@ -1,5 +1,7 @@
 """Filtering, sorting, marking and copying in tables and in the log."""
 
+import pytest
+
 from dfs_core.client import KeyDetail
 from dfs_tui.app.cluster_status_text import NOTICE_S
 from dfs_tui.cluster.events import Noted, TransferQueued
@@ -291,6 +293,7 @@ def say(drive: Drive, text: str, node: str = "", *, ago: float = 0.0) -> None:
     drive.app.bridge.receive(Noted(Level.INFO, text, node, drive.clock.wall() - ago if ago else 0.0))
 
 
+@pytest.mark.slow
 async def test_the_log_can_be_limited_to_a_node_to_a_level_to_words_and_to_the_last_minutes(drive):
     say(drive, "apples", "n1", ago=400.0)
     say(drive, "pears", "n2", ago=30.0)

@@ -174,6 +174,7 @@ async def test_sample_pictures_do_not_count_as_unstored_changes(tmp_path, monkey
         assert "not stored" not in drive.text
 
 
+@pytest.mark.slow
 async def test_the_first_minute_leads_new_users_through_a_lost_node(tmp_path):
     path = tmp_path / "state.json"
     async with dashboard(state=path, keys=0, nodes=3, size=(80, 24)) as drive:

@@ -88,6 +88,7 @@ async def test_a_key_may_be_deleted_while_a_command_is_typed(drive):
     await drive.sees(left[-1])
 
 
+@pytest.mark.slow
 async def test_an_older_version_is_compared_retrieved_and_after_a_question_restored(tmp_path, drive):
     key = with_a_past(drive)
     old, before = drive.cluster.past.of(key)[1], drive.cluster.keys[key].entry.version
@@ -181,6 +182,7 @@ async def test_the_content_of_a_key_is_read_once_the_cursor_rests_on_it_and_agai
     assert text not in drive.text and "reading ..." in drive.text, "it is not shown under the next file's name"
 
 
+@pytest.mark.slow
 async def test_a_file_is_previewed_and_the_arrows_switch_to_adjacent_files(drive):
     await drive.press("4")
     first, second, *_ = drive.app.keys.pane.table.ids
@@ -297,6 +299,7 @@ async def test_folders_are_sorted_filtered_copied_retrieved_and_deleted_like_key
         await drive.until(lambda: all(key in drive.cluster.keys for key in below))
 
 
+@pytest.mark.slow
 async def test_the_keys_of_an_earlier_point_in_time_are_listed_and_retrieved(tmp_path):
     async with dashboard(folders=True) as drive:
         past = drive.cluster.past

@@ -106,6 +106,7 @@ async def test_files_and_folders_are_copied_to_the_other_side(world, here):
         await drive.sees("music/ ")
 
 
+@pytest.mark.slow
 async def test_both_folders_are_synced_after_a_preview(world, here):
     write(here / "mine", "x")
     write(here / "ours", "y")

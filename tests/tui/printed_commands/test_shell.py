@@ -282,6 +282,7 @@ async def test_a_copied_command_selects_the_cluster_on_screen(world):
         assert drive.app.clipboard == f"dfs-core retrieve --data-dir {shell_word(directory)} a.txt"
 
 
+@pytest.mark.slow
 def test_the_source_spells_out_the_name_of_each_command():
     assert [one for one in templates() if one.startswith(f"dfs-core {FIELD}")] == [], "it would match any command"
 

@@ -43,6 +43,7 @@ def test_the_mouse_can_be_left_to_the_terminal(tmp_path):
         assert MOUSE not in terminal.raw
 
 
+@pytest.mark.slow
 def test_a_dashboard_goes_on_while_its_program_is_replaced(tmp_path, monkeypatch):
     """It takes some seconds, because the rest of the program is imported when the first data are on screen."""
     monkeypatch.delenv("PYTHONDONTWRITEBYTECODE", raising=False)

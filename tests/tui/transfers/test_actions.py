@@ -51,6 +51,7 @@ async def test_a_failed_transfer_keeps_its_reason_and_can_be_retried_once(tmp_pa
     assert "failed or cancelled transfers can be retried" in drive.message
 
 
+@pytest.mark.slow
 async def test_a_transfer_that_is_under_way_is_selected_and_can_be_cancelled_and_retried(tmp_path, drive):
     (tmp_path / "x").write_bytes(b"x")
     await drive.paste(str(tmp_path / "x"))
@@ -99,6 +100,7 @@ async def test_a_prioritised_transfer_runs_next_and_shows_it(tmp_path, drive):
     assert "No file is waiting" in drive.message or "No running" in drive.message
 
 
+@pytest.mark.slow
 async def test_marked_transfers_are_deprioritised_and_cancelled_together(tmp_path, drive):
     await queue(drive, tmp_path, "xyz")
     await drive.press("g", "j", "space")

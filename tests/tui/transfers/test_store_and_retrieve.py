@@ -5,6 +5,8 @@ import shutil
 import threading
 from pathlib import Path
 
+import pytest
+
 from dfs_tui.app.saved_state_format import SavedState, state_to_json
 from dfs_tui.transfers import scan as scanning
 from dfs_tui.transfers.actions import default_download_dir
@@ -43,6 +45,7 @@ async def test_files_with_unchanged_content_are_skipped(tmp_path, drive):
     await drive.sees("Stored pics/ (3 files); 2 already had the same content")
 
 
+@pytest.mark.slow
 async def test_the_next_run_suggests_the_last_target_folder(tmp_path):
     state, folder = tmp_path / "state.json", tmp_path / "mine"
     (tmp_path / "file").touch()

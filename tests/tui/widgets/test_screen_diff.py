@@ -112,6 +112,7 @@ def painted(monkeypatch):
     return make
 
 
+@pytest.mark.slow
 async def test_a_letter_of_a_filter_takes_few_bytes(painted):
     terminals = painted(200, 60)
     async with dashboard(size=(200, 60), paints=True) as drive:

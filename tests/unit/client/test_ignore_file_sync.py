@@ -361,6 +361,7 @@ async def test_an_ignore_file_in_a_confirmed_restore_exposes_nothing_on_any_mach
 
 @pytest.mark.parametrize("restored", ["new mtime", "missing"])
 @pytest.mark.parametrize("other", ["edited", "deleted"])
+@pytest.mark.slow
 async def test_an_ignore_file_in_a_small_restore_exposes_nothing_on_any_machine(world, a, b, restored, other):
     fill(a.path, *"1234", "p/main", "p/letter", *([] if restored == "missing" else ["p/.dfsignore"]))
     await settle(world, a, b)

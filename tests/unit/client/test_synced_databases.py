@@ -354,6 +354,7 @@ def conflict(sync, start, a, b):
 
 @both_modes
 @pytest.mark.parametrize(("kept", "expected"), [("copy", ["1ac"]), ("current", ["1b"]), ("both", ["1ac", "1b"])])
+@pytest.mark.slow
 async def test_resolving_a_conflict_keeps_each_database_with_its_journal(sync, conflict, a, b, mode, kept, expected):
     program, copy = await conflict(mode)
     other = Program(copy, mode).add("c").run(*UNFINISHED)
@@ -391,6 +392,7 @@ async def test_the_journals_of_a_conflict_copy_are_no_conflicts(conflict, b, mod
 
 @both_modes
 @pytest.mark.parametrize("how", ["rename", "overwrite", "backup", "unseen"])
+@pytest.mark.slow
 async def test_a_journal_is_not_applied_to_a_file_that_replaced_its_database(sync, start, conflict, a, b, mode, how):
     program, copy = await conflict(mode)
     if how == "unseen":

@@ -79,6 +79,7 @@ async def moving(own_world):
         yield made
 
 
+@pytest.mark.slow
 async def test_versions_are_imported_in_order_and_only_once(moving):
     assert (await moving.move()).copied == 6
     assert await moving.is_equal()
