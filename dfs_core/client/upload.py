@@ -140,6 +140,7 @@ class FileSource:
         self.path = path
         self._descriptor = descriptor
         self.first_block = first
+        self._on_hash: Callable[[str], None] = lambda content: None
         self._running_hash: blake3 | None = None  # created lazily, since the hash is often not needed
         self._lock = threading.Lock()  # after a cancellation, a worker thread may still be reading
 
@@ -160,7 +161,7 @@ class FileSource:
                 raise
             block = await next_block
             sent += len(block)
-        await asyncio.to_thread(self._check, sent, hasher.digest)
+        await asyncio.to_thread(self._finish, sent, hasher.digest)
 
     async def close(self) -> None:
         self.release()
@@ -198,6 +199,16 @@ class FileSource:
         """Return the BLAKE3 hash of the blocks read so far, in hexadecimal."""
         return self._hasher().hexdigest()
 
+    def report_hash(self, on_hash: Callable[[str], None]) -> None:
+        """Call `on_hash` with the hash of the whole content, before an upload of it can be committed.
+
+        The call is made at once if the file has been read already, and otherwise in a worker thread. It may block.
+        """
+        if self._open:
+            self._on_hash = on_hash
+        else:
+            on_hash(self.content_hash())
+
     def _hasher(self) -> blake3:
         """Return the running hash of the data read so far. The first call must come before `first_block` is cleared."""
         if self._running_hash is None:
@@ -217,7 +228,7 @@ class FileSource:
 
         `content` is the BLAKE3 hash of the data that the node read. Raises FileChanged if the file now differs from it.
         """
-        await asyncio.to_thread(self._check, self.size, lambda: bytes.fromhex(content))
+        await asyncio.to_thread(self._finish, self.size, lambda: bytes.fromhex(content))
 
     @property
     def _open(self) -> bool:
@@ -232,6 +243,10 @@ class FileSource:
             if self._running_hash is not None:
                 self._running_hash.update(block)
             return block
+
+    def _finish(self, sent: int, content: Callable[[], bytes]) -> None:
+        self._check(sent, content)
+        self._on_hash(content().hex())
 
     def _check(self, sent: int, content: Callable[[], bytes]) -> None:
         with self._lock, translate_read_errors(self.path):

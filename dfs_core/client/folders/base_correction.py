@@ -9,7 +9,6 @@ from dfs_core.client.filename_key_mapping import is_folder_key, to_nfc
 from dfs_core.client.folders.attribute_merge import usual_mode
 from dfs_core.client.folders.merge_join import Pair
 from dfs_core.client.folders.state_db import SyncBaseEntry
-from dfs_core.client.tree import mtime_of
 
 
 @dataclass(slots=True)
@@ -26,11 +25,11 @@ class BaseCorrector:
     def corrected(self, pair: Pair, row: SyncBaseEntry | None) -> SyncBaseEntry | None:
         """Return `row`, the file's recorded state at the last sync, with its unreliable parts corrected.
 
-        If the response to the file's last upload was lost, the result reflects the outcome of that upload. The version
-        number is cleared if the cluster has reused it for other content. The ctime may be cleared if the file system
-        does not store a real one.
+        If the response to the file's last upload was lost, and `pair` has the stored hash, the result reflects the
+        outcome of that upload. The version number is cleared if the cluster has reused it for other content. The ctime
+        may be cleared if the file system does not store a real one.
         """
-        if pair.key in self.sent and not _is_as_sent(pair, self.sent[pair.key]):
+        if pair.key in self.sent:
             before, row = row, self.sent[pair.key].resolve_upload(row, pair.entry)
             if row is not None and row is not before:
                 self.recovered_uploads[pair.key] = row
@@ -50,17 +49,6 @@ class BaseCorrector:
         # A file that may be deleted or replaced is always read first.
         is_still = pair.entry is not None and row.matches_both_sides(pair.found, pair.entry)
         return row.without_ctime() if named or not is_still else row
-
-
-def _is_as_sent(pair: Pair, sent: SyncBaseEntry) -> bool:
-    """Return whether the local file looks as it did at its upload.
-
-    Its hash then shows whether the stored version is that upload, or another file with the same size and mtime.
-    """
-    return pair.found is not None and (pair.found.facts.st_size, mtime_of(pair.found.facts)) == (
-        sent.size,
-        sent.mtime_ns,
-    )
 
 
 def normalize_key(key: str) -> str:

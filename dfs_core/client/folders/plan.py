@@ -35,7 +35,7 @@ from dfs_core.client.folders.batch_listing_and_hashing import (
     PageRetry,
 )
 from dfs_core.client.folders.comparison_policy import SYNC, Direction, FolderPolicy, ReadPolicy, SymlinkPolicy
-from dfs_core.client.folders.content_comparison import ContentComparer, Contents
+from dfs_core.client.folders.content_comparison import ContentComparer, Contents, with_hashes
 from dfs_core.client.folders.delete_confirmation import DeleteConfirmation
 from dfs_core.client.folders.directory_modes import DirectoryModes, needs_step
 from dfs_core.client.folders.linked_files import SeenLinks
@@ -251,6 +251,7 @@ class Planner:
         part = await self._begin_part(key)
         pairs = [pair async for batch in self._pairs(key, ignored, partial(self._differing, part)) for pair in batch]
         pairs = await self._complete_pairs(part, pairs, ignored)
+        pairs = await self._with_upload_hashes(part, pairs)
         steps = [Step(pair, SyncAction.NONE, part.base.corrected(pair, part.known.get(pair.key))) for pair in pairs]
         self.recovered_uploads |= part.base.recovered_uploads
         self._record_remapped_names(steps)
@@ -310,6 +311,15 @@ class Planner:
         pairs = [one for one in pairs if one.entry or not one.found or one.found.key not in part.plain_folders]
         self.stored_folders.update(found.key for key, found, entry in pairs if found and entry and is_folder_key(key))
         return pairs
+
+    async def _with_upload_hashes(self, part: _Part, pairs: list[Pair]) -> list[Pair]:
+        """Add the hashes of the versions that may be uploads whose outcome was never recorded."""
+        sent = part.base.sent
+        similar = [entry for key, _, entry in pairs if entry and key in sent and sent[key].may_be_stored_as(entry)]
+        if not similar:
+            return pairs
+        hashed = {entry.key: entry for entry in await with_hashes(self._client, f"{self._root.key}/", similar)}
+        return [pair._replace(entry=hashed.get(pair.key, pair.entry)) for pair in pairs]
 
     async def _assign_actions(self, steps: Sequence[Step]) -> list[Step]:
         """Choose the action of each step, reading local files if necessary. Drop the steps of unreadable files."""

@@ -25,7 +25,6 @@ import sqlite3
 import stat
 import threading
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from itertools import chain
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -33,7 +32,7 @@ from blake3 import blake3
 
 from dfs_core.advice import WRITABLE, with_advice
 from dfs_core.client.folders.change_detection import SETTLE_S, UNKNOWN_NS, KnownFile
-from dfs_core.client.tree import FOLDER_MODE, STAT_CACHE_NAME, STATE_DIR, SYNC_BASE_NAME, Found, mtime_of
+from dfs_core.client.tree import FOLDER_MODE, STAT_CACHE_NAME, STATE_DIR, SYNC_BASE_NAME
 from dfs_core.disk.mounts import devices_without_ctime
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.encoding.sync_checkpoint_messages import BASE_ID_BYTES
@@ -343,16 +342,20 @@ class SyncBaseEntry(KnownFile):
         """
         return entry is not None and self.version == entry.version and self.size != entry.size
 
+    def may_be_stored_as(self, entry: KeyEntry) -> bool:
+        """Return whether `entry` has the size and mtime of this pending upload. Only its hash can show that it is."""
+        return (self.size, self.mtime_ns) == (entry.size, entry.mtime_ns)
+
     def resolve_upload(self, before: SyncBaseEntry | None, entry: KeyEntry | None) -> SyncBaseEntry | None:
         """Work out the sync base entry for an upload whose response was lost. `self` describes the file as it was sent.
 
         `before` is the entry from before the upload, and `entry` is the current version in the cluster. Returns
-        an entry for that version if it is the upload, and otherwise `before`.
+        an entry for that version if its hash shows that it is the upload, and otherwise `before`.
         """
         if entry is None or (before is not None and before.version == entry.version):
             return before
-        is_stored = (self.size, self.mtime_ns) == (entry.size, entry.mtime_ns)
-        return self._replace(version=entry.version) if is_stored else before
+        is_stored = self.may_be_stored_as(entry) and self.hash == entry.hash
+        return self._replace(version=entry.version).with_stored(entry) if is_stored else before
 
     @property
     def was_refused(self) -> bool:
@@ -382,7 +385,8 @@ class JournalOwner(NamedTuple):
 _FOLDER = "sync"
 _UNUSED_MARK = "unused"  # a file next to a sync base that only transfers have written (see `transfer_base`)
 # Releases before 0.9.0 need `agreed` to have exactly these columns. They do not update `stored`, so a row of `stored`
-# counts only if its version is that of the row in `agreed`.
+# counts only if its version is that of the row in `agreed`. Likewise, 0.9.0 needs the columns of `sent` and does
+# not update `sent_hashes`, so an upload counts only if it has a row in both.
 _SYNC_BASE_SCHEMA = """
 CREATE TABLE IF NOT EXISTS stored (
     key BLOB PRIMARY KEY, number INTEGER, hash TEXT, stored_mtime_ns INTEGER, stored_mode INTEGER
@@ -394,6 +398,7 @@ CREATE TABLE IF NOT EXISTS journals (
 CREATE TABLE IF NOT EXISTS identity (id BLOB);
 CREATE TABLE IF NOT EXISTS mounts (path BLOB PRIMARY KEY) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS sent (key BLOB PRIMARY KEY, size INTEGER, mtime_ns INTEGER, mode INTEGER) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS sent_hashes (key BLOB PRIMARY KEY, hash TEXT) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS agreed (
     key BLOB PRIMARY KEY, version INTEGER, size INTEGER, mtime_ns INTEGER, ctime_ns INTEGER, mode INTEGER
 ) WITHOUT ROWID
@@ -472,21 +477,25 @@ class SyncBase:
         query = "SELECT 1 FROM agreed WHERE key > ? AND key < ? AND version AND mode & ? != ? LIMIT 1"
         return bool(list(self._state_file.read(query, *_range(folder)[1:], 0o170000, stat.S_IFDIR)))
 
-    def record_uploads(self, files: Iterable[Found]) -> None:
-        """Record that these files are about to be uploaded. `write` clears each record once the outcome is known.
+    def record_uploads(self, entries: Mapping[str, SyncBaseEntry]) -> None:
+        """Record the uploads that are about to be committed. `write` clears each record once the outcome is known.
 
         If an upload succeeds but its response is lost, the next run uses the record to recognise the new version as its
         own, even if the local file has changed again.
         """
-        rows = ((one.key.encode(), one.facts.st_size, mtime_of(one.facts), one.facts.st_mode) for one in files)
-        self._state_file.write(("INSERT OR REPLACE INTO sent VALUES (?, ?, ?, ?)", rows))
+        sent = ((key.encode(), row.size, row.mtime_ns, row.mode) for key, row in entries.items())
+        hashes = ((key.encode(), row.hash) for key, row in entries.items())
+        self._state_file.write(
+            ("INSERT OR REPLACE INTO sent VALUES (?, ?, ?, ?)", sent),
+            ("INSERT OR REPLACE INTO sent_hashes VALUES (?, ?)", hashes),
+        )
 
     def pending_uploads(self, key: str) -> dict[str, SyncBaseEntry]:
         """Return the uploads at or below `key` whose outcome was never recorded. Their entries have version 0."""
-        rows = self._state_file.read(f"SELECT key, size, mtime_ns, mode FROM sent {_BELOW}", *_range(key))
+        query = f"SELECT key, size, mtime_ns, mode, hash FROM sent JOIN sent_hashes USING (key) {_BELOW}"
         return {
-            name.decode(): SyncBaseEntry(0, size, mtime, UNKNOWN_NS, mode, shared=True)
-            for name, size, mtime, mode in rows
+            name.decode(): SyncBaseEntry(0, size, mtime, UNKNOWN_NS, mode, shared=True, hash=content)
+            for name, size, mtime, mode, content in self._state_file.read(query, *_range(key))
         }
 
     def write(self, entries: Mapping[str, SyncBaseEntry], deleted_keys: Iterable[str] = ()) -> None:
@@ -504,8 +513,10 @@ class SyncBase:
 
     def _write(self, entries: Mapping[str, SyncBaseEntry], deleted_keys: Iterable[str]) -> None:
         gone = [(key.encode(),) for key in deleted_keys]
+        settled = [*gone, *((key.encode(),) for key in entries)]
         self._state_file.write(
-            ("DELETE FROM sent WHERE key = ?", chain(gone, ((key.encode(),) for key in entries))),
+            ("DELETE FROM sent WHERE key = ?", settled),
+            ("DELETE FROM sent_hashes WHERE key = ?", settled),
             ("DELETE FROM agreed WHERE key = ?", gone),
             ("DELETE FROM stored WHERE key = ?", gone),
             ("INSERT OR REPLACE INTO stored VALUES (?, ?, ?, ?, ?)", _stored_rows(entries)),

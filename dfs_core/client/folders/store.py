@@ -226,6 +226,15 @@ class UploadCandidate(NamedTuple):
     opener: Callable[[Found], FileSource] | None = None
 
 
+class SentFile(NamedTuple):
+    """A local file whose upload may be committed next, with the size, mtime and hash of the version that it creates."""
+
+    found: Found
+    size: int
+    mtime_ns: int
+    hash: str
+
+
 class ChangeScanner:
     """Compares local files with their stored versions by attributes, to find those that need uploading."""
 
@@ -322,13 +331,16 @@ class FolderUploader:
         turn: Turn = no_turn,
         stat_cache: StatCache | None = None,
         on_vanished: Callable[[str], None] = lambda path: None,
+        before_commit: Callable[[Sequence[SentFile]], None] | None = None,
     ) -> None:
         """`stat_cache` records each file that was uploaded or found unchanged by reading it.
 
         `on_vanished` is called with the path of each file that was deleted or renamed before it could be uploaded.
+        `before_commit` is called in a worker thread with files that have been read, before the node can commit them.
         """
         self._client, self._watcher, self._policy, self._on_vanished = client, watcher, policy, on_vanished
         self._min_copies, self._turn, self._stat_cache = min_copies, turn, stat_cache
+        self._before_commit = before_commit
         self._batch_slots = asyncio.Semaphore(BATCHES_IN_FLIGHT)
         self._large_file_slots = asyncio.Semaphore(LARGE_IN_FLIGHT)
         self._node_waits_for_peers = False  # whether the node itself waits for its peers
@@ -413,9 +425,7 @@ class FolderUploader:
             await self._store(batch[0])
             return
         async with self._turn(sum(candidate.found.facts.st_size for candidate in batch)), self._batch_slots:
-            opened = await asyncio.to_thread(
-                _read_whole, [candidate.found for candidate in batch], self._batched_file_bytes_max
-            )
+            opened = await asyncio.to_thread(self._read_batch, [candidate.found for candidate in batch])
             new: list[tuple[UploadCandidate, FileSource]] = []
             for candidate, source in zip(batch, opened, strict=True):
                 if source is None:
@@ -434,6 +444,22 @@ class FolderUploader:
         for candidate, source in zip(batch, opened, strict=True):
             if source is None:
                 await self._store(candidate)
+
+    def _read_batch(self, files: Sequence[Found]) -> list[FileSource | None]:
+        """Read small files like `_read_whole`, and pass them to `before_commit`. Does blocking I/O."""
+        sources = _read_whole(files, self._batched_file_bytes_max)
+        if self._before_commit is not None:
+            read = [(found, source) for found, source in zip(files, sources, strict=True) if source is not None]
+            self._before_commit([SentFile(found, one.size, one.mtime_ns, one.content_hash()) for found, one in read])
+        return sources
+
+    def _open(self, found: Found, opener: Callable[[Found], FileSource]) -> FileSource:
+        """Open a file, which is passed to `before_commit` once it has been read. Does blocking I/O."""
+        source = opener(found)
+        if (before_commit := self._before_commit) is not None:
+            sent = partial(SentFile, found, source.size, source.mtime_ns)
+            source.report_hash(lambda content: before_commit([sent(content)]))
+        return source
 
     async def _send_batch(self, ready: Sequence[tuple[UploadCandidate, FileSource]]) -> Sequence[FileStored | DfsError]:
         files = [
@@ -495,7 +521,7 @@ class FolderUploader:
         while True:
             moved = ProgressDelta(self._watcher.moved)
             try:
-                source = await asyncio.to_thread(opener, found)
+                source = await asyncio.to_thread(self._open, found, opener)
                 source.mode = source.mode if mode is None else mode
                 outcome = await self._client.store_source(
                     source, found.key, min_copies=self._min_copies, progress=moved, expects=expects

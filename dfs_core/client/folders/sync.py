@@ -23,6 +23,7 @@ from dfs_core.client.client import Client
 from dfs_core.client.connection import with_reconnect
 from dfs_core.client.download import Retrieved
 from dfs_core.client.filename_key_mapping import folder_key, folders_above, is_folder_key
+from dfs_core.client.folders.base_entries import sent_entry
 from dfs_core.client.folders.batch_listing_and_hashing import BATCHING_RELEASE, as_async, release_of
 from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.comparison_scope import ComparisonScope
@@ -49,7 +50,7 @@ from dfs_core.client.folders.revert_guard import RevertGuard
 from dfs_core.client.folders.safe_replace import prepare_overwrites, prepare_uploads, resolve_name_clashes
 from dfs_core.client.folders.scheduler import Scheduler
 from dfs_core.client.folders.state_db import StatCache, SyncBase
-from dfs_core.client.folders.store import FolderUploader, UploadCandidate
+from dfs_core.client.folders.store import FolderUploader, SentFile, UploadCandidate
 from dfs_core.client.folders.sync_checkpoint import advance_checkpoint, missing_versions, read_checkpoint
 from dfs_core.client.folders.sync_pass_state import SyncRun, SyncWatcher
 from dfs_core.client.folders.transfer_queue import Batch, transfer_size
@@ -457,9 +458,6 @@ class _SyncPass:
             for found, _ in files:
                 run.report("store", found.key, found.path, found.facts.st_size)
         elif files:
-            if run.is_two_way:
-                sent = [found for found, _ in files if not is_folder_key(found.key)]
-                await asyncio.to_thread(self._sync_base.record_uploads, sent)
             candidates = (
                 UploadCandidate(
                     found, entry, mode=run.upload_modes.get(found.key), opener=run.upload_openers.get(found.key)
@@ -470,9 +468,14 @@ class _SyncPass:
                 if self._scheduler is not None:
                     keys = [found.key for found, _ in files if not is_folder_key(found.key)]
                     self._stored_versions = stack.enter_context(self._scheduler.uploading(keys))
-                await FolderUploader(run.client, self, run.options.policy).run(as_async(candidates))
+                record = self._record_uploads if run.is_two_way else None
+                uploader = FolderUploader(run.client, self, run.options.policy, before_commit=record)
+                await uploader.run(as_async(candidates))
 
     # -- callbacks of uploads and downloads
+
+    def _record_uploads(self, files: Sequence[SentFile]) -> None:
+        self._sync_base.record_uploads({one.found.key: sent_entry(one) for one in files})
 
     def stored(self, found: Found, outcome: FileStored) -> None:
         self._run.mark_uploaded(found, outcome)

@@ -17,11 +17,19 @@ from dfs_core.client.folders.file_list_upload import store_named
 from dfs_core.client.folders.state_db import SyncBase
 from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.sync_service.status_text import details
-from dfs_core.client.tree import Found
 from dfs_core.disk import mounts
-from dfs_core.encoding.control_messages import RetrieveFile, RetrieveFiles, StoreFile, StoreFiles
+from dfs_core.encoding.control_messages import (
+    FilesStored,
+    FileStored,
+    RetrieveFile,
+    RetrieveFiles,
+    StoreFile,
+    StoreFiles,
+    StoreFileWith,
+)
 from dfs_core.encoding.sync_checkpoint_messages import GetSyncCheckpoint
-from dfs_core.errors import Unconfirmed
+from dfs_core.errors import OutcomeUnknown, Unconfirmed
+from dfs_core.limits import CLIENT_BLOCK_BYTES
 from dfs_core.replication.log.number_skip import NumberSkip
 from tests.support.sync_machines import Machine, soon
 
@@ -392,10 +400,49 @@ async def test_a_new_directory_does_not_get_the_permissions_of_a_deleted_one(wor
     assert modes(folder, "d") == [0o750 if excluded else 0o700]
 
 
-async def test_a_version_with_the_size_and_mtime_of_a_failed_upload_is_not_taken_for_it(world, folder):
+@pytest.mark.parametrize("then", [b"ours", b"edited", None])
+async def test_a_version_with_the_size_and_mtime_of_a_failed_upload_is_not_taken_for_it(world, folder, then):
     path = write(folder / "a", "ours", when_ns=10**18)
-    with contextlib.closing(SyncBase((await world.client.status()).cluster, folder, world.key("k"))) as base:
-        base.record_uploads([Found(str(path), world.key("k/a"), path.stat())])
+    world.refuse(StoreFileWith, OutcomeUnknown("ab"))
+    with pytest.raises(OutcomeUnknown):
+        await both(world, folder)
+    world.calm()
     await put(world, "a", b"hers", mtime_ns=10**18)
+    if then is None:
+        path.unlink()
+    elif then != b"ours":
+        path.write_bytes(then)
     await both(world, folder)
-    assert sorted((await in_store(world)).values()) == [b"hers", b"ours"]
+    assert set((await in_store(world)).values()) == {b"hers", then} - {None}
+
+
+@pytest.mark.parametrize(("count", "size"), [(3, 4), (1, CLIENT_BLOCK_BYTES + 1)], ids=["batch", "large"])
+async def test_an_upload_with_an_unknown_outcome_is_recognized_after_an_edit(world, folder, count, size):
+    paths = [write(folder / str(number), "x" * size) for number in range(count)]
+
+    def lose(_):
+        raise OutcomeUnknown("ab")
+
+    world.changes[FileStored] = world.changes[FilesStored] = lose
+    with pytest.raises(OutcomeUnknown):
+        await both(world, folder)
+    world.calm()
+    assert len(await in_store(world)) == count
+    for path in paths:
+        path.write_text("edited")
+    await both(world, folder)
+    assert await in_store(world) == {path.name: b"edited" for path in paths}
+
+
+async def test_an_upload_that_0_9_0_recorded_without_a_hash_replaces_no_version(world, folder, own_record):
+    fill(folder, "deleted", "same")
+    await both(world, folder)
+    with contextlib.closing(sqlite3.connect(*databases(own_record))) as database, database:
+        database.execute("DROP TABLE sent_hashes")
+        database.execute("INSERT INTO sent VALUES (?, 4, ?, ?)", (world.key("k/a").encode(), 10**18, 0o100644))
+    await put(world, "a", b"hers", mtime_ns=10**18)
+    write(folder / "a", "edited")
+    (folder / "deleted").unlink()
+    await both(world, folder)
+    stored = await in_store(world)
+    assert "deleted" not in stored and {b"hers", b"edited"} < set(stored.values())
