@@ -98,6 +98,12 @@ class Lab:
             _run("ip", "netns", "del", space)
 
 
+def require_programs(*others: str) -> None:
+    """Exit unless the programs that a `Lab` needs, and `others`, are installed."""
+    if missing := [name for name in ("ip", "vde_switch", "wirefilter", *others) if not shutil.which(name)]:
+        sys.exit(f"this benchmark needs {', '.join(missing)}")
+
+
 def _run(*command: str) -> str:
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode:
@@ -213,6 +219,7 @@ def dfs(lab: Lab) -> Callable[[Path], None]:
 
 def main() -> None:
     rounds = int(sys.argv[1]) if len(sys.argv) > 1 else 3
+    require_programs("rsync", "syncthing")
     with tempfile.TemporaryDirectory(prefix="dfs-lab-") as name:
         lab = Lab(Path(name))
         try:

@@ -44,7 +44,7 @@ from random import Random
 from statistics import median, quantiles
 from typing import Any, NamedTuple, Protocol
 
-from bench.homes_lab import HOMES, Lab
+from bench.homes_lab import HOMES, Lab, require_programs
 from dfs_core.client.atomic_file_swap import exchange
 from dfs_core.client.local_writer import rename_no_replace
 
@@ -697,6 +697,7 @@ def main() -> None:
     parser.add_argument("--day", type=float, default=70.0, metavar="SECONDS")
     parser.add_argument("--programs", nargs="+", choices=PROGRAMS, default=[*PROGRAMS])
     chosen = parser.parse_args()
+    require_programs("git", *(name for name in chosen.programs if name != "dfs"))
     with ProcessPoolExecutor(len(chosen.programs)) as pool:
         one = partial(live, seed=chosen.seed, days=chosen.days, day_s=chosen.day)
         results = dict(zip(chosen.programs, pool.map(one, chosen.programs), strict=True))
