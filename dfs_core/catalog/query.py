@@ -38,8 +38,6 @@ from dfs_core.catalog.schema import (
 )
 from dfs_core.catalog.settings import SETTINGS
 from dfs_core.db.connection import Connection, batched_in_clauses, record_damage, snapshot, translate_errors
-from dfs_core.db.page_usage import page_usage
-from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.encoding.commands import ManifestPage, Outcome
 from dfs_core.errors import InvalidInput, StoreError
 from dfs_core.limits import COPIES_DEFAULT
@@ -559,11 +557,6 @@ class CatalogReader:
             hidden_bytes=hidden_bytes,
             lost=_lost_versions(known),
         )
-
-    def used_bytes(self) -> int:
-        """Return the size of the pages that are in use, which a snapshot does not exceed."""
-        with self._borrowed() as connection, translate_os_errors(self._path):
-            return page_usage(connection, self._path).used_bytes
 
     def last_version(self) -> int:
         """Return the highest version number that the cluster has assigned."""

@@ -54,7 +54,6 @@ from dfs_core.server.maintenance.audit import AuditService
 from dfs_core.server.maintenance.catalog_check import CatalogComparison, own_digests
 from dfs_core.server.maintenance.chunk_worker_setup import ChunkService
 from dfs_core.server.maintenance.gc import GcService
-from dfs_core.server.maintenance.oversized_snapshots import OversizedSnapshots
 from dfs_core.server.maintenance.pack_compaction import PackCompaction
 from dfs_core.server.maintenance.saved_leftovers import SavedLeftovers
 from dfs_core.server.maintenance.space_reclaimer import SpaceReclaimer
@@ -236,7 +235,6 @@ def build_full_parts(
         audit=audit.audit,
         aborted_uploads=aborted_uploads,
         compaction=compaction,
-        snapshots=OversizedSnapshots(context, recovery.snapshot_worker),
         forbidden=lambda: recovery.gc_pause_reason,
         in_background=writer.finish_in_background,
     )

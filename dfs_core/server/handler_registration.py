@@ -146,7 +146,6 @@ def _cluster_handlers(parts: NodeParts, full: FullParts, meter: NodeSpaceMeter) 
         meter=meter,
         reader=full.reader,
         interrupted_uploads=full.reclaimer.interrupted_uploads,
-        snapshot_bytes=full.reclaimer.snapshots.needed_bytes,
         inventories=InventoryReports(
             node=context.node, inventory=parts.local.inventory, store=parts.local.chunk_store, peers=context.peers
         ),

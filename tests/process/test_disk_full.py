@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from dfs_core.client import Client, NotEnoughCopies, SmallFile
-from dfs_core.limits import GIB, KIB, MIB, SNAPSHOTS_KEPT
+from dfs_core.limits import GIB, KIB, MIB
 from dfs_core.model.ids import Address
 from dfs_core.server.cluster_init import init
 from dfs_core.server.cluster_join import join
@@ -95,7 +95,7 @@ async def test_the_space_of_small_files_is_promised_and_then_holds_a_large_file(
 
 @pytest.mark.slow
 async def test_an_emptied_cluster_gets_nearly_all_its_space_back(mount):
-    """Takes several seconds, because the log must become quiet and the snapshots are replaced in a later round."""
+    """Takes several seconds, because the log must become quiet."""
     disk = mount(150)
     await asyncio.to_thread(init, disk / "node", listen="127.0.0.1:0")
     async with AsyncExitStack() as running:
@@ -103,12 +103,9 @@ async def test_an_emptied_cluster_gets_nearly_all_its_space_back(mount):
         client = await running.enter_async_context(Client.connect(str(node.ready_line["control"])))
         first = await eventually(client.status, lambda status: 0 < status.free < 65 * MIB)
         await store_small_files(client, "mail", 1000, 4000)
-        for _ in range(2):
-            await client.take_snapshot()
         await client.remove("mail", prefix=True, purge=True)
         await client.free("deleted")
         await eventually(client.status, lambda status: status.free > first.free - 3 * MIB)
-        assert len((await client.snapshots()).snapshots) >= SNAPSHOTS_KEPT
 
 
 @contextmanager

@@ -32,11 +32,10 @@ async def free(client: Client, kinds: tuple[str, ...], yes: bool, as_json: bool)
     Shows how each node uses its space. Then shows what can be deleted, how much space that frees and what you lose by
     it, and deletes it after confirmation. SIZE is for one copy, and ON DISK for all nodes together.
 
-    WHAT is 'deleted' (orphans of permanently deleted files and failed uploads, dead bytes in packs, unused database
-    pages, and snapshots of a much larger catalog), 'unfinished' (abandoned uploads), 'copies' (surplus copies),
-    'removed' (removed files), 'versions' (older versions) or 'all'. The default is deleted, unfinished and copies,
-    which loses no file and no version. All of this is also freed automatically when it expires (see 'dfs-core
-    settings').
+    WHAT is 'deleted' (orphans of permanently deleted files and failed uploads, dead bytes in packs, and unused database
+    pages), 'unfinished' (abandoned uploads), 'copies' (surplus copies), 'removed' (removed files), 'versions' (older
+    versions) or 'all'. The default is deleted, unfinished and copies, which loses no file and no version. All of this
+    is also freed automatically when it expires (see 'dfs-core settings').
     """
     found = await with_wait_notice(client, client.space())
     chosen = HARMLESS if not kinds else tuple(FREEABLE) if "all" in kinds else kinds

@@ -75,11 +75,6 @@ def snapshot_chunk_bytes(size: int) -> int:
     return min(SNAPSHOT_CHUNK_BYTES, 1 << max(SMALL_CHUNK_BYTES, size // GROUP).bit_length() - 1)
 
 
-def stored_size_max(size: int) -> int:
-    """Return an upper bound of the space that a snapshot of `size` bytes uses, with parity, padding and root."""
-    return size + size // GROUP + min(size, snapshot_chunk_bytes(size)) + 32 * KIB + size // 32
-
-
 def group_size(chunks: int) -> int:
     """Return how many consecutive chunks share one parity chunk, such that all parity chunks fit in one manifest
     page.
@@ -186,20 +181,19 @@ class SnapshotMaker:
         self._data_dir, self._secrets, self._writer = data_dir, secrets, writer
         self._one_at_a_time = asyncio.Lock()
 
-    async def take(self, used: int = 0, times: int = 1) -> KeptSnapshot:
+    async def take(self, used: int = 0) -> KeptSnapshot:
         """Create and store a snapshot of the catalog. Return its record once this node has applied the commit.
 
-        `used` is the highest snapshot number that any node knows. The snapshot is recorded under `times` numbers.
-        Raises Refused if another node created a snapshot concurrently, and StoreFull if there is no disk space for the
-        temporary copy. It can also raise any error of an upload.
+        `used` is the highest snapshot number that any node knows. Raises Refused if another node created a snapshot
+        concurrently, and StoreFull if there is no disk space for the temporary copy. It can also raise any error of
+        an upload.
         """
         async with self._one_at_a_time:
             temp_path = self._data_dir / "tmp" / _TEMP_NAME
             try:
                 info = await asyncio.to_thread(_write_copy, self._data_dir / "catalog.sqlite", temp_path)
-                for _ in range(times):
-                    with await asyncio.to_thread(temp_path.open, "rb") as file:
-                        number = await self._store(info, file, used)
+                with await asyncio.to_thread(temp_path.open, "rb") as file:
+                    number = await self._store(info, file, used)
             finally:
                 self._writer.chunks.pins.unpin(self)
                 await asyncio.to_thread(temp_path.unlink, missing_ok=True)
@@ -468,10 +462,6 @@ class SnapshotWorker:
             self.stats.done += 1
             self.stats.done_bytes += taken.size
             return True
-        return await self.drop_oldest(kept)
-
-    async def drop_oldest(self, kept: Sequence[KeptSnapshot]) -> bool:
-        """Drop the oldest of the snapshots `kept` if it is no longer needed, and return whether it was dropped."""
         old = self.droppable(kept)
         if old is None:
             return False
@@ -485,13 +475,10 @@ class SnapshotWorker:
         """
         await self._clock.sleep(STEP_S)
 
-    async def take(self, times: int = 1) -> None:
-        """Create a snapshot now and sign its pointer. This works on any full node, not only on the leader.
-
-        `times` is as for `SnapshotMaker.take`.
-        """
-        await self.maker.take(self._highest_known(), times)
-        await self._sign(await asyncio.to_thread(self._catalog.snapshots))
+    async def take(self) -> None:
+        """Create a snapshot now and sign its pointer. This works on any full node, not only on the leader."""
+        taken = await self.maker.take(self._highest_known())
+        await self._sign([taken])
 
     def _highest_known(self) -> int:
         """Return the highest snapshot number that a reachable node has a pointer to."""

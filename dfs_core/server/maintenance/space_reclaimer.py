@@ -33,7 +33,6 @@ from dfs_core.replication.workers.audit import ITEMS_MAX, Audit
 from dfs_core.replication.workers.gc import CONDEMN_BATCH_CHUNKS, ID_BYTES
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.maintenance.aborted_uploads import KEPT_S, AbortedUploads, condemn_unpinned
-from dfs_core.server.maintenance.oversized_snapshots import OversizedSnapshots
 from dfs_core.server.maintenance.pack_compaction import PackCompaction
 from dfs_core.transport.exchange import Exchange
 
@@ -61,13 +60,12 @@ class SpaceReclaimer:
         audit: Audit,
         aborted_uploads: AbortedUploads,
         compaction: PackCompaction,
-        snapshots: OversizedSnapshots,
         forbidden: Callable[[], str],
         in_background: Callable[[asyncio.Task[None]], None],
     ) -> None:
         """`forbidden()` returns why garbage collection is paused, or "" if it is not."""
         self._context, self._catalog, self._chunks, self._audit = context, context.catalog, chunks, audit
-        self._aborted_uploads, self._compaction, self.snapshots = aborted_uploads, compaction, snapshots
+        self._aborted_uploads, self._compaction = aborted_uploads, compaction
         self._forbidden, self._in_background = forbidden, in_background
         self._round: asyncio.Task[None] | None = None
 
@@ -83,7 +81,7 @@ class SpaceReclaimer:
         await asyncio.wait([self._round], timeout=ROUND_WAIT_S)
 
     async def free_now(self) -> None:
-        """Do the work of `make_room`, also delete the chunks of deleted files and oversized snapshots, for a minute.
+        """Do the work of `make_room`, also delete the chunks of deleted files, and repeat both for a minute.
 
         Waits a few seconds for the first round, so that its deletions are in the log even if this node then crashes.
         """
@@ -117,8 +115,6 @@ class SpaceReclaimer:
             if owes_orphans and not consensus.leads:
                 owes_orphans = not await self._hand_over()
             was_audited = self._audit.has_results
-            if not self._forbidden():
-                await _attempt(self._replace_snapshots())
             await self._reclaim(latest_ms)
 
     async def _hand_over(self) -> bool:
@@ -216,16 +212,10 @@ class SpaceReclaimer:
         sizes = await asyncio.to_thread(lambda: dict(one for each in ended for one in self._catalog.chunks_of(each)))
         commands = (Abandon(self._context.token(ID_BYTES), upload) for upload in ended)
         await asyncio.gather(*map(self._context.consensus.propose, commands))
-        await self._condemn_unreferenced(sizes)
-
-    # -- deleting
-
-    async def _replace_snapshots(self) -> None:
-        await self._condemn_unreferenced(await self.snapshots.replace())
-
-    async def _condemn_unreferenced(self, sizes: Mapping[bytes, int]) -> None:
         references = await asyncio.to_thread(self._catalog.references, sizes)
         await self._condemn({address: size for address, size in sizes.items() if not references[address]})
+
+    # -- deleting
 
     async def _delete_unreferenced(self, latest_ms: int) -> None:
         while True:

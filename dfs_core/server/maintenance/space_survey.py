@@ -35,7 +35,6 @@ from dfs_core.model.space_account import (
     HELD,
     KINDS,
     REMOVED,
-    SNAPSHOTS,
     UNFINISHED,
     UNLISTED,
     VERSIONS,
@@ -73,7 +72,6 @@ class SpaceSurvey:
         meter: NodeSpaceMeter,
         reader: FileReader,
         interrupted_uploads: Callable[[], Awaitable[Collection[bytes]]],
-        snapshot_bytes: Callable[[], Awaitable[int | None]],
         inventories: InventoryReports,
         pins: ChunkPins,
         surplus_kept_s: Callable[[], float],
@@ -81,12 +79,11 @@ class SpaceSurvey:
     ) -> None:
         """`surplus_kept_s()` returns how much longer surplus copies are kept.
 
-        `forbidden()` returns why garbage collection is paused, or "" if it is not. `snapshot_bytes` is
-        `OversizedSnapshots.needed_bytes`.
+        `forbidden()` returns why garbage collection is paused, or "" if it is not.
         """
         self._context, self._info, self._meter, self._reader = context, info, meter, reader
         self._inventories, self._pins, self._interrupted_uploads = inventories, pins, interrupted_uploads
-        self._surplus_kept_s, self._forbidden, self._snapshot_bytes = surplus_kept_s, forbidden, snapshot_bytes
+        self._surplus_kept_s, self._forbidden = surplus_kept_s, forbidden
         self._counting = asyncio.Lock()  # one census at a time, to bound memory
 
     @answers(MeasureSpace)
@@ -118,7 +115,7 @@ class SpaceSurvey:
         accounts = [self._account(member, known[member.node].account, census) for member in members]
         accounts.sort(key=lambda each: each.name)
         held = [HeldOn(each.node, each.used[HELD]) for each in accounts if HELD in each.used]
-        kinds = self._freeable(census, known, await self._expiries(), await self._snapshot_bytes())
+        kinds = self._freeable(census, known, await self._expiries())
         absent = any(each.holds_secrets and each.state != "out" and each.node not in alive for each in members)
         folder_copies = await asyncio.to_thread(context.catalog.folder_copies)
         if absent and folder_copies:
@@ -149,19 +146,13 @@ class SpaceSurvey:
         )
 
     def _freeable(
-        self,
-        census: ChunkCensus,
-        known: Mapping[NodeId, NodeSpaceKnown],
-        expiries: Mapping[str, str],
-        snapshot_bytes: int | None,
+        self, census: ChunkCensus, known: Mapping[NodeId, NodeSpaceKnown], expiries: Mapping[str, str]
     ) -> list[Freeable]:
         layout = self._context.members.layout
         tally, copies = census.tally, max(1, layout.target_copies())
         counts = {**census.counts, DELETED: tally.orphans, COPIES: tally.surplus_copies}
         freeing = [node for node in census.listed if not known[node].holds_deleted]
         dead = {DELETED: sum(known[node].account.used.get(DEAD, 0) + known[node].releasable for node in census.listed)}
-        if snapshot_bytes is not None:
-            dead[DELETED] += sum(max(0, tally.used[node][SNAPSHOTS] - snapshot_bytes) for node in freeing)
         inline, catalogs = census.inline_bytes, sum(layout.has_role(node, "full") for node in census.listed)
         return [
             Freeable(

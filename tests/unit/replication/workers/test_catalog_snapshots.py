@@ -194,7 +194,7 @@ class Bench:
     def snapshots(self):
         return self.kept
 
-    async def take(self, used=0, times=1):
+    async def take(self, used=0):
         self.kept.append(snapshot(len(self.kept) + 1, self.log_ms))
         return self.kept[-1]
 
