@@ -10,18 +10,12 @@ from dfs_core.client import confined_disk as disk
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.folders.change_detection import UNKNOWN_NS, ContentMatch, compare
 from dfs_core.client.folders.state_db import SyncBaseEntry
-from dfs_core.client.folders.store import SentFile
 from dfs_core.client.symlink_following import stat_followed
 from dfs_core.client.tree import Found, has_mtime, mtime_of
 from dfs_core.encoding.control_messages import FileStored, KeyEntry
 from dfs_core.model.file_version import stored_mode
 
 _TICK_S = 2  # the coarsest resolution of file times
-
-
-def sent_entry(sent: SentFile) -> SyncBaseEntry:
-    """Return the entry for a file whose upload has no outcome yet, and so no version."""
-    return SyncBaseEntry(0, sent.size, sent.mtime_ns, UNKNOWN_NS, sent.found.facts.st_mode, hash=sent.hash)
 
 
 def uploaded_version(found: Found, outcome: FileStored, mode: int | None = None) -> KeyEntry:

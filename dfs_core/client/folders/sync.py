@@ -23,8 +23,8 @@ from dfs_core.client.client import Client
 from dfs_core.client.connection import with_reconnect
 from dfs_core.client.download import Retrieved
 from dfs_core.client.filename_key_mapping import folder_key, folders_above, is_folder_key
-from dfs_core.client.folders.base_entries import sent_entry
 from dfs_core.client.folders.batch_listing_and_hashing import BATCHING_RELEASE, as_async, release_of
+from dfs_core.client.folders.change_detection import UNKNOWN_NS
 from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.comparison_scope import ComparisonScope
 from dfs_core.client.folders.confirmed_deletions import confirmed_elsewhere, record_confirmation
@@ -49,7 +49,7 @@ from dfs_core.client.folders.retrieve import folder_of, retrieve_entries
 from dfs_core.client.folders.revert_guard import RevertGuard
 from dfs_core.client.folders.safe_replace import prepare_overwrites, prepare_uploads, resolve_name_clashes
 from dfs_core.client.folders.scheduler import Scheduler
-from dfs_core.client.folders.state_db import StatCache, SyncBase
+from dfs_core.client.folders.state_db import StatCache, SyncBase, SyncBaseEntry
 from dfs_core.client.folders.store import FolderUploader, SentFile, UploadCandidate
 from dfs_core.client.folders.sync_checkpoint import advance_checkpoint, missing_versions, read_checkpoint
 from dfs_core.client.folders.sync_pass_state import SyncRun, SyncWatcher
@@ -475,7 +475,11 @@ class _SyncPass:
     # -- callbacks of uploads and downloads
 
     def _record_uploads(self, files: Sequence[SentFile]) -> None:
-        self._sync_base.record_uploads({one.found.key: sent_entry(one) for one in files})
+        entries = {
+            found.key: SyncBaseEntry(0, size, mtime_ns, UNKNOWN_NS, found.facts.st_mode, hash=content)
+            for found, size, mtime_ns, content in files
+        }
+        self._sync_base.record_uploads(entries)
 
     def stored(self, found: Found, outcome: FileStored) -> None:
         self._run.mark_uploaded(found, outcome)
