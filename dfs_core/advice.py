@@ -124,6 +124,10 @@ MAKE_KEY = Advice("'dfs-core access create NAME' creates one")
 
 # disks and files of this machine
 FREE_SPACE = Advice("'dfs-core free' shows what can be deleted; or add a disk, or a node ('dfs-core invite')")
+MAKE_SPACE = Advice(
+    "delete other data on that disk or enlarge it; or purge files ('dfs-core rm --purge'), then run 'dfs-core free'"
+)
+MAKE_VAULT_SPACE = Advice("make space on that vault, or add another ('dfs-core invite --role vault')")
 FREE_COPIES = Advice("'dfs-core free copies' deletes them now")
 KEEP_COPIES = Advice("to keep {copies}, run 'dfs-core copies {path} {copies}'")
 FINISH_MOVE = Advice(

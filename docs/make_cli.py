@@ -156,7 +156,8 @@ creates a new one. To delete a local cluster, run `dfs-core local down` and dele
 VAULTS = (
     "whether the cluster could be restored from the vaults: `restorable`, `until_ms` (time of their newest catalog"
     " snapshot), `newer` (files stored or removed since then), `vaults`, `missing_chunks` (chunks on no reachable"
-    " vault; -1 if not counted) and `text`"
+    " vault; -1 if not counted), `text`, `snapshot` (number of the newest catalog snapshot) and `snapshot_on` (by id"
+    " of each reachable vault, the number of its newest complete snapshot; 0 if it has none)"
 )
 COMMON: dict[str, str] = {  # fields that have the same meaning in several objects
     "key": "the key",

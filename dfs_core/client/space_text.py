@@ -14,6 +14,7 @@ from dfs_core.model.space_account import (
     METADATA,
     OTHER,
     RESERVE_FILE,
+    UNFINISHED,
     UNLISTED,
     UNUSED_PAGES,
 )
@@ -82,6 +83,9 @@ def notes(found: FreeableFound) -> list[str]:
     lines = [f"{', '.join(nodes)}: {remark}" for remark, nodes in remarks.items() if nodes]
     if not accounts:
         lines.append("this node's release does not report the space of each node; that needs dfs 0.10.0")
+    unfinished_bytes = sum(each.used.get(UNFINISHED, 0) for each in accounts)
+    if unfinished_bytes and not any(each.kind == UNFINISHED for each in available(found)):
+        lines.append("unfinished uploads may still be running; S3 parts can be freed an hour after their upload stops")
     if found.stale:
         lines.append("no majority has confirmed these figures, so they may be out of date")
     return lines + [

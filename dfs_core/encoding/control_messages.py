@@ -536,6 +536,9 @@ class VaultCover(msgspec.Struct, frozen=True):
     missing_chunks: int = 0  # chunks on no reachable vault; -1 if not counted yet
     text: str = ""
     drilled: Drilled = Drilled()
+    snapshot: int = 0  # the number of the cluster's newest catalog snapshot
+    # By id of each reachable vault, the newest snapshot of which it has all its chunks outside the hold; 0 if none.
+    snapshot_on: dict[str, int] = {}
 
 
 class PendingFree(msgspec.Struct, frozen=True):

@@ -5,10 +5,10 @@
 2. `audit_partition` compares the expected chunks with the chunk lists of the nodes whose sums differ.
 3. `cluster_health`, which runs on the leader, turns the totals into one of these states:
 
-    LOST       a referenced chunk has no copy, and no offline node could have one
+    LOST       a chunk of a file has no copy, and no offline node could have one
     AT RISK    a chunk has at most one reachable copy, or the log has no majority
     DEGRADED   a chunk is under-replicated, a node that stores chunks is offline, a full node or the witness lags
-               behind the log, or the audit is incomplete
+               behind the log, a chunk of a catalog snapshot is lost, or the audit is incomplete
     HEALTHY    none of these; misplaced copies do not matter
 
 A copy *counts* if its node is reachable, reports its inventory, and is joined or draining. Copies on offline nodes do
@@ -44,6 +44,7 @@ from dfs_core.advice import (
     strip_advice,
     with_advice,
 )
+from dfs_core.limits import SNAPSHOTS_KEPT
 from dfs_core.model.fullness import why_full
 from dfs_core.model.ids import EMPTY_SUM, PARTITION_COUNT, Address, NodeId, PartitionSum, digest_term
 from dfs_core.model.layout import Layout
@@ -272,6 +273,7 @@ class Totals(ChunkCounts):
     left_bytes: int = 0
     left_on: dict[NodeId, int] = field(default_factory=dict)  # these bytes, by the node that lacks them
     uncounted_partitions: int = 0
+    lost_of_snapshots: int = 0  # the lost chunks that belong to catalog snapshots
     stored: bool = False  # a file uses the setting `copies`; small files have no chunks
     # The folders that have files and their own number of copies, in printable form.
     folder_copies: Mapping[str, int] = field(default_factory=dict)
@@ -353,9 +355,15 @@ def cluster_health(
     elif silent:
         state = _worse(state, DEGRADED)
         reasons.append(f"the leader has no list of stored chunks yet from {_names(silent)}")
-    if totals.lost:
+    if totals.lost_of_snapshots:
+        state = _worse(state, DEGRADED)
+        reasons.append(
+            f"in catalog snapshots, {_chunks(totals.lost_of_snapshots)} no copy anywhere; no file is affected, and"
+            f" this ends after {SNAPSHOTS_KEPT} newer snapshots"
+        )
+    if lost_of_files := totals.lost - totals.lost_of_snapshots:
         state = LOST
-        lost = f"{_chunks(totals.lost)} no copy anywhere; the data is lost unless a removed disk comes back"
+        lost = f"{_chunks(lost_of_files)} no copy anywhere; the data is lost unless a removed disk comes back"
         reasons.append(with_advice(lost, FIND_DISK(), IMPORT_CHUNKS()))
     if totals.absent:
         state = _worse(state, AT_RISK)
@@ -487,6 +495,9 @@ class LatestSnapshot:
     files: int = 0  # files in the cluster now
     held_up: str = ""  # why chunks are not placed on vaults yet
     past_ms: int = 0  # time of the oldest snapshot that vaults still have; 0 if none is recorded
+    current: int = 0  # the number of the cluster's newest snapshot
+    complete_on: Mapping[NodeId, int] = field(default_factory=dict)  # the newest complete snapshot of each vault
+    chunks: frozenset[bytes] = frozenset()  # of all snapshots that the cluster keeps
 
 
 def restorable(vaults: int, full_nodes: int, missing: int, sealed: LatestSnapshot) -> tuple[bool, str]:

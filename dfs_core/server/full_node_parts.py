@@ -357,6 +357,12 @@ def _snapshot_on_vaults(
 ) -> LatestSnapshot:
     """Describe the catalog snapshot that the vaults hold, for the health report."""
     oldest_ms = [report.past_ms for report in context.reports.values() if report.past_ms]
+    coverage = recovery.snapshot_worker.coverage
     return replace(
-        recovery.snapshot_worker.latest, held_up=level_worker.stats.detail, past_ms=min(oldest_ms, default=0)
+        recovery.snapshot_worker.latest,
+        held_up=level_worker.stats.detail,
+        past_ms=min(oldest_ms, default=0),
+        current=coverage.newest,
+        complete_on=coverage.complete_on,
+        chunks=coverage.chunks,
     )

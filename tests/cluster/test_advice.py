@@ -29,7 +29,7 @@ from dfs_core.client.sync_service.config import SyncedFolder
 from dfs_core.clock import SystemClock
 from dfs_core.disk import mounts
 from dfs_core.encoding.admin_messages import ClusterExamined, ExamineCluster, MemberExamined
-from dfs_core.encoding.control_messages import GetStatus, NodeStatus
+from dfs_core.encoding.control_messages import GetStatus, NodeStatus, VaultCover
 from dfs_core.errors import NotLeader, StoreError, StoreFull
 from dfs_core.gateway import run
 from dfs_core.limits import GIB
@@ -42,6 +42,7 @@ from dfs_core.rejection_mark import REJOINING_NAME, mark_rejected, why_rejected
 from dfs_core.replication.chunks import chunk_transfer
 from dfs_core.replication.log import rollback_detection
 from dfs_core.replication.log.consensus import Consensus
+from dfs_core.replication.workers import catalog_snapshots
 from dfs_core.server import Node, db_repair
 from dfs_core.server.api import status
 from dfs_core.server.config import NodeConfig
@@ -798,12 +799,21 @@ def with_member(world: World, **fields: object) -> Any:
     return patch.dict(world.answers, {ExamineCluster: ClusterExamined([replace(member, **fields)])})
 
 
+def with_full_vault(world, node_status):
+    """Make the status list a full vault that has snapshot 1, but not snapshot 9."""
+    vault = replace(node_status.peers[0], node="ef" * 32, name="nas", role="vault", full=True)
+    cover = VaultCover(snapshot=9, snapshot_on={vault.node: 1})
+    return patch.dict(world.answers, {GetStatus: replace(node_status, peers=[*node_status.peers, vault], vaults=cover)})
+
+
 FAILED = ServiceState("dfs.service", "/etc", installed=True, state="failed")
 ON_MACHINES: dict[Advice, Callable[[World, NodeStatus], Any]] = {
     advice.CONNECT_DISK: lambda *_: patch.object(mounts, "mount_of", side_effect=OSError(5, "Input/output error")),
     advice.FASTER_DISK: lambda *_: patch.object(disk_checks, "measure_fsync", return_value=1.0),
     advice.INSTALL_APSW: lambda *_: patch("dfs_core.db.page_checksums.MISSING", "apsw is missing"),
     advice.INSTALL_SERVICE: lambda *_: patch("dfs_core.local.service.services_of", return_value=[]),
+    advice.FREE_DISK: lambda *_: patch.object(disk_checks, "measure_fsync", side_effect=OSError(28, "No space left")),
+    advice.MAKE_VAULT_SPACE: with_full_vault,
     advice.USE_DYNAMIC_DNS: lambda world, _: with_member(world, forwarded="203.0.113.7:7420"),
     advice.OPEN_PORT: lambda world, _: with_member(world, no_way_back="refused"),
     advice.REPLACE_DISK: lambda world, node_status: patch.dict(
@@ -827,6 +837,12 @@ async def test_doctor_says_what_is_wrong_with_the_machine(own_world):
     for piece, cause in ON_MACHINES.items():
         with cause(own_world, node_status):
             await until_advice(own_world, piece, "doctor", user="the user who runs the node")
+
+
+@covers(advice.MAKE_SPACE)
+async def test_a_snapshot_without_space_names_more_remedies_than_free(own_world):
+    with patch.object(catalog_snapshots, "has_room", return_value=False):
+        await until_advice(own_world, advice.MAKE_SPACE, "recovery", "snapshot")
 
 
 @covers(advice.STOP_AS)

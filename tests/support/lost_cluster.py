@@ -58,6 +58,15 @@ class LostCluster:
         await until(lambda: parts.newest_snapshot_on(self.vault.node_id) == newest)
         await until(lambda: chunks.keys() <= self.vault_chunks.keys())
 
+    def fill_vault(self) -> None:
+        """Make the vault refuse all further chunks. Uploads go on with one copy, as if there were more full nodes."""
+        self._stack.enter_context(patch.object(self.full.full.writer, "write_quorum", return_value=1))
+        self._world.chunks[self.vault.node_id].set_capacity(1)
+
+    async def run_on_vault(self, *arguments: str) -> tuple[int, str]:
+        """Run a command on the vault's machine, and return its exit code and output."""
+        return await self._world.run(*arguments, node=self.vault)
+
     async def come_back(self, *, at_ms: int | None = None) -> None:
         """Destroy the full node and restore a new one from the newest snapshot, or the newest one up to `at_ms`.
 

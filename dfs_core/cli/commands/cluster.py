@@ -315,7 +315,7 @@ def _show(as_json: bool, where: NodeSelector) -> int:
         out_fields(
             [
                 ("copies", f"{found.copies} by default; 'dfs-core copies' lists the exceptions"),
-                ("stored", f"{format_size(found.stored_bytes)} of {format_size(found.usable_bytes)} usable"),
+                ("stored", _stored_text(found)),
                 *_free_space_fields(found),
                 ("revision", f"{found.revision:,}"),
             ]
@@ -323,6 +323,13 @@ def _show(as_json: bool, where: NodeSelector) -> int:
         return 0
 
     return with_client(where, run)
+
+
+def _stored_text(found: LayoutFound) -> str:
+    stored, usable = format_size(found.stored_bytes), format_size(found.usable_bytes)
+    if found.stored_bytes > found.usable_bytes:
+        return f"{stored}, but only about {usable} fit with {counted(found.copies, 'copy')} of everything"
+    return f"{stored} of {usable} usable"
 
 
 def _free_space_fields(found: LayoutFound) -> list[tuple[str, str]]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import shutil
 import statistics
 from collections.abc import Callable, Iterator
@@ -27,6 +28,7 @@ from dfs_core.advice import (
     INSTALL_SERVICE,
     KEEP_SHEET,
     LET_VOTE,
+    MAKE_VAULT_SPACE,
     MORE_COPIES,
     OPEN_PORT,
     REPLACE,
@@ -161,6 +163,19 @@ def _check_node(status: NodeStatus) -> Iterator[Finding]:
         text = "the sheet is in a safe place" if safe else "the sheet is not confirmed to be in a safe place"
         advice = "" if safe else KEEP_SHEET()
         yield Finding("recovery sheet", _wrong_if(not safe), text, advice)
+    yield from _check_snapshots(status)
+
+
+def _check_snapshots(status: NodeStatus) -> Iterator[Finding]:
+    """Yield a finding for each vault that lacks chunks of the newest catalog snapshot."""
+    cover = status.vaults
+    for peer in status.peers:
+        complete = cover.snapshot_on.get(peer.node, cover.snapshot)
+        if complete < cover.snapshot:
+            has = f"its newest complete one is number {complete}" if complete else "it has no complete one"
+            text = f"vault {peer.name} lacks the current catalog snapshot, number {cover.snapshot}; {has}"
+            is_stuck = peer.full or peer.crowded  # otherwise the chunks are on their way
+            yield Finding("snapshot", "wrong" if is_stuck else "note", text, MAKE_VAULT_SPACE() if is_stuck else "")
 
 
 def _check_members(status: NodeStatus, members: list[MemberExamined] | None) -> Iterator[Finding]:
@@ -338,7 +353,8 @@ def _check_machine(data_dir: Path, status: NodeStatus | None) -> list[Finding]:
             advice = RUN_AS(user="the user who runs the node")
             return [*findings, Finding("disk", "note", f"{data_dir} belongs to another user", advice)]
         except OSError as error:
-            findings.append(Finding("disk", "wrong", f"{data_dir}: {error.strerror}", CONNECT_DISK()))
+            advice = FREE_DISK() if error.errno in (errno.ENOSPC, errno.EDQUOT) else CONNECT_DISK()
+            findings.append(Finding("disk", "wrong", f"{data_dir}: {error.strerror}", advice))
     return [*findings, *_check_services(data_dir)]
 
 

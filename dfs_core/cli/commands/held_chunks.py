@@ -18,7 +18,7 @@ from dfs_core.client.version_history import wall_ms
 from dfs_core.util.format import counted, format_duration, format_size
 
 if TYPE_CHECKING:
-    from dfs_core.client import Client, HeldFound
+    from dfs_core.client import Client, HeldFound, NodeStatus
 
 
 @click.command()
@@ -53,6 +53,7 @@ async def held(
     found = await client.held(*after)
     if release and found.chunks:
         described = [f"{_amount(found)} will be deleted from this vault. Not even a recovery sheet can undo this."]
+        described += _last_snapshot_warning(await client.status())
         if not confirm_with_yes(described, yes=yes, otherwise="nothing was deleted"):
             return 1
         found = await client.held(*after, release=True)
@@ -63,6 +64,18 @@ async def held(
     else:
         _show(found, chosen=any(after))
     return 0
+
+
+def _last_snapshot_warning(status: NodeStatus) -> list[str]:
+    """Return a warning unless the leader has found a complete catalog snapshot on this vault, outside its hold."""
+    complete = status.vaults.snapshot_on.get(status.node)
+    if complete:
+        return []
+    fact = "No leader has confirmed that this vault has a" if complete is None else "This vault has no"
+    return [
+        f"{fact} complete catalog snapshot outside the hold. Its last usable snapshot may be among these chunks, and"
+        " without a snapshot it can restore no file at all."
+    ]
 
 
 def _amount(found: HeldFound) -> str:

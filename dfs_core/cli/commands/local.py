@@ -84,7 +84,9 @@ def up(nodes: int, base_port: int | None, root: Path | None, as_json: bool) -> i
 @click.option("--folder", metavar="DIR", type=PLACE, default="", help="Data directory. Default: below --root.")
 @click.option("--port", type=WholeNumber(PORT_MIN, PORT_MAX), help="Port of the node. Default: the next free one.")
 @click.option(
-    "--capacity", type=CAPACITY, help=("Disk space that the node offers, like 500G. Default: 90% of the free space.")
+    "--capacity",
+    type=CAPACITY,
+    help=("Disk space that the node offers, like 500G. Default: 90% of the free space, but at least 80 MiB stay free."),
 )
 @click.option(
     "--join",

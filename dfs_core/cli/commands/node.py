@@ -37,7 +37,10 @@ capacity_option = click.option(
     "--capacity",
     type=CAPACITY,
     envvar="DFS_CAPACITY",
-    help=("Disk space that the node offers, like 500G; 0 to store no chunks. Default: 90% of the free space."),
+    help=(
+        "Disk space that the node offers, like 500G; 0 to store no chunks. Default: 90% of the free space, but at"
+        " least 80 MiB stay free."
+    ),
 )
 chunks_option = click.option(
     "--chunks",

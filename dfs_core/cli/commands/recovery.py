@@ -383,7 +383,8 @@ def _format_utc(wall_ms: int) -> str:
 
 
 def _unusable_snapshots(found: SnapshotSummary) -> list[str]:
-    return [f"not usable: {why}" for why in found.passed_over]
+    instead = [f"the newest snapshot is not usable, so number {found.number} is used"] if found.passed_over else []
+    return [*(f"not usable: {why}" for why in found.passed_over), *instead]
 
 
 def _lost_files(found: SnapshotSummary) -> list[str]:

@@ -31,7 +31,7 @@ from typing import BinaryIO, NamedTuple, Protocol
 import msgspec
 from blake3 import blake3
 
-from dfs_core.advice import FREE_SPACE, with_advice
+from dfs_core.advice import MAKE_SPACE, with_advice
 from dfs_core.catalog.query import ClusterInfo, KeptSnapshot
 from dfs_core.catalog.schema import open_catalog
 from dfs_core.catalog.snapshot import SnapshotInfo, write_snapshot
@@ -60,6 +60,7 @@ from dfs_core.replication.chunks.gc_race_recovery import recount_copies
 from dfs_core.replication.files.writer import FileWriter, Upload, UploadRequest
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.snapshot_pointers import PointerRegistry
+from dfs_core.replication.workers.snapshot_coverage import SnapshotCoverage
 from dfs_core.replication.workers.worker import WorkerStats
 from dfs_core.util.format import format_size
 
@@ -160,7 +161,7 @@ def _write_copy(catalog: Path, target: Path) -> SnapshotInfo:
         free_bytes = shutil.disk_usage(catalog.parent).free
     if not has_room(log_room(free_bytes, RESERVE_BYTES_MIN, size_bytes, 0), size_bytes):
         problem = f"the disk of {catalog.parent} has no room for a copy of the catalog ({format_size(size_bytes)})"
-        raise StoreFull(with_advice(problem, FREE_SPACE()))
+        raise StoreFull(with_advice(problem, MAKE_SPACE()))
     return write_snapshot(catalog, target)
 
 
@@ -419,7 +420,8 @@ class SnapshotWorker:
 
     A snapshot is found through a *pointer*, a record that every node keeps and that a current full node must have
     signed. This node signs any that are missing. An old snapshot is deleted once there are enough newer ones and every
-    node that is not marked out has a newer pointer. Every pointer thus leads to chunks that exist.
+    node that is not marked out has a newer pointer. Every pointer thus leads to chunks that exist. The newest
+    snapshot that a vault has completely is never deleted, because a full vault cannot store its successors.
     """
 
     name = "snapshot"
@@ -432,6 +434,7 @@ class SnapshotWorker:
         maker: SnapshotMaker,
         pointers: PointerRegistry,
         known: Callable[[NodeId], int],
+        coverage: SnapshotCoverage,
     ) -> None:
         """`known(node)` returns the number of the newest snapshot that `node` has a durable pointer to, or 0 if
         unknown.
@@ -439,6 +442,7 @@ class SnapshotWorker:
         self._consensus, self._catalog, self._members = context.consensus, context.catalog, context.members
         self._cluster, self._clock, self._token = context.cluster, context.clock, context.token
         self._identity, self.maker, self._pointers, self._known = identity, maker, pointers, known
+        self.coverage = coverage
         self._first_seen_at: float | None = None  # when a file was first seen while there was no snapshot
         self._taken_ms: dict[int, int] = {}  # creation times by snapshot number, by this node's clock
         self.latest = LatestSnapshot()  # the newest snapshot that the vaults can restore, as of the last check
@@ -456,6 +460,7 @@ class SnapshotWorker:
             return False
         kept = await asyncio.to_thread(self._catalog.snapshots)
         await self._sign(kept)
+        await self.coverage.check(kept)
         if await self._due(kept, cluster):
             taken = await self.maker.take(self._highest_known())
             await self._sign([taken])
@@ -575,9 +580,10 @@ class SnapshotWorker:
                 self._pointers.add(pointer.signed(self._identity))
 
     def droppable(self, kept: Sequence[KeptSnapshot]) -> int | None:
-        """Return the number of the oldest snapshot if it is no longer needed, or None."""
-        if len(kept) <= SNAPSHOTS_KEPT:
+        """Return the number of the oldest snapshot that is no longer needed, or None."""
+        unneeded = [each.number for each in kept[:-SNAPSHOTS_KEPT] if each.number not in self.coverage.needed]
+        if not unneeded:
             return None
         nodes = [each.node for each in self._members.layout.members if each.is_node and each.state != "out"]
-        oldest = kept[0].number
+        oldest = unneeded[0]
         return oldest if all(self._known(node) > oldest for node in nodes) else None

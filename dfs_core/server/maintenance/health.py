@@ -194,6 +194,8 @@ class HealthSharer:
 
     def _build_report(self, audit: Audit, now: float) -> HealthReport:
         totals = audit.totals()
+        if totals.lost:
+            totals.lost_of_snapshots = len(audit.lost() & self._sealed().chunks)
         reachable = self._peers.alive() | {self._node}
         state, reasons = cluster_health(
             totals,
@@ -244,4 +246,7 @@ class HealthSharer:
         drilled, vaults = self._drilled(), len(layout.vaults)
         if drilled.at_ms and vaults:
             text += f"; {describe_drill(drilled)}"
-        return VaultCover(answer, sealed.taken_ms, sealed.newer, vaults, missing, text, drilled)
+        complete_on = {str(vault): number for vault, number in sealed.complete_on.items()}
+        return VaultCover(
+            answer, sealed.taken_ms, sealed.newer, vaults, missing, text, drilled, sealed.current, complete_on
+        )

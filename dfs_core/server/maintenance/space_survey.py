@@ -25,7 +25,7 @@ from dfs_core.encoding.space_messages import (
     ReliedTold,
 )
 from dfs_core.errors import DfsError
-from dfs_core.limits import MIB
+from dfs_core.limits import MIB, PARTS_KEPT_MS
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.member import Member
 from dfs_core.model.space_account import (
@@ -178,7 +178,7 @@ class SpaceSurvey:
         surplus_s, newest = self._surplus_kept_s(), cluster.settings["history_versions"]
         return {
             DELETED: f"within {kept['grace_ms']}",
-            UNFINISHED: f"after {kept['upload_silence_ms']} without progress",
+            UNFINISHED: f"if idle {kept['upload_silence_ms']}; S3 parts {format_duration(PARTS_KEPT_MS / 1000)}",
             COPIES: f"in {format_duration(surplus_s)}, as a node was away" if surplus_s > 0 else "now",
             REMOVED: f"{kept['removed_ms']} after their removal",
             VERSIONS: f"after {kept['history_ms']}" + (f", except the newest {newest}" if newest > 1 else ""),

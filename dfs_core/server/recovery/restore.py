@@ -57,7 +57,7 @@ from dfs_core.errors import (
     NotFound,
     StoreError,
 )
-from dfs_core.limits import ASK_CHUNKS_MAX, FILE_BYTES_MAX
+from dfs_core.limits import ASK_CHUNKS_MAX, FILE_BYTES_MAX, SNAPSHOTS_KEPT
 from dfs_core.model.file_version import Version
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.layout import FEATURE_LEVEL, Layout
@@ -75,6 +75,7 @@ from dfs_core.server.recovery.keyring import Keyring
 from dfs_core.server.recovery.surviving_nodes import UNNAMED_TIMEOUT_S, Survivors
 from dfs_core.server.recovery.vault_snapshots import VaultSnapshots, VaultSources, overview_indexes
 from dfs_core.store.data_dir import MARKER_NAME, DataDir, Marker
+from dfs_core.util.format import counted
 
 _log = logging.getLogger(__name__)
 
@@ -140,12 +141,34 @@ async def rescue_catalog(
             continue
         finally:
             await asyncio.to_thread(temporary.unlink, missing_ok=True)
-        return RescuedCatalog(pointer, snapshot, root.taken_ms, tuple(passed_over))
+        return RescuedCatalog(pointer, snapshot, root.taken_ms, _abridged(passed_over))
     if passed_over:
         raise NotFound(
-            f"no catalog snapshot can be used: {'; '.join(passed_over)}. Start all vaults and list them with --from"
+            f"no catalog snapshot can be used: {'; '.join(_abridged(passed_over))}. Start all vaults and list them with"
+            " --from"
         )
     raise NotFound("the remaining nodes know of no catalog snapshot; start all vaults and list them with --from")
+
+
+def _abridged(passed_over: Sequence[str]) -> tuple[str, ...]:
+    more = len(passed_over) - SNAPSHOTS_KEPT
+    return (*passed_over[:SNAPSHOTS_KEPT], *([counted(more, "earlier snapshot")] if more > 0 else []))
+
+
+async def _rescue_newest(sheet: RecoverySheet, survivors: Survivors, temporary: Path, catalog: Path) -> RescuedCatalog:
+    """Install the newest snapshot that can be read from `survivors`, as `rescue_catalog` does.
+
+    A full vault receives pointers without the chunks, so its last complete snapshot may be older than all its pointers.
+    """
+    pointers = survivors.pointers()
+    with suppress(NotFound):
+        return await rescue_catalog(sheet, pointers, survivors, temporary, catalog)
+    snapshots = VaultSnapshots(sheet, VaultSources([survivors]), temporary.parent)
+    with suppress(DfsError):  # the reasons why the pointers failed say more
+        await snapshots.find_snapshots()
+    roots = {pointer.root for pointer in pointers}
+    earlier = [state for state in reversed(snapshots.snapshots) if state.root not in roots]
+    return await rescue_catalog(sheet, [*pointers, *earlier], survivors, temporary, catalog)
 
 
 async def lost_versions(catalog: CatalogReader, lacking: Lacking) -> tuple[LostVersion, ...]:
@@ -392,18 +415,19 @@ async def restore_catalog(
         await survivors.drop_unlisted()
         for survivor in survivors.full_nodes if not request.ignores_full_nodes else ():
             return ClusterAlive(str(survivor.node), await survivors.invitation(survivor))
-        candidates: Sequence[Candidate] = survivors.pointers()
+        removed = 0
         if request.at_ms is not None:
             candidates = await _snapshots_until(sheet, survivors, request, temporary.parent)
-        rescued = await rescue_catalog(sheet, candidates, survivors, temporary, catalog)
-        removed = 0
-        if request.at_ms is None:
+            rescued = await rescue_catalog(sheet, candidates, survivors, temporary, catalog)
+        else:
+            rescued = await _rescue_newest(sheet, survivors, temporary, catalog)
             before_removal, removed = await _before_removal(
                 sheet, survivors, rescued.pointer, request, temporary.parent
             )
             if before_removal is not None:
                 await asyncio.to_thread(delete_catalog, catalog)
-                rescued = await rescue_catalog(sheet, [before_removal], survivors, temporary, catalog)
+                earlier = await rescue_catalog(sheet, [before_removal], survivors, temporary, catalog)
+                rescued = replace(earlier, passed_over=rescued.passed_over)
         reader = await asyncio.to_thread(CatalogReader, catalog)
         try:
             lost = await lost_versions(reader, survivors.lacking)
@@ -598,7 +622,7 @@ async def drill_in(
     async with Survivors(sheet) as survivors:
         await survivors.connect_vaults_only(addresses)
         catalog = directory / "catalog.sqlite"
-        rescued = await rescue_catalog(sheet, survivors.pointers(), survivors, directory / "snapshot.sqlite", catalog)
+        rescued = await _rescue_newest(sheet, survivors, directory / "snapshot.sqlite", catalog)
         reader = await asyncio.to_thread(CatalogReader, catalog)
         try:
             lost = await lost_versions(reader, survivors.lacking)

@@ -52,6 +52,7 @@ from dfs_core.replication.files.writer import FileWriter
 from dfs_core.replication.log.node_context import FullContext, NodeContext
 from dfs_core.replication.snapshot_pointers import PointerRegistry
 from dfs_core.replication.workers.catalog_snapshots import SnapshotMaker, SnapshotWorker
+from dfs_core.replication.workers.snapshot_coverage import SnapshotCoverage
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.status import NodeInfo
 from dfs_core.server.recovery.abandoned_files import AbandonedFiles
@@ -242,7 +243,12 @@ class RecoveryService:
         self.rotation = Rotation(context, keyring, self.refresh)
         maker = SnapshotMaker(context, data_dir=data_dir, secrets=keyring.for_sealing, writer=writer)
         self.snapshot_worker = SnapshotWorker(
-            context, identity=identity, maker=maker, pointers=pointers, known=self.newest_snapshot_on
+            context,
+            identity=identity,
+            maker=maker,
+            pointers=pointers,
+            known=self.newest_snapshot_on,
+            coverage=SnapshotCoverage(context),
         )
         self.introducer = Introducer(context, keyring, info.config.bootstrap)
         self._taken_at = -OPERATORS_PAUSE_S  # when an operator last took a snapshot

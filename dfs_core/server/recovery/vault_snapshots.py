@@ -156,12 +156,15 @@ class VaultSnapshots:
         `progress(done, roots)` is called periodically. Raises NotFound, with the likely reason, if there are none.
         """
         arrivals = await self._sources.arrivals()
-        last, failed_searches = 0, 0
+        last, failed_searches, missing = 0, 0, 0
         for at in range(0, len(arrivals), FETCH_CONCURRENCY):
             progress(at, len(arrivals))
             batch = arrivals[at : at + FETCH_CONCURRENCY]
             fetched = await asyncio.gather(*(self._fetch_root(arrival.root) for arrival in batch))
             for arrival, sealed in zip(batch, fetched, strict=True):
+                if not sealed:  # a full vault learns of snapshots that it cannot store
+                    missing += 1
+                    continue
                 try:
                     (epoch,) = _EPOCH.unpack_from(sealed)
                     if epoch not in self._sheet.epochs:
@@ -182,7 +185,7 @@ class VaultSnapshots:
         self._copied = {arrived[state]: path for state, path in self._copied.items()}
         self.snapshots = _in_order_taken(arrived.values())
         if not self.snapshots:
-            raise NotFound(self._why_none(len(arrivals)))
+            raise NotFound(self._why_none(missing))
 
     async def _fetch_root(self, root: Address) -> bytes | bytearray:
         """Fetch an encrypted snapshot root. Return empty bytes if that fails."""
@@ -207,16 +210,21 @@ class VaultSnapshots:
     def _open(self, sealed: bytes | bytearray, number: int) -> Root:
         return open_snapshot_root(sealed, secrets=self._sheet.secrets, cluster=self._sheet.cluster, number=number)
 
-    def _why_none(self, roots: int) -> str:
+    def _why_none(self, missing: int) -> str:
         if self.later:
             return (
                 "this recovery sheet is too old for all snapshots found: 'dfs-core rotate' was run after it was"
                 " printed. Look for a newer sheet"
             )
-        if roots:
+        if self.unopened:
             return (
                 "this recovery sheet decrypts no snapshot on these vaults: it belongs to another cluster. Look for this"
                 " cluster's sheet"
+            )
+        if missing:
+            return (
+                "these vaults know of catalog snapshots, but none can be read from them: they may have been too full to"
+                " store any. Add each of the other vaults with --from"
             )
         return (
             "there is no catalog snapshot on these vaults, and without one no file can be found. Add each of the other"

@@ -14,6 +14,7 @@ from dfs_core.crypto.identity import Identity
 from dfs_core.crypto.recovery import RecoverySheet, SnapshotPointer
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.encoding.admin_messages import HealthFound, HealthReport
+from dfs_core.encoding.commands import DropSnapshot
 from dfs_core.encoding.control_messages import Drilled
 from dfs_core.encoding.peer_messages import MemberRecord, MembersKnown
 from dfs_core.errors import ChunkNotFound, DfsError, InvalidInput, NotFound, PeerUnreachable, StoreError
@@ -32,7 +33,7 @@ from dfs_core.store.data_dir import DataDir
 from dfs_core.transport.link import Link
 from dfs_core.transport.mesh import DialResult
 from tests.support.lost_cluster import LostCluster
-from tests.world import until
+from tests.world import answer_when, until
 
 pytestmark = pytest.mark.slow
 
@@ -284,6 +285,68 @@ async def test_files_that_were_purged_before_the_last_snapshot_come_back(cluster
     assert (newest.snapshot.number, newest.snapshot.keys) == (last, 1)
     with pytest.raises(NotFound, match="no snapshot as old as"):
         await restored(cluster, "oldest", at_ms=1)
+
+
+async def snapshots_that_the_vault_cannot_store(cluster):
+    """Fill the vault, and take so many snapshots that it has no pointer to an earlier one."""
+    recovery = cluster.full.full.recovery
+    cluster.fill_vault()
+    await cluster.full.store("later", b"later")
+    for _ in range(SNAPSHOTS_KEPT + 1):
+        await recovery.snapshot_worker.take()
+    last = cluster.full.full.catalog.snapshots()[-1].number
+    await until(lambda: recovery.newest_snapshot_on(cluster.vault.node_id) == last)
+
+
+async def test_the_last_snapshot_of_a_full_vault_is_kept_named_and_restored(cluster):
+    await snapshots_that_the_vault_cannot_store(cluster)
+    worker, catalog = cluster.full.full.recovery.snapshot_worker, cluster.full.full.catalog
+    while await worker.step():
+        pass
+    await until(lambda: [each.number for each in catalog.snapshots()] == [1, *range(3, SNAPSHOTS_KEPT + 3)])
+    async with Client.connect(str(cluster.vault.ready_line["control"])) as client:
+        on_vault = {str(cluster.vault.node_id): 1}
+        await answer_when(client.status, lambda it: (it.vaults.snapshot, it.vaults.snapshot_on) == (9, on_vault))
+    await cluster.lose_full_node()
+    assert all(await cluster.vault.chunk_service.store.delete_many(list(cluster.vault_chunks)))  # into the hold
+    for found in (await rehearsed(cluster), await restored(cluster)):
+        assert (found.snapshot.number, len(found.snapshot.passed_over)) == (1, SNAPSHOTS_KEPT)
+
+
+@pytest.mark.parametrize("has_snapshot", [True, False])
+async def test_releasing_the_hold_warns_if_the_vault_has_no_other_snapshot(cluster, has_snapshot):
+    store, catalog = cluster.vault.chunk_service.store, cluster.full.full.catalog
+    await store.put(junk := Address.of(b"junk"), b"junk")
+    await store.delete(junk)
+    if not has_snapshot:
+        await snapshots_that_the_vault_cannot_store(cluster)
+        await cluster.full.full.consensus.propose(DropSnapshot(bytes(16), 1))  # as an older leader does
+    on_vault = {str(cluster.vault.node_id): catalog.snapshots()[-1].number if has_snapshot else 0}
+    await answer_when(cluster.vault.status, lambda status: status.vaults.snapshot_on == on_vault)
+    _, output = await cluster.run_on_vault("held", "--release", "--yes")
+    assert "will be deleted from this vault" in output
+    assert ("This vault has no complete catalog snapshot" in output) is not has_snapshot
+
+
+async def test_missing_snapshots_are_not_blamed_on_the_sheet(cluster, tmp_path):
+    await cluster.lose_full_node()
+    cluster.vault_chunks.clear()
+    async with Survivors(cluster.sheet) as survivors:
+        await survivors.connect_vaults_only([cluster.vault_address])
+        with pytest.raises(NotFound, match="know of catalog snapshots, but none can be read"):
+            await VaultSnapshots(cluster.sheet, VaultSources([survivors]), tmp_path).find_snapshots()
+
+
+async def test_a_lost_chunk_of_an_old_snapshot_is_not_reported_as_lost_data(cluster):
+    await cluster.take_snapshot()
+    root = Address(cluster.full.full.catalog.snapshots()[0].root)
+    cluster.fill_vault()  # so that the chunk is not repaired
+    assert await cluster.vault.chunk_service.store.delete(root)
+    del cluster.vault_chunks[root]
+    await cluster.come_back()
+    async with Client.connect(str(cluster.full.ready_line["control"])) as client:
+        found = await answer_when(client.health, lambda it: "no file is affected" in "".join(it.reasons))
+    assert (found.state != "LOST", found.report.lost_chunks) == (True, 1)
 
 
 @pytest.mark.usefixtures("hurried")

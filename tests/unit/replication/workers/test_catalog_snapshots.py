@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from random import Random
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import apsw
 import msgspec
@@ -171,6 +172,7 @@ class Bench:
             maker=self,
             pointers=self,
             known=lambda node: self.newest_of.get(node, 0),
+            coverage=AsyncMock(needed=frozenset()),
         )
 
     def cluster(self):

@@ -1,0 +1,86 @@
+"""Find out which catalog snapshots the vaults have completely.
+
+A vault learns of every snapshot, even if it is too full to store the chunks, and it cannot decrypt a snapshot to see
+which chunks belong to it. Only a full node can therefore tell from which snapshot a restore could start.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+
+from dfs_core.catalog.query import KeptSnapshot
+from dfs_core.encoding.peer_messages import AskChunks, ChunksHeld
+from dfs_core.errors import DfsError
+from dfs_core.limits import ASK_CHUNKS_MAX
+from dfs_core.model.ids import NodeId
+from dfs_core.model.layout import Layout
+from dfs_core.model.placement import holders
+from dfs_core.replication.log.node_context import FullContext
+
+ASK_TIMEOUT_S = 5.0
+
+
+class SnapshotCoverage:
+    """The newest complete snapshot of each vault, as of the last `check`.
+
+    A snapshot is complete on a vault if the vault has all of its chunks that the layout places there.
+    """
+
+    def __init__(self, context: FullContext) -> None:
+        self._context = context
+        self._settled: object = None  # what was checked when all vaults last had the newest snapshot
+        self.chunks: frozenset[bytes] = frozenset()  # of all snapshots
+        self.newest = 0
+        self.complete_on: Mapping[NodeId, int] = {}  # 0 if there is none; only the vaults that responded
+        self.needed: frozenset[int] = frozenset()  # the snapshots that must not be dropped
+
+    async def check(self, kept: Sequence[KeptSnapshot]) -> None:
+        """Query the vaults about the snapshots `kept`, unless they had the newest one and nothing has changed since."""
+        layout = self._context.members.layout
+        vaults = layout.vaults & self._context.peers.alive()
+        subject = [each.root for each in kept], layout.revision, vaults
+        if subject == self._settled:
+            return
+        chunks = await asyncio.to_thread(self._chunks_by_number, kept)
+        self.chunks = frozenset().union(*chunks.values())
+        stored: dict[NodeId, set[bytes]] = {}
+        for vault in sorted(vaults):
+            with suppress(DfsError):
+                stored[vault] = await self._stored_on(vault, sorted(self.chunks))
+        self.complete_on = await asyncio.to_thread(_newest_complete, chunks, stored, layout)
+        self.newest = max(chunks, default=0)
+        anywhere = set[bytes]().union(*stored.values())
+        together = max((number for number in chunks if chunks[number] <= anywhere), default=0)
+        expected = {each.node for each in layout.members if each.node in layout.vaults and each.state != "out"}
+        all_responded = expected <= stored.keys()
+        self.needed = frozenset((together, *self.complete_on.values()) if all_responded else chunks)
+        is_settled = stored.keys() == vaults and all(number == self.newest for number in self.complete_on.values())
+        self._settled = subject if is_settled else None
+
+    def _chunks_by_number(self, kept: Sequence[KeptSnapshot]) -> dict[int, set[bytes]]:
+        catalog = self._context.catalog
+        return {each.number: {address for address, _ in catalog.chunks_of(each.snapshot_id)} for each in kept}
+
+    async def _stored_on(self, vault: NodeId, addresses: Sequence[bytes]) -> set[bytes]:
+        """Return those of `addresses` that `vault` has outside its deletion hold."""
+        stored: set[bytes] = set()
+        for start in range(0, len(addresses), ASK_CHUNKS_MAX):
+            asked = addresses[start : start + ASK_CHUNKS_MAX]
+            reply = await self._context.peers.call(vault, AskChunks(b"".join(asked)), timeout_s=ASK_TIMEOUT_S)
+            assert isinstance(reply, ChunksHeld)
+            stored.update(address for address, held in zip(asked, reply.held, strict=False) if held)
+        return stored
+
+
+def _newest_complete(
+    chunks: Mapping[int, set[bytes]], stored: Mapping[NodeId, set[bytes]], layout: Layout
+) -> dict[NodeId, int]:
+    """Return the number of the newest complete snapshot of each vault in `stored`, or 0 if it has none."""
+
+    def is_complete(number: int, vault: NodeId) -> bool:
+        return not any(vault in holders(address, layout) for address in chunks[number] - stored[vault])
+
+    newest_first = sorted(chunks, reverse=True)
+    return {vault: next((number for number in newest_first if is_complete(number, vault)), 0) for vault in stored}
