@@ -119,3 +119,9 @@ def test_drain_progress_shows_rate_and_remaining_time_after_the_first_move():
     for now in range(4, 60):
         progress.line(80, float(now))
     assert "'dfs-core health' shows why" in progress.stuck
+
+
+async def test_layout_explains_more_stored_than_usable_space(at, world):
+    world.answers = answers = await well(world)
+    answers[GetLayout] = replace(answers[GetLayout], stored_bytes=224 << 20, usable_bytes=198 << 20)
+    assert "224 MiB, but only about 198 MiB fit with 3 copies of everything" in (await at("layout")).out

@@ -100,6 +100,8 @@ async def test_the_chunks_of_a_running_upload_are_not_orphans_on_any_node(own_wo
     storing = asyncio.create_task(client.store_stream(endless(), "film"))
     await until(lambda: all(len(store.chunks) > 4 for store in own_world.chunks.values()))
     assert [set(in_chunks(each)) for each in (await accounts(own_world.client)).values()] == [{"unfinished"}] * 2
+    assert "S3 parts can be freed an hour after" in (await own_world.run("free", "unfinished"))[1]
+    assert {each.kind: each.expiry for each in (await client.space()).kinds}["unfinished"].endswith("S3 parts 7 d")
     go_on.set()
     await storing
 
