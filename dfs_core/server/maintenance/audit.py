@@ -21,6 +21,7 @@ from dfs_core.replication.files.under_replicated import under_replicated_version
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.workers.audit import Audit, RepairNotices
 from dfs_core.server.api.dispatch import answers
+from dfs_core.server.api.key_operations import catch_up_or_fail
 from dfs_core.server.maintenance.chunk_worker_setup import ChunkService
 from dfs_core.server.maintenance.follower_lag import FollowerLag
 from dfs_core.server.maintenance.health import HealthSharer
@@ -137,8 +138,7 @@ class AuditService:
 
         Several pages of the catalog are searched, because in a large catalog most pages contain no such version.
         """
-        if not await self._consensus.catch_up():  # a new leader may not have applied all uploads yet
-            raise self._consensus.no_majority()
+        await catch_up_or_fail(self._consensus)  # a new leader may not have applied all uploads yet
         deadline = self._clock.now() + ONLY_ON_SEARCH_S
         chunks = await self.audit.only_on({NodeId.parse(request.only_on)}, ONLY_ON_CHUNKS_MAX)
         copies = {address.digest: 1 for address in chunks}
