@@ -133,7 +133,7 @@ async def with_hashes(
     return [msgspec.structs.replace(one, hash=one.hash or hashes.get((one.key, one.version), "")) for one in entries]
 
 
-async def hash_files(files: Sequence[Found], failed: Callable[[Problem], None]) -> dict[str, str]:
+async def hash_files(files: Sequence[Found], failed: Callable[[Problem], object]) -> dict[str, str]:
     """Read local files and return their hashes by path. Each unreadable file is reported to `failed` and left out."""
     hashes: dict[str, str] = {}
     one_group = asyncio.Lock()  # threads that make many short system calls spend their time passing the GIL around

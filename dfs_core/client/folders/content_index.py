@@ -25,7 +25,7 @@ async def hash_lookalikes(run: SyncRun, local: Sequence[Step], stored: Sequence[
     local, stored = _lookalikes(local, stored), _lookalikes(stored, local)
     entries = await with_hashes(run.client, f"{run.root.key}/", [one.pair.entry for one in stored if one.pair.entry])
     unknown = [one.pair.found for one in local if one.pair.found and not recorded_hash(one.pair, one.base)]
-    read = await hash_files(unknown, lambda problem: None)  # the transfer of the file reports the error
+    read = await hash_files(unknown, run.note_if_gone)  # the transfer of the file reports other errors
     return (
         [
             (step, content)

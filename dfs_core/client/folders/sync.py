@@ -419,7 +419,8 @@ class _SyncPass:
         await self._retrieve([step for step in steps if step.action is SyncAction.RETRIEVE])
         await remove_empty(run)  # directories that renames have left empty
         await self._store([step for step in steps if step.action is SyncAction.STORE])
-        await remove_keys(run, [step for step in steps if step.action is SyncAction.REMOVE])
+        if not run.postpones_removals:
+            await remove_keys(run, [step for step in steps if step.action is SyncAction.REMOVE])
         await self._withheld.follow_directories(steps)
         await copies.finish()
 

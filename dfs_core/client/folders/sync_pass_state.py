@@ -88,6 +88,7 @@ class SyncRun:
         self.planner = self._new_planner(self.failed)
         self.on_failure: Callable[[Problem], None] = lambda problem: None  # gets what the watcher's `failed` gets
         self.needs_repeat = False  # files changed during this pass, so the comparison must be repeated
+        self.postpones_removals = False  # see `note_if_gone`
         self.may_be_wrong_disk = False  # nearly all files are missing, as if this were another disk: see `save`
         self.reported: set[str] = set()  # the errors of this pass and of earlier ones in the same run
         self.reads_local_files = True  # True except during downloads: a missing file is then not an error
@@ -157,13 +158,23 @@ class SyncRun:
 
         A local file that has disappeared is never reported as an error.
         """
-        is_gone = self.reads_local_files and isinstance(problem.error.__cause__, FileNotFoundError)
-        if is_gone or (self._may_repeat and isinstance(problem.error, VersionChanged | FileThere)):
+        if self.note_if_gone(problem) or (self._may_repeat and isinstance(problem.error, VersionChanged | FileThere)):
             self.needs_repeat = True
         elif problem.text not in self.reported:
             self.reported.add(problem.text)
             self.on_failure(problem)
             self.watcher.failed(problem)
+
+    def note_if_gone(self, problem: Problem) -> bool:
+        """Return whether the error means that a local file has disappeared, and if so request another pass.
+
+        The file may have been renamed a second time. Removals are left to that pass, which needs the old key to find
+        the history, the permissions and the real name of the file.
+        """
+        is_gone = self.reads_local_files and isinstance(problem.error.__cause__, FileNotFoundError)
+        self.needs_repeat |= is_gone
+        self.postpones_removals |= is_gone and self._may_repeat
+        return is_gone
 
     @contextlib.contextmanager
     def per_file_errors(self, path: Path | str) -> Iterator[None]:

@@ -11,15 +11,16 @@ import pytest
 
 from dfs_core.client.filename_key_mapping import folder_key
 from dfs_core.client.folders.delete_propagation import Remover
+from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.local_writer import Afterwards, substitute_name
 from dfs_core.encoding.control_messages import RetrieveFile
 from dfs_core.encoding.sync_checkpoint_messages import GetSyncCheckpoint
 from dfs_core.errors import FileUnusable, IntegrityError
 from tests.support.case_insensitive import ignore_case
 
-from .conftest import fill, on_disk, write
-from .test_comparison_scope import after_events
-from .test_folder_sync import BOTH, in_store, put, synchronise
+from .conftest import Watcher, fill, on_disk, write
+from .test_comparison_scope import LONG, SUBSTITUTE, after_events
+from .test_folder_sync import BOTH, in_store, put, sync_options, synchronise
 from .test_ignore_file_sync import Machine
 from .test_three_way_sync import both, modes, other  # noqa: F401 - a fixture
 
@@ -212,3 +213,18 @@ async def test_a_deleted_directory_that_an_edit_brings_back_keeps_its_permission
     write(other / "d/a", "edited")
     await both(world, other, folder)
     assert modes(folder, "d") == [0o700]
+
+
+@pytest.mark.parametrize("edited", [False, True])
+async def test_a_directory_that_is_renamed_again_during_the_sync_keeps_its_real_names(world, folder, edited):
+    fill(folder, "other", "more")
+    await put(world, f"d/{LONG}", b"text")
+    await both(world, folder)
+    (folder / "d").rename(folder / "g")
+    if edited:
+        write(folder / "g" / SUBSTITUTE, "edited")
+    watcher = Watcher()
+    sync = Synchroniser(world.client, folder, world.key("k"), sync_options(BOTH, delete=True), watcher)
+    sync.on_plan = lambda steps: (folder / "g").exists() and (folder / "g").rename(folder / "h")
+    await sync.run()
+    assert watcher.acts == ([f"remove d/{LONG}", f"store h/{LONG}"] if edited else [f"rename h/{LONG}"])
