@@ -80,7 +80,9 @@ def test_a_version_is_composed_completely_or_not_at_all(tmp_path, monkeypatch):
         )
         return outcome
 
-    outcomes = []
-    for seed in (1, 2, 4):
-        outcomes.append(run_scenario(seed, tmp_path / str(seed), scenario, settings={"upload_silence_ms": SILENCE_MS}))
-    assert set(outcomes) == {"stored", "not stored", "given up"}, "choose seeds that crash the node at other times"
+    missing = {"stored", "not stored", "given up"}
+    for seed in range(1, 21):  # which seed gives which outcome changes with every change to the nodes' timing
+        missing -= {run_scenario(seed, tmp_path / str(seed), scenario, settings={"upload_silence_ms": SILENCE_MS})}
+        if not missing:
+            break
+    assert not missing
