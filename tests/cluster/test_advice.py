@@ -297,6 +297,7 @@ async def test_copies_that_stood_in_for_a_node_stay_until_the_space_is_wanted(ow
         await run_command(own_world, f"dfs-core settings {setting}")
     await until_output(own_world, "3 of 3 voters up", "status")
     await own_world.client.store("Films/a", Random(1).randbytes(32 * CHUNK))
+    film = set(copies(own_world))  # the chunks of a later catalog snapshot keep the cluster's number of copies
     node = own_world.nodes[next(node for node, name in own_world.folders.items() if name == folder)]
     for left in (2, 1):
         await own_world.end(node)
@@ -305,7 +306,7 @@ async def test_copies_that_stood_in_for_a_node_stay_until_the_space_is_wanted(ow
         (free,) = await until_advice(own_world, advice.FREE_COPIES, "copies")
         await until_output(own_world, r"4\.00 MiB +[45]\.(?!00)[^$]*surplus copies; they are kept until 20", "copies")
         await run_command(own_world, free if left == 2 else f"dfs-core {lowered}")
-        await until(own_world, lambda left=left: set(copies(own_world).values()) == {left})
+        await until(own_world, lambda left=left: {copies(own_world)[chunk] for chunk in film} == {left})
     await until_output(own_world, r"2\.00 MiB +2\.00 MiB +2\.00 MiB\n", "copies")
 
 
