@@ -30,7 +30,8 @@ async def free(client: Client, kinds: tuple[str, ...], yes: bool, as_json: bool)
     """Show what uses the disk space, and reclaim some now.
 
     Shows how each node uses its space. Then shows what can be deleted, how much space that frees and what you lose by
-    it, and deletes it after confirmation. SIZE is for one copy, and ON DISK for all nodes together.
+    it, and deletes it after confirmation. SIZE is for one copy, and ON DISK for all nodes together, except what
+    a vault's deletion hold keeps.
 
     WHAT is 'deleted' (orphans of permanently deleted files and failed uploads, dead bytes in packs, and unused database
     pages), 'unfinished' (abandoned uploads), 'copies' (surplus copies), 'removed' (removed files), 'versions' (older

@@ -172,9 +172,10 @@ async def rotate(client: Client, as_json: bool) -> None:
 async def snapshot(client: Client, listing: bool, as_json: bool) -> None:
     """Store an encrypted snapshot of the catalog now.
 
-    The cluster also does this automatically, a few minutes after a change. Every node keeps pointers to the newest
-    snapshots, which 'recovery restore' needs when all full nodes are lost. Files stored after the newest snapshot
-    cannot be restored from vaults alone.
+    The cluster also does this automatically after a change: within a minute for a small catalog, within about four
+    minutes for each MiB of a larger one, and at least once a day. Every node keeps pointers to the newest snapshots,
+    which 'recovery restore' needs when all full nodes are lost. Files stored after the newest snapshot cannot be
+    restored from vaults alone.
     """
     found = await client.snapshots() if listing else await client.take_snapshot()
     for entry in found.snapshots:
