@@ -40,7 +40,9 @@ def control_socket_path(data_dir: Path) -> Path:
             return path
         found = data_dir.stat()
         path = _socket_directory() / f"{found.st_dev:x}-{found.st_ino:x}.sock"  # unique for this data directory
-        _replace(pointer, os.fsencode(path))
+        # An unchanged pointer is not rewritten, so that a node can start again on a full disk.
+        if not pointer.exists() or read_or_empty(pointer) != os.fsencode(path):
+            _replace(pointer, os.fsencode(path))
     except OSError as error:
         raise StoreError(f"cannot create the control socket for {data_dir}: {error}") from error
     return path
@@ -100,7 +102,7 @@ def _candidate_directories() -> Iterator[Path]:
 
 
 def _replace(path: Path, content: bytes) -> None:
-    """Replace the file atomically. It is not fsynced, since the node rewrites it at every start."""
+    """Replace the file atomically. It is not fsynced, since the node checks it at every start."""
     temporary = path.with_name(path.name + ".new")
     temporary.unlink(missing_ok=True)
     file = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)

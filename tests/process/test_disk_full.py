@@ -89,7 +89,7 @@ async def test_the_space_of_small_files_is_promised_and_then_holds_a_large_file(
         used = shutil.disk_usage(disk).used
         await client.free(["removed"])
         await eventually(client.status, lambda status: status.room.free_bytes > 21 * MIB)
-        assert shutil.disk_usage(disk).used < used - promised
+        await eventually(client.status, lambda _: shutil.disk_usage(disk).used < used - promised)
         await client.store("film", content("film", 20 * MIB))
 
 
@@ -163,7 +163,6 @@ async def test_a_node_with_a_full_disk_still_deletes_and_stores_again_with_free_
             """Return this test's chunks that are on the small disk."""
             return chunks & chunks_on_disk(disk / "node").keys()
 
-        await client.change_setting("grace_ms", 0)
         await client.store("old", old)
         chunks = set(await addresses_of(client, "old"))
         await eventually(client.health, lambda health: health.state == "HEALTHY")
@@ -175,7 +174,7 @@ async def test_a_node_with_a_full_disk_still_deletes_and_stores_again_with_free_
         await full.store("through the full node", b"x" * 200_000)
         assert await full.retrieve("new") == new
         await full.remove(["old"], purge=True)
-        await full.collect()
+        await full.free("deleted")
         await eventually(held, lambda found: not found)
 
         (disk / "ballast").unlink()
