@@ -70,6 +70,7 @@ def timed_start(text: str, home: str) -> float:
     child = terminal(home=home)
     child.expect(re.escape(text).encode())
     took = time.perf_counter() - started
+    child.ptyproc.delayafterterminate = 1.0  # with many nodes on few cores, even a killed process takes a while
     child.close(force=True)
     return 1000 * took
 
