@@ -146,7 +146,8 @@ LEVEL_MOVES = 8  # the catalog links the two keys of a move; raised by the first
 LEVEL_SKIPPED_NUMBERS = 8  # `SkipNumbers`, which raises the level itself
 LEVEL_FOLDER_MOVES = 8  # the record of unfinished folder moves; raised on first use
 LEVEL_QUORUM_AFTER_PURGE = 8  # a stricter `had_smaller_quorum`; raised, if possible, when a folder's copies are set
-FEATURE_LEVEL = LEVEL_SKIPPED_NUMBERS
+LEVEL_COMPRESSION = 9  # the setting `compress`, and manifest pages with compressed chunks; raised on first use
+FEATURE_LEVEL = LEVEL_COMPRESSION
 
 
 def needed_level(layout: Layout) -> int:
