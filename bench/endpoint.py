@@ -58,12 +58,11 @@ def change(file: Path) -> None:
             opened.write(os.urandom(16))
 
 
-def one_round(folder: Path, nodes: Sequence[LocalNode], gateway: int, url: str, key: Mapping[str, str]) -> None:
-    """Run each step once, and append its wall time and CPU times to `TIMES`. `gateway` is the gateway's process id."""
-    file, back = folder / "large", folder / "back"
+def rclone_environment(url: str, key: Mapping[str, str]) -> dict[str, str]:
+    """Return an environment in which rclone's remote `s3:` is the server at `url`."""
     # Ignore the user's AWS setup
     kept = {name: value for name, value in os.environ.items() if not name.startswith("AWS_")}
-    environment = kept | {
+    return kept | {
         "AWS_ACCESS_KEY_ID": key["access_key_id"],
         "AWS_SECRET_ACCESS_KEY": key["secret_access_key"],
         "AWS_EC2_METADATA_DISABLED": "true",
@@ -73,6 +72,12 @@ def one_round(folder: Path, nodes: Sequence[LocalNode], gateway: int, url: str, 
         "RCLONE_CONFIG_S3_ENV_AUTH": "true",
         "RCLONE_CONFIG_S3_ENDPOINT": url,
     }
+
+
+def one_round(folder: Path, nodes: Sequence[LocalNode], gateway: int, url: str, key: Mapping[str, str]) -> None:
+    """Run each step once, and append its wall time and CPU times to `TIMES`. `gateway` is the gateway's process id."""
+    file, back = folder / "large", folder / "back"
+    environment = rclone_environment(url, key)
     for name, command in commands(file, back, url, nodes[0].control, key).items():
         if shutil.which(str(command[0])) is None:
             continue
