@@ -149,8 +149,7 @@ class Wire(asyncio.BufferedProtocol):
             return
         self.reason = reason
         self._connection.send_goodbye(reason)
-        for piece in _join_small(self._connection.data_to_send(SEND_QUEUE_BYTES_MAX)):
-            self._write(self._transport, piece)
+        self._write_all(self._transport, self._connection.data_to_send(SEND_QUEUE_BYTES_MAX))
         self._transport.close()
         self._loop.call_later(FLUSH_S, self._transport.abort)
 
@@ -187,18 +186,26 @@ class Wire(asyncio.BufferedProtocol):
         while not (self._paused_writing or transport.is_closing()) and (
             pieces := connection.data_to_send(self._write_bytes)
         ):
-            for piece in _join_small(pieces):
-                self._write(transport, piece)
+            self._write_all(transport, pieces)
         self._emit(connection)
         if self._paused_reading and connection.queued_bytes <= SEND_QUEUE_BYTES_MAX // 2:
             self._paused_reading = False
             transport.resume_reading()
 
+    def _write_all(self, transport: asyncio.Transport, pieces: list[Piece]) -> None:
+        pieces = _join_small(pieces)
+        if not self._encrypted:  # `writelines` would copy the pieces to join them
+            for piece in pieces:
+                self._write(transport, piece)
+        elif not transport.is_closing():
+            self.sent_bytes += sum(map(len, pieces))
+            transport.writelines(pieces)  # one system call, instead of a packet of its own for each frame header
+
     def _write(self, transport: asyncio.Transport, piece: Piece) -> None:
         if transport.is_closing():  # the socket has failed; asyncio would log each further write
             return
         self.sent_bytes += len(piece)
-        if not self._encrypted and isinstance(piece, memoryview) and not piece.readonly:
+        if isinstance(piece, memoryview) and not piece.readonly:
             piece = bytes(piece)  # the transport may keep a reference, and the sender may reuse its memory
         transport.write(piece)
 

@@ -41,6 +41,10 @@ class Transport:
     def write(self, data: bytes | memoryview) -> None:
         self.written.append(data)
 
+    def writelines(self, pieces: list[bytes | memoryview]) -> None:
+        for piece in pieces:
+            self.write(piece)
+
     def pause_reading(self) -> None:
         self.reading = False
 
