@@ -165,7 +165,7 @@ class PointerRegistry:
         """
         epoch, authority, pointers = self.epoch, self.authority, self.pointers
         saved = _SavedState(epoch, authority, [pointer.encode() for pointer in pointers])
-        await asyncio.to_thread(self._state.put, RECOVERY_NAME, msgspec.msgpack.encode(saved))
+        await self._state.put_using_reserve(RECOVERY_NAME, msgspec.msgpack.encode(saved))
         self._saved = epoch, pointers
         self._report_saved()
 

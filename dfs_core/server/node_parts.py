@@ -123,7 +123,7 @@ async def build_node_parts(
         local.state, info.cluster, members, on_authority_changed=mesh.set_authority, on_saved=info.record_saved
     )
 
-    reserve = environment.reserve(data_dir)
+    reserve = local.state.file.reserve = environment.reserve(data_dir)
     opened = _open_replica(context, local, environment, reserve.release if reserve else lambda: None)
     replica = opened if isinstance(opened, LogReplica) else None
     if replica is not None:
@@ -144,6 +144,7 @@ async def build_node_parts(
     )
     hold = None
     if isinstance(local.backend, DeletionHoldStore):
+        local.backend.index.reserve = reserve
         hold = VaultHold(context, local.backend, info)
         await hold.record_known_roots({pointer.root: pointer.root_bytes for pointer in pointers.pointers})
 

@@ -22,7 +22,7 @@ from dfs_core.server.config import NodeConfig
 from dfs_core.server.db_repair import DatabaseRepairs, RestartRequired, restart_cause
 from dfs_core.server.node import Node
 from dfs_core.server.s3_process import s3_gateway
-from dfs_core.store.durable_io import DiskReserve
+from dfs_core.store.durable_io import DiskReserve, using_reserve
 from dfs_core.util.log_format import LogFormatter
 from dfs_core.util.malloc import trim_memory_when_idle, use_one_heap
 
@@ -119,22 +119,23 @@ async def _start_node(config: NodeConfig, stop_requested: asyncio.Event) -> Node
 
     Returns None if `stop_requested` is set before the node could start.
     """
+
+    async def start() -> Node:
+        node = Node(config)
+        await node.start()
+        return node
+
     warned = False
     while not stop_requested.is_set():
-        node = Node(config)
         try:
-            await node.start()
+            return await using_reserve(DiskReserve(config.data_dir), start)
         except StoreFull as error:
-            if await asyncio.to_thread(DiskReserve(config.data_dir).release):
-                continue
             if not warned:
                 _log.warning("the node will start as soon as there is free disk space: %s", error)
             warned = True
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(FULL_WAIT_S):
                     await stop_requested.wait()
-        else:
-            return node
     return None
 
 

@@ -20,6 +20,7 @@ import sys
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from itertools import compress
 
 from dfs_core.clock import Clock
@@ -29,6 +30,7 @@ from dfs_core.limits import UPTIME_LOST_PART
 from dfs_core.model.ids import Address
 from dfs_core.store.base import Buffer, ChunkStore, Usage
 from dfs_core.store.deletion_hold_index import JUMP_S, DeletionHoldIndex
+from dfs_core.store.durable_io import using_reserve
 from dfs_core.store.snapshot_arrival_times import RootArrival
 
 FREE_BATCH_CHUNKS = 64
@@ -78,7 +80,7 @@ class DeletionHoldStore(ChunkStore):
             if size_bytes is not None:
                 found[address] = size_bytes
         if found:
-            await asyncio.to_thread(self.index.hold, found, self.up_s)
+            await self.index.write_using_reserve(self.index.hold, found, self.up_s)
         return existed
 
     async def _size_of(self, address: Address) -> int | None:
@@ -290,7 +292,7 @@ class DeletionHoldStore(ChunkStore):
         arrived, self._arrived = self._arrived, {}
         up_s, wall_s = self.up_s, self._clock.wall()
         try:
-            await asyncio.to_thread(self.index.save_time, up_s, wall_s, arrived)
+            await self.index.write_using_reserve(self.index.save_time, up_s, wall_s, arrived)
         except BaseException:
             self._arrived = arrived | self._arrived
             raise
@@ -307,6 +309,6 @@ class DeletionHoldStore(ChunkStore):
                 due = await asyncio.to_thread(self.index.due, self.up_s, FREE_BATCH_CHUNKS)
                 if not due:
                     return deleted
-                await self._store.delete_many(due)
-                await asyncio.to_thread(self.index.forget, due)
+                await using_reserve(self.index.reserve, partial(self._store.delete_many, due))
+                await self.index.write_using_reserve(self.index.forget, due)
             deleted += len(due)

@@ -20,7 +20,7 @@ from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from dfs_core.db.connection import damaged_files, open_readonly, transaction, translate_errors
+from dfs_core.db.connection import damaged_files, open_readonly, translate_errors
 from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.errors import FileDamaged
 from dfs_core.model.ids import Address
@@ -90,8 +90,8 @@ class DeletionHoldIndex(SharedDatabase):
         Yields a list, to which the caller appends the changes to those totals.
         """
         deltas: list[HeldCount] = []
-        with self.reading() as connection:
-            with transaction(connection):
+        with self.reading():  # keeps the lock until the totals are updated
+            with self.writing():
                 yield deltas
             self.held = HeldCount(*map(sum, zip(self.held, *deltas, strict=True)))
 

@@ -7,20 +7,25 @@ fsync the directory that contains the name. Tests subclass it to record the step
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import mmap
 import os
 import secrets
 import sys
-from collections.abc import Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from pathlib import Path
+from typing import TypeVar
 
 from dfs_core.disk.damage_tolerant_open import open_file
 from dfs_core.disk.fsync import drop_cached, fsync_file, fsync_path, fsync_tree
 from dfs_core.disk.io_error_classification import NO_ROOM, may_affect_whole_disk, skip_damaged_file, translate_os_errors
+from dfs_core.errors import StoreFull
 from dfs_core.limits import MIB, RESERVE_FILE_BYTES
 from dfs_core.store.base import Buffer
+
+Result = TypeVar("Result")
 
 
 class Disk:
@@ -274,3 +279,16 @@ class DiskReserve:
         rest = self._size_bytes
         while rest > 0:
             rest -= os.write(file, secrets.token_bytes(min(rest, MIB)))
+
+
+async def using_reserve(reserve: DiskReserve | None, write: Callable[[], Awaitable[Result]]) -> Result:
+    """Call `write`. While it fails because the disk is full, release a part of `reserve` and try again.
+
+    This is for the writes without which a node cannot start or delete. Raises StoreFull once the reserve is used up.
+    """
+    while True:
+        try:
+            return await write()
+        except StoreFull:
+            if reserve is None or not await asyncio.to_thread(reserve.release):
+                raise

@@ -126,6 +126,10 @@ class NodeState:
                 self._backup.documents[name] = value
                 self._write_backup()
 
+    async def put_using_reserve(self, name: str, value: bytes) -> None:
+        """Run `put` in a thread, for a document that deletions wait for. On a full disk it may use the reserve file."""
+        await self.file.write_using_reserve(self.put, name, value)
+
     def _restore_from_backup(self) -> _Backup:
         """Restore whatever is missing or outdated in the database from the backup file `state.copy`.
 

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 import threading
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
+from typing import TypeVar
 
 from dfs_core.db.connection import (
     Connection,
@@ -17,12 +19,15 @@ from dfs_core.db.connection import (
     translate_errors,
 )
 from dfs_core.errors import StoreFull
+from dfs_core.store.durable_io import DiskReserve, using_reserve
+
+Result = TypeVar("Result")
 
 
 class SharedDatabase:
     """A SQLite database whose single connection is guarded by a lock.
 
-    All methods do blocking I/O and may be called from any thread.
+    All methods except `write_using_reserve` do blocking I/O and may be called from any thread.
     """
 
     def __init__(
@@ -33,7 +38,8 @@ class SharedDatabase:
         Raises FileDamaged if it is damaged, and StoreError if it is otherwise unusable.
         """
         self.path = path
-        self._lock = threading.Lock()
+        self.reserve: DiskReserve | None = None  # set by a running node
+        self._lock = threading.RLock()
         self._connection = open_writable(
             path, marker=marker, schema_version=schema_version, schema=schema, durable=synced
         )
@@ -57,6 +63,10 @@ class SharedDatabase:
             except StoreFull:
                 checkpoint(self._connection, self.path)  # so that the next attempt may need no new space
                 raise
+
+    async def write_using_reserve(self, write: Callable[..., Result], *arguments: object) -> Result:
+        """Run a blocking write to this database in a thread. If the disk is full, it may use the reserve file."""
+        return await using_reserve(self.reserve, lambda: asyncio.to_thread(write, *arguments))
 
     def check(self) -> None:
         """Read and verify all pages. Raises FileDamaged if one is damaged, and StoreError if the file is unusable."""

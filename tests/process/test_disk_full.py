@@ -224,7 +224,7 @@ async def test_free_compacts_the_packs_of_all_nodes(tmp_path):
 
 
 @pytest.mark.slow
-async def test_a_vault_without_a_free_block_releases_its_held_chunks(mount, tmp_path):
+async def test_a_vault_without_a_free_block_holds_and_releases_deleted_chunks(mount, tmp_path):
     disk = mount(150)
     await asyncio.to_thread(init, tmp_path / "node", listen="127.0.0.1:0", capacity=GIB, chunk_bytes=MIB)
     async with AsyncExitStack() as running:
@@ -235,11 +235,12 @@ async def test_a_vault_without_a_free_block_releases_its_held_chunks(mount, tmp_
         on_vault = await running.enter_async_context(Client.connect(str(vault.ready_line["control"])))
         await eventually(client.status, lambda status: status.vaults.vaults == 1)
         await client.store("film", content("film", 8 * MIB), min_copies=2)
-        await client.remove("film", purge=True)
-        await client.free("deleted")
-        await eventually(on_vault.held, lambda held: held.bytes >= 8 * MIB)
         fill_with_other_data(disk)
         await eventually(on_vault.status, lambda _: (disk / "vault/reserve").stat().st_size < 16 * MIB)
+        fill_with_other_data(disk)
+        await client.remove("film", purge=True)
+        await client.free("deleted")
+        await eventually(vault.chunk_service.store.usage, lambda usage: usage.held_bytes >= 8 * MIB)
         fill_with_other_data(disk)
         await on_vault.held(release=True)
         await eventually(on_vault.status, lambda _: shutil.disk_usage(disk).free > 7 * MIB)

@@ -240,7 +240,7 @@ class GcFence:
         return deleted
 
     async def _save(self, index: int) -> None:
-        await asyncio.to_thread(self._state.put, FENCE_NAME, index.to_bytes(8, "big"))
+        await self._state.put_using_reserve(FENCE_NAME, index.to_bytes(8, "big"))
 
     def _notify_waiters(self) -> None:
         changed, self._changed = self._changed, asyncio.Event()

@@ -8,15 +8,13 @@ vault's machine, from its settings, its running time and its disk.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterator, Mapping
-from functools import partial
-from typing import TypeVar
+from collections.abc import Iterator, Mapping
 
 from dfs_core.advice import ADD_VAULT, FIT_CAPACITY, HOLD, SEE_HELD, with_advice
 from dfs_core.clock import Clock
 from dfs_core.encoding.admin_messages import FindHeld, HeldDay, HeldFound
 from dfs_core.encoding.peer_messages import Arrival, ArrivalsTold, AskArrivals
-from dfs_core.errors import ConfigError, DfsError, NotAllowed, StoreError, StoreFull
+from dfs_core.errors import ConfigError, DfsError, NotAllowed, StoreError
 from dfs_core.limits import ARRIVALS_MAX
 from dfs_core.model.fullness import is_full
 from dfs_core.model.ids import Address
@@ -30,12 +28,9 @@ from dfs_core.store.base import ChunkStore
 from dfs_core.store.data_dir import FORMAT_DELETION_HOLD, DataDir
 from dfs_core.store.deletion_hold import DeletionHoldStore
 from dfs_core.store.deletion_hold_index import HELD_NAME, DeletionHoldIndex, SnapshotRoot, open_hold_index, read_roots
-from dfs_core.store.durable_io import DiskReserve
 from dfs_core.store.snapshot_arrival_times import RootArrival
 from dfs_core.store.vault_reader import open_vault_reader
 from dfs_core.transport.exchange import Exchange
-
-Result = TypeVar("Result")
 
 DAY_S = 86_400.0
 HOLD_S_DEFAULT = 30 * DAY_S  # for a new vault
@@ -154,7 +149,7 @@ class VaultHold:
         """
         usage, now = await self.store.usage(), self._clock.now()
         up_s, index = self.store.up_s, self._index
-        await asyncio.to_thread(index.set_snapshot, self._info.snapshot, up_s)
+        await index.write_using_reserve(index.set_snapshot, self._info.snapshot, up_s)
         self._info.past_ms = int(await asyncio.to_thread(index.oldest_root) * 1000)
         gone = await asyncio.to_thread(index.count_matching, up_s - DAY_S)
         linked = [self._members.member(node) for node in self._peers.alive()]
@@ -214,21 +209,12 @@ class HoldApi:
                     HOLD(file=self._data_dir / CONFIG_NAME),
                 )
             )
-        await self._using_reserve(self._store.save)
-        found = await self._using_reserve(partial(asyncio.to_thread, _find_held, self._store.index, request))
+        await self._store.save()
+        found = await self._store.index.write_using_reserve(_find_held, self._store.index, request)
         if request.release:
             self._events.record("warning", f"{found.chunks} held chunks are being deleted now, on a local request")
-            await self._using_reserve(self._store.free)
+            await self._store.free()
         await exchange.respond(found)
-
-    async def _using_reserve(self, write: Callable[[], Awaitable[Result]]) -> Result:
-        """Call `write`. While it fails because the disk is full, give it a part of the reserve file and try again."""
-        while True:
-            try:
-                return await write()
-            except StoreFull:
-                if not await asyncio.to_thread(DiskReserve(self._data_dir).release):
-                    raise
 
     @answers(AskArrivals)
     async def _ask_arrivals(self, exchange: Exchange, request: AskArrivals) -> None:
