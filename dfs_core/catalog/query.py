@@ -54,6 +54,7 @@ from dfs_core.model.layout import (
     Layout,
 )
 from dfs_core.model.member import STATES, Member, check_permission, check_role
+from dfs_core.model.snapshot_note import SnapshotNote
 
 _COLUMNS = ", ".join(f"version.{name}" for name in VERSION.names)
 _WITH_HEAD = f"SELECT {_COLUMNS}, head.sealed FROM version LEFT JOIN head USING (number)"
@@ -251,6 +252,13 @@ class CatalogReader:
         """Return the retained catalog snapshots, oldest first."""
         with self._borrowed() as connection:
             return [KeptSnapshot(*row) for row in connection.execute("SELECT * FROM snapshot ORDER BY number")]
+
+    def snapshot_note(self, snapshot: KeptSnapshot) -> SnapshotNote | None:
+        """Return the note of a catalog snapshot. Returns None if an older release took it, or if it was dropped."""
+        query = "SELECT sealed FROM page WHERE version_id = ? ORDER BY number DESC LIMIT 1"
+        with self._borrowed() as connection:
+            row = connection.execute(query, (snapshot.snapshot_id,)).fetchone()
+        return SnapshotNote.decode(row[0]) if row else None
 
     def next_snapshot_number(self, used: int = 0) -> int:
         """Return the number for the next catalog snapshot.

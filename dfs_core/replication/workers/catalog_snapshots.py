@@ -56,6 +56,7 @@ from dfs_core.model.fullness import has_room, log_room
 from dfs_core.model.health import LatestSnapshot
 from dfs_core.model.ids import Address, ClusterId, NodeId, VersionId, split_addresses
 from dfs_core.model.manifest import ChunkRef, Page, decode_page
+from dfs_core.model.snapshot_note import SnapshotNote
 from dfs_core.replication.chunks.gc_race_recovery import recount_copies
 from dfs_core.replication.files.writer import FileWriter, Upload, UploadRequest
 from dfs_core.replication.log.node_context import FullContext
@@ -238,7 +239,8 @@ class SnapshotMaker:
             parity_page = ManifestPage(
                 last.number + 1, parity_addresses, parities[0].size, parities[-1].size, b"spares"
             )
-            root_page = ManifestPage(last.number + 2, address.digest, len(sealed), len(sealed), b"root")
+            note = SnapshotNote(root.taken_ms)
+            root_page = ManifestPage(last.number + 2, address.digest, len(sealed), len(sealed), note.encode())
             extra_addresses = list(dict.fromkeys([address, *(parity.address for parity in parities)]))
 
             async def again() -> int:
@@ -444,7 +446,7 @@ class SnapshotWorker:
         self._identity, self.maker, self._pointers, self._known = identity, maker, pointers, known
         self.coverage = coverage
         self._first_seen_at: float | None = None  # when a file was first seen while there was no snapshot
-        self._taken_ms: dict[int, int] = {}  # creation times by snapshot number, by this node's clock
+        self._taken_ms: dict[int, int] = {}  # by snapshot number, for snapshots without a note
         self.latest = LatestSnapshot()  # the newest snapshot that the vaults can restore, as of the last check
         self.stats = WorkerStats()
 
@@ -534,10 +536,17 @@ class SnapshotWorker:
             self.latest = LatestSnapshot(files=counts.files)
             return
         (last,) = newest
-        if last.number not in self._taken_ms:
-            self._taken_ms = {last.number: int(self._clock.wall() * 1000) - (cluster.log_ms - last.log_ms)}
         newer = await self._stored_since(last)
-        self.latest = LatestSnapshot(self._taken_ms[last.number], newer, counts.files)
+        self.latest = LatestSnapshot(await self.taken_ms(last, cluster.log_ms), newer, counts.files)
+
+    async def taken_ms(self, snapshot: KeptSnapshot, log_ms: int) -> int:
+        """Return the wall clock time at which `snapshot` was taken. `log_ms` is the current log time.
+
+        For a snapshot of an older release this is an estimate, which is too late by the length of any outage since.
+        """
+        if note := await asyncio.to_thread(self._catalog.snapshot_note, snapshot):
+            return note.taken_ms
+        return self._taken_ms.setdefault(snapshot.number, int(self._clock.wall() * 1000) - (log_ms - snapshot.log_ms))
 
     async def _has_files_for_long(self) -> bool:
         if not await asyncio.to_thread(self._catalog.newest_version):

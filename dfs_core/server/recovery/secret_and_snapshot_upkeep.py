@@ -425,7 +425,7 @@ class RecoveryService:
                 taken_at=each.taken_at,
                 epoch=each.epoch,
                 size=each.size,
-                age_s=(log_ms - each.log_ms) / 1000,
+                age_s=max(0.0, self._context.clock.wall() - await self.snapshot_worker.taken_ms(each, log_ms) / 1000),
                 known=sum(self.newest_snapshot_on(node) >= each.number for node in nodes),
             )
             for each in snapshots

@@ -23,6 +23,7 @@ from dfs_core.errors import ChunkNotFound, InvalidInput, SealBroken
 from dfs_core.limits import PAGE_CHUNKS_MAX, SNAPSHOTS_KEPT
 from dfs_core.model.health import LatestSnapshot
 from dfs_core.model.ids import Address, ClusterId, NodeId
+from dfs_core.model.snapshot_note import SnapshotNote
 from dfs_core.replication.log.member_list import MemberList
 from dfs_core.replication.workers.catalog_snapshots import (
     FIRST_AFTER_MS,
@@ -100,6 +101,12 @@ async def test_a_sealed_snapshot_round_trips_even_if_one_chunk_of_a_group_is_mis
         await content_of(node, kept)
 
 
+async def test_the_time_of_a_snapshot_does_not_depend_on_log_time_which_stops_in_an_outage(node):
+    kept = await taken(node)
+    worker, taken_ms = node.full.recovery.snapshot_worker, (await root_of(node, kept)).taken_ms
+    assert [await worker.taken_ms(kept, kept.log_ms + passed_ms) for passed_ms in (DAY_MS, 0)] == [taken_ms] * 2
+
+
 async def test_a_root_of_a_newer_format_asks_for_an_upgrade(node):
     kept = await taken(node)
     with pytest.raises(SealBroken):
@@ -160,6 +167,7 @@ class Bench:
     signed: dict[tuple[int, int, int], SnapshotPointer] = field(default_factory=dict)
     newest_of: dict[NodeId, int] = field(default_factory=dict)
     versions: list[int] = field(default_factory=list)  # the log index of each
+    notes: dict[int, SnapshotNote] = field(default_factory=dict)
     recovered_at: float = math.inf  # log index
 
     def __post_init__(self):
@@ -195,6 +203,9 @@ class Bench:
 
     def snapshots(self):
         return self.kept
+
+    def snapshot_note(self, snapshot):
+        return self.notes.get(snapshot.number)
 
     async def take(self, used=0):
         self.kept.append(snapshot(len(self.kept) + 1, self.log_ms))

@@ -1,0 +1,28 @@
+"""Facts about a catalog snapshot for which the catalog's table `snapshot` has no column.
+
+They are stored in the manifest page that lists the snapshot's root chunk, where a file's page has its secrets. Older
+releases write only the marker there and never read it.
+"""
+
+from __future__ import annotations
+
+import msgspec
+
+_MARKER = b"root"
+
+
+class SnapshotNote(msgspec.Struct, frozen=True):
+    """Facts about a catalog snapshot that every full node can read without fetching a chunk."""
+
+    taken_ms: int  # by the clock of the node that took it; log time cannot tell this, since it stops in an outage
+
+    def encode(self) -> bytes:
+        return _MARKER + msgspec.msgpack.encode(self)
+
+    @classmethod
+    def decode(cls, data: bytes) -> SnapshotNote | None:
+        """Decode a note. Returns None if an older release took the snapshot."""
+        try:
+            return msgspec.msgpack.decode(data.removeprefix(_MARKER), type=cls)
+        except msgspec.DecodeError:
+            return None
