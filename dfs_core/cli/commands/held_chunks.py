@@ -13,7 +13,7 @@ import click
 
 from dfs_core.cli.options import POINT_IN_TIME, json_option, with_local_node, yes_option
 from dfs_core.cli.output import out_json, out_table
-from dfs_core.cli.terminal import confirm_with_yes, out
+from dfs_core.cli.terminal import confirm_with_yes, out, say
 from dfs_core.client.version_history import wall_ms
 from dfs_core.util.format import counted, format_duration, format_size
 
@@ -32,6 +32,9 @@ if TYPE_CHECKING:
     metavar="TIME",
     help="Only chunks received after TIME, such as those that an attacker uploaded.",
 )
+@click.option(
+    "--force", is_flag=True, help="With --yes: release the chunks even if the last usable snapshot may be among them."
+)
 @yes_option
 @json_option
 @with_local_node
@@ -42,6 +45,7 @@ async def held(
     arrived_after: datetime | None,
     yes: bool,
     as_json: bool,
+    force: bool = False,
 ) -> int:
     """Show the deleted chunks that this machine's vault still keeps under its deletion hold, or free them now.
 
@@ -53,7 +57,13 @@ async def held(
     found = await client.held(*after)
     if release and found.chunks:
         described = [f"{_amount(found)} will be deleted from this vault. Not even a recovery sheet can undo this."]
-        described += _last_snapshot_warning(await client.status())
+        status = await client.status()
+        described += _last_snapshot_warning(status)
+        if yes and not force and _risks_last_snapshot(status):
+            for line in _last_snapshot_warning(status):
+                say(line)
+            say("nothing was deleted. If the full nodes are running and have all files, add --force")
+            return 1
         if not confirm_with_yes(described, yes=yes, otherwise="nothing was deleted"):
             return 1
         found = await client.held(*after, release=True)
@@ -64,6 +74,15 @@ async def held(
     else:
         _show(found, chosen=any(after))
     return 0
+
+
+def _risks_last_snapshot(status: NodeStatus) -> bool:
+    """Return whether no leader reports to this vault, or the leader has found none of its snapshots complete here.
+
+    A leader that names no snapshot has taken none yet, or runs a release that does not check them.
+    """
+    cover = status.vaults
+    return not cover.snapshot_on.get(status.node) and (cover.snapshot > 0 or not cover.vaults)
 
 
 def _last_snapshot_warning(status: NodeStatus) -> list[str]:

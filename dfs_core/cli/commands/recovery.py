@@ -307,10 +307,11 @@ def drill(
     This checks whether the vaults and this recovery sheet could restore everything. SHEET is given as for 'restore'.
     The command downloads the newest catalog snapshot from the vaults into a temporary directory, checks that the vaults
     have every chunk of every file, and verifies a sample of files against their stored hashes. The last line of output
-    starts with OK (exit code 0) or NOT OK (exit code 4).
+    starts with OK (exit code 0) or NOT OK (exit code 4), and says so if only an older snapshot is usable.
     """
     from random import SystemRandom
 
+    from dfs_core.server.recovery.restore import FELL_BACK
     from dfs_core.server.recovery.restore import drill as run_drill
 
     sheet = read_sheet(words)
@@ -338,7 +339,8 @@ def drill(
     if found.ok:
         vaults = f"{counted(len(snapshot.vaults), 'vault')} and this sheet"
         restorable = counted(snapshot.keys, "file")
-        out(f"OK: {vaults} can restore {restorable} from {_snapshot_time_text(snapshot)}; {compared}")
+        older = f", but {FELL_BACK}" if snapshot.passed_over else ""
+        out(f"OK: {vaults} can restore {restorable} from {_snapshot_time_text(snapshot)}{older}; {compared}")
         return 0
     bad = len({*(each.key for each in snapshot.lost_files), *(key for key, _ in found.failed)})
     out(f"NOT OK: {bad:,} of {counted(snapshot.keys, 'file')} would not be restored completely; {compared}")

@@ -131,7 +131,8 @@ def describe_drill(drilled: Drilled) -> str:
     """Describe the result of the last restore drill."""
     on = f"{datetime.datetime.fromtimestamp(drilled.at_ms / 1000, datetime.UTC):%Y-%m-%d}"
     if drilled.ok:
-        return f"a restore test on {on} could restore all {drilled.files:,} files"
+        but = f", but {drilled.text}" if drilled.text else ""
+        return f"a restore test on {on} could restore all {drilled.files:,} files{but}"
     return f"a restore test on {on} failed: {drilled.text}"
 
 

@@ -46,6 +46,7 @@ from dfs_core.encoding.commands import (
     encode_batch,
     encode_command,
 )
+from dfs_core.encoding.control_messages import Drilled
 from dfs_core.encoding.peer_messages import (
     MemberRecord,
     MembersKnown,
@@ -572,6 +573,8 @@ def _members(
 
 _PAGE = 1000
 
+FELL_BACK = "the newest snapshot is NOT USABLE, so later changes would be lost"
+
 
 @dataclass(frozen=True, slots=True)
 class DrillResult:
@@ -586,6 +589,14 @@ class DrillResult:
     def ok(self) -> bool:
         """Whether every file in the snapshot could be restored."""
         return not self.failed and not self.snapshot.lost_files
+
+    def for_status(self, at_ms: int) -> Drilled:
+        """Return the result in the form that `status` shows. `at_ms` is the time of the drill."""
+        bad = len({*(each.key for each in self.snapshot.lost_files), *(key for key, _ in self.failed)})
+        text = FELL_BACK if self.snapshot.passed_over else ""
+        if bad:
+            text = f"{bad:,} of {self.snapshot.keys:,} files cannot be restored; 'dfs-core recovery drill' lists them"
+        return Drilled(at_ms, self.ok, text, self.snapshot.keys, self.read)
 
 
 def drill(

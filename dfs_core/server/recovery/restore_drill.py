@@ -108,9 +108,7 @@ class DrillWorker:
             return Drilled(at_ms, False, str(error))
         finally:
             await asyncio.to_thread(shutil.rmtree, work_dir, ignore_errors=True)
-        bad = len(found.snapshot.lost_files) + len(found.failed)
-        text = f"{bad:,} of {found.snapshot.keys:,} files cannot be restored; 'dfs-core recovery drill' lists them"
-        return Drilled(at_ms, found.ok, "" if found.ok else text, found.snapshot.keys, found.read)
+        return found.for_status(at_ms)
 
     def _prepare(self, work_dir: Path) -> None:
         """Create the empty directory `work_dir`. Raises StoreError if the disk has no space for a copy of the

@@ -88,6 +88,13 @@ LOSSES = (LostVersion("a", 7, True), LostVersion("b", 3, False))
             "OK: 1 vault and this sheet can restore 12 files from the snapshot of 2023",
             "",
         ),
+        (
+            DrillResult(replace(WHOLE, passed_over=("snapshot 5: damaged",)), 12, 5_000, ()),
+            0,
+            "OK: 1 vault and this sheet can restore 12 files from the snapshot of 2023-11-14 at 22:14:20 UTC, but the"
+            " newest snapshot is NOT USABLE",
+            "",
+        ),
         (DrillResult(WHOLE, 12, 5_000, (("b", "damaged"),)), 4, "NOT OK: 1 of 12 files", "b"),
         (DrillResult(replace(WHOLE, lost_files=LOSSES), 0, 0, ()), 4, "NOT OK: 2 of 12 files", "ab"),
     ],

@@ -314,7 +314,7 @@ async def test_the_last_snapshot_of_a_full_vault_is_kept_named_and_restored(clus
 
 
 @pytest.mark.parametrize("has_snapshot", [True, False])
-async def test_releasing_the_hold_warns_if_the_vault_has_no_other_snapshot(cluster, has_snapshot):
+async def test_releasing_the_hold_needs_force_if_the_vault_has_no_other_snapshot(cluster, has_snapshot):
     store, catalog = cluster.vault.chunk_service.store, cluster.full.full.catalog
     await store.put(junk := Address.of(b"junk"), b"junk")
     await store.delete(junk)
@@ -323,9 +323,11 @@ async def test_releasing_the_hold_warns_if_the_vault_has_no_other_snapshot(clust
         await cluster.full.full.consensus.propose(DropSnapshot(bytes(16), 1))  # as an older leader does
     on_vault = {str(cluster.vault.node_id): catalog.snapshots()[-1].number if has_snapshot else 0}
     await answer_when(cluster.vault.status, lambda status: status.vaults.snapshot_on == on_vault)
-    _, output = await cluster.run_on_vault("held", "--release", "--yes")
-    assert "will be deleted from this vault" in output
+    code, output = await cluster.run_on_vault("held", "--release", "--yes")
+    assert (code, await store.which_here([junk])) == ((0, [False]) if has_snapshot else (1, [True]))
     assert ("This vault has no complete catalog snapshot" in output) is not has_snapshot
+    code, _ = await cluster.run_on_vault("held", "--release", "--yes", "--force")
+    assert (code, await store.which_here([junk])) == (0, [False])
 
 
 async def test_missing_snapshots_are_not_blamed_on_the_sheet(cluster, tmp_path):
