@@ -156,7 +156,8 @@ creates a new one. To delete a local cluster, run `dfs-core local down` and dele
 VAULTS = (
     "whether the cluster could be restored from the vaults: `restorable`, `until_ms` (time of their newest catalog"
     " snapshot), `newer` (files stored or removed since then), `vaults`, `missing_chunks` (chunks on no reachable"
-    " vault; -1 if not counted), `text`, `snapshot` (number of the newest catalog snapshot) and `snapshot_on` (by id"
+    " vault; -1 if not counted), `text`, `deleted` (versions purged or expired since then, which count as `newer`),"
+    " `snapshot` (number of the newest catalog snapshot) and `snapshot_on` (by id"
     " of each reachable vault, the number of its newest complete snapshot; 0 if it has none)"
 )
 COMMON: dict[str, str] = {  # fields that have the same meaning in several objects
@@ -735,8 +736,8 @@ and `join` (an invitation for `dfs-core join`).
 ## `recovery drill --json`: one object
 
 `ok`, `snapshot`, `taken_ms`, `keys`, `vaults` (those that responded), `read` and `read_bytes` (the files that were
-compared), `lost` (`key`, `version`, `current`), `damaged` (`key`, `error`) and `passed_over` (newer snapshots, and why
-they cannot be used).
+compared), `lost` (`key`, `version`, `current`), `damaged` (`key`, `error`), `passed_over` (newer snapshots, and why
+they cannot be used) and `purged` (`key`, `version`: missing, but deleted by the cluster since the snapshot).
 
 ## `recovery files --json` without `--at`: one object per snapshot
 

@@ -287,6 +287,14 @@ class CatalogReader:
         jumps = (lost for lost in self.counts().lost if before < lost.first and lost.last < newest)
         return newest - before - sum(lost.last + 1 - lost.first for lost in jumps)
 
+    def deleted_versions(self) -> int:
+        """Return how many versions and tombstones have ever been purged or have expired."""
+        with self._borrowed() as connection:
+            known: dict[str, int] = dict(connection.execute("SELECT name, value FROM counter"))
+        newest = known.get("version", 0)
+        skipped = sum(lost.last + 1 - lost.first for lost in _lost_versions(known) if lost.first <= newest)
+        return newest - known.get("versions", 0) - skipped
+
     def newest_stored_ms(self) -> int:
         """Return the wall clock time at which the newest version was stored, or 0 if there is none.
 

@@ -93,3 +93,9 @@ def notes(found: FreeableFound) -> list[str]:
         "to free them, run 'dfs-core held --release' on its machine"
         for vault in found.held
     ]
+
+
+OUTDATED_SNAPSHOT = (
+    "the vaults' newest catalog snapshot may still list deleted files, which a restore would report as lost. The"
+    " cluster replaces it by itself; to do that now, run 'dfs-core recovery snapshot' on a full node"
+)

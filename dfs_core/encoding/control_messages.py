@@ -539,6 +539,7 @@ class VaultCover(msgspec.Struct, frozen=True):
     snapshot: int = 0  # the number of the cluster's newest catalog snapshot
     # By id of each reachable vault, the newest snapshot of which it has all its chunks outside the hold; 0 if none.
     snapshot_on: dict[str, int] = {}
+    deleted: int = 0  # the part of `newer` that are purged or expired versions, which the snapshot may still list
 
 
 class PendingFree(msgspec.Struct, frozen=True):

@@ -491,13 +491,14 @@ class LatestSnapshot:
     """The newest catalog snapshot that the vaults know of, and how much has changed since it was taken."""
 
     taken_ms: int = 0  # by the leader's clock; 0 if there is no snapshot
-    newer: int = 0  # files stored or removed since the snapshot
+    newer: int = 0  # files stored or removed since the snapshot, and `deleted`
     files: int = 0  # files in the cluster now
     held_up: str = ""  # why chunks are not placed on vaults yet
     past_ms: int = 0  # time of the oldest snapshot that vaults still have; 0 if none is recorded
     current: int = 0  # the number of the cluster's newest snapshot
     complete_on: Mapping[NodeId, int] = field(default_factory=dict)  # the newest complete snapshot of each vault
     chunks: frozenset[bytes] = frozenset()  # of all snapshots that the cluster keeps
+    deleted: int = 0  # versions that were purged or have expired since the snapshot
 
 
 def restorable(vaults: int, full_nodes: int, missing: int, sealed: LatestSnapshot) -> tuple[bool, str]:
@@ -520,9 +521,12 @@ def restorable(vaults: int, full_nodes: int, missing: int, sealed: LatestSnapsho
         return False, "no: no vault knows of a catalog snapshot yet"
     taken = datetime.datetime.fromtimestamp(sealed.taken_ms / 1000, datetime.UTC)
     later = f"; {_counted(sealed.newer, 'later change')} not included yet" if sealed.newer else ""
+    if sealed.deleted:
+        later += f", of which {sealed.deleted:,} deleted a version for good"
     oldest = datetime.datetime.fromtimestamp(sealed.past_ms / 1000, datetime.UTC)
     earlier = f"; older snapshots back to {oldest:%Y-%m-%d %H:%M} UTC" if sealed.past_ms else ""
-    return True, f"yes, everything as of {taken:%Y-%m-%d %H:%M} UTC{later}{earlier}"
+    what = "the remaining files" if sealed.deleted else "everything"
+    return True, f"yes, {what} as of {taken:%Y-%m-%d %H:%M} UTC{later}{earlier}"
 
 
 def _counted(count: int, what: str) -> str:

@@ -15,6 +15,7 @@ class SnapshotNote(msgspec.Struct, frozen=True):
     """Facts about a catalog snapshot that every full node can read without fetching a chunk."""
 
     taken_ms: int  # by the clock of the node that took it; log time cannot tell this, since it stops in an outage
+    deleted: int  # `CatalogReader.deleted_versions` just before it was taken
 
     def encode(self) -> bytes:
         return _MARKER + msgspec.msgpack.encode(self)

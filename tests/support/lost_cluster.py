@@ -63,6 +63,10 @@ class LostCluster:
         self._stack.enter_context(patch.object(self.full.full.writer, "write_quorum", return_value=1))
         self._world.chunks[self.vault.node_id].set_capacity(1)
 
+    async def run(self, *arguments: str) -> tuple[int, str]:
+        """Run a command on the full node's machine, and return its exit code and output."""
+        return await self._world.run(*arguments, node=self.full)
+
     async def run_on_vault(self, *arguments: str) -> tuple[int, str]:
         """Run a command on the vault's machine, and return its exit code and output."""
         return await self._world.run(*arguments, node=self.vault)

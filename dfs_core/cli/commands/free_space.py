@@ -10,9 +10,18 @@ import click
 from dfs_core.cli.options import json_option, with_node, yes_option
 from dfs_core.cli.output import out_json, out_table
 from dfs_core.cli.progress import with_wait_notice
-from dfs_core.cli.terminal import confirm_with_yes, out
+from dfs_core.cli.terminal import confirm_with_yes, out, say
 from dfs_core.client.change_preview_text import FREEABLE, HARMLESS
-from dfs_core.client.space_text import available, categories_in, count_text, freed_text, notes, size_text, total_text
+from dfs_core.client.space_text import (
+    OUTDATED_SNAPSHOT,
+    available,
+    categories_in,
+    count_text,
+    freed_text,
+    notes,
+    size_text,
+    total_text,
+)
 from dfs_core.util.format import format_size
 
 if TYPE_CHECKING:
@@ -59,6 +68,9 @@ async def free(client: Client, kinds: tuple[str, ...], yes: bool, as_json: bool)
         out_json(found)
     else:
         out(f"{size} will be freed within a minute")
+        cover = (await client.status()).vaults
+        if cover.deleted or (cover.until_ms and any(each.kind not in HARMLESS for each in to_free)):
+            say(OUTDATED_SNAPSHOT)
     return 0
 
 

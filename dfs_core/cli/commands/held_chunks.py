@@ -14,6 +14,7 @@ import click
 from dfs_core.cli.options import POINT_IN_TIME, json_option, with_local_node, yes_option
 from dfs_core.cli.output import out_json, out_table
 from dfs_core.cli.terminal import confirm_with_yes, out, say
+from dfs_core.client.space_text import OUTDATED_SNAPSHOT
 from dfs_core.client.version_history import wall_ms
 from dfs_core.util.format import counted, format_duration, format_size
 
@@ -71,6 +72,8 @@ async def held(
         out_json(found)
     elif release:
         out(f"deleted {_amount(found)}")
+        if found.chunks and (await client.status()).vaults.deleted:
+            say(OUTDATED_SNAPSHOT)
     else:
         _show(found, chosen=any(after))
     return 0

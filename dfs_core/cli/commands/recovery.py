@@ -36,7 +36,7 @@ from dfs_core.cli.progress import PeriodicProgress, with_wait_notice
 from dfs_core.cli.recovery_sheet_input import read_sheet
 from dfs_core.cli.run import EXIT_CODES, NodeSelector, with_client
 from dfs_core.cli.terminal import confirm_with_yes, out, printable, read_answer, say
-from dfs_core.errors import FileUnusable, InvalidInput, NotAllowed, NotFound
+from dfs_core.errors import DfsError, FileUnusable, InvalidInput, KeyNotFound, NotAllowed, NotFound, VersionNotFound
 from dfs_core.local.recovery_sheet_builder import BYTES_MAX, QUIET_ZONE, qr_code, qr_matrix, read_recovery_sheet
 from dfs_core.paths import node_data_dir
 from dfs_core.util.format import counted, format_duration, format_size, short_id
@@ -44,7 +44,7 @@ from dfs_core.util.format import counted, format_duration, format_size, short_id
 if TYPE_CHECKING:
     from dfs_core.client import Client
     from dfs_core.crypto.recovery import RecoverySheet
-    from dfs_core.server.recovery.restore import ClusterAlive, RestoreResult, SnapshotSummary
+    from dfs_core.server.recovery.restore import ClusterAlive, DrillResult, RestoreResult, SnapshotSummary
 
 
 DRILL_FILES = 20
@@ -323,16 +323,21 @@ def drill(
         rng=SystemRandom(),
         progress=PeriodicProgress("file", "compared"),
     )
+    found = _compare_with_cluster(found, sheet, where)
     snapshot = found.snapshot
     if as_json:
         lost = [{"key": each.key, "version": each.number, "current": each.current} for each in snapshot.lost_files]
         damaged = [{"key": key, "error": why} for key, why in found.failed]
         fields = {"ok": found.ok, "snapshot": snapshot.number, "taken_ms": snapshot.taken_ms, "keys": snapshot.keys}
         read = {"vaults": list(snapshot.vaults), "read": found.read, "read_bytes": found.read_bytes}
-        out(json.dumps({**fields, **read, "lost": lost, "damaged": damaged, "passed_over": list(snapshot.passed_over)}))
+        purged = [{"key": each.key, "version": each.number} for each in found.purged]
+        missing = {"lost": lost, "damaged": damaged, "passed_over": list(snapshot.passed_over), "purged": purged}
+        out(json.dumps({**fields, **read, **missing}))
         return 0 if found.ok else EXIT_CODES["integrity"]
     for line in (*_unusable_snapshots(snapshot), *_lost_files(snapshot)):
         out(line)
+    if found.purged:
+        out(f"{counted(len(found.purged), 'version')} not counted: purged or expired since the snapshot")
     for key, why in found.failed:
         out(f"cannot be read: {printable(key)}: {why}")
     compared = f"{counted(found.read, 'file')} ({format_size(found.read_bytes)}) read and compared"
@@ -342,9 +347,36 @@ def drill(
         older = f", but {FELL_BACK}" if snapshot.passed_over else ""
         out(f"OK: {vaults} can restore {restorable} from {_snapshot_time_text(snapshot)}{older}; {compared}")
         return 0
+    if snapshot.lost_files:
+        say("if files were purged since this snapshot, run 'dfs-core recovery snapshot' on a full node and test again")
     bad = len({*(each.key for each in snapshot.lost_files), *(key for key, _ in found.failed)})
     out(f"NOT OK: {bad:,} of {counted(snapshot.keys, 'file')} would not be restored completely; {compared}")
     return EXIT_CODES["integrity"]
+
+
+def _compare_with_cluster(found: DrillResult, sheet: RecoverySheet, where: NodeSelector) -> DrillResult:
+    """Return `found` without the versions that the cluster has deleted since the snapshot.
+
+    A drill needs no full node, so `found` is returned unchanged if none responds.
+    """
+    from dfs_core.client.read_scope import confirmed_reads
+
+    async def run(client: Client) -> DrillResult:
+        async def exists(key: str, number: int) -> bool:
+            try:
+                await client.stat(key, number, holders=False)
+            except (KeyNotFound, VersionNotFound):
+                return False
+            return True
+
+        await _check_cluster(sheet, client)
+        with confirmed_reads():
+            return await found.without_purged(exists)
+
+    try:
+        return with_client(where, run)
+    except DfsError:
+        return found
 
 
 async def _check_cluster(sheet: RecoverySheet, client: Client) -> None:

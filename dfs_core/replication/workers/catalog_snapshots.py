@@ -193,16 +193,17 @@ class SnapshotMaker:
         async with self._one_at_a_time:
             temp_path = self._data_dir / "tmp" / _TEMP_NAME
             try:
+                deleted = await asyncio.to_thread(self._catalog.deleted_versions)
                 info = await asyncio.to_thread(_write_copy, self._data_dir / "catalog.sqlite", temp_path)
                 with await asyncio.to_thread(temp_path.open, "rb") as file:
-                    number = await self._store(info, file, used)
+                    number = await self._store(info, file, used, deleted)
             finally:
                 self._writer.chunks.pins.unpin(self)
                 await asyncio.to_thread(temp_path.unlink, missing_ok=True)
         kept = await asyncio.to_thread(self._catalog.snapshots)
         return next(each for each in kept if each.number == number)
 
-    async def _store(self, info: SnapshotInfo, file: BufferedReader, used: int) -> int:
+    async def _store(self, info: SnapshotInfo, file: BufferedReader, used: int, deleted: int) -> int:
         epoch, chunk_bytes = self._writer.epoch, min(self._writer.chunk_bytes(), snapshot_chunk_bytes(info.size_bytes))
         snapshot_id = VersionId(self._token(VersionId.size))
         request = UploadRequest(SNAPSHOT_KEY, snapshot_id, info.size_bytes, 0, 0)
@@ -239,7 +240,7 @@ class SnapshotMaker:
             parity_page = ManifestPage(
                 last.number + 1, parity_addresses, parities[0].size, parities[-1].size, b"spares"
             )
-            note = SnapshotNote(root.taken_ms)
+            note = SnapshotNote(root.taken_ms, deleted)
             root_page = ManifestPage(last.number + 2, address.digest, len(sealed), len(sealed), note.encode())
             extra_addresses = list(dict.fromkeys([address, *(parity.address for parity in parities)]))
 
@@ -513,7 +514,7 @@ class SnapshotWorker:
             return True
         if passed_ms < INTERVAL_MS_MIN:
             return False
-        changed = await self._stored_since(last)
+        changed = await self._stored_since(last) + await self._deleted_since(last)
         counts = await asyncio.to_thread(self._catalog.counts)
         return (changed > 0 or len(kept) == 1) and passed_ms >= snapshot_interval_ms(
             last.size, changed, counts.versions
@@ -536,8 +537,9 @@ class SnapshotWorker:
             self.latest = LatestSnapshot(files=counts.files)
             return
         (last,) = newest
-        newer = await self._stored_since(last)
-        self.latest = LatestSnapshot(await self.taken_ms(last, cluster.log_ms), newer, counts.files)
+        deleted = await self._deleted_since(last)
+        newer = await self._stored_since(last) + deleted
+        self.latest = LatestSnapshot(await self.taken_ms(last, cluster.log_ms), newer, counts.files, deleted=deleted)
 
     async def taken_ms(self, snapshot: KeptSnapshot, log_ms: int) -> int:
         """Return the wall clock time at which `snapshot` was taken. `log_ms` is the current log time.
@@ -561,6 +563,14 @@ class SnapshotWorker:
         since.
         """
         return await asyncio.to_thread(self._catalog.stored_since, snapshot.taken_at)
+
+    async def _deleted_since(self, snapshot: KeptSnapshot) -> int:
+        """Return how many versions and tombstones were purged or have expired since `snapshot`, or 0 if unknown.
+
+        The snapshot may still list them, but their chunks leave the vaults.
+        """
+        note = await asyncio.to_thread(self._catalog.snapshot_note, snapshot)
+        return max(0, await asyncio.to_thread(self._catalog.deleted_versions) - note.deleted) if note else 0
 
     def _is_of_earlier_generation(self, snapshot: KeptSnapshot) -> bool:
         return self._catalog.generation(snapshot.log_index).number < self._catalog.generation().number

@@ -249,5 +249,14 @@ class HealthSharer:
             text += f"; {describe_drill(drilled)}"
         complete_on = {str(vault): number for vault, number in sealed.complete_on.items()}
         return VaultCover(
-            answer, sealed.taken_ms, sealed.newer, vaults, missing, text, drilled, sealed.current, complete_on
+            answer,
+            sealed.taken_ms,
+            sealed.newer,
+            vaults,
+            missing,
+            text,
+            drilled,
+            sealed.current,
+            complete_on,
+            sealed.deleted,
         )

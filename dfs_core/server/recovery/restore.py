@@ -426,21 +426,42 @@ async def restore_catalog(
                 sheet, survivors, rescued.pointer, request, temporary.parent
             )
             if before_removal is not None:
+                restorable = await _restorable_files(catalog, survivors)
                 await asyncio.to_thread(delete_catalog, catalog)
                 earlier = await rescue_catalog(sheet, [before_removal], survivors, temporary, catalog)
-                rescued = replace(earlier, passed_over=rescued.passed_over)
+                if await _restorable_files(catalog, survivors) > restorable or _silent_vaults(survivors):
+                    rescued = replace(earlier, passed_over=rescued.passed_over)
+                else:  # the vaults have released the removed files, so they would come back only as lost ones
+                    await asyncio.to_thread(delete_catalog, catalog)
+                    await rescue_catalog(sheet, [rescued.pointer], survivors, temporary, catalog)
+                    removed = 0
         reader = await asyncio.to_thread(CatalogReader, catalog)
         try:
             lost = await lost_versions(reader, survivors.lacking)
             vaults = tuple(str(survivor.node) for survivor in survivors.found)
             found = await asyncio.to_thread(summarize, reader, rescued, vaults, lost)
-            listed = (str(NodeId(record.node)) for record in survivors.storing_vaults)
-            silent = tuple(node for node in listed if node not in vaults)
-            found = replace(found, removed_later=removed, silent=silent)
+            found = replace(found, removed_later=removed, silent=_silent_vaults(survivors))
         finally:
             await asyncio.to_thread(reader.close)
         index = max(survivors.revision, rescued.snapshot.index)
         return InstalledSnapshot(found, index, rescued.snapshot.term, survivors.generation, request.at_ms is not None)
+
+
+def _silent_vaults(survivors: Survivors) -> tuple[str, ...]:
+    """Return the ids of the vaults that did not respond."""
+    responded = {survivor.node for survivor in survivors.found}
+    listed = (NodeId(record.node) for record in survivors.storing_vaults)
+    return tuple(str(node) for node in listed if node not in responded)
+
+
+async def _restorable_files(catalog: Path, survivors: Survivors) -> int:
+    """Count the current files in `catalog` of which the surviving nodes have every chunk."""
+    reader = await asyncio.to_thread(CatalogReader, catalog)
+    try:
+        lost = await lost_versions(reader, survivors.lacking)
+        return (await asyncio.to_thread(reader.counts)).files - sum(each.current for each in lost)
+    finally:
+        await asyncio.to_thread(reader.close)
 
 
 async def _snapshots_until(
@@ -584,11 +605,24 @@ class DrillResult:
     read: int
     read_bytes: int
     failed: tuple[tuple[str, str], ...]
+    purged: tuple[LostVersion, ...] = ()  # not restorable, but the cluster has deleted them since the snapshot
 
     @property
     def ok(self) -> bool:
         """Whether every file in the snapshot could be restored."""
         return not self.failed and not self.snapshot.lost_files
+
+    async def without_purged(self, exists: Callable[[str, int], Awaitable[bool]]) -> DrillResult:
+        """Return a result in which versions that the cluster has deleted since the snapshot do not count as lost.
+
+        `exists(key, number)` returns whether the running cluster still has a version. The vaults cannot know that.
+        """
+        purged = [each for each in self.snapshot.lost_files if not await exists(each.key, each.number)]
+        gone, keys = set(purged), {each.key for each in purged if each.current}
+        lost = tuple(each for each in self.snapshot.lost_files if each not in gone)
+        snapshot = replace(self.snapshot, lost_files=lost, keys=self.snapshot.keys - len(keys))
+        failed = tuple((key, why) for key, why in self.failed if key not in keys)
+        return replace(self, snapshot=snapshot, failed=failed, purged=tuple(purged))
 
     def for_status(self, at_ms: int) -> Drilled:
         """Return the result in the form that `status` shows. `at_ms` is the time of the drill."""

@@ -59,7 +59,7 @@ class DrillWorker:
         describes the vaults.
         """
         self._cluster, self._consensus, self._members = context.cluster, context.consensus, context.members
-        self._peers, self._clock = context.peers, context.clock
+        self._peers, self._clock, self._catalog = context.peers, context.clock, context.catalog
         self._started_at, self._not_before = context.clock.now(), 0.0
         self._data_dir, self._keyring, self._addresses = data_dir, keyring, addresses
         self._state, self._vault_cover = state, vault_cover
@@ -108,7 +108,10 @@ class DrillWorker:
             return Drilled(at_ms, False, str(error))
         finally:
             await asyncio.to_thread(shutil.rmtree, work_dir, ignore_errors=True)
-        return found.for_status(at_ms)
+        return (await found.without_purged(self._has_version)).for_status(at_ms)
+
+    async def _has_version(self, key: str, number: int) -> bool:
+        return await asyncio.to_thread(self._catalog.version, key, number) is not None
 
     def _prepare(self, work_dir: Path) -> None:
         """Create the empty directory `work_dir`. Raises StoreError if the disk has no space for a copy of the

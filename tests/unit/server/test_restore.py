@@ -287,6 +287,27 @@ async def test_files_that_were_purged_before_the_last_snapshot_come_back(cluster
         await restored(cluster, "oldest", at_ms=1)
 
 
+async def test_purged_files_that_the_vault_has_released_are_later_changes_and_not_losses(cluster):
+    await cluster.full.store("purged", b"purged " * 5_000)
+    await cluster.take_snapshot()
+    released = [Address.parse(address) for address in chunks_of(cluster, "purged")]
+    async with Client.connect(str(cluster.full.ready_line["control"])) as client:
+        await client.remove("purged", purge=True)
+        await answer_when(client.status, lambda it: (it.vaults.newer, it.vaults.deleted) == (1, 1))
+        await answer_when(client.status, lambda it: it.vaults.text.startswith("yes, the remaining files"))
+        await client.free("deleted")
+    await answer_when(cluster.vault.status, lambda it: it.vaults.deleted and it.vaults.snapshot_on)
+    await answer_when(cluster.vault.chunk_service.store.usage, lambda it: it.held_chunks == len(released))
+    assert "'dfs-core recovery snapshot'" in (await cluster.run_on_vault("held", "--release", "--yes"))[1]
+    assert not (await rehearsed(cluster)).ok, "the vault alone cannot know of the purge"
+    code, output = await cluster.run("recovery", "drill", *cluster.sheet.text().split())
+    assert (code, "1 version not counted" in output, "can restore 1 file" in output) == (0, True, True), output
+    await cluster.take_snapshot()
+    await cluster.lose_full_node()
+    found = (await restored(cluster)).snapshot
+    assert (found.number, found.keys, found.lost_files, found.removed_later) == (3, 1, (), 0)
+
+
 async def snapshots_that_the_vault_cannot_store(cluster):
     """Fill the vault, and take so many snapshots that it has no pointer to an earlier one."""
     recovery = cluster.full.full.recovery

@@ -168,6 +168,7 @@ class Bench:
     newest_of: dict[NodeId, int] = field(default_factory=dict)
     versions: list[int] = field(default_factory=list)  # the log index of each
     notes: dict[int, SnapshotNote] = field(default_factory=dict)
+    deleted: int = 0
     recovered_at: float = math.inf  # log index
 
     def __post_init__(self):
@@ -206,6 +207,9 @@ class Bench:
 
     def snapshot_note(self, snapshot):
         return self.notes.get(snapshot.number)
+
+    def deleted_versions(self):
+        return self.deleted
 
     async def take(self, used=0):
         self.kept.append(snapshot(len(self.kept) + 1, self.log_ms))
@@ -263,6 +267,13 @@ async def test_the_interval_between_snapshots_depends_on_the_cost_of_the_last(ta
     bench.versions.append(55)
     assert not await bench.upkeep.step(), "not again at once"
     bench.log_ms += snapshot_interval_ms(0)
+    assert await bench.upkeep.step()
+
+
+async def test_a_purge_causes_a_snapshot():
+    bench = Bench(kept=[snapshot(1), snapshot(2)], notes={2: SnapshotNote(1, 3)}, deleted=3, log_ms=MINUTE_MS)
+    assert not await bench.upkeep.step()
+    bench.deleted += 1
     assert await bench.upkeep.step()
 
 
