@@ -13,7 +13,7 @@ from dfs_core.client.connection import (
 )
 from dfs_core.encoding import admin_messages as messages
 from dfs_core.encoding import alert_messages
-from dfs_core.encoding.control_messages import ConfirmRecovery, KeyDetail, KeyEntry, KeyPage, ListKeys, StatKey
+from dfs_core.encoding.control_messages import ConfirmRecovery, Drilled, KeyDetail, KeyEntry, KeyPage, ListKeys, StatKey
 from dfs_core.encoding.message_base import Done
 from dfs_core.encoding.space_messages import (
     ChooseCopies,
@@ -432,6 +432,10 @@ class AdministrationCalls(Calls):
         This ends the reminder in `status` on all nodes.
         """
         await self._call(ConfirmRecovery(), Done)
+
+    async def record_drill(self, files: int, read: int, remark: str = "") -> None:
+        """Record that a restore drill has succeeded for `files` files and compared `read` of them, for `status`."""
+        await self._call(messages.RecordDrill(Drilled(0, True, remark, files, read)), Done)
 
     async def lift_hold(self) -> None:
         """Resume garbage collection and the expiry of old versions, which are paused after a forced recovery."""

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import msgspec
 
-from dfs_core.encoding.control_messages import KeyEntry, Repair, VaultCover
+from dfs_core.encoding.control_messages import Drilled, KeyEntry, Repair, VaultCover
 from dfs_core.encoding.message_base import CLIENTS, FULL, LOCAL, ClientRequest, Done, Message
 from dfs_core.encoding.space_messages import Room
 from dfs_core.limits import BAN_S_DEFAULT
@@ -706,6 +706,18 @@ class TakeSnapshot(ClientRequest, frozen=True, tag="take_snapshot"):
     """
 
     reply = SnapshotsListed
+
+
+class RecordDrill(Message, frozen=True, tag="record_drill"):
+    """A request to show the result of `recovery drill` in the status, in place of the last automatic restore test.
+
+    The receiver sets the time, and forwards a client's request to the other full nodes.
+    """
+
+    drilled: Drilled
+    reply = Done
+    senders = CLIENTS | FULL
+    protocol = 13
 
 
 class LiftForcedHold(Message, frozen=True, tag="lift_forced_hold"):

@@ -511,7 +511,7 @@ class Repair(msgspec.Struct, frozen=True):
 
 
 class Drilled(msgspec.Struct, frozen=True):
-    """The result of the cluster's last automatic restore test.
+    """The result of the cluster's last restore test.
 
     `at_ms` is 0 if no test has run. `text` describes what went wrong.
     """

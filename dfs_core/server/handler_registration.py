@@ -175,6 +175,7 @@ def _cluster_handlers(parts: NodeParts, full: FullParts, meter: NodeSpaceMeter) 
         ChunkImportApi(context, parts.chunk_service.chunks),
         *(full.reservations, full.aborted_uploads, full.gc, full.recovery, full.audit, full.replica),
         *([full.alerts] if full.alerts else []),
+        *([full.drill] if full.drill else []),
     ]
 
 

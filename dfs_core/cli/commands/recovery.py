@@ -12,6 +12,7 @@ import os
 import sys
 import zlib
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -302,7 +303,7 @@ def _report_restore(result: RestoreResult | ClusterAlive, data_dir: Path | None,
 def drill(
     words: tuple[str, ...], addresses: tuple[str, ...], everything: bool, files: int, as_json: bool, where: NodeSelector
 ) -> int:
-    """Test a restore without changing the cluster.
+    """Test a restore without changing any stored data.
 
     This checks whether the vaults and this recovery sheet could restore everything. SHEET is given as for 'restore'.
     The command downloads the newest catalog snapshot from the vaults into a temporary directory, checks that the vaults
@@ -355,7 +356,7 @@ def drill(
 
 
 def _compare_with_cluster(found: DrillResult, sheet: RecoverySheet, where: NodeSelector) -> DrillResult:
-    """Return `found` without the versions that the cluster has deleted since the snapshot.
+    """Return `found` without the versions that the cluster has deleted since the snapshot, and report a success.
 
     A drill needs no full node, so `found` is returned unchanged if none responds.
     """
@@ -371,7 +372,12 @@ def _compare_with_cluster(found: DrillResult, sheet: RecoverySheet, where: NodeS
 
         await _check_cluster(sheet, client)
         with confirmed_reads():
-            return await found.without_purged(exists)
+            result = await found.without_purged(exists)
+        if result.ok and (result.read or not result.snapshot.keys):  # a failure may be due to the sheet or to --from
+            shown = result.for_status(0)
+            with suppress(DfsError):  # an older node, or an operator who may only read
+                await client.record_drill(shown.files, shown.read, shown.text)
+        return result
 
     try:
         return with_client(where, run)

@@ -1,7 +1,8 @@
 """Automatic restore drill: once a week, the leader tests whether the vaults and the secrets could restore the cluster.
 
 This is `recovery drill` run inside a full node, which has everything that is on the recovery sheet. The last result is
-part of the health report, so every node shows it and a new leader continues the schedule.
+part of the health report, so every node shows it and a new leader continues the schedule. A successful
+`recovery drill` replaces that result.
 
 The drill runs only when the health report says that the vaults have everything, and this node can connect to a vault.
 Otherwise it would raise false alarms: it would fail merely because data is still being copied, or because a vault is
@@ -13,20 +14,25 @@ from __future__ import annotations
 import asyncio
 import shutil
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from pathlib import Path
 from random import SystemRandom
 
 import msgspec
 
 from dfs_core.crypto.recovery import RecoverySheet
+from dfs_core.encoding.admin_messages import RecordDrill
 from dfs_core.encoding.control_messages import Drilled, VaultCover
 from dfs_core.errors import DfsError, StoreError
+from dfs_core.limits import REQUEST_TIMEOUT_S
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.workers.worker import WorkerStats
+from dfs_core.server.api.dispatch import answers
 from dfs_core.server.recovery.keyring import Keyring
 from dfs_core.server.recovery.restore import drill_in
 from dfs_core.store.node_state import NodeState
+from dfs_core.transport.exchange import Exchange
 
 DOCUMENT = "drill"
 PERIOD_S = 7 * 86400.0
@@ -90,6 +96,17 @@ class DrillWorker:
     async def wait(self) -> None:
         """Sleep for a minute before the next check."""
         await self._clock.sleep(CHECK_INTERVAL_S)
+
+    @answers(RecordDrill)
+    async def _record(self, exchange: Exchange, request: RecordDrill) -> None:
+        at_ms = max(int(self._clock.wall() * 1000), self.last.at_ms + 1, self._vault_cover().drilled.at_ms + 1)
+        await self._save(msgspec.structs.replace(request.drilled, at_ms=at_ms))
+        if exchange.link.role == "full":
+            return
+        for node in sorted(self._peers.alive()):
+            if (member := self._members.member(node)) and member.holds_secrets:
+                with suppress(DfsError):  # an older leader keeps its own result until its next test
+                    await self._peers.call(node, request, timeout_s=REQUEST_TIMEOUT_S)
 
     def _is_due(self) -> bool:
         now = self._clock.now()

@@ -441,6 +441,12 @@ async def test_the_leader_tests_the_vaults_by_itself_and_every_node_shows_the_re
     await cluster.vault.hold.update_alarms()
     await until(lambda: "older snapshots back to" in cluster.vault.health.report.vaults.text)
     monkeypatch.setattr(restore_drill, "PERIOD_S", 0.0)
+    intact = dict(cluster.vault_chunks)
     cluster.vault_chunks.clear()
     assert await worker.step()
     assert not worker.last.ok and worker.last.text
+    monkeypatch.setattr(restore_drill, "PERIOD_S", 1e9)
+    await until(lambda: "failed" in cluster.vault.health.report.vaults.text)
+    cluster.vault_chunks |= intact
+    assert (await cluster.run("recovery", "drill", *cluster.sheet.text().split()))[0] == 0
+    await until(lambda: "could restore all 1 files" in cluster.vault.health.report.vaults.text)
