@@ -116,6 +116,7 @@ RECOVER_FILES = Advice(
 AWAIT_REJOIN = Advice("a node of dfs 0.9.0 or newer rejoins by itself when it reaches a full node of that generation")
 RESUME = Advice("'dfs-core workers resume {name}' resumes it")
 ALLOW = Advice("'dfs-core peers allow {node}' lifts the ban")
+TURN_ON_COMPRESSION = Advice("once all nodes run 0.10.0 or later, 'dfs-core settings compress on' turns it on")
 KEEP_SHEET = Advice("print the sheet ('dfs-core recovery show'), then run 'dfs-core recovery confirm'")
 
 # access from other machines and programs

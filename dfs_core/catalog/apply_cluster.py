@@ -217,7 +217,7 @@ def _revoke_grants_of(context: ApplyContext, operator: bytes) -> None:
 
 def set_setting(context: ApplyContext, command: SetSetting) -> Outcome:
     """Change a cluster setting."""
-    if why := refusal(command.name, command.value):
+    if why := refusal(command.name, command.value, context.rows.counter("level")):
         raise Refused("setting", why)
     before = context.rows.get(SETTING, command.name)
     after = (command.name, command.value)

@@ -48,13 +48,14 @@ from dfs_core.limits import (
     FILE_BYTES_MAX,
     HEAD_BYTES_MAX,
     LARGE_HEAD_BYTES_MAX,
+    PAGE_BASES_MAX,
     PAGE_CHUNKS_MAX,
     PAGE_SEALED_BYTES_MAX,
     SEALED_BYTES_MAX,
 )
 from dfs_core.model.file_history import FileHistory, Move, expired
 from dfs_core.model.ids import NodeId, VersionId, check_key, is_hidden, split_addresses
-from dfs_core.model.layout import LEVEL_FOLDER_COPIES, LEVEL_MOVES, LEVEL_S3
+from dfs_core.model.layout import LEVEL_COMPRESSION, LEVEL_FOLDER_COPIES, LEVEL_MOVES, LEVEL_S3
 from dfs_core.model.version_retention import Policy
 
 ADDRESS_BYTES = 32
@@ -74,7 +75,7 @@ def refer(context: ApplyContext, command: Refer) -> Outcome:
     """
     rows = context.rows
     require(len(command.upload) == VersionId.size, "malformed command: an upload's id must be 16 bytes")
-    check_page(command.page)
+    check_page(command.page, rows.counter("level"))
     if is_committed(context, command.upload):
         raise Refused("committed", "the upload with the given id has already been committed")
     copies = command.copies if rows.counter("level") >= LEVEL_FOLDER_COPIES else 0  # older releases ignore this field
@@ -332,7 +333,7 @@ def _check_commit(command: Commit, level: int) -> None:
     numbers = [page.number for page in command.pages]
     require(len(set(numbers)) == len(numbers), "malformed command: manifest page numbers must be unique")
     for page in command.pages:
-        check_page(page)
+        check_page(page, level)
     if command.source_key:
         require_valid(lambda: check_key(command.source_key))
         require(0 < command.source_version <= INTEGER_MAX, "a version number must be at least 1")
@@ -403,10 +404,19 @@ def is_committed(context: ApplyContext, version_id: bytes, *, as_version: bool =
     return execute("SELECT 1 FROM snapshot WHERE snapshot_id = ?", values).fetchone() is not None
 
 
-def check_page(page: ManifestPage) -> None:
-    """Refuse the command if the manifest page is invalid."""
+def check_page(page: ManifestPage, level: int = 0) -> None:
+    """Refuse the command if the manifest page is invalid at the feature level `level`."""
     require(0 < page.number <= PAGES_MAX, f"malformed command: a manifest page's number must be 1 to {PAGES_MAX}")
     count, rest = divmod(len(page.addresses), ADDRESS_BYTES)
+    if level >= LEVEL_COMPRESSION and page.chunk_bytes == page.tail_bytes == 0:
+        require(
+            rest == 0
+            and 0 < count <= PAGE_CHUNKS_MAX + PAGE_BASES_MAX
+            and page.size_list_bytes < len(page.sealed) <= PAGE_SEALED_BYTES_MAX
+            and all(0 < size <= SEALED_BYTES_MAX for size in page.sizes()),
+            "malformed command: a manifest page with compressed chunks has an invalid list of addresses or sizes",
+        )
+        return
     require(
         rest == 0 and 0 < count <= PAGE_CHUNKS_MAX,
         f"malformed command: a manifest page must list 1 to {PAGE_CHUNKS_MAX} chunk addresses of 32 bytes",

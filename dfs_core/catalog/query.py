@@ -36,7 +36,7 @@ from dfs_core.catalog.schema import (
     check_rows,
     open_catalog,
 )
-from dfs_core.catalog.settings import SETTINGS
+from dfs_core.catalog.settings import default_settings
 from dfs_core.db.connection import Connection, batched_in_clauses, record_damage, snapshot, translate_errors
 from dfs_core.encoding.commands import ManifestPage, Outcome
 from dfs_core.errors import InvalidInput, StoreError
@@ -151,12 +151,12 @@ class CatalogReader:
         """Return the cluster's identity and settings, or None if the cluster has not been created yet."""
         with self._borrowed() as connection:
             row = connection.execute("SELECT cluster, founder, log_index FROM cluster").fetchone()
-            settings = {name: setting.default for name, setting in SETTINGS.items()}
-            settings.update(connection.execute("SELECT name, value FROM setting"))
+            changed = dict(connection.execute("SELECT name, value FROM setting"))
             log_ms = counter(connection, "log_ms")
         if row is None:
             return None
         cluster, founder, founded_at = row
+        settings = default_settings(cluster) | changed
         return ClusterInfo(cluster, founder, founded_at, settings["copies"], settings["chunk_bytes"], settings, log_ms)
 
     def members(self) -> tuple[int, tuple[Member, ...]]:

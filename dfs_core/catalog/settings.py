@@ -19,6 +19,8 @@ from dfs_core.limits import (
     KIB,
     MIB,
 )
+from dfs_core.model.ids import ClusterId
+from dfs_core.model.layout import FEATURE_LEVEL, LEVEL_COMPRESSION
 
 _MINUTE_MS = 60_000
 _DAY_MS = 86_400_000
@@ -37,11 +39,19 @@ class Setting:
     most: int
     means: str
     sensible: int = 0  # the lowest value that users may choose, apart from 0 if `least` allows it
+    level: int = 0  # the feature level from which the log accepts the setting
 
 
 SETTINGS: Mapping[str, Setting] = {
     "copies": Setting(COPIES_DEFAULT, 1, COPIES_MAX, "target number of copies of each chunk"),
     "chunk_bytes": Setting(CHUNK_BYTES_DEFAULT, CHUNK_BYTES_MIN, CHUNK_BYTES_MAX, "chunk size of new versions"),
+    "compress": Setting(
+        1,
+        0,
+        1,
+        "whether new versions are compressed and stored as deltas; off in clusters created before 0.10.0",
+        level=LEVEL_COMPRESSION,
+    ),
     "out_ms": Setting(
         10 * _MINUTE_MS, 1_000, _DAY_MS, "how long a node may be unreachable before its copies are rebuilt elsewhere"
     ),
@@ -80,14 +90,25 @@ SETTINGS: Mapping[str, Setting] = {
 }
 
 
-def refusal(name: str, value: int) -> str:
+SWITCHES = frozenset({"compress"})  # settings that users see as "on" and "off"
+
+
+def default_settings(cluster: bytes) -> dict[str, int]:
+    """Return the values that the settings have in the cluster with this id until somebody changes them."""
+    defaults = {name: setting.default for name, setting in SETTINGS.items()}
+    return defaults | {"compress": int(ClusterId(cluster).compresses_by_default)}
+
+
+def refusal(name: str, value: int, level: int = FEATURE_LEVEL) -> str:
     """Return the reason why the setting cannot have this value, or "" if it can.
 
-    This check runs when a log entry is applied, and its text becomes part of the stored outcome.
+    This check runs when a log entry is applied, and its text becomes part of the stored outcome. It must therefore not
+    mention settings above the cluster's feature `level`, which older releases do not know.
     """
-    setting = SETTINGS.get(name)
+    known = {each: setting for each, setting in SETTINGS.items() if setting.level <= level}
+    setting = known.get(name)
     if setting is None:
-        return f"unknown setting '{name[:40]}'; the settings are {', '.join(sorted(SETTINGS))}"
+        return f"unknown setting '{name[:40]}'; the settings are {', '.join(sorted(known))}"
     if not setting.least <= value <= setting.most:
         return f"{name} must be {setting.least} to {setting.most} ({setting.means}), not {value}"
     return ""
@@ -113,6 +134,8 @@ def user_minimums(setting: Setting) -> tuple[int, ...]:
 
 def format_setting(name: str, value: int) -> str:
     """Format a setting's value, such as "4,194,304 (4 MiB)". The larger unit is added only for an exact multiple."""
+    if name in SWITCHES and value in (0, 1):
+        return "on" if value else "off"
     units: tuple[tuple[int, str], ...] = ()
     if name.endswith("_ms"):
         units = ((_DAY_MS, "d"), (_MINUTE_MS, "min"), (1000, "s"))
@@ -125,6 +148,8 @@ def format_setting(name: str, value: int) -> str:
 
 
 def _range(name: str) -> str:
+    if name in SWITCHES:
+        return "on or off"
     least = " or ".join(format_setting(name, value) for value in user_minimums(SETTINGS[name]))
     return f"{least} to {format_setting(name, SETTINGS[name].most)}"
 

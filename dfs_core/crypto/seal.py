@@ -26,6 +26,7 @@ in threads. docs/crypto.md describes the threat model.
 from __future__ import annotations
 
 import struct
+from collections.abc import Iterable
 from dataclasses import dataclass
 
 from blake3 import blake3
@@ -37,7 +38,7 @@ from dfs_core.errors import SealBroken
 from dfs_core.limits import CHUNK_BYTES_MAX, SEAL_OVERHEAD_BYTES
 from dfs_core.model.chunking import padded_size
 from dfs_core.model.ids import Address, ClusterId, VersionId
-from dfs_core.model.manifest import SECRET_BYTES
+from dfs_core.model.manifest import FINGERPRINT_BYTES, SECRET_BYTES
 
 CHUNK_MARKER = b"dfsC1"
 PART_MARKER = b"dfsS1"
@@ -77,14 +78,32 @@ def seal(
     if not 0 < len(plain) <= CHUNK_BYTES_MAX:
         raise ValueError(f"internal error: a padded chunk must have 1 to {CHUNK_BYTES_MAX} bytes, not {len(plain)}")
     header = _chunk_header(epoch, cluster_id)
-    hasher = blake3(header, key=secrets.convergence(epoch))
-    hasher.update(plain)
-    secret = hasher.digest()
+    # The nonce is constant, so the secret must depend on exactly the bytes that it encrypts. Never derive it from the
+    # uncompressed content: two versions of zstd would then encrypt different frames with the same secret and nonce.
+    secret = _keyed_hash([plain], header, secrets, epoch)
     if into is None:
         data = AESGCM(secret).encrypt(_NONCE, plain, header)
         return SealedChunk(Address.of(data), secret, data)
     AESGCM(secret).encrypt_into(_NONCE, plain, header, into)
     return SealedChunk(Address.of(into), secret, into)
+
+
+def content_fingerprint(content: memoryview, *, secrets: ClusterSecrets, epoch: int, cluster_id: ClusterId) -> bytes:
+    """Return the value by which a later upload recognises a chunk's content, however it was compressed.
+
+    It is the start of the secret that the chunk has, or would have, without compression. It encrypts nothing.
+    """
+    padding = bytes(padded_size(len(content)) - len(content))
+    return _keyed_hash([content, padding], _chunk_header(epoch, cluster_id), secrets, epoch)[:FINGERPRINT_BYTES]
+
+
+def _keyed_hash(
+    parts: Iterable[bytes | bytearray | memoryview], header: bytes, secrets: ClusterSecrets, epoch: int
+) -> bytes:
+    hasher = blake3(header, key=secrets.convergence(epoch))
+    for part in parts:
+        hasher.update(part)
+    return hasher.digest()
 
 
 def open_chunk(

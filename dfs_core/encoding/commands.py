@@ -14,6 +14,9 @@ ensure that it never changes.
 
 from __future__ import annotations
 
+import struct
+from collections.abc import Sequence
+
 import msgspec
 
 from dfs_core.encoding.peer_messages import MemberRecord
@@ -77,6 +80,9 @@ class ManifestPage(msgspec.Struct, frozen=True):
     `addresses` are the chunk addresses, 32 bytes each and concatenated. They are unencrypted so that references can be
     counted; everything else is encrypted in `sealed`. Every chunk has `chunk_bytes` encrypted bytes, except the last
     chunk of the page, which has `tail_bytes`.
+
+    From feature level 9 on, both sizes are 0 if the page has compressed chunks. `sealed` then begins with the encrypted
+    size of each address as an unencrypted u32, and the addresses include the bases of deltas (`model/manifest.py`).
     """
 
     number: int  # from 1
@@ -85,8 +91,29 @@ class ManifestPage(msgspec.Struct, frozen=True):
     tail_bytes: int
     sealed: bytes
 
+    @classmethod
+    def with_sizes(cls, number: int, addresses: bytes, sizes: Sequence[int], encrypted: bytes) -> ManifestPage:
+        """Return a page that lists the size of each address."""
+        return cls(number, addresses, 0, 0, struct.pack(f">{len(sizes)}I", *sizes) + encrypted)
+
+    @property
+    def size_list_bytes(self) -> int:
+        """The length of the list of sizes at the start of `sealed`, or 0 if there is none."""
+        return 0 if self.chunk_bytes else 4 * (len(self.addresses) // Address.size)
+
+    @property
+    def encrypted(self) -> bytes:
+        """The encrypted part of `sealed`."""
+        return self.sealed[self.size_list_bytes :]
+
+    def reencrypted(self, number: int, encrypted: bytes) -> ManifestPage:
+        """Return this page for another manifest, in which it has this `number` and `encrypted` part."""
+        return msgspec.structs.replace(self, number=number, sealed=self.sealed[: self.size_list_bytes] + encrypted)
+
     def sizes(self) -> list[int]:
         """Return the encrypted size of each chunk."""
+        if not self.chunk_bytes:
+            return list(struct.unpack_from(f">{len(self.addresses) // Address.size}I", self.sealed))
         return [self.chunk_bytes] * (len(self.addresses) // Address.size - 1) + [self.tail_bytes]
 
 

@@ -388,7 +388,10 @@ class FindKeys(ClientRequest, frozen=True, tag="find_keys"):
 
 
 class ChunkHolders(msgspec.Struct, frozen=True):
-    """One chunk of a version, with the hex ids of the nodes that hold it (`holders`) and should hold it (`placed`)."""
+    """One chunk of a version, with the hex ids of the nodes that hold it (`holders`) and should hold it (`placed`).
+
+    `length` is the number of the file's bytes in the chunk. It is 0 for the base of a delta.
+    """
 
     address: str
     length: int

@@ -81,9 +81,24 @@ class NodeId(_Id, frozen=True):
 
 
 class ClusterId(_Id, frozen=True):
-    """The id of a cluster, chosen at random when the cluster is created."""
+    """The id of a cluster, chosen at random when the cluster is created.
+
+    The id also records that a cluster was created with compression on: its last four bytes are then a checksum of the
+    others. The log cannot record this, because a node of an older release may still join the new cluster, and must
+    apply the log with the same result.
+    """
 
     size: ClassVar[int] = 16
+
+    def with_compression(self) -> ClusterId:
+        """Return an id like this one for which `compresses_by_default` is true."""
+        start = self.digest[:-4]
+        return ClusterId(start + blake3(b"dfs compress" + start).digest(4))
+
+    @property
+    def compresses_by_default(self) -> bool:
+        """Whether the setting `compress` is on in this cluster until somebody changes it."""
+        return self == self.with_compression()
 
 
 class VersionId(_Id, frozen=True):

@@ -8,7 +8,10 @@ file's size and hash.
     head   "dfsM1" | kind u8 = 0 | chunk_bytes u32 | size u64 | content_hash 32 | inlined u8 | size bytes if inlined
     head   "dfsM2" | the same | attributes | parts           only if there are any
     page   "dfsM1" | kind u8 = 1 | epoch u32 | count u16 | count × (secret 32 | length u32)
+    page   "dfsM3" | the same up to count | count × chunk | bases            only if a chunk is compressed
 
+    chunk        secret 32 | length u32 | frame_length u32 | fingerprint 16 | delta_cost u32 | 3 × base number u16
+    base         secret 32 | length u32 | frame_length u32
     attributes   count u16 | count × (bytes u16 | name | bytes u16 | value), ascending by name
     parts        count u16 | count × (repeats u16 | size u64 | chunk_bytes u32)
 
@@ -16,7 +19,11 @@ A version that was composed of other versions, as in a multipart upload, has fil
 so it begins with a new chunk and a new manifest page. Consecutive equal parts are run-length encoded, since most
 multipart uploads use one part size.
 
-Both encodings are canonical: each value has exactly one byte string, and decoders accept no other. Integers are
+A compressed chunk contains a zstd frame (`compression.py`). If the frame is a delta, it needs the contents of up to
+three other chunks, its bases. They are numbered from 1 in the order of their first use in the page, and 0 stands for no
+base. The addresses in the log are those of the page's chunks, followed by those of its bases.
+
+All encodings are canonical: each value has exactly one byte string, and decoders accept no other. Integers are
 big-endian. Decoders raise InvalidInput for malformed input and allocate no more than they received.
 """
 
@@ -32,9 +39,11 @@ from typing import NamedTuple
 from dfs_core.errors import InvalidInput
 from dfs_core.limits import (
     ATTRIBUTES_BYTES_MAX,
+    CHUNK_BASES_MAX,
     CHUNK_BYTES_MAX,
     FILE_BYTES_MAX,
     INLINE_BYTES_MAX,
+    PAGE_BASES_MAX,
     PAGE_CHUNKS_MAX,
     PARTS_MAX,
 )
@@ -185,7 +194,9 @@ def decode_additions(data: bytes | memoryview) -> tuple[Attributes, tuple[Part, 
 
 MARKER = b"dfsM1"
 MARKER_2 = b"dfsM2"
+MARKER_3 = b"dfsM3"
 SECRET_BYTES = 32
+FINGERPRINT_BYTES = 16
 ADDRESS_BYTES = 32
 HASH_BYTES = 32
 EPOCH_MAX = 2**32 - 1
@@ -193,21 +204,54 @@ _KIND_HEAD, _KIND_PAGE = 0, 1
 _HEAD = struct.Struct(">5sBIQ32sB")
 _PAGE = struct.Struct(">5sBIH")
 _REF = struct.Struct(">32sI")
+_COMPRESSED_REF = struct.Struct(f">32sII16sI{CHUNK_BASES_MAX}H")
+_BASE = struct.Struct(">32sII")
 
 
 @dataclass(frozen=True, slots=True)
 class ChunkRef:
-    """One chunk of a file: its address, the secret that decrypts it, and its length without padding."""
+    """One chunk of a file: its address, the secret that decrypts it, and the length of its content.
+
+    - `frame_length` is the length of the zstd frame that the chunk contains, or 0 if it contains the content itself.
+    - `frame_fingerprint` is the `fingerprint` of a chunk with a frame. A manifest does not record it for a base.
+    - `bases` are the chunks against which the frame is a delta. They have no bases themselves.
+    - `delta_cost` is the total size of this delta and of those that earlier versions made against the same bases.
+    """
 
     address: bytes
     secret: bytes
     length: int
+    frame_length: int = 0
+    frame_fingerprint: bytes = field(default=b"", compare=False)
+    bases: tuple[ChunkRef, ...] = ()
+    delta_cost: int = 0
 
     def __post_init__(self) -> None:
         if len(self.address) != ADDRESS_BYTES or len(self.secret) != SECRET_BYTES:
             raise InvalidInput(f"invalid manifest: a chunk address or chunk secret is not {ADDRESS_BYTES} bytes long")
         if not 0 < self.length <= CHUNK_BYTES_MAX:
             raise InvalidInput(f"invalid manifest: a chunk must have 1 to {CHUNK_BYTES_MAX} bytes, not {self.length}")
+        if self.frame_length and not 0 < self.frame_length < self.length:
+            raise InvalidInput("invalid manifest: a compressed chunk is not smaller than its content")
+        if self.bases and (not self.frame_length or len({*self.bases}) != len(self.bases)):
+            raise InvalidInput("invalid manifest: a chunk has bases although it is no delta, or has a base twice")
+        if self.bases and (len(self.bases) > CHUNK_BASES_MAX or any(base.bases for base in self.bases)):
+            raise InvalidInput("invalid manifest: a delta has too many bases, or a base that is a delta itself")
+
+    @property
+    def stored_length(self) -> int:
+        """The number of bytes that were padded and encrypted."""
+        return self.frame_length or self.length
+
+    @property
+    def fingerprint(self) -> bytes:
+        """A keyed hash of the content, which does not depend on its compression (`content_fingerprint`)."""
+        return self.frame_fingerprint if self.frame_length else self.secret[:FINGERPRINT_BYTES]
+
+    @property
+    def needed(self) -> tuple[ChunkRef, ...]:
+        """All chunks that are needed to read this one: itself and its bases."""
+        return (self, *self.bases)
 
     def __repr__(self) -> str:
         return f"ChunkRef({self.address.hex()[:12]}, length={self.length})"
@@ -236,8 +280,18 @@ class Page:
 
     @property
     def addresses(self) -> list[bytes]:
-        """The addresses of the page's chunks, in order. The log contains them unencrypted."""
-        return [ref.address for ref in self.refs]
+        """The addresses of the page's chunks in order, then those of its bases. The log contains them unencrypted."""
+        return [ref.address for ref in (*self.refs, *self.bases)]
+
+    @property
+    def bases(self) -> list[ChunkRef]:
+        """The different bases of the page's chunks, in the order of their first use."""
+        return list(dict.fromkeys(base for ref in self.refs for base in ref.bases))
+
+    @property
+    def is_compressed(self) -> bool:
+        """Whether any of the page's chunks contains a zstd frame."""
+        return any(ref.frame_length for ref in self.refs)
 
 
 @dataclass(frozen=True, slots=True)
@@ -339,8 +393,46 @@ def decode_head(plain: bytes | bytearray | memoryview) -> Head:
 
 def encode_page(page: Page) -> bytes:
     """Encode the chunk secrets and lengths of a page, but not its addresses. The caller encrypts the result."""
+    if page.is_compressed:
+        return _encode_compressed_page(page)
     fixed = _PAGE.pack(MARKER, _KIND_PAGE, page.epoch, len(page.refs))
     return fixed + b"".join(_REF.pack(ref.secret, ref.length) for ref in page.refs)
+
+
+def _encode_compressed_page(page: Page) -> bytes:
+    numbers = {base: number for number, base in enumerate(page.bases, 1)}
+    if len(numbers) > PAGE_BASES_MAX:
+        raise InvalidInput(f"invalid manifest: a page can have at most {PAGE_BASES_MAX} bases, not {len(numbers)}")
+    encoded = [_PAGE.pack(MARKER_3, _KIND_PAGE, page.epoch, len(page.refs))]
+    for ref in page.refs:
+        bases = [numbers[base] for base in ref.bases] + [0] * (CHUNK_BASES_MAX - len(ref.bases))
+        fields = (ref.secret, ref.length, ref.frame_length, ref.fingerprint, ref.delta_cost if ref.bases else 0)
+        encoded.append(_COMPRESSED_REF.pack(*fields, *bases))
+    encoded += (_BASE.pack(base.secret, base.length, base.frame_length) for base in numbers)
+    return b"".join(encoded)
+
+
+def _decode_compressed_page(view: memoryview, epoch: int, count: int, addresses: Sequence[bytes]) -> Page:
+    base_count, bases_at = len(addresses) - count, _PAGE.size + count * _COMPRESSED_REF.size
+    if count > PAGE_CHUNKS_MAX or not 0 <= base_count <= PAGE_BASES_MAX:
+        raise InvalidInput(f"malformed manifest: a page lists {count} chunks but has {len(addresses)} chunk addresses")
+    if len(view) != bases_at + base_count * _BASE.size:
+        raise InvalidInput(
+            f"malformed manifest: {len(view)} bytes is the wrong size for {count} chunks and {base_count} bases"
+        )
+    base_fields = zip(addresses[count:], _BASE.iter_unpack(view[bases_at:]), strict=True)
+    bases = [ChunkRef(bytes(address), *fields) for address, fields in base_fields]
+    refs = []
+    for address, fields in zip(addresses, _COMPRESSED_REF.iter_unpack(view[_PAGE.size : bases_at]), strict=False):
+        secret, length, frame_length, fingerprint, delta_cost, *numbers = fields
+        if max(numbers) > base_count:
+            raise InvalidInput("malformed manifest: a delta refers to a base that its page does not list")
+        own_bases = tuple(bases[number - 1] for number in numbers if number)
+        refs.append(ChunkRef(bytes(address), secret, length, frame_length, fingerprint, own_bases, delta_cost))
+    page = Page(epoch, tuple(refs))
+    if encode_page(page) != view:
+        raise InvalidInput("malformed manifest: a page with compressed chunks is not in canonical form")
+    return page
 
 
 def decode_page(plain: bytes | bytearray | memoryview, addresses: Sequence[bytes]) -> Page:
@@ -353,7 +445,9 @@ def decode_page(plain: bytes | bytearray | memoryview, addresses: Sequence[bytes
     if len(view) < _PAGE.size:
         raise InvalidInput(f"malformed manifest: a page must have at least {_PAGE.size} bytes, not {len(view)}")
     marker, kind, epoch, count = _PAGE.unpack_from(view)
-    _check_marker(marker, kind, _KIND_PAGE)
+    _check_marker(MARKER if marker == MARKER_3 else marker, kind, _KIND_PAGE)
+    if marker == MARKER_3:
+        return _decode_compressed_page(view, epoch, count, addresses)
     rest = view[_PAGE.size :]
     if count > PAGE_CHUNKS_MAX or len(rest) != count * _REF.size:
         raise InvalidInput(f"malformed manifest: {len(rest)} bytes is the wrong size for a list of {count} chunks")

@@ -132,11 +132,13 @@ def init(
     config = NodeConfig.load(data_dir, {**node_settings, "chunks": chunks})
     if config.chunks:
         node_settings["chunks"] = config.chunks
-    cluster_settings = _checked_settings(settings or {})
+    cluster_settings = dict(_checked_settings(settings or {}))
     capacity = capacity_to_offer(data_dir, capacity, chunks=config.chunks)
     identity = Identity.from_seed(token(SEED_BYTES))
     secrets = ClusterSecrets.generate(token)
     cluster = ClusterId(token(ClusterId.size))
+    if cluster_settings.pop("compress", 1):
+        cluster = cluster.with_compression()
     with DataDir.create(data_dir) as directory, claim_object_storage(directory, config.chunks, identity.node_id):
         directory.write_secret("identity", IDENTITY_NAME, identity.to_pem())
         directory.write_secret("secrets", SECRETS_NAME, secrets.encode())

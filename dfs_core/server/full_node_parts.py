@@ -24,6 +24,7 @@ from dfs_core.model.ids import NodeId
 from dfs_core.paths import local_add_command
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager
 from dfs_core.replication.chunks.transfer_limits import WindowSizes
+from dfs_core.replication.files.compression import Compression
 from dfs_core.replication.files.copy_durability import AddedCopies
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.files.version_operations import FileCopier
@@ -162,9 +163,11 @@ class _Settings:
     def __init__(self, agreed: SharedSettings) -> None:
         self._agreed = agreed
         self.chunk_bytes, self.out_s = CHUNK_BYTES_DEFAULT, SETTINGS["out_ms"].default / 1000
+        self.compress = False
 
     def update(self, settings: Mapping[str, int]) -> None:
         self.chunk_bytes, self.out_s = settings["chunk_bytes"], settings["out_ms"] / 1000
+        self.compress = bool(settings["compress"])
         self._agreed.read(settings)
 
 
@@ -189,7 +192,7 @@ def build_full_parts(
     is_real = environment.network is None  # a simulated node has no TLS, sends no alerts and restores nothing
 
     aborted_uploads = AbortedUploads(context, chunks, SavedLeftovers(local.state), send_report)
-    writer, reader = _build_file_access(replica, chunks, settings, environment.windows, aborted_uploads)
+    writer, reader = _build_file_access(replica, chunks, settings, levels, environment.windows, aborted_uploads)
     lookup = Lookup(context.consensus, reader)
     describer = KeyDescriber(
         catalog=context.catalog, chunks=chunks, members=context.members, full_nodes_up=partial(_full_nodes_up, context)
@@ -294,10 +297,19 @@ def _build_file_access(
     replica: LogReplica,
     chunks: ChunkManager,
     settings: _Settings,
+    levels: FeatureLevels,
     windows: WindowSizes,
     aborted_uploads: AbortedUploads,
 ) -> tuple[FileWriter, FileReader]:
     context, keyring = replica.context, replica.keyring
+    reader = FileReader(
+        cluster=context.cluster,
+        secrets=lambda: keyring.secrets,
+        chunks=chunks,
+        catalog=context.catalog,
+        windows=windows,
+        fetch_many=chunks.fetch_many,
+    )
     writer = FileWriter(
         context,
         secrets=keyring.for_sealing,
@@ -306,14 +318,7 @@ def _build_file_access(
         chunk_bytes=lambda: settings.chunk_bytes,
         windows=windows,
         leftovers=aborted_uploads,
-    )
-    reader = FileReader(
-        cluster=context.cluster,
-        secrets=lambda: keyring.secrets,
-        chunks=chunks,
-        catalog=context.catalog,
-        windows=windows,
-        fetch_many=chunks.fetch_many,
+        compression=Compression(lambda: settings.compress, levels, reader),
     )
     return writer, reader
 

@@ -252,6 +252,14 @@ async def test_a_machine_that_is_off_is_started_or_replaced(own_world, comes_bac
         await until_output(own_world, "HEALTHY")
 
 
+@covers(advice.TURN_ON_COMPRESSION)
+async def test_compression_is_turned_on_as_advised(own_world):
+    await own_world.client.change_setting("compress", 0)
+    (command,) = await until_advice(own_world, advice.TURN_ON_COMPRESSION, "doctor")
+    await run_command(own_world, command)
+    await until_output(own_world, "on, for versions", "doctor")
+
+
 @covers(advice.ADD_OR_FEWER, advice.ADD_TWO, advice.ADD_VAULT, advice.KEEP_SHEET, advice.LET_VOTE, advice.MORE_COPIES)
 async def test_a_single_node_grows_as_it_is_advised(own_world):
     await own_world.put("a", data=FILES["file 1"])

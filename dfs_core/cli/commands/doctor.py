@@ -5,7 +5,7 @@ from __future__ import annotations
 import errno
 import shutil
 import statistics
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -40,6 +40,7 @@ from dfs_core.advice import (
     SET_CLOCK,
     START,
     STORE_AGAIN,
+    TURN_ON_COMPRESSION,
     UPGRADE,
     USE_DYNAMIC_DNS,
     advice_in,
@@ -109,18 +110,19 @@ def _show(finding: Finding) -> None:
 
 
 def _findings(where: NodeSelector) -> list[Finding]:
-    async def query(client: Client) -> tuple[NodeStatus, list[MemberExamined] | None]:
-        status = await client.status()
-        try:
-            return status, await client.examine()
-        except DfsError:  # older nodes do not support this request
-            return status, None
+    async def query(client: Client) -> tuple[NodeStatus, list[MemberExamined] | None, dict[str, int]]:
+        status, members, settings = await client.status(), None, {}
+        with suppress(DfsError):  # older nodes do not support this request
+            members = await client.examine()
+        with suppress(DfsError):  # a vault does not know the settings
+            settings = {setting.name: setting.value for setting in (await client.settings()).settings}
+        return status, members, settings
 
     try:
-        status, members = with_client(where, query)
+        status, members, settings = with_client(where, query)
     except NodeNotRunning as error:
         return [Finding("node", "wrong", "the node is not running", str(error)), *_check_stopped_node(where)]
-    findings = [*_check_node(status), *_check_members(status, members)]
+    findings = [*_check_node(status), *_check_members(status, members), *_check_compression(settings)]
     if where.is_remote:
         return findings
     return findings + _check_machine(Path(status.data_dir), status)
@@ -164,6 +166,14 @@ def _check_node(status: NodeStatus) -> Iterator[Finding]:
         advice = "" if safe else KEEP_SHEET()
         yield Finding("recovery sheet", _wrong_if(not safe), text, advice)
     yield from _check_snapshots(status)
+
+
+def _check_compression(settings: Mapping[str, int]) -> Iterator[Finding]:
+    if settings.get("compress") == 0:
+        text = "off: text, databases and edited files take more space than they need"
+        yield Finding("compression", "note", text, TURN_ON_COMPRESSION())
+    elif "compress" in settings:
+        yield Finding("compression", "ok", "on, for versions that are stored while all nodes run 0.10.0 or later")
 
 
 def _check_snapshots(status: NodeStatus) -> Iterator[Finding]:

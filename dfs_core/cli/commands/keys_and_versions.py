@@ -208,7 +208,11 @@ def _show(detail: KeyDetail, named: Callable[[str], str], public: str) -> None:
     if detail.chunks:
         out("")
         rows = [
-            (chunk.address, f"{chunk.length:,}", " ".join(named(node) for node in chunk.holders) or "NONE")
+            (
+                chunk.address,
+                f"{chunk.length:,}" if chunk.length else "base",
+                " ".join(named(node) for node in chunk.holders) or "NONE",
+            )
             for chunk in detail.chunks
         ]
         out_table(("CHUNK", "BYTES", "HOLDERS"), rows, right=frozenset((1,)))

@@ -239,9 +239,29 @@ async def _restore_chunks(client: Client, key: str, source: Path, version: int, 
         out_json(found)
     else:
         out(f"{printable(key)}, version {found.version}: {counted(found.mended, 'chunk')} restored")
-    if found.missing:
-        say(f"{counted(found.missing, 'chunk')} still missing: those parts of {source} differ from the stored version")
-    return PARTIAL if found.missing else OK
+    if not found.missing:
+        return OK
+    missing = f"{counted(found.missing, 'chunk')} still missing"
+    detail = await client.stat(key, found.version)
+    if detail.entry.hash != await asyncio.to_thread(_hash_of, source):
+        say(f"{missing}: those parts of {source} differ from the stored version")
+        return PARTIAL
+    say(
+        f"{missing}, although {source} has the right content: the version was compressed by another release of zstd, or"
+        " is a delta against a lost chunk of an older version"
+    )
+    entry = detail.entry
+    if detail.history[0].version == entry.version:
+        stored = await client.store_path(source, key, expects=entry.version, attributes=entry.attributes)
+        say(f"the file was stored as version {stored.version}, which is intact")
+    say(f"'dfs-core lost --give-up' deletes the damaged version {entry.version}")
+    return PARTIAL
+
+
+def _hash_of(path: Path) -> str:
+    from blake3 import blake3  # imported late: other commands start faster without it
+
+    return blake3().update_mmap(path).hexdigest()
 
 
 async def _abandon_versions(client: Client, found: Sequence[HealthItem], *, yes: bool) -> int:

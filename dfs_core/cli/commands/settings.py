@@ -33,6 +33,15 @@ _RETENTION = {  # what each setting deletes; the fields stand for the values of 
 }
 
 
+COMPRESS = "compress"
+_SWITCH_VALUES = {"off": 0, "no": 0, "false": 0, "0": 0, "on": 1, "yes": 1, "true": 1, "1": 1}
+_COMPRESSION_WARNING = (
+    "new versions will be compressed and stored as deltas; stored files stay as they are. Releases before 0.10.0 can "
+    "then no longer run this cluster. A vault can recognise a compressible file that it already knows by the sizes of "
+    "its chunks. Text that was deleted from a file can stay in the cluster until the file is purged (docs/crypto.md)"
+)
+
+
 @click.command()
 @click.argument("name", required=False)
 @click.argument("value", required=False)
@@ -43,18 +52,18 @@ async def settings(client: Client, name: str | None, value: str | None, yes: boo
     """Show all cluster settings or the setting NAME; with VALUE, change it on every node.
 
     VALUE is a whole number, a duration (7d, 12h) for names ending in _ms, or a size (4M) for names ending in _bytes or
-    _bytes_s.
+    _bytes_s. For 'compress' it is on or off.
 
     Changing 'copies' first shows how much data will move. Raising it is refused if the copies do not fit. Lowering it
     needs confirmation. So does lowering history_ms, history_versions, removed_ms or grace_ms, if that could delete
-    anything. Without a terminal, confirm with --yes.
+    anything, and turning 'compress' on, which rules out a downgrade. Without a terminal, confirm with --yes.
     """
     if name is not None and value is not None:
         _select(await client.settings(), name)
         new_value = _parse(name, value)
         if warning := await _warning(client, name, new_value):
             say(warning)
-            if not yes and not confirmed(f"Reduce {name} to {_format_with_unit(name, new_value)}?"):
+            if not yes and not confirmed(_question(name, new_value)):
                 out("not confirmed: nothing was changed")
                 return
         await with_wait_notice(client, client.change_setting(name, new_value))
@@ -68,6 +77,10 @@ async def settings(client: Client, name: str | None, value: str | None, yes: boo
         out_table(("SETTING", "VALUE", "DEFAULT", "MEANS"), [_setting_row(setting) for setting in chosen])
 
 
+def _question(name: str, value: int) -> str:
+    return "Turn compression on?" if name == COMPRESS else f"Reduce {name} to {_format_with_unit(name, value)}?"
+
+
 def _select(found: SettingsListed, name: str | None) -> list[SettingEntry]:
     """Return the setting `name`, or all settings for None. Raises InvalidInput if there is no such setting."""
     chosen = [setting for setting in found.settings if name in (None, setting.name)]
@@ -78,13 +91,15 @@ def _select(found: SettingsListed, name: str | None) -> list[SettingEntry]:
 
 
 async def _warning(client: Client, name: str, new_value: int) -> str:
-    """Return what the user may lose by changing the setting `name`, or "" if the change deletes no data.
+    """Return what the user may lose by changing the setting `name`, or "" if the change loses nothing.
 
     Also prints the effects of the change. Raises InvalidInput for an invalid value.
     """
     if name == "copies" and 1 <= new_value <= COPIES_MAX:
         removes_copies = await _print_effect_of_copies(client, new_value)
         return f"with only {counted(new_value, 'copy')} of each chunk, {survival(new_value)}" if removes_copies else ""
+    if name == COMPRESS and new_value == 1:
+        return "" if _select(await client.settings(), name)[0].value else _COMPRESSION_WARNING
     if name not in _RETENTION:
         return ""
     from dfs_core.catalog.settings import user_refusal  # imported late: other commands start faster without it
@@ -129,6 +144,10 @@ def _parse(name: str, value: str) -> int:
 
     Raises InvalidInput if `value` cannot be parsed.
     """
+    if name == COMPRESS:
+        if value.lower() not in _SWITCH_VALUES:
+            raise InvalidInput(f"{name} must be on or off, not {value!r}")
+        return _SWITCH_VALUES[value.lower()]
     if value.isascii() and value.isdigit():
         return int(value)
     if name.endswith("_ms"):
@@ -146,6 +165,8 @@ def _format_with_unit(name: str, value: int) -> str:
 
 def _format_value(name: str, value: int) -> str:
     """Format a setting's value for display: as a duration or size if its name indicates one, otherwise as a number."""
+    if name == COMPRESS:
+        return "on" if value else "off"
     if name.endswith("_ms") and value:
         for unit_ms, unit in ((86_400_000, "d"), (3_600_000, "h"), (60_000, "min"), (1000, "s")):
             if value % unit_ms == 0:

@@ -12,11 +12,11 @@ from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from typing import NamedTuple
 
 from dfs_core.encoding.commands import ManifestPage
-from dfs_core.errors import DfsError, IntegrityError, SealBroken
-from dfs_core.limits import SEAL_OVERHEAD_BYTES
-from dfs_core.model.chunking import padded_size
+from dfs_core.errors import DfsError, IntegrityError
+from dfs_core.model.compression import decompress
 from dfs_core.model.ids import Address
 from dfs_core.model.manifest import ChunkRef, Head
+from dfs_core.replication.files.chunk_encoding import sealed_size
 from dfs_core.replication.files.reader import FileReader, OpenVersion
 
 Content = bytes | memoryview
@@ -69,7 +69,7 @@ async def _read(
 ) -> AsyncIterator[list[WholeFile | None]]:
     found = await asyncio.to_thread(lambda: _open_manifests(reader, look_up()))
     parts = [part for one in found if one is not None for part in one[1]]
-    size = sum(part.ref.length for part in parts)
+    size = sum(ref.length for part in parts for ref in part.ref.needed)
     if waits:
         await reader.window.acquire(size)
     else:
@@ -129,7 +129,7 @@ async def _read_chunks(reader: FileReader, parts: Sequence[_Part]) -> dict[Chunk
     The result is keyed by `ChunkRef` instead of by address, because files that differ only in trailing zeros share a
     chunk but have different lengths.
     """
-    sizes = {Address(part.ref.address): padded_size(part.ref.length) + SEAL_OVERHEAD_BYTES for part in parts}
+    sizes = {Address(ref.address): sealed_size(ref.stored_length) for part in parts for ref in part.ref.needed}
     sealed = await reader.fetch_many(sizes) if reader.fetch_many is not None else {}
     contents = await asyncio.to_thread(_decrypt, reader, parts, sealed) if sealed else {}
 
@@ -143,12 +143,11 @@ async def _read_chunks(reader: FileReader, parts: Sequence[_Part]) -> dict[Chunk
 
 def _decrypt(reader: FileReader, parts: Sequence[_Part], sealed: Mapping[Address, Content]) -> dict[ChunkRef, Content]:
     contents: dict[ChunkRef, Content] = {}
-    for part in parts:
-        data = sealed.get(Address(part.ref.address))
-        if data is not None:
-            # A damaged copy: `read_chunk` will fetch another and trigger a repair.
-            with contextlib.suppress(SealBroken):
-                contents[part.ref] = reader.decrypt(part.ref, part.epoch, data)
+    for ref, epoch in parts:
+        # A missing or damaged copy: `read_chunk` will fetch another and trigger a repair.
+        with contextlib.suppress(KeyError, IntegrityError):
+            own, *bases = [reader.decrypt(each, epoch, sealed[Address(each.address)]) for each in ref.needed]
+            contents[ref] = decompress(own, ref.length, bases) if bases else own
     return contents
 
 

@@ -11,7 +11,7 @@ proposed, and the version becomes visible completely or not at all. Batches come
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from itertools import chain
@@ -29,7 +29,9 @@ from dfs_core.model.chunking import chunk_count, chunk_length
 from dfs_core.model.ids import Address
 from dfs_core.model.manifest import ChunkRef, Head
 from dfs_core.replication.chunks.transfer_limits import lazy_buffer
-from dfs_core.replication.files.chunk_batch import ChunkBatch, Progress, SendStats, sealed_size
+from dfs_core.replication.files.chunk_batch import ChunkBatch, Progress, SendStats
+from dfs_core.replication.files.chunk_encoding import PLAIN, Encoding, sealed_size
+from dfs_core.replication.files.compression import FileEncoder
 from dfs_core.replication.files.writer import ByteSource, FileWriter, UploadRequest, check_size, refusal_error
 from dfs_core.store.blocking_io import finish_in_thread
 
@@ -61,8 +63,8 @@ class _SealedFile(NamedTuple):
 
     @property
     def addresses(self) -> dict[Address, None]:
-        """The distinct addresses of the file's chunks, as an ordered set."""
-        return dict.fromkeys(Address(ref.address) for ref in self.refs)
+        """The distinct addresses of the file's chunks and their bases, as an ordered set."""
+        return dict.fromkeys(Address(needed.address) for ref in self.refs for needed in ref.needed)
 
 
 async def write_batch(writer: FileWriter, files: Sequence[NewFile]) -> list[FileStored | DfsError]:
@@ -80,6 +82,7 @@ async def write_batch(writer: FileWriter, files: Sequence[NewFile]) -> list[File
     await writer.window.acquire(size)
     batch = ChunkBatch(writer, file_batch.sealed_bytes, needed, partial(writer.window.release, size), copies=copies)
     try:
+        await file_batch.choose_encodings(batch, needed, copies)
         results = await file_batch.store(batch)
         if errors := [result for result in results if isinstance(result, DfsError)]:
             writer.discard(files[0].request, batch.sizes(), errors[0])
@@ -88,6 +91,7 @@ async def write_batch(writer: FileWriter, files: Sequence[NewFile]) -> list[File
         writer.discard(files[0].request, batch.sizes(), error)
         raise
     finally:
+        file_batch.release()
         batch.unpin()
         batch.release()
 
@@ -112,6 +116,9 @@ class _FileBatch:
             self._chunk_lengths(file.request, size) for file, size in zip(files, self._chunk_bytes, strict=True)
         ]
         self.sealed_bytes = sum(map(sealed_size, chain.from_iterable(self._lengths)))  # of all encrypted chunks
+        self._default_encoding = PLAIN
+        self._encoders: Mapping[int, FileEncoder] = {}  # of the files that have a previous version, by position
+        self._encodings: dict[tuple[int, int], Encoding] = {}  # of their chunks, by position and chunk number
 
     def _chunk_lengths(self, request: UploadRequest, chunk_bytes: int) -> list[int]:
         """Return the lengths of a file's chunks, or an empty list if the file is stored inline."""
@@ -119,6 +126,32 @@ class _FileBatch:
             return []
         count = chunk_count(request.size, chunk_bytes)
         return [chunk_length(number, request.size, chunk_bytes) for number in range(count)]
+
+    async def choose_encodings(self, batch: ChunkBatch, needed: int, copies: int) -> None:
+        """Decide how each chunk is stored, and tell `batch` about the existing chunks that are reused."""
+        compression = self._writer.compression
+        if compression is None or not self.sealed_bytes:
+            return
+        self._default_encoding = await compression.default_encoding(
+            file.memory[: file.request.size] for file in self._files
+        )
+        files = [(file.request.key, file.request.size) for file in self._files]
+        self._encoders = await compression.encoders(self._writer, files, self._epoch, needed, copies)
+        async with asyncio.TaskGroup() as tasks:
+            for at, encoder in self._encoders.items():
+                tasks.create_task(self._choose_for_file(at, encoder, batch))
+
+    async def _choose_for_file(self, at: int, encoder: FileEncoder, batch: ChunkBatch) -> None:
+        for number, length in enumerate(self._lengths[at]):
+            offset = number * self._chunk_bytes[at]
+            encoding = await encoder.encoding_of(offset, self._files[at].memory[offset : offset + length])
+            batch.reuse(encoding.reused)
+            self._encodings[at, number] = encoding
+
+    def release(self) -> None:
+        """Unpin the chunks of the previous versions."""
+        for encoder in self._encoders.values():
+            encoder.release()
 
     async def store(self, batch: ChunkBatch) -> list[FileStored | DfsError]:
         """Encrypt, send and commit all files using the empty `batch`, and return the result or the error for each."""
@@ -153,11 +186,17 @@ class _FileBatch:
         """
         sealed = []
         cut = zip(self._files, self._chunk_bytes, self._lengths, strict=True)
-        for (request, memory, progress), chunk_bytes, lengths in reversed([*cut]):
+        for at, ((request, memory, progress), chunk_bytes, lengths) in reversed([*enumerate(cut)]):
             content = memory[: request.size]
             content_hash, inline = blake3(content).digest(), None if lengths else bytes(content)
             refs = [
-                self._batch.seal(memory[number * chunk_bytes :], length, self._epoch, progress)
+                self._batch.seal(
+                    memory[number * chunk_bytes :],
+                    length,
+                    self._epoch,
+                    progress,
+                    self._encodings.get((at, number), self._default_encoding),
+                )
                 for number, length in reversed([*enumerate(lengths)])
             ]
             head = Head(chunk_bytes, request.size, content_hash, inline, request.attributes())

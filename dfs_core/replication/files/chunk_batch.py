@@ -12,32 +12,26 @@ from contextlib import ExitStack
 from dataclasses import dataclass
 from typing import Protocol
 
-from dfs_core.crypto.seal import SealedChunk
 from dfs_core.errors import DfsError
-from dfs_core.limits import SEAL_OVERHEAD_BYTES
-from dfs_core.model.chunking import padded_size
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.manifest import ChunkRef
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager, ChunkPlacement, OutgoingChunk
-from dfs_core.replication.chunks.transfer_limits import BufferPool
+from dfs_core.replication.chunks.gc_race_recovery import recount_copies
+from dfs_core.replication.chunks.transfer_limits import Budget, BufferPool
+from dfs_core.replication.files.chunk_encoding import PLAIN, Encoding, Sealer, encode_chunk, sealed_size
 
 # A progress callback. Each call reports what is new since the last one: the bytes that reached their write quorum, the
 # nodes that stored a chunk (once per chunk), and the bytes that reached their target number of copies.
 Progress = Callable[[int, Collection[NodeId], int], None]
 
 
-def sealed_size(length: int) -> int:
-    """Return the size of a chunk of `length` bytes after padding and encryption."""
-    return padded_size(length) + SEAL_OVERHEAD_BYTES
-
-
-class ChunkWriter(Protocol):
+class ChunkWriter(Sealer, Protocol):
     """The subset of `FileWriter` that a `ChunkBatch` uses."""
 
     chunks: ChunkManager
     buffers: BufferPool
+    window: Budget
 
-    def seal_chunk(self, buffer: bytearray | memoryview, length: int, epoch: int, into: memoryview) -> SealedChunk: ...
     def finish_in_background(self, task: asyncio.Task[None]) -> None: ...
 
 
@@ -76,9 +70,9 @@ class SendStats:
 class ChunkBatch:
     """A group of chunks that are encrypted into one buffer and sent to their holders together.
 
-    Call `seal` for each chunk, then `send`, and wait with `wait_settled` or `wait_durable`. Call `release` to let the
-    buffer be freed, and `unpin` once the log references the chunks or the upload has failed. Copies beyond the write
-    quorum are completed in the background, even after `release`.
+    Call `reuse` and `seal` for each chunk, then `send`, and wait with `wait_settled` or `wait_durable`. Call `release`
+    to let the buffer be freed, and `unpin` once the log references the chunks or the upload has failed. Copies beyond
+    the write quorum are completed in the background, even after `release`.
     """
 
     def __init__(
@@ -106,6 +100,8 @@ class ChunkBatch:
         self._memory.callback(on_freed)
         self._buffer = self._memory.enter_context(writer.buffers.borrow(size_bytes))
         self._used = 0
+        self._planned = 0  # what `_used` would be without compression; this limits the number of chunks
+        self._reused: dict[Address, ChunkPlacement] = {}  # existing chunks that the batch depends on
         self._data: dict[Address, memoryview] = {}  # the distinct chunks, in their order in the buffer
         self._reported: list[_ChunkProgress] = []
         self._placements: dict[Address, asyncio.Future[ChunkPlacement]] = {}
@@ -117,19 +113,28 @@ class ChunkBatch:
 
     def can_fit(self, length: int) -> bool:
         """Return whether the buffer has space for another chunk of `length` plaintext bytes."""
-        return self._used + sealed_size(length) <= len(self._buffer)
+        return self._planned + sealed_size(length) <= len(self._buffer)
 
-    def seal(self, buffer: bytearray | memoryview, length: int, epoch: int, progress: Progress) -> ChunkRef:
+    def reuse(self, placements: Sequence[ChunkPlacement]) -> None:
+        """Pin existing chunks whose copies were already counted, and treat them as durable chunks of this batch."""
+        if placements:
+            self._reused.update((placed.address, placed) for placed in placements)
+            self._writer.chunks.pins.pin(self, (placed.address for placed in placements))
+
+    def seal(
+        self, buffer: bytearray | memoryview, length: int, epoch: int, progress: Progress, encoding: Encoding = PLAIN
+    ) -> ChunkRef:
         """Encrypt the first `length` bytes of `buffer`, add them to the batch as a chunk, and return its reference.
 
         Padding may overwrite the bytes of `buffer` after `length`. This is CPU-bound, so call it in a thread.
         """
-        into = self._buffer[self._used : self._used + sealed_size(length)]
-        sealed = self._writer.seal_chunk(buffer, length, epoch, into)
-        self._used += len(into)
-        self._data.setdefault(sealed.address, into)
-        self._reported.append(_ChunkProgress(sealed.address, length, progress))
-        ref = ChunkRef(sealed.address.digest, sealed.secret, length)
+        ref = encoding.unchanged
+        if ref is None:
+            ref, sealed = encode_chunk(self._writer, buffer, length, epoch, encoding, self._buffer[self._used :])
+            self._used += len(sealed.data)
+            self._data.setdefault(sealed.address, memoryview(sealed.data))
+        self._planned += sealed_size(length)
+        self._reported.append(_ChunkProgress(Address(ref.address), length, progress))
         self.refs.append(ref)
         return ref
 
@@ -146,6 +151,10 @@ class ChunkBatch:
             else:
                 self._placements[address] = sender._placements[address]
                 sender._followers.append(self)
+        for address, placed in self._reused.items():
+            if address not in self._placements:
+                self._placements[address] = asyncio.get_running_loop().create_future()
+                self._placements[address].set_result(placed)
         all_settled = asyncio.gather(*self._placements.values(), return_exceptions=True)
         all_settled.add_done_callback(lambda _: self._report_progress())
         return self._start_sending(self.own_addresses, fsync_all=fsync_all)
@@ -175,12 +184,21 @@ class ChunkBatch:
         """Send these chunks again, because garbage collection marked some of them for deletion before the commit.
 
         Waits until they have reached their write quorum again, and returns the log index as of which the copies were
-        confirmed. Raises NotEnoughCopies if a chunk cannot reach its quorum.
+        confirmed. Raises NotEnoughCopies if a chunk cannot reach its quorum, and ChunksCondemned if a reused chunk has
+        no copy left.
         """
-        for address in addresses:
+        writer, confirmed = self._writer, []
+        if reused := [address for address in addresses if address not in self._data]:
+            confirmed.append(
+                await recount_copies(
+                    reused, self._needed, chunks=writer.chunks, window=writer.window, copies=self._copies
+                )
+            )
+        own = [address for address in addresses if address in self._data]
+        for address in own:
             self._placements[address] = asyncio.get_running_loop().create_future()
-        self._start_sending(addresses, newest=True)
-        return min([(await self._placements[address]).as_of for address in addresses])
+        self._start_sending(own, newest=True)
+        return min(confirmed + [(await self._placements[address]).as_of for address in own])
 
     def release(self) -> None:
         """Free the buffer as soon as all sends have ended. `resend` must not be called afterwards."""
@@ -188,8 +206,13 @@ class ChunkBatch:
         self._free_if_done()
 
     def sizes(self) -> dict[bytes, int]:
-        """Return the encrypted size of each distinct chunk, by address."""
-        return {ref.address: sealed_size(ref.length) for ref in self.refs}
+        """Return the encrypted size of each distinct chunk that is not reused, by address."""
+        new = (ref for ref in self.refs if Address(ref.address) not in self._reused)
+        return {ref.address: sealed_size(ref.stored_length) for ref in new}
+
+    def counted_placements(self) -> list[ChunkPlacement]:
+        """Return the placements of the durable chunks that this batch has sent itself or has reused."""
+        return [*self.placements(self.own_addresses), *self._reused.values()]
 
     def unpin(self) -> None:
         """Unpin the batch's chunks. Call this once the log references them or the upload has failed."""

@@ -24,7 +24,9 @@ from dfs_core.errors import (
     SealBroken,
     VersionNotFound,
 )
+from dfs_core.limits import CHUNK_BASES_MAX
 from dfs_core.model.chunking import check_range
+from dfs_core.model.compression import decompress
 from dfs_core.model.file_version import Version
 from dfs_core.model.ids import Address, ClusterId, VersionId, split_addresses
 from dfs_core.model.manifest import ChunkRef, Head, Page, check_lengths, decode_head, decode_page
@@ -68,6 +70,39 @@ class _ChunkRange(NamedTuple):
     epoch: int
     start: int
     end: int
+
+    @property
+    def memory_bytes(self) -> int:
+        """The memory that reading the chunk takes."""
+        return sum(ref.length for ref in self.ref.needed)
+
+
+class _RecentBases:
+    """Reads the bases of one download's deltas, and keeps the last few.
+
+    If content has shifted within a file, neighbouring chunks share a base.
+    """
+
+    def __init__(self, reader: FileReader) -> None:
+        self._reader = reader
+        self._recent: dict[ChunkRef, asyncio.Task[memoryview]] = {}
+        self._running: set[asyncio.Task[memoryview]] = set()
+
+    def read(self, base: ChunkRef, epoch: int) -> Awaitable[memoryview]:
+        task = self._recent.pop(base, None)
+        if task is None:
+            task = asyncio.create_task(self._reader.read_chunk(base, epoch))
+            self._running.add(task)
+            task.add_done_callback(self._running.discard)
+        self._recent[base] = task
+        if len(self._recent) > CHUNK_BASES_MAX:
+            del self._recent[next(iter(self._recent))]
+        return asyncio.shield(task)
+
+    async def close(self) -> None:
+        for task in self._running:
+            task.cancel()
+        await asyncio.gather(*self._running, return_exceptions=True)
 
 
 class FileReader:
@@ -174,7 +209,9 @@ class FileReader:
         """
         number = found.number
         try:
-            page = decode_page(self.open_part(opened.version, found.sealed, number), split_addresses(found.addresses))
+            page = decode_page(
+                self.open_part(opened.version, found.encrypted, number), split_addresses(found.addresses)
+            )
             check_lengths(opened.head, number - 1, page)
         except InvalidInput as error:
             raise IntegrityError(f"the manifest of {opened.version.key!r} is damaged: {error}") from error
@@ -199,11 +236,12 @@ class FileReader:
         next_part = await anext(parts, None)
         ahead: deque[tuple[asyncio.Task[memoryview], int]] = deque()
         held = 0  # bytes acquired from the window: the chunks in `ahead`, and the one that the caller has now
+        bases = _RecentBases(self)
         try:
             while next_part is not None or ahead:
-                while next_part is not None and self._try_reserve(next_part.ref.length, held):
-                    held += next_part.ref.length
-                    ahead.append((asyncio.create_task(self._read(next_part)), next_part.ref.length))
+                while next_part is not None and self._try_reserve(length := next_part.memory_bytes, held):
+                    held += length
+                    ahead.append((asyncio.create_task(self._read(next_part, bases)), length))
                     next_part = await anext(parts, None)
                 task, length = ahead.popleft()
                 yield await task
@@ -213,7 +251,7 @@ class FileReader:
             for task, _ in ahead:
                 task.cancel()
             self.window.release(held)
-            await asyncio.gather(*(task for task, _ in ahead), return_exceptions=True)
+            await asyncio.gather(*(task for task, _ in ahead), bases.close(), return_exceptions=True)
 
     def _try_reserve(self, length: int, held: int) -> bool:
         """Try to reserve memory for reading ahead a chunk of `length` bytes, and return whether that succeeded.
@@ -238,11 +276,30 @@ class FileReader:
                 page, _ = await self.page(opened, page_number)
             yield _ChunkRange(page.refs[piece.place], page.epoch, piece.start, piece.end)
 
-    async def _read(self, part: _ChunkRange) -> memoryview:
-        return (await self.read_chunk(part.ref, part.epoch))[part.start : part.end]
+    async def _read(self, part: _ChunkRange, bases: _RecentBases) -> memoryview:
+        return (await self._read_chunk(part.ref, part.epoch, bases.read))[part.start : part.end]
 
     async def read_chunk(self, ref: ChunkRef, epoch: int) -> memoryview:
-        """Fetch and decrypt one chunk. Raises the errors of `ChunkSource.fetch` if no good copy is available."""
+        """Return the content of one chunk.
+
+        Raises the errors of `ChunkSource.fetch` if the chunk or one of its bases has no good copy.
+        """
+        return await self._read_chunk(ref, epoch, self.read_chunk)
+
+    async def _read_chunk(
+        self, ref: ChunkRef, epoch: int, read_base: Callable[[ChunkRef, int], Awaitable[memoryview]]
+    ) -> memoryview:
+        if not ref.bases:
+            return await self._fetch_and_decrypt(ref, epoch)
+        reads = (self._fetch_and_decrypt(ref, epoch), *(read_base(base, epoch) for base in ref.bases))
+        parts = []
+        for part in await asyncio.gather(*reads, return_exceptions=True):
+            if isinstance(part, BaseException):
+                raise part
+            parts.append(part)
+        return memoryview(await asyncio.to_thread(decompress, parts[0], ref.length, parts[1:]))
+
+    async def _fetch_and_decrypt(self, ref: ChunkRef, epoch: int) -> memoryview:
         address = Address(ref.address)
         try:
             return await asyncio.to_thread(self.decrypt, ref, epoch, await self._chunks.fetch(address, verify=False))
@@ -250,5 +307,9 @@ class FileReader:
             return await asyncio.to_thread(self.decrypt, ref, epoch, await self._chunks.fetch(address))
 
     def decrypt(self, ref: ChunkRef, epoch: int, sealed: bytes | bytearray | memoryview) -> memoryview:
-        """Decrypt a chunk and return its content without padding. Raises SealBroken if the chunk is damaged."""
-        return open_chunk(sealed, secret=ref.secret, epoch=epoch, cluster_id=self._cluster, length=ref.length)
+        """Decrypt and decompress a chunk, and return its content. For a delta, return the frame instead.
+
+        Raises SealBroken if this copy of the chunk is damaged, and IntegrityError if its frame is malformed.
+        """
+        stored = open_chunk(sealed, secret=ref.secret, epoch=epoch, cluster_id=self._cluster, length=ref.stored_length)
+        return memoryview(decompress(stored, ref.length)) if ref.frame_length and not ref.bases else stored

@@ -25,19 +25,21 @@ from blake3 import blake3
 from dfs_core.encoding.admin_messages import FileMended
 from dfs_core.encoding.commands import AnyCommand, Commit, Expire, ManifestPage, Outcome, Refer, Remove, SetSetting
 from dfs_core.encoding.control_messages import FileStored
-from dfs_core.errors import NotFound, Refused
+from dfs_core.errors import DfsError, NotFound, Refused
 from dfs_core.limits import ENTRY_COMMANDS_MAX, EXPIRE_VERSIONS_MAX, INLINE_BYTES_MAX, LIST_PAGE_MAX
+from dfs_core.model.compression import make_delta
 from dfs_core.model.ids import Address, VersionId, is_hidden
 from dfs_core.model.manifest import ChunkRef, Head, Part, check_parts, encode_page
 from dfs_core.replication.chunks.gc_race_recovery import recount_copies
 from dfs_core.replication.files.chunk_batch import Progress
+from dfs_core.replication.files.chunk_encoding import COMPRESSED, PLAIN, Encoding, Frame, encode_chunk
 from dfs_core.replication.files.copy_durability import AddedCopies
 from dfs_core.replication.files.reader import FileReader, OpenVersion
 from dfs_core.replication.files.writer import ByteSource, FileWriter, UploadRequest, refusal_error
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.log.space_admission import CHUNK_BYTES
 
-REFER_BATCH_PAGES = 32  # manifest pages per log entry, which then has at most 6 MB
+REFER_BATCH_PAGES = 32  # manifest pages per log entry, which then has at most 6.4 MB
 
 
 class _PendingPage(NamedTuple):
@@ -221,7 +223,7 @@ class FileCopier:
                 number += 1
                 page, stored = await self._reader.page(source, source_page)
                 sealed = self._writer.seal_part(encode_page(page), request.key, request.version_id, number, epoch)
-                yield _PendingPage(msgspec.structs.replace(stored, number=number, sealed=sealed), as_of, confirm_source)
+                yield _PendingPage(stored.reencrypted(number, sealed), as_of, confirm_source)
 
     async def _as_of(self, source: OpenVersion) -> int:
         """Return a log index at which the chunks of `source` are known to have existed.
@@ -327,6 +329,9 @@ class FileRepairer:
     async def repair(self, opened: OpenVersion, source: ByteSource) -> FileMended:
         """Restore the chunks of a version that no reachable node has, from an intact copy of the file in `source`.
 
+        A compressed chunk can be restored only if this node's zstd produces the same frame, and a delta only if its
+        bases still exist. Other chunks count as missing, like those whose content differs.
+
         Always reads `source` to its end. Raises NotEnoughCopies if a chunk cannot reach its write quorum; chunks that
         were restored before then are kept.
         """
@@ -335,12 +340,11 @@ class FileRepairer:
         for number in range(1, opened.head.pages + 1):
             page, _ = await self._reader.page(opened, number)
             as_of = self._chunks.fence.newest
-            addresses = [Address(ref.address) for ref in page.refs]
-            held = await self._chunks.held_by(addresses, self._chunks.reachable(), as_of)
+            held = await self._chunks.held_by([*map(Address, page.addresses)], self._chunks.reachable(), as_of)
             available = frozenset[Address]().union(*held.values())
-            for ref, address in zip(page.refs, addresses, strict=True):
+            for ref in page.refs:
                 length = await source.read_into(memoryview(buffer)[: ref.length])
-                if address in available:
+                if all(Address(needed.address) in available for needed in ref.needed):
                     continue
                 if length == ref.length and await self._restore_chunk(ref, buffer, page.epoch, as_of):
                     repaired += 1
@@ -354,7 +358,17 @@ class FileRepairer:
         """Encrypt the data in `buffer` and replicate it as the chunk `ref`. Returns False if the data does not match
         `ref`.
         """
-        sealed = await asyncio.to_thread(self._writer.seal_chunk, buffer, ref.length, epoch)
+        encoding = COMPRESSED if ref.frame_length else PLAIN
+        if ref.bases:
+            try:
+                bases = [await self._reader.read_chunk(base, epoch) for base in ref.bases]
+            except DfsError:
+                return False
+            delta = await asyncio.to_thread(make_delta, memoryview(buffer)[: ref.length], bases)
+            if len(delta) != ref.frame_length:
+                return False
+            encoding = Encoding(frame=Frame(delta))
+        _, sealed = await asyncio.to_thread(encode_chunk, self._writer, buffer, ref.length, epoch, encoding)
         if sealed.address.digest != ref.address:
             return False
         copies = (await self._chunks.target_copies.for_chunks([sealed.address])).get(sealed.address, 0)

@@ -8,6 +8,7 @@
    which protects its chunks from garbage collection.
 3. A `Commit` command adds the last page and creates the version. The upload returns once this node has applied it.
 
+Chunks are compressed, or stored as deltas against the previous version, if the cluster allows it (`compression.py`).
 A very small file has no chunks: its content is stored inline, in the head of its manifest.
 
 Invariant: the log never references a chunk before the chunk has reached its write quorum. An upload that ends early
@@ -31,7 +32,7 @@ import msgspec
 from blake3 import blake3
 
 from dfs_core.catalog.apply import CONDEMNED_REASONS
-from dfs_core.crypto.seal import SealedChunk, content_token, seal, seal_manifest_part
+from dfs_core.crypto.seal import SealedChunk, content_fingerprint, content_token, seal, seal_manifest_part
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.encoding.commands import Abandon, AnyCommand, Commit, KeepSnapshot, ManifestPage, Outcome, Refer, Settle
 from dfs_core.encoding.control_messages import FileStored
@@ -61,7 +62,9 @@ from dfs_core.model.manifest import Attributes, ChunkRef, Head, Page, encode_hea
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager
 from dfs_core.replication.chunks.gc_race_recovery import recount_copies
 from dfs_core.replication.chunks.transfer_limits import Budget, BudgetShare, BufferPool, WindowSizes, lazy_buffer
-from dfs_core.replication.files.chunk_batch import ChunkBatch, Progress, SendStats, sealed_size
+from dfs_core.replication.files.chunk_batch import ChunkBatch, Progress, SendStats
+from dfs_core.replication.files.chunk_encoding import COMPRESSED, PLAIN, encode_chunk, sealed_size
+from dfs_core.replication.files.compression import Compression, FileEncoder
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.store.blocking_io import finish_future, finish_in_thread
 
@@ -163,8 +166,13 @@ class Upload:
         chunk_bytes: int,
         progress: Progress,
         copies: int = 0,
+        encoder: FileEncoder | None = None,
     ) -> None:
-        """Prepare the upload. `copies` is the target number of copies per chunk, or 0 for the cluster's setting."""
+        """Prepare the upload. `copies` is the target number of copies per chunk, or 0 for the cluster's setting.
+
+        Without an `encoder`, no chunk is compressed.
+        """
+        self._encoder = encoder
         self._writer, self._request, self._epoch, self._progress = writer, request, epoch, progress
         self._chunk_bytes, self._copies, self._needed = chunk_bytes, copies, writer.write_quorum(request, copies)
         self._hash = blake3()
@@ -197,11 +205,14 @@ class Upload:
         spare: bytearray | memoryview = lazy_buffer(self._chunk_bytes)
         while length:
             batch = await self._next_batch(length)
-            seal_task = asyncio.create_task(finish_in_thread(self._seal, batch, buffer, length))
+            adding = asyncio.create_task(self._add_chunk(batch, buffer, length))
             try:
                 next_length = await source.read_into(memoryview(spare)) if length == self._chunk_bytes else 0
-            finally:
-                await finish_future(seal_task)  # the thread uses `buffer` and the batch's memory until it finishes
+                await adding
+            except BaseException:
+                adding.cancel()  # its thread uses `buffer` and the batch's memory until it finishes
+                await finish_future(asyncio.gather(adding, return_exceptions=True))
+                raise
             self.size += length
             if not batch.can_fit(self._chunk_bytes):
                 self._send()
@@ -209,9 +220,16 @@ class Upload:
         check_size(self._request, self.size)
         self._send()
 
-    def _seal(self, batch: ChunkBatch, buffer: bytearray | memoryview, length: int) -> None:
-        self._hash.update(memoryview(buffer)[:length])
-        batch.seal(buffer, length, self._epoch, self._progress)
+    async def _add_chunk(self, batch: ChunkBatch, buffer: bytearray | memoryview, length: int) -> None:
+        content = memoryview(buffer)[:length]
+        encoding = await self._encoder.encoding_of(self.size, content) if self._encoder else PLAIN
+        batch.reuse(encoding.reused)
+
+        def seal_and_hash() -> None:
+            self._hash.update(content)
+            batch.seal(buffer, length, self._epoch, self._progress, encoding)
+
+        await finish_in_thread(seal_and_hash)
 
     async def _next_batch(self, length: int) -> ChunkBatch:
         """Return the batch for the next chunk, which has `length` bytes, starting a new batch if necessary.
@@ -289,6 +307,8 @@ class Upload:
         """Unpin the remaining chunks. Call this after the version has been committed."""
         self._unpin(self._unreferenced)
         self._writer.chunks.pins.unpin(self)
+        if self._encoder is not None:
+            self._encoder.release()
 
     async def last_page(self) -> ManifestPage:
         """Wait until every chunk has reached its write quorum, and return the last manifest page for the commit.
@@ -303,7 +323,7 @@ class Upload:
     async def _durable_page(self, batches: Sequence[ChunkBatch], number: int) -> ManifestPage:
         await asyncio.gather(*(batch.wait_durable() for batch in batches))
         for batch in batches:
-            self.stats.add(len(batch.refs), batch.placements(batch.own_addresses))
+            self.stats.add(len(batch.refs), batch.counted_placements())
         refs = [ref for batch in batches for ref in batch.refs]
         return await asyncio.to_thread(self._writer.seal_page, refs, number, self._request, self._epoch)
 
@@ -322,7 +342,8 @@ class Upload:
         return await self._recount(self._page)
 
     async def _recount(self, batches: Sequence[ChunkBatch]) -> int:
-        addresses = list(dict.fromkeys(Address(ref.address) for batch in batches for ref in batch.refs))
+        refs = (needed for batch in batches for ref in batch.refs for needed in ref.needed)
+        addresses = list(dict.fromkeys(Address(ref.address) for ref in refs))
         return await recount_copies(
             addresses, self._needed, chunks=self._writer.chunks, window=self._writer.window, copies=self._copies
         )
@@ -338,6 +359,7 @@ class Upload:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
         if self._open_batch is not None:
+            self._open_batch.unpin()
             self._open_batch.release()
         chunks = {address: size for batch in self._unreferenced for address, size in batch.sizes().items()}
         self.finish()
@@ -354,9 +376,8 @@ assert SEALED_BYTES_MAX <= UPLOAD_WINDOW_BYTES <= UPLOADS_WINDOW_BYTES
 _log = logging.getLogger(__name__)
 
 
-# Attempts to commit a command that references chunks. Each failed attempt means that another log entry condemned one of
-# the chunks.
-REFERENCE_ATTEMPTS_MAX = 4
+# Retries of a command that references chunks. Each one means that another log entry condemned one of the chunks.
+REFERENCE_RETRIES_MAX = 3
 
 
 class FileWriter:
@@ -376,6 +397,7 @@ class FileWriter:
         chunk_bytes: Callable[[], int],
         windows: WindowSizes | None = None,
         leftovers: Leftovers | None = None,
+        compression: Compression | None = None,
     ) -> None:
         """Create the writer of a full node.
 
@@ -383,8 +405,9 @@ class FileWriter:
           setting).
         - `chunk_bytes()` returns the configured chunk size for new files.
         - `leftovers` deletes chunks of failed uploads, which were never part of a file.
+        - Without `compression`, all chunks are stored uncompressed.
         """
-        self._leftovers = leftovers
+        self._leftovers, self.compression = leftovers, compression
         self._context, self._secrets, self._durable_copies = context, secrets, durable_copies
         self.consensus, self.chunks, self.chunk_bytes = context.consensus, chunks, chunk_bytes
         self.windows = windows or WindowSizes()
@@ -418,7 +441,11 @@ class FileWriter:
             head = Head(chunk_bytes, length, blake3(content).digest(), content, request.attributes())
             return await self._commit(request, epoch, head, [], 0, None)
         copies = await self.chunks.target_copies.for_keys([request.key])
-        upload = Upload(self, request, epoch, chunk_bytes, progress, copies)
+        encoder = None
+        if self.compression is not None:
+            needed = self.write_quorum(request, copies)
+            encoder = await self.compression.encoder(self, request.key, request.size, epoch, needed, copies)
+        upload = Upload(self, request, epoch, chunk_bytes, progress, copies, encoder)
         try:
             await upload.read_stream(first, length, source)
             head = Head(chunk_bytes, upload.size, upload.content_hash(), None, request.attributes())
@@ -537,10 +564,15 @@ class FileWriter:
                 raise error from refused
 
     async def _retry_commit(self, command: ReferencingCommand, recount: Callable[[], Awaitable[int]]) -> Outcome:
-        for _ in range(REFERENCE_ATTEMPTS_MAX - 2):
-            with contextlib.suppress(ChunksCondemned):
-                return await self.propose(msgspec.structs.replace(command, as_of=await recount()))
-        return await self.propose(msgspec.structs.replace(command, as_of=await recount()))
+        retries_left = REFERENCE_RETRIES_MAX
+        while True:
+            retries_left -= 1
+            recounted = msgspec.structs.replace(command, as_of=await recount())
+            try:
+                return await self.propose(recounted)
+            except ChunksCondemned:
+                if not retries_left:
+                    raise
 
     async def _settle(self, commit: Commit | KeepSnapshot, error: DfsError) -> Outcome | None:
         """Make sure that a rejected commit cannot be applied later, since a duplicate of it may still be in flight.
@@ -644,13 +676,12 @@ class FileWriter:
     def seal_page(self, refs: Sequence[ChunkRef], number: int, request: UploadRequest, epoch: int) -> ManifestPage:
         """Build page `number` of the upload's manifest from `refs`, in the encrypted form that the catalog stores."""
         page = Page(epoch, tuple(refs))
-        return ManifestPage(
-            number=number,
-            addresses=b"".join(page.addresses),
-            chunk_bytes=sealed_size(refs[0].length),
-            tail_bytes=sealed_size(refs[-1].length),
-            sealed=self.seal_part(encode_page(page), request.key, request.version_id, number, epoch),
-        )
+        addresses = b"".join(page.addresses)
+        encrypted = self.seal_part(encode_page(page), request.key, request.version_id, number, epoch)
+        if page.is_compressed:
+            sizes = [sealed_size(ref.stored_length) for ref in (*refs, *page.bases)]
+            return ManifestPage.with_sizes(number, addresses, sizes, encrypted)
+        return ManifestPage(number, addresses, sealed_size(refs[0].length), sealed_size(refs[-1].length), encrypted)
 
     def seal_part(self, plain: bytes, key: str, version_id: VersionId, part: int, epoch: int) -> bytes:
         """Encrypt one part of a version's manifest. `part` is 0 for the head, and otherwise the page number."""
@@ -674,6 +705,10 @@ class FileWriter:
         cluster = self._context.cluster
         return seal(pad(buffer, length), secrets=self._secrets(), epoch=epoch, cluster_id=cluster, into=into)
 
+    def fingerprint(self, content: memoryview, epoch: int) -> bytes:
+        """Return the fingerprint of a chunk's content. This is CPU-bound, so call it in a thread."""
+        return content_fingerprint(content, secrets=self._secrets(), epoch=epoch, cluster_id=self._context.cluster)
+
     async def new_bytes(self, contents: Sequence[memoryview], copies: int) -> int:
         """Return how many bytes of these file contents the cluster does not store with `copies` copies yet.
 
@@ -682,19 +717,19 @@ class FileWriter:
         return await asyncio.to_thread(self._new_bytes, contents, copies)
 
     def _new_bytes(self, contents: Sequence[memoryview], copies: int) -> int:
-        sizes: dict[bytes, int] = {}
+        encodings = (PLAIN, COMPRESSED) if self.compression is not None else (PLAIN,)
+        sizes: dict[frozenset[bytes], int] = {}  # by the addresses that a chunk may have
         for content in contents:
             chunk_bytes = self.chunk_size_for(len(content))
             for start in range(0, len(content), chunk_bytes):
                 chunk = content[start : start + chunk_bytes]  # a slice, so that padding overwrites nothing
-                sizes[self.seal_chunk(chunk, len(chunk), self.epoch).address.digest] = len(chunk)
+                refs = (encode_chunk(self, chunk, len(chunk), self.epoch, encoding)[0] for encoding in encodings)
+                sizes[frozenset(ref.address for ref in refs)] = len(chunk)
         catalog, target = self._context.catalog, self.chunks.layout().target_copies
-        counts, known = catalog.references(list(sizes)), catalog.copies_of(sizes)
-        return sum(
-            size
-            for address, size in sizes.items()
-            if not counts[address] or target(known.get(address, 0)) < target(copies)
-        )
+        addresses = list(frozenset[bytes]().union(*sizes))
+        counts, known = catalog.references(addresses), catalog.copies_of(addresses)
+        stored = {each for each in addresses if counts[each] and target(known.get(each, 0)) >= target(copies)}
+        return sum(size for possible, size in sizes.items() if possible.isdisjoint(stored))
 
     def finish_in_background(self, task: asyncio.Task[None]) -> None:
         """Keep `task` running after its upload has stopped waiting for it. `close` cancels it."""

@@ -33,6 +33,10 @@ class FeatureLevels:
         catalog = self._context.catalog
         return await asyncio.to_thread(lambda: (catalog.layout(), catalog.level()))
 
+    def has_reached(self, level: int) -> bool:
+        """Return whether an earlier call of `require` or `raise_if_supported` has found the cluster at `level`."""
+        return self._known_level >= level
+
     def member_levels(self) -> dict[NodeId, int]:
         """Return the highest feature level that each member supports. Members that have not reported are omitted."""
         return {node: report.level for node, report in self._context.reports.items()} | {
@@ -70,6 +74,8 @@ class FeatureLevels:
                 self._has_waited = True
                 with suppress(Refused):
                     await self.require(level)
+            else:  # another node may have raised it
+                _, self._known_level = await self.read()
 
     async def require(self, level: int) -> None:
         """Make sure that the cluster's feature level is at least `level`, raising it if every member supports that.

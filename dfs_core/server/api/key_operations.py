@@ -163,7 +163,7 @@ class KeyDescriber:
         ]
 
     async def addresses(self, version: Version) -> list[Address]:
-        """Return the addresses of a version's chunks, in file order and including duplicates."""
+        """Return the addresses of a version's chunks, including duplicates and the bases of deltas."""
         return await asyncio.to_thread(self._read_addresses, version) if version.page_count else []
 
     def _read_addresses(self, version: Version) -> list[Address]:
@@ -171,6 +171,14 @@ class KeyDescriber:
         for first in range(1, version.page_count + 1, PAGES_PER_READ):
             pages = self._catalog.pages(version.version_id, first, PAGES_PER_READ)
             found.extend(Address(raw) for page in pages for raw in split_addresses(page.addresses))
+        return found
+
+    def _read_lengths(self, opened: OpenVersion) -> list[int]:
+        """Return for each of a version's addresses how many bytes of the file it holds, which is 0 for a base."""
+        found: list[int] = []
+        for page in self._catalog.pages(opened.version.version_id, 1, opened.version.page_count):
+            lengths = opened.head.lengths(page.number - 1)
+            found += lengths + [0] * (len(page.sizes()) - len(lengths))
         return found
 
     async def _holders(self, addresses: set[Address]) -> dict[NodeId, set[Address]]:
@@ -202,7 +210,7 @@ class KeyDescriber:
         placed: Counter[str] = Counter()
         chunks: list[ChunkHolders] = []
         least = self._full_nodes_up() if not addresses else None
-        lengths = [length for page in range(head.pages) for length in head.lengths(page)] if chunk_list else []
+        lengths = await asyncio.to_thread(self._read_lengths, opened) if chunk_list else []
         for index, address in enumerate(addresses):
             where = [str(node) for node in holders(address.digest, layout, wanted.get(address.digest, 0))]
             here = [str(node) for node, part in held.items() if address in part]

@@ -11,6 +11,7 @@ from dfs_core.encoding.control_messages import ChangeSetting, GetSettings, Setti
 from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.errors import InvalidInput
 from dfs_core.replication.files.writer import FileWriter
+from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.api.dispatch import answers
 from dfs_core.transport.exchange import Exchange
@@ -28,6 +29,7 @@ class SettingsApi:
         writer: FileWriter,
         reload: Callable[[], Awaitable[None]],
         check_copies: Callable[[int], Awaitable[None]],
+        levels: FeatureLevels,
     ) -> None:
         """`reload()` refreshes this node's cached settings, so that a change is in effect here before the response.
 
@@ -35,6 +37,7 @@ class SettingsApi:
         """
         self._consensus, self._catalog, self._events = context.consensus, context.catalog, context.events
         self._writer, self._reload, self._check_copies = writer, reload, check_copies
+        self._levels = levels
 
     @answers(GetSettings)
     async def _get(self, exchange: Exchange, _: GetSettings) -> None:
@@ -60,6 +63,12 @@ class SettingsApi:
             raise InvalidInput(why)
         if request.name == "copies":
             await self._check_copies(request.value)
+        if level := SETTINGS[request.name].level:
+            await self._consensus.catch_up()
+            cluster = await asyncio.to_thread(self._catalog.cluster)
+            if cluster is not None and cluster.settings[request.name] == request.value:
+                return  # raising the level would rule out a downgrade for nothing
+            await self._levels.require(level)
         await self._writer.propose(SetSetting(self._writer.command_id(), request.name, request.value))
         await self._reload()
         self._events.record("info", f"the cluster setting {request.name} was set to {request.value:,}")

@@ -1,0 +1,99 @@
+"""Decide how the chunks of an upload are stored: plain, compressed, or with the help of the previous version."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+from typing import Protocol
+
+from dfs_core.errors import DfsError
+from dfs_core.model.compression import may_compress
+from dfs_core.model.layout import LEVEL_COMPRESSION
+from dfs_core.replication.chunks.chunk_transfer import ChunkManager
+from dfs_core.replication.chunks.transfer_limits import Budget
+from dfs_core.replication.files.chunk_encoding import COMPRESSED, PLAIN, Encoding, Sealer
+from dfs_core.replication.files.previous_version import (
+    CANDIDATES_WINDOW_BYTES,
+    REUSE_BYTES_MIN,
+    CopyCounter,
+    PreviousVersion,
+    ReuseContext,
+)
+from dfs_core.replication.files.reader import FileReader
+from dfs_core.replication.log.feature_level import FeatureLevels
+
+
+class FileEncoder(Protocol):
+    """Chooses the encodings of one file's chunks. `PreviousVersion` describes the calls."""
+
+    async def encoding_of(self, offset: int, content: memoryview) -> Encoding: ...
+    def release(self) -> None: ...
+
+
+class _Writer(Sealer, Protocol):
+    chunks: ChunkManager
+
+
+class Compression:
+    """Applies the setting `compress` to the uploads of one node.
+
+    A new cluster has the setting on from the start, but raises its feature level only when an upload may gain from it.
+    For as long as a member runs an older release, uploads are stored as that release would store them.
+    """
+
+    def __init__(self, is_on: Callable[[], bool], levels: FeatureLevels, reader: FileReader) -> None:
+        self._is_on, self._levels, self._reader = is_on, levels, reader
+        self._memory = Budget(CANDIDATES_WINDOW_BYTES)
+
+    async def default_encoding(self, contents: Iterable[memoryview]) -> Encoding:
+        """Return the encoding for these contents if they have no previous version."""
+        if not self._is_on():
+            return PLAIN
+        if self._levels.has_reached(LEVEL_COMPRESSION) or (any(map(may_compress, contents)) and await self._enable()):
+            return COMPRESSED
+        return PLAIN
+
+    async def encoder(self, writer: _Writer, key: str, size: int, epoch: int, needed: int, copies: int) -> FileEncoder:
+        """Return the encoder for one upload. The arguments are as for `encoders`."""
+        return (await self.encoders(writer, [(key, size)], epoch, needed, copies)).get(0) or _FirstVersion(self)
+
+    async def encoders(
+        self, writer: _Writer, files: Sequence[tuple[str, int]], epoch: int, needed: int, copies: int
+    ) -> dict[int, FileEncoder]:
+        """Return, by position, an encoder for each of `files` that replaces a version which may be of use.
+
+        `files` are the keys and sizes (-1 if unknown) of uploads that are encrypted with `epoch`, and that have the
+        write quorum `needed` and the target number of copies `copies`.
+        """
+        large = [at for at, (_, size) in enumerate(files) if size < 0 or size >= REUSE_BYTES_MIN]
+        if not large or not self._is_on():
+            return {}
+        versions = await self._reader.current_versions([files[at][0] for at in large])
+        usable = {at: version for at, version in zip(large, versions, strict=True) if version and version.page_count}
+        if not usable or not await self._enable():
+            return {}
+        context = ReuseContext(self._reader, self._memory, writer, epoch, CopyCounter(writer.chunks, needed, copies))
+        found: dict[int, FileEncoder] = {}
+        for at, version in usable.items():
+            with suppress(DfsError):  # a damaged version must not prevent its own replacement
+                found[at] = PreviousVersion(context, await self._reader.open(version), files[at][1])
+        return found
+
+    async def _enable(self) -> bool:
+        """Raise the feature level if all members support it, and return whether chunks may be compressed."""
+        with suppress(DfsError):  # without a majority, the upload's commit reports the problem
+            await self._levels.raise_if_supported(LEVEL_COMPRESSION)
+        return self._levels.has_reached(LEVEL_COMPRESSION)
+
+
+class _FirstVersion:
+    """The encoder of a file that has no previous version."""
+
+    def __init__(self, compression: Compression) -> None:
+        self._compression = compression
+
+    async def encoding_of(self, offset: int, content: memoryview) -> Encoding:
+        return await self._compression.default_encoding([content])
+
+    def release(self) -> None:
+        """Do nothing, since no chunk was pinned."""

@@ -1,0 +1,175 @@
+"""Compression and deltas on a real node. Savings are counted in the bytes of its chunk store."""
+
+from random import Random
+
+import pytest
+
+from dfs_core.errors import ChunkNotFound
+from dfs_core.limits import KIB, MIB
+from dfs_core.model import compression
+from dfs_core.model.ids import Address, ClusterId
+from dfs_core.replication.files import previous_version
+from tests.world import CHUNK, until
+
+WORDS = [Random(number).randbytes(4).hex().encode() for number in range(300)]
+
+
+def text(size, seed=0):
+    return b" ".join(Random(seed).choices(WORDS, k=size // 9 + 1))[:size]
+
+
+def noise(size, seed=0):
+    return Random(seed).randbytes(size)
+
+
+def inserted(content, at, new=b"one more line\n"):
+    return content[:at] + new + content[at:]
+
+
+def chunks(world):
+    return world.chunks[world.node.node_id].chunks
+
+
+async def added_by(world, key, content):
+    """Store `content`, check that it comes back, and return how many bytes that added to the chunk store."""
+    before = set(chunks(world))
+    await world.client.store(key, content)
+    assert await world.client.retrieve(key) == content
+    return sum(len(data) for address, data in chunks(world).items() if address not in before)
+
+
+async def bases_of(world, key, version=0):
+    detail = await world.client.stat(key, version, chunk_list=True)
+    return [Address.parse(chunk.address) for chunk in detail.chunks if not chunk.length]
+
+
+async def set_compress(world, value):
+    await world.client.change_setting("compress", value)
+
+
+@pytest.mark.parametrize("size", [20 * KIB, 200 * KIB, 2 * MIB])
+async def test_text_is_compressed(world, size):
+    assert await added_by(world, world.key("a"), text(size, size)) < 0.4 * size
+
+
+@pytest.mark.parametrize("size", [5 * CHUNK, 2 * MIB], ids=["in a batch", "as a stream"])
+@pytest.mark.parametrize("make", [text, noise])
+async def test_an_edit_adds_only_small_deltas_and_an_unchanged_file_nothing(world, make, size):
+    key, content = world.key("a"), make(size, size + 1)
+    await added_by(world, key, content)
+    overwritten = content[:100] + b"changed" + content[107:]
+    assert await added_by(world, key, overwritten) < 5 * KIB
+    shifted = inserted(overwritten, 10, noise(5 * KIB))
+    assert await added_by(world, key, shifted) < (size // CHUNK + 3) * 5 * KIB
+    assert await added_by(world, key, shifted) == 0
+    assert await world.client.retrieve(key, version=(await world.client.stat(key)).history[-1].version) == content
+
+
+async def test_incompressible_content_has_the_same_addresses_with_and_without_compression(own_world):
+    await added_by(own_world, "text", text(CHUNK))
+    await added_by(own_world, "a", noise(3 * CHUNK + 5000))
+    await set_compress(own_world, 0)
+    assert await added_by(own_world, "b", noise(3 * CHUNK + 5000)) == 0
+    assert await added_by(own_world, "text", text(CHUNK, 1)) > CHUNK
+
+
+async def test_chunks_that_were_stored_without_compression_are_reused(own_world):
+    await set_compress(own_world, 0)
+    await added_by(own_world, "a", text(4 * CHUNK))
+    await set_compress(own_world, 1)
+    assert await added_by(own_world, "a", text(4 * CHUNK) + b"end") < 5 * KIB
+
+
+async def test_an_unchanged_chunk_is_recognised_although_zstd_now_makes_other_frames(world, monkeypatch):
+    content = text(3 * CHUNK, 2)
+    await added_by(world, world.key("a"), content)
+    monkeypatch.setattr(compression, "LEVEL", 9)
+    assert await added_by(world, world.key("a"), content) == 0
+
+
+async def test_a_new_cluster_raises_its_level_only_for_a_file_that_gains(own_world):
+    catalog = own_world.node.full.catalog
+    await added_by(own_world, "a", noise(3 * CHUNK))
+    await set_compress(own_world, 1)
+    assert catalog.level() == 0
+    await added_by(own_world, "b", text(CHUNK))
+    assert catalog.level() == 9
+
+
+def test_the_id_of_an_older_cluster_does_not_turn_compression_on():
+    ids = [ClusterId(noise(16, seed)) for seed in range(1000)]
+    assert not any(each.compresses_by_default for each in ids)
+    assert all(each.with_compression().compresses_by_default for each in ids)
+
+
+async def test_many_saves_make_no_chain_and_get_a_new_base_in_time(world):
+    key, content, bases = world.key("a"), text(CHUNK - KIB, 3), set()
+    alone = await added_by(world, key, content)
+    deltas = set()
+    for save in range(12):
+        content = inserted(content, 100 * save)
+        assert await added_by(world, key, content) <= alone + KIB
+        own, *others = (await world.client.stat(key, chunk_list=True)).chunks
+        deltas |= {own.address} if others else set()
+        bases |= {chunk.address for chunk in others}
+    assert len(bases) > 1
+    assert not bases & deltas
+
+
+async def test_unrelated_or_much_shorter_content_keeps_no_base_alive(world):
+    await world.use_large_chunks()
+    key = world.key("a")
+    for content in (text(MIB, 4), text(MIB, 5), text(MIB, 5)[: 100 * KIB]):
+        await added_by(world, key, content)
+        assert not await bases_of(world, key)
+    await world.client.change_setting("chunk_bytes", CHUNK)
+    await until(lambda: world.node.full.writer.chunk_bytes() == CHUNK)
+
+
+async def test_a_page_takes_no_more_bases_than_its_limit(world, monkeypatch):
+    monkeypatch.setattr(previous_version, "PAGE_BASES_MAX", 2)
+    key, content = world.key("a"), noise(5 * CHUNK, 6)
+    await added_by(world, key, content)
+    await added_by(world, key, inserted(content, 0))
+    assert len(await bases_of(world, key)) == 2
+
+
+async def test_nothing_of_the_old_secret_is_reused_after_a_rotation(own_world):
+    content = text(2 * CHUNK)
+    first = await added_by(own_world, "a", content)
+    code, output = await own_world.run("rotate")
+    assert code == 0, output
+    assert await added_by(own_world, "a", content + b"end") > first
+    assert not await bases_of(own_world, "a")
+
+
+@pytest.mark.parametrize("lost", ["base", "delta"])
+async def test_storing_a_file_again_repairs_it(world, lost):
+    key, content = world.key("a"), text(CHUNK - KIB, lost)
+    await added_by(world, key, content)
+    await added_by(world, key, inserted(content, 0))
+    delta, base = (await world.client.stat(key, chunk_list=True)).chunks
+    del chunks(world)[Address.parse((base if lost == "base" else delta).address)]
+    with pytest.raises(ChunkNotFound):
+        await world.client.retrieve(key)
+    await added_by(world, key, inserted(content, 0))
+
+
+async def test_lost_restores_frames_and_deltas_from_the_file_or_stores_it_again(own_world):
+    old, path = text(CHUNK - KIB), own_world.place / "copy"
+    await added_by(own_world, "a", old)
+    first = (await own_world.client.stat("a")).entry.version
+    await added_by(own_world, "a", inserted(old, 0))
+    before = dict(chunks(own_world))
+    chunks(own_world).clear()
+    path.write_bytes(old)
+    assert (await own_world.run("lost", "a", "--from", str(path), "--version", str(first)))[0] == 0
+    path.write_bytes(inserted(old, 0))
+    assert (await own_world.run("lost", "a", "--from", str(path)))[0] == 0
+    assert set(chunks(own_world)) <= set(before)
+    assert await own_world.client.retrieve("a") == inserted(old, 0)
+
+    chunks(own_world).clear()
+    code, output = await own_world.run("lost", "a", "--from", str(path))
+    assert (code, "which is intact" in output) == (1, True)
+    assert await own_world.client.retrieve("a") == inserted(old, 0)
