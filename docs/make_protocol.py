@@ -16,6 +16,7 @@ from dfs_core.encoding import (
     alert_messages,
     batch_lookup_messages,
     control_messages,
+    delta_messages,
     folder_move_messages,
     peer_messages,
     space_messages,
@@ -38,6 +39,7 @@ SECTIONS: dict[str, tuple[type[msgspec.Struct], ...]] = {
     "Folder moves": declared_in(folder_move_messages),
     "Deleted files": declared_in(trash_messages),
     "Sync checkpoints": declared_in(sync_checkpoint_messages),
+    "Delta uploads": declared_in(delta_messages),
 }
 ROLES = ("full", "vault", "operator", "local", "joiner", "recovery")
 

@@ -360,6 +360,11 @@ class CatalogReader:
             token,
         )
 
+    def has_size(self, size: int) -> bool:
+        """Return whether any version has `size` bytes. This may scan all versions."""
+        with self._borrowed() as connection:
+            return connection.execute("SELECT 1 FROM version WHERE size = ? LIMIT 1", (size,)).fetchone() is not None
+
     def _version(self, query: str, *values: Any) -> Version | None:
         with self._borrowed() as connection:
             row = connection.execute(query, values).fetchone()

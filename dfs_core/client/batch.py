@@ -15,7 +15,8 @@ from typing import TYPE_CHECKING, cast
 import msgspec
 from blake3 import blake3
 
-from dfs_core.client.connection import is_node_unreachable, label_link_errors
+from dfs_core.client.connection import is_node_unreachable, label_link_errors, uses_deltas
+from dfs_core.client.download import open_stream
 from dfs_core.client.upload import OutcomeQueries, retry_until_reply, settle_upload
 from dfs_core.encoding.batch_lookup_messages import FilesFound, FindFiles, FoundFile
 from dfs_core.encoding.control_messages import (
@@ -46,11 +47,13 @@ from dfs_core.errors import (
 from dfs_core.limits import (
     BATCH_BYTES_MAX,
     CLIENT_REPLY_TIMEOUT_S,
+    DELTA_BYTES_MIN,
     FRAME_BYTES_MAX,
     INLINE_BYTES_MAX,
     LOOKUP_KEYS_MAX,
     REQUEST_TIMEOUT_S,
     SETTLE_TIMEOUT_S,
+    SMALL_FILES_MAX,
 )
 from dfs_core.util.batcher import Batcher
 
@@ -199,7 +202,13 @@ def _result(file: SmallFile, outcome: SmallFileOutcome, log_copies: int) -> File
 async def _send(link: Link, files: Sequence[SmallFile]) -> FilesStored:
     for file in files:
         link.connection.check_understood(file)  # the link itself checks only the fields of the request
-    streamed = streams_contents(link) and sum(len(file.content) for file in files) > IN_REQUEST_BYTES_MAX
+    size = sum(len(file.content) for file in files)
+    if uses_deltas(link) and DELTA_BYTES_MIN <= size <= BATCH_BYTES_MAX and len(files) <= SMALL_FILES_MAX:
+        from dfs_core.client import delta_upload  # imported late: local clients do not need zstd
+
+        if (stored := await delta_upload.store_batch(link, files)) is not None:
+            return stored
+    streamed = streams_contents(link) and size > IN_REQUEST_BYTES_MAX
     request = StoreFiles(list(files))
     if streamed:
         described = [msgspec.structs.replace(file, content=b"") for file in files]
@@ -240,7 +249,8 @@ async def retrieve_batch(link: Link, entries: Sequence[KeyEntry], *, views: bool
     """
     files = [FileVersion(entry.key, entry.version) for entry in entries]
     size_max = min(sum(entry.size for entry in entries), BATCH_BYTES_MAX) if streams_contents(link) else 0
-    async with await link.open(RetrieveFiles(files, size_max), timeout_s=REQUEST_TIMEOUT_S) as exchange:
+    request = RetrieveFiles(files, size_max, delta=uses_deltas(link))
+    async with await link.open(request, timeout_s=REQUEST_TIMEOUT_S) as exchange:
         reply = await exchange.wait_reply()  # no deadline: the node first fetches the contents from other nodes
         assert isinstance(reply, FilesRetrieved)
         if not reply.sizes:
@@ -251,7 +261,8 @@ async def retrieve_batch(link: Link, entries: Sequence[KeyEntry], *, views: bool
                 f"malformed reply: the node announced {size} bytes, but at most {size_max} were requested"
             )
         data = memoryview(bytearray(size))
-        if await exchange.read_into(data) != size:
+        stream = await open_stream(exchange, delta=request.delta)
+        if await stream.read_into(data) != size:
             raise RemoteProtocolError(f"malformed reply: the node announced {size} bytes but sent fewer")
     ends = accumulate(reply.sizes)
     contents = [data[end - length : end] for length, end in zip(reply.sizes, ends, strict=True)]

@@ -45,6 +45,7 @@ from dfs_core.client.connection import (
     dial_first,
     label_dial_errors,
     label_link_errors,
+    uses_deltas,
     with_reconnect,
 )
 from dfs_core.client.download_destination import IfExists, Place
@@ -105,6 +106,7 @@ from dfs_core.errors import (
 from dfs_core.limits import (
     BATCH_BYTES_MAX,
     CLIENT_REPLY_TIMEOUT_S,
+    DELTA_BYTES_MIN,
     INLINE_BYTES_MAX,
     INVITATION_EXPIRES_S_DEFAULT,
     LIST_PAGE_MAX,
@@ -582,6 +584,10 @@ class Client(HistoryCalls, AdministrationCalls):
                 plain = msgspec.structs.asdict(request)
                 request = StoreFileWith(**plain, expects=expects, attributes=dict(attributes or {}))
             link = await self._open_link()
+            if uses_deltas(link) and not 0 <= source.size < DELTA_BYTES_MIN:
+                from dfs_core.client import delta_upload  # imported late: local clients do not need zstd
+
+                return await delta_upload.store(link, request, source, self, progress, attributes)
             return await upload.store(link, request, source, self, progress, attributes)
         finally:
             await source.close()

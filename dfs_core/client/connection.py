@@ -17,6 +17,7 @@ from functools import cache, partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar, get_type_hints
 
+from dfs_core.encoding.control_messages import RetrieveFile
 from dfs_core.encoding.message_base import Message
 from dfs_core.errors import DfsError, NodeNotRunning, NotAdmitted, PeerError, PeerTimeout, PeerUnreachable
 from dfs_core.limits import CLIENT_REPLY_TIMEOUT_S, DIAL_STAGGER_S, NODE_SILENT_S
@@ -168,6 +169,14 @@ def check_str_fields(request: Message) -> None:
         value = getattr(request, name)
         if not isinstance(value, str):
             raise TypeError(f"{name!r} must be a str, not {value!r}")
+
+
+PLAIN_ROLES = frozenset({"local"})  # on these links, bytes cost less than the CPU time to save them
+
+
+def uses_deltas(link: Link) -> bool:
+    """Return whether transfers on `link` are compressed and leave out the bytes that the other side has."""
+    return link.role not in PLAIN_ROLES and link.supports(RetrieveFile, "delta")
 
 
 def is_own_link_error(error: PeerError, link: Link) -> bool:

@@ -24,6 +24,7 @@ import msgspec
 from blake3 import blake3
 
 from dfs_core.client import confined_disk as disk
+from dfs_core.client.connection import uses_deltas
 from dfs_core.client.download_destination import IfExists, Place
 from dfs_core.client.local_writer import (
     Afterwards,
@@ -52,7 +53,9 @@ from dfs_core.limits import CLIENT_BLOCK_BYTES, CLIENT_REPLY_TIMEOUT_S, REQUEST_
 from dfs_core.transport.fd_passing import OFFSET_BYTES, can_pass_file, pass_file
 
 if TYPE_CHECKING:
+    from dfs_core.client.delta_download import LocalBase
     from dfs_core.client.upload import Progress
+    from dfs_core.encoding.delta_stream import DeltaDecoder
     from dfs_core.transport.exchange import Exchange
     from dfs_core.transport.link import Link
 
@@ -266,6 +269,15 @@ def request_for(name: str, *, version: int = 0, start: int = 0, end: int = -1) -
 SHORT_BYTES = 64 * 1024  # up to this size, hashing inline is faster than handing the block to a thread
 
 
+async def open_stream(exchange: Exchange, *, delta: bool, base: LocalBase | None = None) -> Exchange | DeltaDecoder:
+    """Return the object from which a download's bytes are read. `delta` is the field of its request."""
+    if not delta:
+        return exchange
+    from dfs_core.client.delta_download import open_decoder  # imported late: local clients do not need zstd
+
+    return await open_decoder(exchange, base)
+
+
 class Retrieval:
     """A download in progress. Use it in `async with` and iterate over its blocks; leaving early cancels it.
 
@@ -279,9 +291,17 @@ class Retrieval:
     length: int
     content: bytes = b""  # all data, already verified, if it was small enough to come with the reply
 
-    def __init__(self, link: Link, request: RetrieveFile, areas: object = None) -> None:
-        """Prepare the download. `areas` is ignored; earlier releases used it to receive data through shared memory."""
-        self._link, self._request = link, request
+    def __init__(
+        self, link: Link, request: RetrieveFile, areas: object = None, *, base: LocalBase | None = None
+    ) -> None:
+        """Prepare the download. The node does not send the blocks that `base` has.
+
+        `areas` is ignored; earlier releases used it to receive data through shared memory.
+        """
+        if uses_deltas(link):
+            request = msgspec.structs.replace(request, delta=True, base_size=base.size if base else 0)
+        self._link, self._request, self.base = link, request, base
+        self._stream: Exchange | DeltaDecoder | None = None
         self._exchange: Exchange | None = None
         self._remaining = 0
         self._unread = memoryview(b"")  # the part of `content` that has not been read yet
@@ -328,7 +348,8 @@ class Retrieval:
         if self._node_waiting:
             self._node_waiting = False
             await self._exchange.finish()
-        size = await self._exchange.read_into(buffer)
+        self._stream = self._stream or await open_stream(self._exchange, delta=self._request.delta, base=self.base)
+        size = await self._stream.read_into(buffer)
         self._remaining -= size
         if self._remaining < 0 or (size < len(buffer) and self._remaining):
             raise RemoteProtocolError(
@@ -474,7 +495,8 @@ async def retrieve_to(
     afterwards = afterwards or Afterwards()
     whole = request.start == 0 and request.end == -1
     wanted = msgspec.structs.replace(request, lends=can_pass_file(link))
-    async with Retrieval(link, wanted) as retrieval:
+    base_path = place.path if whole and uses_deltas(link) else None
+    async with _local_base(base_path, follow) as base, Retrieval(link, wanted, base=base) as retrieval:
         is_link = request.key and stat.S_ISLNK(retrieval.entry.mode)  # a request by hash always returns the content
         if whole and is_link and await asyncio.to_thread(_may_create_symlink, place.path):
             return await _retrieve_symlink(retrieval, place)
@@ -492,6 +514,18 @@ async def retrieve_to(
     if not whole:
         raise FileThere(str(target))
     return await existing_file_result(retrieval.entry, target, stale=retrieval.stale, afterwards=afterwards)
+
+
+@contextlib.asynccontextmanager
+async def _local_base(path: Path | None, follow: bool) -> AsyncIterator[LocalBase | None]:
+    """Yield the file at `path` as the base of a download, or None if there is no suitable file."""
+    base = None
+    if path is not None:
+        from dfs_core.client.delta_download import LocalBase  # imported late: local clients do not need zstd
+
+        base = await asyncio.to_thread(LocalBase.at, path, follow=follow)
+    with contextlib.closing(base) if base is not None else contextlib.nullcontext():
+        yield base
 
 
 def _choose_target(place: Place, follow: bool, afterwards: Afterwards) -> tuple[Target, FinalName | None]:
@@ -568,9 +602,11 @@ async def _retrieve_file(
             if partial.size:
                 await asyncio.to_thread(partial.restart)
             await _receive(retrieval, partial, progress)
-            return await _finish(partial, final_name, entry, resumed=0, stale=retrieval.stale)
+            with contextlib.suppress(IntegrityError) if retrieval.base else contextlib.nullcontext():
+                return await _finish(partial, final_name, entry, resumed=0, stale=retrieval.stale)
+            return await _restart(link, request, partial, final_name, entry, progress)  # the base has changed
         await retrieval.stop()  # otherwise the node would read ahead for both requests
-        return await _resume(link, request, partial, final_name, entry, progress)
+        return await _resume(link, request, partial, final_name, entry, progress, retrieval.base)
     except (IntegrityError, FileThere):
         partial.discard()
         raise
@@ -585,6 +621,7 @@ async def _resume(
     final_name: FinalName,
     entry: KeyEntry,
     progress: Progress | None,
+    base: LocalBase | None,
 ) -> Retrieved:
     """Resume a download from the end of the temporary file `partial`.
 
@@ -593,10 +630,22 @@ async def _resume(
     resumed = partial.size
     if progress is not None:
         progress(resumed)
-    async with Retrieval(link, _request_again(request, entry, start=resumed)) as rest:
+    async with Retrieval(link, _request_again(request, entry, start=resumed), base=base) as rest:
         await _receive(rest, partial, progress)
     with contextlib.suppress(IntegrityError):
         return await _finish(partial, final_name, entry, resumed=resumed, stale=rest.stale)
+    return await _restart(link, request, partial, final_name, entry, progress)
+
+
+async def _restart(
+    link: Link,
+    request: RetrieveFile,
+    partial: PartialFile,
+    final_name: FinalName,
+    entry: KeyEntry,
+    progress: Progress | None,
+) -> Retrieved:
+    """Download the version `entry` from its beginning, without using any local data."""
     await asyncio.to_thread(partial.restart)
     async with Retrieval(link, _request_again(request, entry, start=0)) as whole:
         await _receive(whole, partial, progress)

@@ -62,6 +62,7 @@ if TYPE_CHECKING:
 
 Result = TypeVar("Result")
 _UNSIZED_READS_MAX = 10_000
+_HASH_SECTION_BYTES = 16 * CLIENT_BLOCK_BYTES  # hashed in one call of a thread, which cannot be cancelled
 
 
 def new_upload_id() -> bytes:
@@ -153,7 +154,7 @@ class FileSource:
         block, self.first_block = self.first_block, b""
         sent = len(block)
         while block:
-            next_block = asyncio.ensure_future(asyncio.to_thread(self._read, self.size - sent))  # read ahead
+            next_block = asyncio.ensure_future(asyncio.to_thread(self._read, sent, hasher))  # read ahead
             try:
                 yield block
             except BaseException:
@@ -181,12 +182,36 @@ class FileSource:
         if not self._open:
             return
         parts = [self.first_block]
-        left = self.size - len(self.first_block)
-        while left and (block := self._read(left)):
+        done = len(self.first_block)
+        while done < self.size and (block := self._read(done, self._running_hash)):
             parts.append(block)
-            left -= len(block)
+            done += len(block)
         self.first_block = b"".join(parts)
         self.check_small()
+
+    def read_at(self, offset: int, length: int) -> bytes:
+        """Read a range of the file without affecting `blocks`. Does blocking I/O."""
+        with self._lock, translate_read_errors(self.path):
+            if not self._open:
+                return self.first_block[offset : offset + length]
+            return os.pread(self._descriptor, min(length, self.size - offset), offset)
+
+    async def hash_ahead(self) -> str:
+        """Return the file's BLAKE3 hash in hexadecimal, without affecting `blocks`. See also `check_read`."""
+        hasher = blake3()
+
+        def hash_section(start: int) -> None:
+            for offset in range(start, min(start + _HASH_SECTION_BYTES, self.size), CLIENT_BLOCK_BYTES):
+                hasher.update(self.read_at(offset, CLIENT_BLOCK_BYTES))
+
+        for start in range(0, self.size, _HASH_SECTION_BYTES):
+            await asyncio.to_thread(hash_section, start)
+        return hasher.hexdigest()
+
+    def rewind(self) -> None:
+        """Make the next call of `blocks` start at the beginning. Does blocking I/O."""
+        if self._open:
+            self.first_block, self._running_hash = self.read_at(0, CLIENT_BLOCK_BYTES), None
 
     def release(self) -> None:
         """Close the file. Idempotent."""
@@ -234,15 +259,12 @@ class FileSource:
     def _open(self) -> bool:
         return self._descriptor >= 0
 
-    def _read(self, max_bytes: int) -> bytes:
-        with self._lock:
-            if not self._open:
-                return b""
-            with translate_read_errors(self.path):
-                block = os.read(self._descriptor, min(max_bytes, CLIENT_BLOCK_BYTES))
-            if self._running_hash is not None:
-                self._running_hash.update(block)
-            return block
+    def _read(self, offset: int, hasher: blake3 | None) -> bytes:
+        """Read and hash a block. Both are arguments, because a cancelled read may still run after `rewind`."""
+        block = self.read_at(offset, CLIENT_BLOCK_BYTES)
+        if hasher is not None:
+            hasher.update(block)
+        return block
 
     def _finish(self, sent: int, content: Callable[[], bytes]) -> None:
         self._check(sent, content)
@@ -351,7 +373,6 @@ def open_file_blocking(path: Path, expected: os.stat_result | None = None) -> Fi
             now = os.fstat(descriptor).st_size
             if len(content) != now == file_stat.st_size:  # st_size is not the real length, as in /proc and /sys
                 return FileSource(path, -1, file_stat, content, began_ns=began_ns)
-            os.lseek(descriptor, len(first), os.SEEK_SET)
         source = FileSource(path, descriptor, file_stat, first[: file_stat.st_size], began_ns=began_ns)
         opened.pop_all()  # the source now owns the descriptor
         if file_stat.st_size < CLIENT_BLOCK_BYTES:
@@ -408,23 +429,35 @@ async def store(
         named = msgspec.structs.replace(request, lent=token)
         exchange = await link.open(named, timeout_s=REQUEST_TIMEOUT_S)
         transfer = _Transfer(
-            exchange, source, progress or (lambda _: None), partial(_describe, link, request, attributes)
+            exchange, source, progress or (lambda _: None), partial(describe, link, request, attributes)
         )
-        try:
-            return await (transfer.send_descriptor() if token else transfer.send_blocks())
-        except PeerError as error:
-            if not is_own_link_error(error, link):
-                await exchange.reset(error)
-                raise
-            if not transfer.end_sent:
-                raise _not_stored(request.key, error) from error
-            return await _settle(request, error, client)
-        except DfsError as error:
+        send = transfer.send_descriptor if token else transfer.send_blocks
+        return await run_transfer(exchange, request, send, lambda: transfer.end_sent, client)
+
+
+async def run_transfer(
+    exchange: Exchange,
+    request: StoreFile,
+    send: Callable[[], Awaitable[FileStored]],
+    end_sent: Callable[[], bool],
+    client: OutcomeQueries,
+) -> FileStored:
+    """Return the result of `send`. If it fails, abort the upload, or determine its outcome if `end_sent()` is true."""
+    try:
+        return await send()
+    except PeerError as error:
+        if not is_own_link_error(error, exchange.link):
             await exchange.reset(error)
             raise
-        except BaseException:  # cancelled, or the caller's stream raised
-            await exchange.reset(Cancelled("the client aborted the upload"))
-            raise
+        if not end_sent():
+            raise not_stored(request.key, error) from error
+        return await _settle(request, error, client)
+    except DfsError as error:
+        await exchange.reset(error)
+        raise
+    except BaseException:  # cancelled, or the caller's stream raised
+        await exchange.reset(Cancelled("the client aborted the upload"))
+        raise
 
 
 def _pass_descriptor(link: Link, source: Source) -> AbstractAsyncContextManager[bytes]:
@@ -437,7 +470,7 @@ def _pass_descriptor(link: Link, source: Source) -> AbstractAsyncContextManager[
     return nullcontext(b"")
 
 
-async def _describe(link: Link, request: StoreFile, attributes: Mapping[str, str] | None) -> None:
+async def describe(link: Link, request: StoreFile, attributes: Mapping[str, str] | None) -> None:
     """Send the new version's `attributes` to the node again if the caller has changed them since the upload began."""
     if isinstance(request, StoreFileWith) and attributes is not None and attributes != request.attributes:
         await link.call(DescribeStore(request.id, dict(attributes)), timeout_s=REQUEST_TIMEOUT_S)
@@ -551,7 +584,7 @@ async def _settle(request: StoreFile | ComposeFile | CopyKey, lost: PeerError, c
     key = request.target if isinstance(request, CopyKey) else request.key
     stored = await settle_upload(key, request.id, lost, client)
     if stored is None:
-        raise (_not_stored(key, lost) if isinstance(request, StoreFile) else _not_derived(request, lost)) from lost
+        raise (not_stored(key, lost) if isinstance(request, StoreFile) else _not_derived(request, lost)) from lost
     return stored
 
 
@@ -585,5 +618,6 @@ def _not_derived(request: ComposeFile | CopyKey, lost: PeerError) -> PeerUnreach
     return PeerUnreachable(THE_NODE, f"{lost.reason}; {request.source!r} was not {done}; try again")
 
 
-def _not_stored(key: str, lost: PeerError) -> PeerUnreachable:
+def not_stored(key: str, lost: PeerError) -> PeerUnreachable:
+    """Return the error for an upload whose connection was lost before the node could commit it."""
     return PeerUnreachable(THE_NODE, f"{lost.reason}; {key!r} was not stored; store it again")

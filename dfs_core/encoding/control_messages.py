@@ -220,6 +220,9 @@ class RetrieveFile(ClientRequest, frozen=True, tag="retrieve_file"):
     `hash` is the file's BLAKE3 as 64 hex digits. `start` and `end` select a byte range; `end` is exclusive, or -1 for
     the end of the file. `lends` is true if the client can pass a file descriptor for the node to write a large file to
     (`FileFollows.waits`). `at_once` allows short content to be included in the response.
+
+    With `delta`, the bytes follow as a delta stream (`delta_stream.py`). If `base_size` is not 0, the client first
+    sends the signature of a local file of that size, and then one byte for each segment that it has read.
     """
 
     key: str = ""
@@ -229,9 +232,11 @@ class RetrieveFile(ClientRequest, frozen=True, tag="retrieve_file"):
     end: int = -1
     lends: bool = False
     at_once: bool = False
+    delta: bool = False
+    base_size: int = 0
     reply = FileFollows
     right = "read"
-    field_protocols = {"lends": 2, "at_once": 6}
+    field_protocols = {"lends": 2, "at_once": 6, "delta": 13, "base_size": 13}
 
 
 class FileVersion(msgspec.Struct, frozen=True):
@@ -285,15 +290,17 @@ class RetrieveFiles(ClientRequest, frozen=True, tag="retrieve_files"):
     """A request to download many file versions in one batch.
 
     `size_max` is the total number of bytes, at most BATCH_BYTES_MAX, that the client accepts on the request's stream.
-    If it is 0, the response itself contains the files of at most INLINE_BYTES_MAX bytes.
+    If it is 0, the response itself contains the files of at most INLINE_BYTES_MAX bytes. With `delta`, the stream is
+    a delta stream without a base.
     """
 
     files: list[FileVersion]
     size_max: int = 0
+    delta: bool = False
     reply = FilesRetrieved
     right = "read"
     protocol = 2
-    field_protocols = {"size_max": 5}
+    field_protocols = {"size_max": 5, "delta": 13}
 
 
 class KeyPage(Message, frozen=True, tag="key_page"):

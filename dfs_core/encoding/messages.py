@@ -16,6 +16,7 @@ from dfs_core.encoding import (
     alert_messages,
     batch_lookup_messages,
     control_messages,
+    delta_messages,
     folder_move_messages,
     peer_messages,
     space_messages,
@@ -50,6 +51,7 @@ ALL_MESSAGES: tuple[type[msgspec.Struct], ...] = (
     *declared_in(folder_move_messages),
     *declared_in(trash_messages),
     *declared_in(sync_checkpoint_messages),
+    *declared_in(delta_messages),
 )
 
 

@@ -8,6 +8,7 @@ from functools import partial
 
 from dfs_core.replication.chunks.inventory_checksums import InventoryReports
 from dfs_core.replication.files.version_operations import FileRepairer, KeyRemover
+from dfs_core.server.api.delta_uploads import BasesApi
 from dfs_core.server.api.dispatch import Dispatcher
 from dfs_core.server.api.file_transfers import FilesApi
 from dfs_core.server.api.folder_moves import FolderMovesApi
@@ -96,6 +97,7 @@ def _file_handlers(parts: NodeParts, full: FullParts) -> list[object]:
     return [
         folder_moves,
         SyncCheckpointsApi(context.catalog, parts.local.state),
+        BasesApi(lookup, reader),
         FilesApi(
             context,
             writer=writer,

@@ -34,6 +34,7 @@ from dfs_core.encoding.control_messages import (
     Transfer,
     TransferReported,
 )
+from dfs_core.encoding.delta_messages import StoreDelta, StoreFilesDelta
 from dfs_core.encoding.message_base import Done
 from dfs_core.errors import (
     Cancelled,
@@ -69,6 +70,8 @@ from dfs_core.replication.files.reader import FileReader, OpenVersion
 from dfs_core.replication.files.writer import ByteSource, Confirm, FileWriter, UploadRequest
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
+from dfs_core.server.api.delta_downloads import DeltaTarget
+from dfs_core.server.api.delta_uploads import DeltaSource, rebuild_batch
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.key_operations import KeyDescriber, Lookup
 from dfs_core.server.api.object_lock import ObjectLockApi
@@ -300,7 +303,7 @@ class DownloadApi:
     async def _retrieve_file(self, exchange: Exchange, request: RetrieveFile) -> None:
         opened = await self._lookup.find(request.key, request.hash, request.version)
         start, end = check_range(request.start, None if request.end < 0 else request.end, opened.head.size)
-        waits = request.lends and end - start >= CLIENT_BLOCK_BYTES
+        waits = request.lends and not request.delta and end - start >= CLIENT_BLOCK_BYTES
         follows = FileFollows(
             self._describer.entry(opened.version, opened.head), start, end - start, opened.stale, waits
         )
@@ -323,7 +326,8 @@ class DownloadApi:
                 return
             await exchange.respond(follows)
             passed = await receive_target(exchange, self._transfers.passed_files) if waits else None
-            with closing(passed) if passed is not None else nullcontext(exchange) as target:
+            stream = await DeltaTarget.open(exchange, request.base_size) if request.delta else exchange
+            with closing(passed) if passed is not None else nullcontext(stream) as target:
                 async with aclosing(self._reader.stream(opened, start, end)) as parts:
                     async for part in parts:
                         await target.send(part)
@@ -398,7 +402,8 @@ class DownloadApi:
                 answers = [_small_content(one) for one in found]
                 await exchange.respond(FilesRetrieved(answers, [0 if one is None else one.head.size for one in found]))
                 parts = [part for one in found if one is not None for part in one.content]
-                await exchange.send(await asyncio.to_thread(b"".join, parts), last=True)
+                stream = DeltaTarget(exchange) if request.delta else exchange
+                await stream.send(await asyncio.to_thread(b"".join, parts), last=True)
             else:
                 await exchange.respond(FilesRetrieved([_small_content(one, inline=True) for one in found]))
             transfer.moved(size)
@@ -439,6 +444,10 @@ class FilesApi(DownloadApi):
             )
         if not 0 <= request.min_copies <= COPIES_MAX:
             raise InvalidInput(f"--min-copies must be between 1 and {COPIES_MAX}")
+        if isinstance(request, StoreDelta):
+            rebuilt = await DeltaSource.open(exchange, request, self._lookup, self._reader)
+            await self._store(exchange, request, rebuilt, rebuilt.confirm)
+            return
         if not request.lent:
             await self._store(exchange, request, exchange)
             return
@@ -454,6 +463,10 @@ class FilesApi(DownloadApi):
             await self._store_file(exchange, request)
         finally:
             self._attributes.pop(request.id, None)
+
+    @answers(StoreDelta)
+    async def _store_delta(self, exchange: Exchange, request: StoreDelta) -> None:
+        await self._store_file_with(exchange, request)
 
     async def _store(
         self, exchange: Exchange, request: StoreFile, source: ByteSource, confirm: Confirm | None = None
@@ -509,11 +522,17 @@ class FilesApi(DownloadApi):
             await exchange.respond(await self._store_batch(exchange, request.files, sizes, contents))
             return
         with self._buffers.borrow(size) as data:
-            if await exchange.read_into(data) != size:
+            if isinstance(request, StoreFilesDelta):
+                await rebuild_batch(exchange, request, data, self._lookup, self._reader)
+            elif await exchange.read_into(data) != size:
                 raise FileChanged("the client sent fewer bytes than it had announced; nothing was stored")
             contents = [data[end - length :] for length, end in zip(sizes, accumulate(sizes), strict=True)]
             stored = await self._store_batch(exchange, request.files, sizes, contents)
         await exchange.respond(stored)
+
+    @answers(StoreFilesDelta)
+    async def _store_files_delta(self, exchange: Exchange, request: StoreFilesDelta) -> None:
+        await self._store_files(exchange, request)
 
     async def _store_batch(
         self, exchange: Exchange, files: Sequence[SmallFile], sizes: Sequence[int], contents: Sequence[memoryview]

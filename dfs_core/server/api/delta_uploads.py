@@ -1,0 +1,228 @@
+"""The node's side of uploads from remote clients: find and sign bases, and rebuild files from delta streams.
+
+A rebuilt file goes through the same writer as any other, even if all of it comes from its base. Conditions,
+reservations and the write quorum therefore apply as usual, and storing a file again restores its missing copies. If a
+base cannot be read, the upload is refused with BASE_UNUSABLE, and the client sends the whole file.
+
+Bases are looked up in the whole cluster. That reveals nothing, because every client that may store may also read all
+keys. If clients ever get narrower rights, these handlers must apply them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Iterator, Sequence
+from contextlib import aclosing, contextmanager, suppress
+
+from blake3 import blake3
+
+from dfs_core.encoding.control_messages import FileMoved, FileVersion
+from dfs_core.encoding.delta_messages import (
+    BASE_UNUSABLE,
+    BATCH_BASES_BYTES_MAX,
+    BaseQuery,
+    BasesFound,
+    BaseVersion,
+    FindBases,
+    SignVersions,
+    StoreDelta,
+    StoreFilesDelta,
+)
+from dfs_core.encoding.delta_stream import DeltaDecoder
+from dfs_core.encoding.message_base import Done
+from dfs_core.errors import DfsError, FileChanged, InvalidInput, Refused
+from dfs_core.limits import CLIENT_BLOCK_BYTES, MIB, SMALL_FILES_MAX
+from dfs_core.model.block_matching import BlockLayout, sign
+from dfs_core.replication.files.batch_reader import read_opened_batch
+from dfs_core.replication.files.batch_writer import BATCHED_FILE_BYTES_MAX
+from dfs_core.replication.files.reader import FileReader, OpenVersion
+from dfs_core.server.api.dispatch import answers
+from dfs_core.server.api.key_operations import Lookup
+from dfs_core.transport.exchange import Exchange
+
+_SECTION_BYTES = 4 * MIB  # a base is read in sections of this size, or of one chunk if that is larger
+_SECTIONS_KEPT = 3
+# A file that jumps around in its base costs a section for each jump. Beyond this, the whole file is cheaper.
+_SECTIONS_FREE, _READ_AMPLIFICATION_MAX = 64, 8
+
+
+class BasesApi:
+    """Handles the requests with which a client prepares a delta upload."""
+
+    def __init__(self, lookup: Lookup, reader: FileReader) -> None:
+        self._lookup, self._reader = lookup, reader
+
+    @answers(FindBases)
+    async def _find_bases(self, exchange: Exchange, request: FindBases) -> None:
+        files = request.files
+        _check_count(files)
+        if any(len(file.hash) != blake3.digest_size for file in files) and (len(files) > 1 or files[0].hash):
+            raise InvalidInput("malformed request: a content hash must have 32 bytes")
+        currents = await self._lookup.find_currents([file.key for file in files])
+        bases = [await self._base_for(file, current) for file, current in zip(files, currents, strict=True)]
+        await exchange.respond(BasesFound(bases))
+
+    async def _base_for(self, file: BaseQuery, current: OpenVersion | DfsError) -> BaseVersion:
+        found = current if isinstance(current, OpenVersion) else None
+        if file.hash and (found is None or found.head.content_hash != file.hash):
+            with suppress(DfsError):
+                found = await self._reader.find_content(file.hash, stale=False)
+        size_exists = not file.hash and await asyncio.to_thread(self._reader.catalog.has_size, file.size)
+        if found is None:
+            return BaseVersion(size_exists=size_exists)
+        same = (found.head.content_hash, found.head.size) == (file.hash, file.size)
+        return BaseVersion(found.version.key, found.version.number, found.head.size, same, size_exists)
+
+    @answers(SignVersions)
+    async def _sign_versions(self, exchange: Exchange, request: SignVersions) -> None:
+        _check_count(request.files)
+        versions = await _open_bases(self._lookup, request.files)
+        await exchange.respond(Done())
+        if len(versions) > 1:
+            contents = await _read_bases(self._reader, versions)
+            await exchange.send(await asyncio.to_thread(_sign_each, contents))
+            return
+        layout, rest = BlockLayout.of(versions[0].head.size), b""
+        async with aclosing(self._reader.stream(versions[0], 0, layout.signed_bytes)) as parts:
+            while part := await _next_part(parts):
+                data = memoryview(rest + part) if rest else part
+                await exchange.send(await asyncio.to_thread(sign, data, layout.block_bytes))
+                rest = bytes(data[len(data) - len(data) % layout.block_bytes :])
+
+
+def _check_count(files: Sequence[object]) -> None:
+    if not 0 < len(files) <= SMALL_FILES_MAX:
+        raise InvalidInput(f"malformed request: it must name 1 to {SMALL_FILES_MAX} files")
+
+
+def _sign_each(contents: Sequence[bytes]) -> bytes:
+    return b"".join(sign(content, BlockLayout.of(len(content)).block_bytes) for content in contents)
+
+
+@contextmanager
+def _reading_base() -> Iterator[None]:
+    try:
+        yield
+    except DfsError as error:
+        raise Refused(BASE_UNUSABLE, f"the older version cannot be read: {error}") from error
+
+
+async def _next_part(parts: AsyncIterator[memoryview]) -> memoryview | None:
+    with _reading_base():
+        return await anext(parts, None)
+
+
+async def _open_bases(lookup: Lookup, files: Sequence[FileVersion]) -> list[OpenVersion]:
+    with _reading_base():
+        return await lookup.find_all([(file.key, file.version) for file in files]) if files else []
+
+
+async def _read_range(reader: FileReader, version: OpenVersion, start: int, end: int) -> bytes | memoryview:
+    with _reading_base():
+        parts = [part async for part in reader.stream(version, start, end)]
+    return parts[0] if len(parts) == 1 else await asyncio.to_thread(b"".join, parts)
+
+
+async def _read_bases(reader: FileReader, versions: Sequence[OpenVersion]) -> list[bytes]:
+    """Return the contents of the bases of a batch."""
+    if sum(version.head.size for version in versions) > BATCH_BASES_BYTES_MAX:
+        raise InvalidInput(f"malformed request: the bases of a batch can have at most {BATCH_BASES_BYTES_MAX} bytes")
+    with _reading_base():
+        async with read_opened_batch(
+            reader, [one if one.version.page_count <= 1 else None for one in versions]
+        ) as read:
+            contents = await asyncio.to_thread(lambda: [one and b"".join(one.content) for one in read])
+    return [
+        content or bytes(await _read_range(reader, version, 0, version.head.size))
+        for version, content in zip(versions, contents, strict=True)
+    ]
+
+
+class _BaseReader:
+    """Reads ranges of a stored version in any order, and keeps the sections that it has used last."""
+
+    def __init__(self, reader: FileReader, version: OpenVersion) -> None:
+        self._reader, self._version = reader, version
+        self._section_bytes = max(_SECTION_BYTES, version.head.chunk_bytes)
+        self._sections: dict[int, memoryview] = {}  # by offset, the most recently used last
+        self._allowance = _SECTIONS_FREE * self._section_bytes
+
+    async def read(self, offset: int, length: int) -> memoryview:
+        """Return up to `length` bytes from `offset`, or none if that is outside the version."""
+        if offset >= self._version.head.size:
+            return memoryview(b"")
+        start = offset - offset % self._section_bytes
+        section = self._sections[start] = self._sections.pop(start, None) or await self._load(start)
+        part = section[offset - start : offset - start + length]
+        self._allowance += _READ_AMPLIFICATION_MAX * len(part)
+        return part
+
+    async def _load(self, start: int) -> memoryview:
+        self._allowance -= self._section_bytes
+        if self._allowance < 0:
+            raise Refused(BASE_UNUSABLE, "the file uses too many scattered ranges of the older version")
+        if len(self._sections) == _SECTIONS_KEPT:
+            del self._sections[next(iter(self._sections))]
+        end = min(start + self._section_bytes, self._version.head.size)
+        return memoryview(await _read_range(self._reader, self._version, start, end))
+
+
+class DeltaSource:
+    """An upload source that rebuilds a file from the delta stream of a `StoreDelta` request.
+
+    `confirm` is for `UploadRequest.confirm`. It is None for a small file, which could otherwise not share a batch with
+    other uploads. The source then has the hash confirmed itself, before it reports the end of the file.
+    """
+
+    def __init__(self, exchange: Exchange, size: int, base: _BaseReader | None) -> None:
+        self._exchange, self._size = exchange, size
+        self._decoder = DeltaDecoder(exchange.read_into, base.read if base else None)
+        self._hasher = blake3() if 0 <= size <= BATCHED_FILE_BYTES_MAX else None
+        self.confirm = self._confirm if self._hasher is None else None
+        self._done = 0
+
+    @classmethod
+    async def open(cls, exchange: Exchange, request: StoreDelta, lookup: Lookup, reader: FileReader) -> DeltaSource:
+        bases = await _open_bases(lookup, [request.base] if request.base else [])
+        return cls(exchange, request.size, _BaseReader(reader, bases[0]) if bases else None)
+
+    async def read_into(self, buffer: memoryview) -> int:
+        """Fill `buffer` and return the number of bytes, which is smaller only at the end of the file."""
+        buffer, filled = memoryview(buffer), 0
+        while filled < len(buffer) and (count := await self._decoder.read_into(buffer[filled:][:CLIENT_BLOCK_BYTES])):
+            filled, self._done = filled + count, self._done + count
+            if self._done > self._size >= 0:
+                raise FileChanged("the client sent more bytes than it had announced; nothing was stored")
+            if self._done % CLIENT_BLOCK_BYTES < count:
+                await self._exchange.event(FileMoved(self._done))
+        if (hasher := self._hasher) is not None:
+            await asyncio.to_thread(hasher.update, buffer[:filled])
+            if filled < len(buffer):
+                self._hasher = None
+                await self._confirm(hasher.digest())
+        return filled
+
+    async def _confirm(self, content_hash: bytes) -> None:
+        await self._exchange.event(FileMoved(self._done, content_hash.hex()))
+        if await self._exchange.read(1):
+            raise InvalidInput("malformed delta stream: data follows its end")
+
+
+async def rebuild_batch(
+    exchange: Exchange, request: StoreFilesDelta, into: memoryview, lookup: Lookup, reader: FileReader
+) -> None:
+    """Fill `into` with the contents of a batch. Raises Refused if they do not have the hash in the request."""
+    if len(request.bases) > len(request.files):
+        raise InvalidInput("malformed request: a batch has more bases than files")
+    contents = await _read_bases(reader, await _open_bases(lookup, request.bases)) if request.bases else []
+    base = memoryview(await asyncio.to_thread(b"".join, contents))
+    del contents
+
+    async def read_base(offset: int, length: int) -> memoryview:
+        return base[offset : offset + length]
+
+    decoder = DeltaDecoder(exchange.read_into, read_base)
+    if await decoder.read_into(into) != len(into) or await decoder.read_into(memoryview(bytearray(1))):
+        raise InvalidInput("malformed delta stream: it does not have the announced length")
+    if (await asyncio.to_thread(blake3, into)).digest() != request.hash:
+        raise Refused(BASE_UNUSABLE, "the rebuilt files do not have the announced hash; nothing was stored")
