@@ -1,6 +1,6 @@
 """The local file from which a download from another machine takes the blocks that it already has.
 
-The client sends the file's signature, and the node replies with a delta stream (`encoding/delta_stream.py`). The file
+The client sends the file's signature, and the node replies with a delta stream (`transport/delta_stream.py`). The file
 is only read. If it changes meanwhile, the download has the wrong hash, and the caller repeats it without a base.
 """
 
@@ -16,10 +16,10 @@ from typing import TYPE_CHECKING
 
 from dfs_core.client import confined_disk as disk
 from dfs_core.client.local_writer import resolve_target
-from dfs_core.encoding.delta_stream import DeltaDecoder
 from dfs_core.errors import FileUnusable, RemoteProtocolError
 from dfs_core.limits import CLIENT_BLOCK_BYTES, DELTA_BYTES_MIN
 from dfs_core.model.block_matching import BlockLayout, sign
+from dfs_core.transport.delta_stream import DeltaDecoder
 
 if TYPE_CHECKING:
     from dfs_core.transport.exchange import Exchange

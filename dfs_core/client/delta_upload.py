@@ -1,7 +1,7 @@
 """Upload to a node on another machine only the bytes that the cluster lacks, compressed.
 
 The client first requests a base: a version with the same content or, failing that, the key's current version. It then
-sends a delta stream (`encoding/delta_stream.py`). A base is only a shortcut. If it cannot be read, or the rebuilt file
+sends a delta stream (`transport/delta_stream.py`). A base is only a shortcut. If it cannot be read, or the rebuilt file
 has the wrong hash, nothing is stored and the file is sent again without one. Data that has no base and does not
 compress is sent as from a local client.
 """
@@ -32,11 +32,11 @@ from dfs_core.encoding.delta_messages import (
     StoreDelta,
     StoreFilesDelta,
 )
-from dfs_core.encoding.delta_stream import END, Segment, encode, encode_next, send_segment
 from dfs_core.encoding.stream_compression import compress
 from dfs_core.errors import DfsError, NotFound, PeerError, Refused, RemoteProtocolError
 from dfs_core.limits import CLIENT_REPLY_TIMEOUT_S, FILE_BYTES_MAX, KIB, MIB, REQUEST_TIMEOUT_S
 from dfs_core.model.block_matching import BlockLayout, BlockMatcher, Copy, Piece
+from dfs_core.transport.delta_stream import END, Segment, encode, encode_next, send_segment
 
 if TYPE_CHECKING:
     from dfs_core.transport.exchange import Exchange

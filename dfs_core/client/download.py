@@ -55,7 +55,7 @@ from dfs_core.transport.fd_passing import OFFSET_BYTES, can_pass_file, pass_file
 if TYPE_CHECKING:
     from dfs_core.client.delta_download import LocalBase
     from dfs_core.client.upload import Progress
-    from dfs_core.encoding.delta_stream import DeltaDecoder
+    from dfs_core.transport.delta_stream import DeltaDecoder
     from dfs_core.transport.exchange import Exchange
     from dfs_core.transport.link import Link
 

@@ -221,8 +221,8 @@ class RetrieveFile(ClientRequest, frozen=True, tag="retrieve_file"):
     the end of the file. `lends` is true if the client can pass a file descriptor for the node to write a large file to
     (`FileFollows.waits`). `at_once` allows short content to be included in the response.
 
-    With `delta`, the bytes follow as a delta stream (`delta_stream.py`). If `base_size` is not 0, the client first
-    sends the signature of a local file of that size, and then one byte for each segment that it has read.
+    With `delta`, the bytes follow as a delta stream (`transport/delta_stream.py`). If `base_size` is not 0, the
+    client first sends the signature of a local file of that size, and then one byte for each segment that it has read.
     """
 
     key: str = ""

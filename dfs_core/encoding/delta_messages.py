@@ -1,4 +1,4 @@
-"""The requests with which a remote client uploads only the bytes that the cluster lacks (`delta_stream.py`)."""
+"""The requests with which a remote client uploads only new bytes (`transport/delta_stream.py`)."""
 
 from __future__ import annotations
 
@@ -68,6 +68,7 @@ class StoreDelta(StoreFileWith, frozen=True, tag="store_delta"):
 
     base: FileVersion | None = None
     protocol = 13
+    field_protocols = {}
 
 
 class StoreFilesDelta(StoreFiles, frozen=True, tag="store_files_delta"):
@@ -79,3 +80,4 @@ class StoreFilesDelta(StoreFiles, frozen=True, tag="store_files_delta"):
     bases: list[FileVersion] = msgspec.field(default_factory=list)
     hash: bytes = b""
     protocol = 13
+    field_protocols = {}

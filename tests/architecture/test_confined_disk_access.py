@@ -4,7 +4,8 @@ import ast
 from pathlib import Path
 
 CLIENT = Path(__file__).parents[2] / "dfs_core/client"
-MODULES = "atomic_file_swap download excludes local_writer symlink_following tree upload sync_service/conflicts"
+MODULES = """atomic_file_swap delta_download delta_upload download excludes local_writer symlink_following tree upload
+sync_service/conflicts"""
 
 _OS = """access chmod chown getxattr lchown link listdir listxattr lstat makedirs mkdir open readlink remove
 removedirs removexattr rename renames replace rmdir scandir setxattr stat symlink truncate unlink utime walk

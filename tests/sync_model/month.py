@@ -12,6 +12,7 @@ from pathlib import Path
 from random import Random
 from unittest.mock import patch
 
+from dfs_core.client import batch, client, connection, delta_upload
 from dfs_core.client.folders import scheduler
 from dfs_core.encoding.control_messages import KeyChanged, KeyEntry
 from dfs_core.errors import NotFound
@@ -270,12 +271,25 @@ async def _running_world(place: Path) -> AsyncIterator[World]:
             yield world
 
 
+@contextlib.contextmanager
+def _as_remote_clients() -> Iterator[None]:
+    """Make the computers transfer deltas like clients on other machines, even for files of a few bytes."""
+    with (
+        patch.object(connection, "PLAIN_ROLES", frozenset()),
+        patch.object(client, "DELTA_BYTES_MIN", 1),
+        patch.object(batch, "DELTA_BYTES_MIN", 1),
+        patch.object(delta_upload, "LOOKUP_BYTES_MIN", 1),
+    ):
+        yield
+
+
 async def _live(world: World, seed: int) -> list[str]:
     world.folder, place = f"month {seed}", world.place / str(seed)
     await asyncio.sleep(1 - asyncio.get_running_loop().time() % 1)
     month = Month(world, place, seed)
     try:
-        await month.live()
+        with _as_remote_clients() if seed % 2 == 0 else contextlib.nullcontext():
+            await month.live()
     finally:
         await world.empty()
         world.requests.clear()

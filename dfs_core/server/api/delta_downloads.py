@@ -1,13 +1,13 @@
-"""The node's side of downloads by remote clients, which are sent as delta streams (`encoding/delta_stream.py`)."""
+"""The node's side of downloads by remote clients, which are sent as delta streams (`transport/delta_stream.py`)."""
 
 from __future__ import annotations
 
 import asyncio
 
-from dfs_core.encoding.delta_stream import encode_next, send_segment
 from dfs_core.errors import InvalidInput
 from dfs_core.limits import FILE_BYTES_MAX
 from dfs_core.model.block_matching import BlockLayout, BlockMatcher
+from dfs_core.transport.delta_stream import encode_next, send_segment
 from dfs_core.transport.exchange import Exchange
 
 # A few bytes of the stream can stand for minutes of the client's work. If the node ran further ahead than this, the

@@ -28,7 +28,6 @@ from dfs_core.encoding.delta_messages import (
     StoreDelta,
     StoreFilesDelta,
 )
-from dfs_core.encoding.delta_stream import DeltaDecoder
 from dfs_core.encoding.message_base import Done
 from dfs_core.errors import DfsError, FileChanged, InvalidInput, Refused
 from dfs_core.limits import CLIENT_BLOCK_BYTES, MIB, SMALL_FILES_MAX
@@ -38,6 +37,7 @@ from dfs_core.replication.files.batch_writer import BATCHED_FILE_BYTES_MAX
 from dfs_core.replication.files.reader import FileReader, OpenVersion
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.key_operations import Lookup
+from dfs_core.transport.delta_stream import DeltaDecoder
 from dfs_core.transport.exchange import Exchange
 
 _SECTION_BYTES = 4 * MIB  # a base is read in sections of this size, or of one chunk if that is larger
@@ -152,7 +152,8 @@ class _BaseReader:
         if offset >= self._version.head.size:
             return memoryview(b"")
         start = offset - offset % self._section_bytes
-        section = self._sections[start] = self._sections.pop(start, None) or await self._load(start)
+        section = self._sections.pop(start) if start in self._sections else await self._load(start)
+        self._sections[start] = section
         part = section[offset - start : offset - start + length]
         self._allowance += _READ_AMPLIFICATION_MAX * len(part)
         return part
