@@ -131,6 +131,29 @@ class AskChunks(Message, frozen=True, tag="ask_chunks"):
     senders = NODES | RECOVERY
 
 
+class OfferAnswered(Message, frozen=True, tag="offer_answered"):
+    """The response to OfferChunks: one byte per address, in order, which is WANTED, HELD or ARRIVING."""
+
+    states: bytes
+    protocol = 13
+
+
+WANTED, HELD, ARRIVING = 0, 1, 2
+
+
+class OfferChunks(Message, frozen=True, tag="offer_chunks"):
+    """A repair's announcement of the chunks that it is about to send. `addresses` and `as_of` are as in AskChunks.
+
+    The sender must then send the WANTED chunks, because the receiver declines other offers of them for a while.
+    """
+
+    addresses: bytes
+    as_of: int = 0
+    reply = OfferAnswered
+    senders = NODES
+    protocol = 13
+
+
 class ChunkChecked(Message, frozen=True, tag="chunk_checked"):
     """The response to CheckChunk.
 

@@ -198,6 +198,7 @@ async def build_node_parts(
         store=local.chunk_store,
         members=members,
         fence=chunk_service.fence,
+        arrivals=chunk_service.chunks.arrivals,
         consensus=full.consensus if full else None,
         admission=full.admission if full else None,
         report_damage=chunk_service.damaged_here,

@@ -7,15 +7,19 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import asynccontextmanager
 
 import msgspec
 
 from dfs_core.encoding.message_base import Message
 from dfs_core.encoding.peer_messages import (
+    ARRIVING,
     BAD,
     GOOD,
+    HELD,
     MISSING,
+    WANTED,
     AskBucket,
     AskChunks,
     AskInventory,
@@ -30,6 +34,8 @@ from dfs_core.encoding.peer_messages import (
     FetchChunk,
     FetchChunks,
     HurryRepair,
+    OfferAnswered,
+    OfferChunks,
     OweChunks,
     Propose,
     ReadIndex,
@@ -44,6 +50,7 @@ from dfs_core.errors import ChunkCorrupt, ChunkNotFound, NotAllowed, RemoteProto
 from dfs_core.limits import ASK_CHUNKS_MAX, ASSUMED_CHUNK_BYTES, CONFIRM_CHUNKS_MAX, OWE_CHUNKS_MAX, SEALED_BYTES_MAX
 from dfs_core.model.ids import Address, NodeId, split_addresses
 from dfs_core.model.placement import holders
+from dfs_core.replication.chunks.arrivals import Arrivals
 from dfs_core.replication.chunks.deferred_fsync import DeferredFsyncQueue
 from dfs_core.replication.chunks.gc_fence import GcFence
 from dfs_core.replication.chunks.inventory_checksums import Inventory
@@ -74,6 +81,7 @@ class PeerApi:
         store: ChunkStore,
         members: MemberList,
         fence: GcFence,
+        arrivals: Arrivals,
         consensus: Consensus | None,
         admission: Admission | None,
         report_damage: Callable[[Address, str], Awaitable[None]],
@@ -87,7 +95,7 @@ class PeerApi:
         `broadcast_name(record)` sends a new member's name record to all peers. `pass_on(addresses, sender, copies)`
         schedules forwarding these chunks to their other holders.
         """
-        self._broadcast_name, self._pass_on = broadcast_name, pass_on
+        self._broadcast_name, self._pass_on, self._arrivals = broadcast_name, pass_on, arrivals
         self._store, self._members, self._consensus, self._admission = store, members, consensus, admission
         self._report_damage, self._count_bytes, self._fence = report_damage, count_bytes, fence
         self.window, self._buffers = PeerShares(windows.peers, windows.peer), BufferPool()
@@ -100,16 +108,11 @@ class PeerApi:
             raise RemoteProtocolError(
                 f"malformed request: an encrypted chunk must have 1 to {SEALED_BYTES_MAX} bytes, not {request.size}"
             )
-        # Finish earlier deletions first: one that ran after this write would delete the new copy.
-        await self._fence.wait_for(request.as_of)
-        async with self.window.reserve(exchange.link.peer, request.size):
-            with self._buffers.borrow(request.size) as data:
-                if await exchange.read_into(data) != request.size:
-                    raise RemoteProtocolError("malformed request: the chunk has fewer bytes than announced")
-                if request.later:
-                    stored = await self._unsynced.put(address, data)
-                else:
-                    stored = Stored(had=not await self._store.put(address, data))
+        async with self._receive(exchange, [address], request) as data:
+            if request.later:
+                stored = await self._unsynced.put(address, data)
+            else:
+                stored = Stored(had=not await self._store.put(address, data))
         self._count_bytes(request.size, 0)
         if request.pass_on:
             self._pass_on([address], exchange.link.peer, request.copies)
@@ -127,17 +130,39 @@ class PeerApi:
             raise RemoteProtocolError(
                 f"malformed request: a batch of chunks can have at most {SEALED_BYTES_MAX} bytes, not {request.size}"
             )
-        await self._fence.wait_for(request.as_of)  # finish earlier deletions first, as in `_store_chunk`
-        async with self.window.reserve(exchange.link.peer, request.size):
-            with self._buffers.borrow(request.size) as data:
-                if await exchange.read_into(data) != request.size:
-                    raise RemoteProtocolError("malformed request: the chunks have fewer bytes than announced")
-                ends = itertools.accumulate(sizes)
-                parts = [data[end - size : end] for end, size in zip(ends, sizes, strict=True)]
-                await self._store.put_many(list(zip(addresses, parts, strict=True)))
+        async with self._receive(exchange, addresses, request) as data:
+            ends = itertools.accumulate(sizes)
+            parts = [data[end - size : end] for end, size in zip(ends, sizes, strict=True)]
+            await self._store.put_many(list(zip(addresses, parts, strict=True)))
         self._count_bytes(request.size, 0)
         if request.pass_on:
             self._pass_on(addresses, exchange.link.peer, request.copies)
+
+    @asynccontextmanager
+    async def _receive(
+        self, exchange: Exchange, addresses: Sequence[Address], request: StoreChunk | StoreChunks
+    ) -> AsyncIterator[memoryview]:
+        """Yield the bytes that follow `request`. The chunks count as arriving until the block ends."""
+        with self._arrivals.claimed(addresses, exchange.link.peer):
+            # Finish earlier deletions first: one that ran after this write would delete the new copy.
+            await self._fence.wait_for(request.as_of)
+            async with self.window.reserve(exchange.link.peer, request.size):
+                with self._buffers.borrow(request.size) as data:
+                    if await exchange.read_into(data) != request.size:
+                        what = "chunk has" if isinstance(request, StoreChunk) else "chunks have"
+                        raise RemoteProtocolError(f"malformed request: the {what} fewer bytes than announced")
+                    yield data
+
+    @answers(OfferChunks)
+    async def _offer_chunks(self, exchange: Exchange, request: OfferChunks) -> None:
+        addresses = addresses_in(request.addresses, ASK_CHUNKS_MAX)
+        await self._fence.wait_for(request.as_of)
+        # Claim before the lookup: otherwise a transfer that ends in between would be seen by neither.
+        claims = self._arrivals.accept_offer(addresses, exchange.link.peer)
+        held = {each for each, here in zip(addresses, await self._store.which(addresses), strict=True) if here}
+        self._arrivals.release({address: claim for address, claim in claims.items() if address in held})
+        states = bytes(HELD if each in held else WANTED if each in claims else ARRIVING for each in addresses)
+        await exchange.respond(OfferAnswered(states))
 
     @answers(FetchChunk)
     async def _fetch_chunk(self, exchange: Exchange, request: FetchChunk) -> None:

@@ -7,7 +7,7 @@ the next node in the chunk's placement order.
 
 Read path: `fetch` reads the local copy if there is one, and otherwise tries the holders, nearest first. If a copy is
 damaged or missing, it moves on to the next holder and has the first one check its copy. It returns correct data or
-raises.
+raises. A node that should hold the chunk keeps what it has fetched (`arrivals.py`).
 
 Chunks are immutable and can be verified against their address. All copies are therefore equivalent, and neither path
 needs consensus.
@@ -18,7 +18,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from dataclasses import dataclass, field
 from itertools import accumulate
 from typing import NamedTuple, TypeVar
@@ -51,6 +51,7 @@ from dfs_core.model.layout import Layout
 from dfs_core.model.placement import holders, ranked
 from dfs_core.model.round_trips import FAR_S
 from dfs_core.model.write_quorum import WriteQuorum
+from dfs_core.replication.chunks.arrivals import Arrivals, Claim, ReadCopyWriter
 from dfs_core.replication.chunks.deferred_fsync import DeferredCopyTracker, query_held
 from dfs_core.replication.chunks.gc_fence import GcFence
 from dfs_core.replication.chunks.pins import ChunkPins
@@ -171,11 +172,14 @@ class ChunkManager:
         on_damaged: DamagedCallback,
         on_missing: Callable[[Address, NodeId], None],
         space: ReportedSpace | None = None,
+        referenced: Callable[[Sequence[Address]], Awaitable[list[bool]]] | None = None,
+        restored: Callable[[Address, int], None] | None = None,
     ) -> None:
         """Create the chunk manager of `node`.
 
         `on_damaged(node, address, text)` is called for each damaged copy that is found, and `on_missing(address,
         holder)` for each copy that a holder should have but lacks. Without `space`, every node is assumed to have room.
+        `referenced` and `restored` are as for `ChunkMover`, and apply to the chunks that are kept after a read.
         """
         self.space = space or ReportedSpace(dict, int)
         self.node, self.store, self.peers, self.fence = node, store, peers, fence
@@ -184,6 +188,14 @@ class ChunkManager:
             DeferredCopyTracker(peers, on_missing),
             ChunkPins(),
             TargetCopies(layout),
+        )
+        self.arrivals = Arrivals(peers.alive)
+        self._read_copies = ReadCopyWriter(
+            store,
+            self.arrivals,
+            has_room=lambda size: self.space.has_room(node, size),
+            referenced=referenced,
+            restored=restored,
         )
         self._checks: set[asyncio.Task[None]] = set()
         self._slow_until: dict[NodeId, float] = {}  # holders that lost a hedged read, and until when to avoid them
@@ -394,18 +406,23 @@ class ChunkManager:
             here = await self.store.which(rest) if rest else []
         except DfsError:  # a local disk error; `fetch` will try the other nodes
             return {}
-        by_holder = await self._group_by_nearest(
-            [address for address, is_here in zip(rest, here, strict=True) if not is_here]
-        )
-        responses = await asyncio.gather(
-            *(
-                self._get_many(node, part, sum(map(sizes.__getitem__, part)))
-                for node, addresses in by_holder.items()
-                for part in _message_batches(addresses, sizes.__getitem__)
+        absent = [address for address, is_here in zip(rest, here, strict=True) if not is_here]
+        if not absent:
+            return found
+        copies, layout = await self.target_copies.for_chunks(absent), self.layout()
+        absent = [address for address in absent if self.arrivals.get(address) is None]  # `fetch` waits for the others
+        missing = [each for each in absent if self.node in holders(each.digest, layout, copies.get(each, 0))]
+        with self.arrivals.claimed(missing) as claims:
+            responses = await asyncio.gather(
+                *(
+                    self._get_many(node, part, sum(map(sizes.__getitem__, part)))
+                    for node, addresses in self._group_by_nearest(absent, copies).items()
+                    for part in _message_batches(addresses, sizes.__getitem__)
+                )
             )
-        )
-        for response in responses:
-            found.update(response)
+            for response in responses:
+                found.update(response)
+                self._read_copies.keep(response, claims)
         return found
 
     async def fetch_small(self, addresses: Sequence[Address], size_max: int) -> dict[Address, Buffer]:
@@ -414,7 +431,7 @@ class ChunkManager:
         The local chunk store is not read. Chunks that do not fit into a total of `size_max` bytes, or that could not be
         fetched, are left out of the result; call `fetch` for those, which tries all nodes and raises a specific error.
         """
-        by_holder = await self._group_by_nearest(addresses)
+        by_holder = self._group_by_nearest(addresses, await self.target_copies.for_chunks(addresses))
         responses = await asyncio.gather(
             *(
                 self._get_many(node, part[:ASK_CHUNKS_MAX], min(size_max // len(by_holder), SEALED_BYTES_MAX))
@@ -425,12 +442,14 @@ class ChunkManager:
         parts = await asyncio.to_thread(intact, list(found), list(found.values()))
         return {address: part for address, part in zip(found, parts, strict=True) if part}
 
-    async def _group_by_nearest(self, addresses: Sequence[Address]) -> dict[NodeId, list[Address]]:
+    def _group_by_nearest(
+        self, addresses: Sequence[Address], target_copies: Mapping[Address, int]
+    ) -> dict[NodeId, list[Address]]:
         """Group `addresses` by the nearest reachable node that should have each chunk.
 
         A chunk is left out if no node is reachable, or if its node runs a release without batch requests.
         """
-        alive, target_copies = self.peers.alive(), await self.target_copies.for_chunks(addresses)
+        alive = self.peers.alive()
         by_holder: dict[NodeId, list[Address]] = {}
         for address in addresses:
             order = self._read_order(address, target_copies.get(address, 0))
@@ -453,10 +472,49 @@ class ChunkManager:
             if length
         }
 
-    async def _fetch(self, address: Address, remote_only: bool, verify: bool, lost: set[NodeId]) -> bytes | bytearray:
-        """Try each reachable node once for the chunk, on behalf of `fetch`. Adds the unreachable nodes to `lost`."""
+    async def _fetch_missing(self, address: Address, copies: int, verify: bool, lost: set[NodeId]) -> bytes | bytearray:
+        """Return a chunk that this node should hold but lacks, from a transfer in progress or from a new one.
+
+        The chunk of a new transfer is kept.
+        """
+        waited_for = None
+        while (claim := self.arrivals.get(address)) not in (None, waited_for):
+            assert claim is not None
+            waited_for = claim
+            if not await self._wait_for_arrival(address, copies, claim):
+                break
+            data = claim.data
+            if data is not None and (not verify or await asyncio.to_thread(Address.of, data) == address):
+                return bytes(data)
+        with self.arrivals.claimed([address]) as claims:
+            with suppress(DfsError):  # it may have arrived since the first attempt
+                return await self.store.get(address, verify=verify)
+            fetched = await self._fetch(address, False, verify, lost, missing_here=True)
+            self._read_copies.keep({address: fetched}, claims or {address: Claim(None, 0.0)})
+            return fetched
+
+    async def _wait_for_arrival(self, address: Address, copies: int, claim: Claim) -> bool:
+        """Wait for a transfer as long as a hedged read would. If it takes longer, avoid its source and return False."""
+        alive = self.peers.alive()
+        sources = [node for node in self._read_order(address, copies) if node in alive]
+        if not sources:
+            return claim.ready.is_set()
+        source = claim.sender or sources[0]
+        other = next((node for node in sources if node != source), None)
+        if await self.arrivals.wait(claim, self._hedge_delay_s([source], other or source)):
+            return True
+        self._slow_until[source] = asyncio.get_running_loop().time() + AVOID_SLOW_HOLDER_S
+        return False
+
+    async def _fetch(
+        self, address: Address, remote_only: bool, verify: bool, lost: set[NodeId], *, missing_here: bool = False
+    ) -> bytes | bytearray:
+        """Try each reachable node once for the chunk, on behalf of `fetch`. Adds the unreachable nodes to `lost`.
+
+        `missing_here` means that this node is already known to lack its copy.
+        """
         unreachable: dict[NodeId, str] = {}
-        lacking: list[NodeId] = []
+        lacking = [self.node] if missing_here else []
         corrupt: list[NodeId] = []
         copies = (await self.target_copies.for_chunks([address])).get(address, 0)
         order, reachable = self._read_order(address, copies), self.reachable()
@@ -464,13 +522,17 @@ class ChunkManager:
             if node not in reachable:
                 unreachable[node] = self.peers.why_down(node)
                 lost.add(node)
-        to_try = [node for node in order if node in reachable and not (remote_only and node == self.node)]
+        to_try = [
+            node for node in order if node in reachable and not ((remote_only or missing_here) and node == self.node)
+        ]
         async with aclosing(self._hedged_requests(to_try, address, verify)) as responses:
             async for node, response in responses:
                 try:
                     data = await response
                 except ChunkNotFound:
                     if not remote_only and node in holders(address.digest, self.layout(), copies):
+                        if node == self.node:
+                            return await self._fetch_missing(address, copies, verify, lost)
                         lacking.append(node)
                 except ChunkCorrupt as error:
                     corrupt.append(node)
@@ -579,7 +641,8 @@ class ChunkManager:
             self.on_missing(address, node)
 
     async def close(self) -> None:
-        """Cancel the background requests for copy checks and deferred fsyncs."""
+        """Cancel the background requests for copy checks and deferred fsyncs, and finish writing kept chunks."""
+        await self._read_copies.close()
         await self.deferred.close()
         for task in list(self._checks):
             task.cancel()

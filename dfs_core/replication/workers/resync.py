@@ -10,24 +10,29 @@ the misplaced copies. Each can be paused and throttled, and both share the clust
 item is retried after 1 s to 15 min, or when a peer returns. Vaults do all of this too, since it needs no secrets.
 
 A full node gets only small chunks that fit. Its other items wait together until it reports more free space.
+A chunk that is already on its way to a node is not transferred again (`chunks/arrivals.py`); its item is retried.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Iterable, Sequence
-from contextlib import suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 
 from dfs_core.encoding.peer_messages import (
     BAD,
     GOOD,
+    HELD,
     MISSING,
+    WANTED,
     AskChunks,
     ChunksConfirmed,
     ChunksHeld,
     ConfirmChunks,
+    OfferAnswered,
+    OfferChunks,
     StoreChunk,
     StoreChunks,
 )
@@ -48,6 +53,7 @@ from dfs_core.model.layout import Layout
 from dfs_core.model.placement import holders
 from dfs_core.replication.chunks.chunk_transfer import (
     ASK_TIMEOUT_S,
+    FETCH_TIMEOUT_S,
     SEND_TIMEOUT_S,
     ChunkManager,
 )
@@ -57,7 +63,7 @@ from dfs_core.replication.chunks.verify import AddressLocks
 from dfs_core.replication.log.member_list import MemberList
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.workers.worker import WorkerStats
-from dfs_core.store.base import ChunkStore, intact
+from dfs_core.store.base import Buffer, ChunkStore, intact
 from dfs_core.store.node_state import COPIES_UNKNOWN, Item, ResyncQueue
 
 _log = logging.getLogger(__name__)
@@ -307,16 +313,17 @@ class ChunkMover:
             return {}
         await self._window.acquire(batch_bytes)
         try:
-            there = await self._store.which_here(addresses)
-            absent = [address for address, is_there in zip(addresses, there, strict=True) if not is_there]
             await self._bandwidth.acquire(batch_bytes)
-            size = 0
-            try:
-                found = await self._chunks.fetch_small(absent, batch_bytes)
-                size = sum(map(len, found.values()))
-            finally:
-                self._bandwidth.refund(batch_bytes - size)
-            await self._store.put_many(list(found.items()), verify=False)
+            with self._chunks.arrivals.claimed(addresses) as claims:
+                size = 0
+                try:
+                    there = await self._store.which_here(list(claims))
+                    absent = [address for address, is_there in zip(claims, there, strict=True) if not is_there]
+                    found = await self._chunks.fetch_small(absent, batch_bytes)
+                    size = sum(map(len, found.values()))
+                finally:
+                    self._bandwidth.refund(batch_bytes - size)
+                await self._store.put_many(list(found.items()), verify=False)
         except StoreError:
             self._disable_batching(self.node)
             return {}
@@ -364,19 +371,37 @@ class ChunkMover:
         try:
             found = await self._store.get_many(addresses, batch_bytes)
             parts = await asyncio.to_thread(intact, addresses, found)
-            sizes = {address: len(part) for address, part in zip(addresses, parts, strict=True) if part}
-            size = sum(sizes.values())
+            ready = {address: part for address, part in zip(addresses, parts, strict=True) if part}
+            if not ready:
+                return {}
+            await self._bandwidth.acquire(sum(map(len, ready.values())))
+            states = await self._offer(holder, ready)
+            sizes = {address: len(part) for address, part in ready.items() if states.get(address) == WANTED}
             if sizes:
-                await self._bandwidth.acquire(size)
                 digests = b"".join(address.digest for address in sizes)
-                request = StoreChunks(digests, list(sizes.values()), size, self._chunks.fence.newest)
-                await self._peers.send_bytes(holder, request, b"".join(parts), timeout_s=SEND_TIMEOUT_S)
+                request = StoreChunks(digests, list(sizes.values()), sum(sizes.values()), self._chunks.fence.newest)
+                data = b"".join(ready[address] for address in sizes)
+                await self._peers.send_bytes(holder, request, data, timeout_s=SEND_TIMEOUT_S)
         except DfsError:
             self._disable_batching(holder)
             return {}
         finally:
             self._window.release(batch_bytes)
-        return sizes
+        return sizes | {address: 0 for address, state in states.items() if state == HELD}
+
+    async def _offer(self, holder: NodeId, chunks: Mapping[Address, Buffer]) -> dict[Address, int]:
+        """Announce chunks that are ready to be sent, and return the answer of `holder` for each.
+
+        The bandwidth of the chunks that are not WANTED is refunded. A node of an older release gets all chunks.
+        """
+        if not self._peers.supports(holder, OfferChunks):
+            return dict.fromkeys(chunks, WANTED)
+        request = OfferChunks(b"".join(address.digest for address in chunks), self._chunks.fence.newest)
+        reply = await self._peers.call(holder, request, timeout_s=FETCH_TIMEOUT_S)  # it may queue behind other chunks
+        assert isinstance(reply, OfferAnswered)
+        states = dict(zip(chunks, reply.states, strict=False))
+        self._bandwidth.refund(sum(len(data) for address, data in chunks.items() if states.get(address) != WANTED))
+        return states
 
     def is_unreachable(self, node: NodeId) -> bool:
         """Return whether `node` is another node that this node cannot reach."""
@@ -437,8 +462,16 @@ class ChunkMover:
         else:
             return 0
         self._check_room(self.node)
-        data = await self._fetch(address, elsewhere=True)
-        await self._store.put(address, data, verify=False)
+        async with self._metered() as count:
+            with self._chunks.arrivals.claimed([address]) as claims:
+                if not claims:
+                    raise _already_arriving(address, self.node)
+                if (await self._store.which([address]))[0]:  # it has arrived during the wait for bandwidth
+                    return 0
+                data = claims[address].data = await self._chunks.fetch(address, remote_only=True)
+                claims[address].ready.set()
+                count(len(data))
+                await self._store.put(address, data, verify=False)
         self._restored(address, len(data))
         return len(data)
 
@@ -462,24 +495,37 @@ class ChunkMover:
         if reply.held == b"\x01":
             return 0
         self._check_room(holder)
-        data = await self._fetch(address, elsewhere=False)
+        async with self._metered() as count:
+            data = await self._chunks.fetch(address)
+            count(len(data))
+        state = (await self._offer(holder, {address: data})).get(address)
+        if state == HELD:
+            return 0
+        if state != WANTED:
+            raise _already_arriving(address, holder)
         request = StoreChunk(address.digest, len(data), self._chunks.fence.newest)
         await self._peers.send_bytes(holder, request, data, timeout_s=SEND_TIMEOUT_S)
         return len(data)
 
-    async def _fetch(self, address: Address, *, elsewhere: bool) -> bytes | bytearray:
-        """Fetch a chunk within the repair bandwidth limit, using an estimate of its size until the real size is
-        known.
-        """
-        estimate = self._size_bytes
-        await self._bandwidth.acquire(estimate)
-        size = 0
+    @asynccontextmanager
+    async def _metered(self) -> AsyncIterator[Callable[[int], None]]:
+        """Wait for the bandwidth for one chunk of estimated size, and yield a function that takes the real size."""
+        unused = self._size_bytes
+        await self._bandwidth.acquire(unused)
+
+        def count(size: int) -> None:
+            nonlocal unused
+            self._bandwidth.refund(unused - size)
+            unused, self._size_bytes = 0, size
+
         try:
-            data = await self._chunks.fetch(address, remote_only=elsewhere)
-            size = self._size_bytes = len(data)
+            yield count
         finally:
-            self._bandwidth.refund(estimate - size)
-        return data
+            self._bandwidth.refund(unused)
+
+
+def _already_arriving(address: Address, holder: NodeId) -> PeerError:
+    return PeerError(str(holder), f"chunk {address.short} is already being transferred to it")
 
 
 CONCURRENCY = 8  # chunks that each worker transfers individually at the same time

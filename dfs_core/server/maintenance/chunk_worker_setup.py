@@ -104,6 +104,8 @@ class ChunkService:
             on_damaged=self._damaged,
             on_missing=self._queue_missing_copy,
             space=ReportedSpace(info.all_reports, lambda: self.agreed.chunk_bytes),
+            referenced=self._referenced,
+            restored=self._restored,
         )
         self.worker_pool = WorkerPool(context, state)
         self._add_workers()

@@ -128,7 +128,7 @@ async def test_a_chunk_is_read_from_the_nearest_holder_and_the_missing_copy_is_q
     assert await elsewhere.chunks.fetch(ADDRESS) == TEA
     assert (ADDRESS, elsewhere.me) in elsewhere.missed
     elsewhere.distances = {node_id(2): HOME, node_id(3): FAR}
-    await elsewhere.chunks.fetch(ADDRESS)
+    await elsewhere.chunks.fetch(ADDRESS, remote_only=True)
     assert [node for node, _ in elsewhere.messages] == [node_id(3), node_id(2)]
 
 
@@ -139,13 +139,13 @@ async def test_a_distant_holder_is_read_only_if_a_near_one_is_slow_and_is_then_p
     elsewhere.slow = {node_id(2)}
     monkeypatch.setattr(holders_module, "HEDGE_NEAR_S", 0.01)  # with a busy machine, if another one is near
     asyncio.get_running_loop().call_later(0.1, elsewhere.going_on.set)
-    assert await elsewhere.chunks.fetch(ADDRESS) == TEA
+    assert await elsewhere.chunks.fetch(ADDRESS, remote_only=True) == TEA
     assert [node for node, _ in elsewhere.messages] == [node_id(2)]
     elsewhere.going_on.clear()
     monkeypatch.setattr(holders_module, "HEDGE_NEAR_TO_FAR_S", 0.01)
     for _ in range(2):
         async with asyncio.timeout(20):
-            assert await elsewhere.chunks.fetch(ADDRESS) == TEA
+            assert await elsewhere.chunks.fetch(ADDRESS, remote_only=True) == TEA
     assert [node for node, _ in elsewhere.messages[1:]] == [node_id(2), node_id(3), node_id(3)]
 
 
@@ -270,6 +270,37 @@ async def test_a_chunk_is_lost_only_if_every_node_was_asked(world):
     world.layout = replace(world.layout, members=tuple(members))
     with pytest.raises(PeerError):
         await world.chunks.fetch(ADDRESS)
+
+
+@pytest.mark.parametrize("batch", [False, True])
+async def test_readers_share_one_transfer_and_the_holder_keeps_the_chunk(elsewhere, batch):
+    chunks = elsewhere.chunks
+    if batch:
+        assert await chunks.fetch_many({ADDRESS: len(TEA)}) == {ADDRESS: TEA}
+    assert await asyncio.gather(*(chunks.fetch(ADDRESS) for _ in range(3))) == [TEA] * 3
+    await chunks.close()
+    assert len(elsewhere.messages) == 1
+    assert await elsewhere.stores[elsewhere.me].get(ADDRESS) == TEA
+
+
+@pytest.mark.parametrize("obstacle", ["full", "damaged"])
+async def test_a_chunk_that_cannot_be_kept_is_left_to_repair(elsewhere, obstacle):
+    store = elsewhere.stores[elsewhere.me]
+    if obstacle == "full":
+        store.set_capacity(0)
+    else:
+        elsewhere.answering = {node_id(2): b"not tea", node_id(3): b"not tea"}
+    assert await elsewhere.chunks.fetch(ADDRESS, verify=False)
+    await elsewhere.chunks.close()
+    assert await store.which([ADDRESS]) == [False]
+    assert (ADDRESS, elsewhere.me) in elsewhere.missed
+
+
+async def test_a_stalled_transfer_does_not_block_a_reader(elsewhere, monkeypatch):
+    monkeypatch.setattr(holders_module, "HEDGE_NEAR_S", 0.01)
+    elsewhere.chunks.arrivals.accept_offer([ADDRESS], node_id(2))
+    assert await elsewhere.chunks.fetch(ADDRESS) == TEA
+    assert elsewhere.messages[0][0] == node_id(3)
 
 
 async def test_a_misplaced_copy_is_found():

@@ -8,7 +8,10 @@ import pytest_asyncio
 
 from dfs_core.encoding.message_base import Done, Message
 from dfs_core.encoding.peer_messages import (
+    ARRIVING,
     CHUNK_HELD,
+    HELD,
+    WANTED,
     AskBucket,
     AskChunks,
     AskInventory,
@@ -22,6 +25,7 @@ from dfs_core.encoding.peer_messages import (
     ConfirmChunks,
     FetchChunk,
     FetchChunks,
+    OfferChunks,
     OweChunks,
     ReleaseChunks,
     StoreChunk,
@@ -31,7 +35,7 @@ from dfs_core.encoding.peer_messages import (
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, DfsError, FenceBehind, InvalidInput, ProtocolError, StaleLayout
 from dfs_core.limits import ASK_CHUNKS_MAX, CONFIRM_CHUNKS_MAX, OWE_CHUNKS_MAX, SEALED_BYTES_MAX
 from dfs_core.model.ids import PARTITION_COUNT, Address
-from dfs_core.replication.chunks import gc_fence
+from dfs_core.replication.chunks import arrivals, gc_fence
 from dfs_core.transport.mesh import send_bytes
 from tests.world import status_when, until
 
@@ -82,6 +86,21 @@ async def test_chunks_are_on_disk_when_the_holder_answers(world, store):
     assert store.chunks == {TEA: b"tea", MILK: b"milk"}
     after = await world.client.status()
     assert (after.stored_bytes - before.stored_bytes, after.served_bytes) == (13, before.served_bytes)
+
+
+async def test_a_chunk_is_accepted_from_one_repair_at_a_time(world, store, monkeypatch):
+    async def offer(by):
+        return list((await ask(world, OfferChunks(BOTH), by=by)).states)
+
+    assert await offer(1) == [WANTED, WANTED]
+    assert await offer(2) == [ARRIVING, ARRIVING]
+    assert await ask(world, AskChunks(BOTH)) == ChunksHeld(b"\x00\x00")
+    await ask(world, StoreChunk(TEA.digest, 3), b"tea")
+    assert await offer(2) == [HELD, ARRIVING]
+    with monkeypatch.context() as patched:
+        patched.setattr(arrivals, "CLAIM_S", 0.0)  # the first sender has stalled
+        assert await offer(2) == [HELD, WANTED]
+    await ask(world, StoreChunk(MILK.digest, 4), b"milk", by=2)
 
 
 async def test_a_holder_forwards_chunks_on_request(world, store):

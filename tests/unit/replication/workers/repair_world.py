@@ -9,7 +9,7 @@ from pathlib import Path
 from unittest.mock import AsyncMock
 
 from dfs_core.encoding.message_base import Message
-from dfs_core.encoding.peer_messages import AskChunks, CheckChunk, ChunksHeld
+from dfs_core.encoding.peer_messages import AskChunks, CheckChunk, ChunksHeld, OfferAnswered, OfferChunks
 from dfs_core.encoding.space_messages import AskRelied, ReliedTold
 from dfs_core.errors import DfsError, PeerRefused
 from dfs_core.limits import ASK_CHUNKS_MAX, GIB
@@ -164,6 +164,9 @@ class Cluster:
         await asyncio.sleep(0)
         if isinstance(request, AskChunks):
             return ChunksHeld(bytes(await asked.store.which(addresses_in(request.addresses, ASK_CHUNKS_MAX))))
+        if isinstance(request, OfferChunks):
+            offered = addresses_in(request.addresses, ASK_CHUNKS_MAX)
+            return OfferAnswered(bytes(await asked.store.which(offered)))
         if isinstance(request, CheckChunk):
             return await reread(asked.store, Address(request.address), asked.damaged_here)
         self.before_answer()
