@@ -585,6 +585,25 @@ class ReportNode(Message, frozen=True, tag="report_node"):
     senders = NODES
 
 
+class ReportDelta(Message, frozen=True, tag="report_delta"):
+    """A one-way message that replaces ReportNode: the NodeReport as a MessagePack map, compressed with zlib.
+
+    Unless `whole` is true, the dictionary is the uncompressed content of the previous ReportDelta on this link.
+    """
+
+    packed: bytes
+    whole: bool = False
+    senders = NODES
+    protocol = 13
+
+
+class ResendReport(Message, frozen=True, tag="resend_report"):
+    """A one-way message from a node that lacks the dictionary of a ReportDelta. The next one must be `whole`."""
+
+    senders = NODES
+    protocol = 13
+
+
 class PassEntries(Message, frozen=True, tag="pass_entries"):
     """A one-way message that passes log entries along a chain of distant members, so that they cross a slow link once.
 

@@ -825,7 +825,7 @@ class Raft:
         if not lead.majority_responded_since(now - self._settings.election_timeout_s_max * self._timeout_factor()):
             self._follow(self.term, None, now)
             return
-        lead.heartbeat_at = now + self._settings.heartbeat_s
+        lead.schedule_heartbeat(now)
         lead.beat()
         if lead.transfer_to is not None and now >= lead.transfer_until:
             lead.transfer_to = None

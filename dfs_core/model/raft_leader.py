@@ -23,6 +23,7 @@ from dfs_core.model.raft_types import (
 )
 
 WAIT_FACTOR_MAX = 4  # the longest wait for forwarded entries, as a multiple of `wait_beats`
+IDLE_AFTER_BEATS = 20  # uneventful heartbeats after which the leader sends them less often
 ROUNDS_MAX = 2  # concurrent read rounds; with only one, two clients that alternate would wait for each other
 
 
@@ -45,6 +46,8 @@ class LeaderState:
         self.transfer_to: bytes | None = None
         self.transfer_until = now
         self.heartbeat_at = now + settings.heartbeat_s
+        self._beat_at, self._beat_index = now, log.last_index  # the time and the end of the log at the last heartbeat
+        self._uneventful_beats = 0
         self._node, self._term = node, term
         self._log, self._membership, self._settings, self._chain = log, membership, settings, chain
         self._followers: dict[bytes, Progress] = {}
@@ -112,6 +115,24 @@ class LeaderState:
         return max(voters, key=_match).node if voters else None
 
     # -- messages
+
+    def schedule_heartbeat(self, now: float) -> None:
+        """Set the time of the heartbeat after the one that is due `now`.
+
+        The interval is longer while nothing is written and a majority responds. Election timeouts count from the last
+        heartbeat, so this does not delay a failover.
+        """
+        uneventful = (
+            self._log.last_index == self._beat_index
+            and self.majority_responded_since(self._beat_at)
+            and not self.reads.unconfirmed
+            and self.transfer_to is None
+            and not any(follower.waiting for follower in self._followers.values())
+        )
+        self._uneventful_beats = self._uneventful_beats + 1 if uneventful else 0
+        self._beat_at, self._beat_index = now, self._log.last_index
+        idle = self._uneventful_beats >= IDLE_AFTER_BEATS
+        self.heartbeat_at = now + (self._settings.idle_heartbeat_s if idle else self._settings.heartbeat_s)
 
     def beat(self) -> None:
         """Schedule a heartbeat: the next `collect` sends every follower a message, even an empty one."""

@@ -231,6 +231,11 @@ class RaftSettings:
                 "Raft's minimum election timeout must be at least two heartbeat intervals, and less than its maximum"
             )
 
+    @property
+    def idle_heartbeat_s(self) -> float:
+        """The heartbeat interval of an idle leader. Two heartbeats still fit into the shortest election timeout."""
+        return max(self.heartbeat_s, 0.49 * self.election_timeout_s_min)
+
 
 @dataclass(frozen=True, slots=True)
 class HardState:

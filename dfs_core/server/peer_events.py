@@ -6,14 +6,22 @@ through `api/dispatch.py` instead.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 import msgspec
 
 from dfs_core import __version__
 from dfs_core.encoding.admin_messages import ShareHealth
 from dfs_core.encoding.control_messages import PeerConnected, PeerLost
-from dfs_core.encoding.peer_messages import MembersKnown, PassEntries, ReportNode, ShareAddresses, ShareRecovery
+from dfs_core.encoding.peer_messages import (
+    MembersKnown,
+    PassEntries,
+    ReportDelta,
+    ReportNode,
+    ResendReport,
+    ShareAddresses,
+    ShareRecovery,
+)
 from dfs_core.model.ids import NodeId
 from dfs_core.model.raft_types import RaftMessage
 from dfs_core.replication.log.consensus import Consensus
@@ -25,6 +33,7 @@ from dfs_core.server.log_replica import LogReplica
 from dfs_core.server.maintenance.chunk_worker_setup import ChunkService
 from dfs_core.server.members.addresses import AddressBook
 from dfs_core.server.members.heartbeat import Heartbeat, PeerRecords
+from dfs_core.server.members.report_deltas import ReportReceiver
 from dfs_core.server.members.rollback_check import RollbackCheck
 from dfs_core.server.open_data_dir import LocalState
 from dfs_core.server.witness_role import WitnessRole
@@ -49,6 +58,7 @@ class PeerEvents:
     chunk_service: ChunkService
     heartbeat: Heartbeat
     rollback_check: RollbackCheck
+    report_receiver: ReportReceiver = field(default_factory=ReportReceiver)
     # Exactly one of these three is set.
     replica: LogReplica | None
     renewal: CatalogRenewal | None
@@ -98,8 +108,11 @@ class PeerEvents:
             raft = self._raft()
             if raft is not None and self.context.members.layout.has_role(NodeId(message.leader), "full"):
                 raft.receive_forwarded(message)
-        elif isinstance(message, ReportNode):
-            self.local.info.reports[link.peer] = message.report
+        elif isinstance(message, ReportNode | ReportDelta):
+            if (report := self.report_receiver.receive(link, message)) is not None:
+                self.local.info.reports[link.peer] = report
+        elif isinstance(message, ResendReport):
+            self.heartbeat.sender.forget(link)
         elif isinstance(message, ShareRecovery):
             self.pointers.receive(message, own_catalog=self.replica is not None)
         elif isinstance(message, ShareHealth):

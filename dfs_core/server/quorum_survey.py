@@ -18,7 +18,15 @@ import msgspec
 
 from dfs_core import __version__
 from dfs_core.catalog.query import CatalogReader
-from dfs_core.encoding.peer_messages import AskChunks, ChunksHeld, MembersKnown, NodeReport, ReportNode, ShareAddresses
+from dfs_core.encoding.peer_messages import (
+    AskChunks,
+    ChunksHeld,
+    MembersKnown,
+    NodeReport,
+    ReportDelta,
+    ReportNode,
+    ShareAddresses,
+)
 from dfs_core.errors import DfsError, NotAllowed
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.incarnation import GIVEN_UP, KNOWN_LOSS, STOPPED
@@ -30,6 +38,7 @@ from dfs_core.replication.log.snapshots import INCOMING_NAME, SnapshotTransfer
 from dfs_core.server.config import NodeConfig
 from dfs_core.server.db_repair import STATE_NAME
 from dfs_core.server.members.addresses import AddressBook
+from dfs_core.server.members.report_deltas import ReportReceiver
 from dfs_core.server.node_dependencies import Environment
 from dfs_core.server.open_data_dir import open_backend, read_identity
 from dfs_core.server.recovery.restore import LostVersion, lost_versions
@@ -73,6 +82,7 @@ class QuorumSurvey:
         """
         self._directory, self._known, self._store, self._clock = directory, known, store, environment.clock
         self._node = directory.marker.node
+        self._report_receiver = ReportReceiver()
         self.reports: dict[NodeId, NodeReport] = {}  # of the nodes that have responded
         self.lacking_entries: set[NodeId] = set()  # nodes that know that their log is incomplete
         self.log_ends: dict[NodeId, int] = {}  # of the other nodes, whose logs are complete
@@ -114,8 +124,9 @@ class QuorumSurvey:
         return ""
 
     def _notified(self, link: Link, message: msgspec.Struct) -> None:
-        if isinstance(message, ReportNode) and link.peer is not None:
-            self.reports[link.peer] = message.report
+        if isinstance(message, ReportNode | ReportDelta) and link.peer is not None:
+            if (report := self._report_receiver.receive(link, message)) is not None:
+                self.reports[link.peer] = report
         elif isinstance(message, ShareAddresses):
             for record in message.records:
                 self._addresses.receive(record)

@@ -106,6 +106,8 @@ class Link:
         self._responder = Responder(self, handler)
         self._exchanges: dict[Exchange, None] = {}  # ordered, so that simulations are reproducible
         self._may_send = Signal()
+        self._waiting: list[msgspec.Struct] = []  # one-way messages that wait to share a packet
+        self._waiting_timer: asyncio.TimerHandle | None = None
         self._opened: asyncio.Future[Hello] = loop.create_future()
         self._ended: asyncio.Future[str] = loop.create_future()
 
@@ -198,8 +200,8 @@ class Link:
                 self.name, f"the connection is busy: the request could not be sent within {timeout_s:g} s"
             ) from None
 
-    def notify(self, message: msgspec.Struct) -> bool:
-        """Send a one-way message.
+    def notify(self, message: msgspec.Struct, *, within_s: float = 0.0) -> bool:
+        """Send a one-way message. With `within_s`, it waits at most that long to share a packet with the next one.
 
         Returns False, without sending, if the link is closed, its send queue is full, or the peer's release does not
         know the message.
@@ -208,9 +210,23 @@ class Link:
             return False
         if not is_understood(message, self.hello.protocol_max):
             return False
-        self.connection.send_one_way(message)
-        self.wire.pump()
+        self._waiting.append(message)
+        if not within_s:
+            self._send_waiting()
+        elif self._waiting_timer is None:
+            self._waiting_timer = asyncio.get_running_loop().call_later(within_s, self._send_waiting)
         return True
+
+    def _send_waiting(self) -> None:
+        messages, self._waiting = self._waiting, []
+        if self._waiting_timer is not None:
+            self._waiting_timer.cancel()
+            self._waiting_timer = None
+        if not self.ended:
+            for message in messages:
+                self.connection.send_one_way(message)
+            self.connection.ping_early(asyncio.get_running_loop().time())
+            self.wire.pump()
 
     async def _send_request(self, request: Message, *, last: bool) -> Exchange:
         while not self.connection.requests_free or self.connection.queued_bytes > SEND_QUEUE_BYTES_MAX:

@@ -339,7 +339,10 @@ class Outbox:
         return pieces, done
 
 
-_RTT_EVERY = 2  # ping intervals between two measurements of the round trip on a busy link
+# In ping intervals. Peers report once per interval, and the margins keep pings out of packets of their own.
+_SILENCE = 1.125  # of silence before a ping
+_RTT_EVERY = 2.125  # between two measurements of the round trip on a busy link, at most
+_RTT_EARLY = 1.75  # after this long, the measurement is sent along with the next one-way message
 _PINGS_REMEMBERED = 16  # unanswered pings; on a congested network, a PONG may arrive several pings later
 _SUSPENDED_S = 1.0  # a deadline check that is later than this means that the process was suspended
 
@@ -428,10 +431,12 @@ class Deadlines:
             return f"no response for {now - self.received_at - self._suspended_s:.0f} s"
         return ""
 
-    def ping(self, now: float) -> bytes | None:
-        """Return the payload of a PING if one is due now, otherwise None."""
+    def ping(self, now: float, *, early: bool = False) -> bytes | None:
+        """Return the payload of a PING if one is due now, or with `early` if one is due soon. Otherwise return None."""
         ping_s = self._timing.ping_s
-        if ping_s is None or self._hello_due is not None or now < self._next_ping(ping_s):
+        if ping_s is None or self._hello_due is not None:
+            return None
+        if now < (self._pinged_at + _RTT_EARLY * ping_s if early else self._next_ping(ping_s)):
             return None
         self._pings_count += 1
         self._pinged_at = now
@@ -456,7 +461,7 @@ class Deadlines:
         return self.received_at + self._suspended_s + self._timing.silent_s * timeout_factor(self.trips.slow_s)
 
     def _next_ping(self, ping_s: float) -> float:
-        return min(max(self.received_at, self._pinged_at) + ping_s, self._pinged_at + _RTT_EVERY * ping_s)
+        return min(max(self.received_at, self._pinged_at) + _SILENCE * ping_s, self._pinged_at + _RTT_EVERY * ping_s)
 
     def _extend_deadlines(self, suspended_s: float) -> None:
         self._suspended_s += suspended_s
@@ -572,6 +577,11 @@ class Connection:
         if reason := self.deadlines.missed(now):
             raise self._protocol_error(reason)
         if token := self.deadlines.ping(now):
+            self._outbox.add_urgent(encode_frame(Kind.PING, token))
+
+    def ping_early(self, now: float) -> None:
+        """Queue a ping that is due soon, so that it shares a packet with the data that is being sent."""
+        if self.state is State.OPEN and (token := self.deadlines.ping(now, early=True)):
             self._outbox.add_urgent(encode_frame(Kind.PING, token))
 
     # -- sending

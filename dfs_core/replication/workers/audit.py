@@ -194,6 +194,8 @@ _ALL = frozenset(range(PARTITION_COUNT))
 
 PULL_S = 1.0
 
+IDLE_PULL_S = 15.0  # while nothing is left to audit, and the nodes' reports show no change in their chunks
+
 RETRY_S = 5.0  # the delay before retrying a node that did not respond
 
 SETTLE_S = 2.0  # the delay before a changed partition is checked: an upload's last copies may follow its commit
@@ -235,6 +237,7 @@ class Audit:
         """
         self._node, self._consensus, self._catalog = context.node, context.consensus, context.catalog
         self._members, self._peers, self._clock = context.members, context.peers, context.clock
+        self._node_reports = context.reports
         self._touched, self._reports, self._notices = touched, reports, notices
         self._audited, self._without_space = audited, without_space
         self._current_grace, self._grace = grace, grace()
@@ -257,6 +260,8 @@ class Audit:
         self._counting: tuple[NodeId, ...] = ()  # the nodes whose copies count
         self._layout = self._members.layout  # as of the last pull; all results refer to it
         self._next_pull = 0.0
+        self._idle_until = 0.0
+        self._pulled_usage: dict[NodeId, tuple[int, int, int]] = {}
         self._cursor = 0
         self._copies_in_use: Mapping[str, int] = {}
         self._reports.clear()
@@ -304,7 +309,7 @@ class Audit:
         asked = self._reachable_holders(layout)
         now = self._clock.now()
         self._seen_at = {node: self._seen_at.get(node, now) for node in asked}
-        changed = await self._reports.pull(asked)
+        changed = await self._pull_changes(asked, now)
         counting = tuple(
             each.node for each in layout.members if each.node in changed and each.state in ("joined", "draining")
         )
@@ -326,6 +331,22 @@ class Audit:
         for node in counting:
             for partition in changed[node]:
                 self._schedule(partition, now if self._is_filled(partition) else now + SETTLE_S)
+
+    async def _pull_changes(self, nodes: Sequence[NodeId], now: float) -> dict[NodeId, Sequence[int]]:
+        """Return the changed partitions of each node that responds. An idle cluster's peers are queried rarely."""
+        usage = {
+            node: (report.boot, report.chunks, report.bytes)
+            for node in nodes
+            if node != self._node and (report := self._node_reports.get(node)) is not None
+        }
+        busy = self._due or self._unchecked or self._awaited or not self._reports.all_counted(nodes)
+        if not busy and now < self._idle_until and usage == self._pulled_usage:
+            unchanged: dict[NodeId, Sequence[int]] = dict.fromkeys(usage, ())
+            return unchanged | await self._reports.pull([node for node in nodes if node not in usage])
+        changed = await self._reports.pull(nodes)
+        self._pulled_usage = usage
+        self._idle_until = now + IDLE_PULL_S if len(changed) == len(nodes) and not any(changed.values()) else now
+        return changed
 
     def _schedule(self, partition: int, due: float) -> None:
         self._due[partition] = min(due, self._due.get(partition, due))

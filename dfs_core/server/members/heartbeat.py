@@ -20,7 +20,7 @@ from pathlib import Path
 import msgspec
 
 from dfs_core.encoding.control_messages import Load
-from dfs_core.encoding.peer_messages import AskMembers, MembersKnown, NodeReport, ReportNode, ShareAddresses, Silence
+from dfs_core.encoding.peer_messages import AskMembers, MembersKnown, NodeReport, ShareAddresses, Silence
 from dfs_core.errors import DfsError
 from dfs_core.limits import COPIES_DEFAULT, DOWN_AFTER_S, MIB, PING_INTERVAL_S, RESERVE_BYTES_MIN
 from dfs_core.model.fullness import is_full
@@ -29,6 +29,7 @@ from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.server.api.node_names import NAMES_NAME, NameRegistry
 from dfs_core.server.config import MEMBERS_NAME
 from dfs_core.server.members.addresses import AddressBook
+from dfs_core.server.members.report_deltas import ReportSender
 from dfs_core.store.node_state import NodeState
 
 ASK_MEMBERS_TIMEOUT_S = 5.0
@@ -51,6 +52,7 @@ class Heartbeat:
         """`follows_log()` returns whether the member list currently comes from this node's own catalog."""
         self._peers, self._members, self._clock = context.peers, context.members, context.clock
         self._address_book, self._names, self._report, self._follows_log = book, names, report, follows_log
+        self.sender = ReportSender()
         self._last: NodeReport | None = None
         self._last_recipient: NodeId | None = None
         self._last_polled: NodeId | None = None
@@ -74,7 +76,8 @@ class Heartbeat:
     def _send(self, node: NodeId, report: NodeReport) -> None:
         if report.reservations and not self._members.layout.has_role(node, "full"):  # a vault must not learn keys
             report = msgspec.structs.replace(report, reservations=[])
-        self._peers.notify(node, ReportNode(report))
+        if (link := self._peers.link(node)) is not None:
+            self.sender.send(link, report)
 
     async def run(self) -> None:
         """Send a report every second until cancelled."""

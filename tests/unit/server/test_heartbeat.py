@@ -2,6 +2,7 @@
 
 import asyncio
 from contextlib import asynccontextmanager
+from types import SimpleNamespace
 
 import msgspec
 import pytest
@@ -47,6 +48,10 @@ class World:
 
     def alive(self):
         return self.up
+
+    def link(self, node):
+        """A link to a release that takes whole reports."""
+        return SimpleNamespace(supports=lambda kind: False, notify=lambda message: self.notify(node, message))
 
     def notify(self, node, message):
         self.told.append((node, message))

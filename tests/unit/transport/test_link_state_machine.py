@@ -389,11 +389,11 @@ def test_the_end_of_the_input_ends_all_exchanges():
 def test_a_ping_is_answered_and_measures_the_round_trip():
     pair = Pair()
     assert pair.dialler.deadlines.trips.last_s is None
-    pair.dialler.tick(1.0)
-    pair.now = 1.25
+    pair.dialler.tick(1.25)
+    pair.now = 1.5
     pair.carry()
     assert pair.dialler.deadlines.trips.last_s == 0.25
-    assert pair.dialler.deadlines.received_at == 1.25
+    assert pair.dialler.deadlines.received_at == 1.5
 
 
 def test_the_time_of_a_frame_begins_with_its_first_byte():

@@ -1,0 +1,78 @@
+"""Send a node's reports as deltas, because a report has about 450 bytes and hardly changes from second to second.
+
+The base of a delta is the previous report on the same link, so the first report on a link is sent whole. A delta is a
+zlib stream with the base as its dictionary. The stream includes a checksum of that dictionary, so a receiver with
+another base notices it, and requests a whole report.
+"""
+
+from __future__ import annotations
+
+import zlib
+from weakref import WeakKeyDictionary
+
+import msgspec
+
+from dfs_core.encoding.control_messages import Load
+from dfs_core.encoding.peer_messages import NodeReport, ReportDelta, ReportNode, ResendReport
+from dfs_core.limits import MIB, RESERVE_BYTES_MIN
+from dfs_core.model.fullness import is_full
+from dfs_core.transport.link import Link
+
+REPORT_BYTES_MAX = MIB  # after decompression
+
+# The report of an idle node waits at most this long for another message, whose packet it can share. This covers the
+# interval between the heartbeats of an idle leader.
+SHARE_PACKET_S = 0.4
+
+_DECODER = msgspec.msgpack.Decoder(NodeReport)
+
+
+def _without_drift(report: NodeReport) -> NodeReport:
+    """Return `report` without the values that change on an idle node because of time and other programs."""
+    full = is_full(report.free, report.capacity, report.chunk_bytes)
+    log_room = min(report.log_room, RESERVE_BYTES_MIN)
+    return msgspec.structs.replace(report, started_s=0.0, load=Load(), free=int(full), disk_free=0, log_room=log_room)
+
+
+class ReportSender:
+    """Sends this node's reports, and remembers the last one on each link."""
+
+    def __init__(self) -> None:
+        self._sent: WeakKeyDictionary[Link, tuple[NodeReport, bytes]] = WeakKeyDictionary()
+
+    def send(self, link: Link, report: NodeReport) -> None:
+        if not link.supports(ReportDelta):
+            link.notify(ReportNode(report))
+            return
+        previous, base = self._sent.get(link, (None, b""))
+        encoded = msgspec.msgpack.encode(report)
+        compressor = zlib.compressobj(zdict=base) if base else zlib.compressobj()
+        delta = ReportDelta(compressor.compress(encoded) + compressor.flush(), whole=not base)
+        idle = previous is not None and _without_drift(previous) == _without_drift(report)
+        if link.notify(delta, within_s=SHARE_PACKET_S if idle else 0.0):
+            self._sent[link] = report, encoded
+
+    def forget(self, link: Link) -> None:
+        """Send the next report on `link` whole."""
+        self._sent.pop(link, None)
+
+
+class ReportReceiver:
+    """Rebuilds the reports of peers."""
+
+    def __init__(self) -> None:
+        self._bases: WeakKeyDictionary[Link, bytes] = WeakKeyDictionary()
+
+    def receive(self, link: Link, message: ReportNode | ReportDelta) -> NodeReport | None:
+        """Return the report in `message`. Returns None, and requests a whole report, if it cannot be rebuilt."""
+        if isinstance(message, ReportNode):
+            return message.report
+        base = b"" if message.whole else self._bases.get(link, b"")
+        try:
+            encoded = zlib.decompressobj(zdict=base).decompress(message.packed, REPORT_BYTES_MAX)
+            report = _DECODER.decode(encoded)
+        except (zlib.error, msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+            link.notify(ResendReport())
+            return None
+        self._bases[link] = encoded
+        return report
