@@ -70,6 +70,9 @@ REQUESTS_PER_LINK_MAX = 1024  # open requests from one peer
 HELLO_TIMEOUT_S = 5.0  # from accepting a connection to its complete HELLO
 FRAME_TIMEOUT_S = 20.0  # from a frame's first byte to its last
 PING_INTERVAL_S = 1.0
+# The report of an idle node waits at most this long for another message, whose packet it can share. This covers the
+# interval between the heartbeats of an idle leader.
+SHARE_PACKET_S = 0.4
 LINK_SILENT_S = 10.0  # a link is closed after this long without data or pings (not before DOWN_AFTER_S)
 SEND_QUEUE_BYTES_MAX = 16 * MIB  # queued on one link; beyond this, one-way messages are dropped and others wait
 RECONNECT_WAIT_S = 10.0  # how long a disconnected node is expected back, as after a restart or network change

@@ -517,13 +517,13 @@ class Mesh:
                 return await lane.fetch(request, size_max=size_max, timeout_s=timeout_s)
         return await fetch_bytes(self._live(node), request, size_max=size_max, timeout_s=timeout_s)
 
-    def notify(self, node: NodeId, message: msgspec.Struct) -> bool:
+    def notify(self, node: NodeId, message: msgspec.Struct, *, within_s: float = 0.0) -> bool:
         """Send a one-way message. Returns False, without sending, if there is no link or it refuses the message.
 
-        One-way messages may be lost, which Raft tolerates.
+        One-way messages may be lost, which Raft tolerates. `within_s` is as in `Link.notify`.
         """
         link = self.link(node)
-        return link is not None and link.notify(message)
+        return link is not None and link.notify(message, within_s=within_s)
 
     @asynccontextmanager
     async def _lane(self, node: NodeId, request: Message) -> AsyncIterator[Lane | None]:

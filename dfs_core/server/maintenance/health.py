@@ -14,6 +14,7 @@ import msgspec
 from dfs_core.advice import INVITE, RESTORE, START, with_advice
 from dfs_core.encoding.admin_messages import GetHealth, HealthChanged, HealthFound, HealthReport, ShareHealth
 from dfs_core.encoding.control_messages import Drilled, Repair, VaultCover
+from dfs_core.limits import SHARE_PACKET_S
 from dfs_core.model.health import (
     HEALTHY,
     LOST,
@@ -191,7 +192,7 @@ class HealthSharer:
         self._report, self._recipients, self._shared_at = report, alive, now
         self._board.receive(report)
         for node in sorted(alive):
-            self._peers.notify(node, ShareHealth(report))
+            self._peers.notify(node, ShareHealth(report), within_s=SHARE_PACKET_S if same else 0.0)
 
     def _build_report(self, audit: Audit, now: float) -> HealthReport:
         totals = audit.totals()

@@ -14,15 +14,12 @@ import msgspec
 
 from dfs_core.encoding.control_messages import Load
 from dfs_core.encoding.peer_messages import NodeReport, ReportDelta, ReportNode, ResendReport
-from dfs_core.limits import MIB, RESERVE_BYTES_MIN
+from dfs_core.limits import MIB, RESERVE_BYTES_MIN, SHARE_PACKET_S
 from dfs_core.model.fullness import is_full
 from dfs_core.transport.link import Link
 
 REPORT_BYTES_MAX = MIB  # after decompression
 
-# The report of an idle node waits at most this long for another message, whose packet it can share. This covers the
-# interval between the heartbeats of an idle leader.
-SHARE_PACKET_S = 0.4
 
 _DECODER = msgspec.msgpack.Decoder(NodeReport)
 
