@@ -34,7 +34,7 @@ SECONDS = float(os.environ.get("DFS_SIM_S", "2"))
 def test_random_runs_delete_every_unused_chunk_and_no_used_one():
     until = time.monotonic() + SECONDS
     for seed in range(1, 1_000_000):
-        stats = run(seed)  # an error names the seed in its note
+        stats = run(seed, edits=seed % 2 > 0)  # an error names the seed in its note
         assert stats.stored and stats.purged and stats.condemned_at
         if time.monotonic() > until:
             break

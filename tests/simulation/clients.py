@@ -25,11 +25,13 @@ from dfs_core.limits import CHUNK_BYTES_MIN
 from dfs_core.model.ids import VersionId
 from dfs_core.model.layout import LEVEL_MOVES
 from dfs_core.replication.files.batch_writer import NewFile, write_batch
+from dfs_core.replication.files.previous_version import REUSE_BYTES_MIN
 from dfs_core.replication.files.reader import OpenVersion
 from dfs_core.replication.files.version_operations import KeyRemover
 from dfs_core.replication.files.writer import BytesSource, UploadRequest
 from dfs_core.server.full_node_parts import FullParts
 from tests.simulation.cluster import NodeDied, SimCluster, SimNode
+from tests.simulation.contents import edited, new_content
 
 OPEN, DONE, VOID = "open", "done", "void"
 
@@ -122,6 +124,11 @@ class History:
                     return
         raise AssertionError(f"{key} is missing after version {newest} was seen, but no client removed it")
 
+    def editable(self) -> dict[str, bytes]:
+        """Return the last acknowledged content of each key, if it is large enough to be a base for deltas."""
+        latest = {attempt.key: attempt.content for attempt in self.with_status(DONE)}
+        return {key: content for key, content in latest.items() if content and len(content) >= REUSE_BYTES_MIN}
+
     def with_status(self, status: str) -> list[Attempt]:
         return [attempt for attempt in self.attempts if attempt.status == status]
 
@@ -132,6 +139,7 @@ RESPONSE_TIMEOUT_S = 90.0  # under any faults: the timeouts of a commit, a send 
 SIZES = (0, 40, 4096, 5000, CHUNK_BYTES_MIN, CHUNK_BYTES_MIN + 1, 3 * CHUNK_BYTES_MIN, 260_000)
 
 
+EDIT_PROBABILITY = 0.8  # share of the uploads to a key with a large file that store an edited copy of it
 ABORT_PROBABILITY = 0.15  # share of uploads that fail because the file changed while it was read
 
 
@@ -171,7 +179,12 @@ class SimClient:
     # -- writes
 
     async def store(self, node: SimNode) -> None:
-        await self._store(node, self._random.choice(KEYS))
+        await self._store(node, self._key_to_store())
+
+    def _key_to_store(self) -> str:
+        """Return a random key, preferring those whose file can be edited."""
+        editable = self._history.editable()
+        return self._random.choices(KEYS, [8 if key in editable else 1 for key in KEYS])[0]
 
     async def reclaim_space(self, node: SimNode) -> None:
         """Make `node` delete the chunks of aborted uploads now, although other uploads may have the same content."""
@@ -180,31 +193,45 @@ class SimClient:
             await self._cluster.ask(node, node.ready.full.reclaimer.make_room(node.node_id))
 
     async def churn(self, node: SimNode) -> None:
-        """Store a key that no other client uses, then purge it, so that its chunks become garbage."""
+        """Store a key that no other client uses, then purge it, so that its chunks become garbage.
+
+        Some files are first edited and copied to a shared key. After the purge, only the copy refers to their bases.
+        """
         self._churned += 1
         attempt = await self._store(node, f"churn/{self.name}/{self._churned}")
         if attempt.status != DONE:
             return
-        full = node.ready.full
+        versions = [attempt]
+        if attempt.key in self._history.editable() and self._random.random() < 0.6:
+            versions.append(await self._store(node, attempt.key))
+            await self._copy(node, attempt.key, self._random.choice(KEYS), move=False)
+        if all(each.status != OPEN for each in versions):  # an open upload could bring the key back
+            await self._purge(node, versions)
+
+    async def _purge(self, node: SimNode, versions: Sequence[Attempt]) -> None:
+        full, purged = node.ready.full, None
         remover = KeyRemover(full.context, full.writer)
-        attempt.purged = None
         try:
-            await self._cluster.ask(node, remover.remove([attempt.key], purge=True))
+            await self._cluster.ask(node, remover.remove([versions[0].key], purge=True))
         except (NoMajority, Refused):
-            attempt.purged = False
+            purged = False
         except DfsError:
             pass
         else:
-            attempt.purged = True
-        self._note(f"purge {attempt}")
+            purged = True
+        finally:
+            for attempt in versions:
+                attempt.purged = purged
+        self._note(f"purge {versions}")
 
     async def store_batch(self, node: SimNode) -> None:
         """Store several keys in one batch, as `store -r` does. A key may occur more than once."""
         writer = node.ready.full.writer
         attempts, files = [], []
         remaining = BATCH_BYTES
-        for key in self._random.choices(KEYS, k=self._random.randint(1, 5)):
-            content = self._content()
+        for _ in range(self._random.randint(1, 5)):
+            key = self._key_to_store()
+            content = self._content(key)
             remaining -= len(content)
             if files and remaining < 0:
                 break
@@ -225,7 +252,7 @@ class SimClient:
             self._note(f"store together {attempt}")
 
     async def _store(self, node: SimNode, key: str) -> Attempt:
-        content = self._content()
+        content = self._content(key)
         version_id = VersionId(self._random.randbytes(VersionId.size))
         size = len(content) if self._random.random() < 0.8 else -1
         confirm = _refuse if self._random.random() < ABORT_PROBABILITY else None
@@ -241,17 +268,23 @@ class SimClient:
         self._note(f"store {attempt}")
         return attempt
 
-    def _content(self) -> bytes:
-        """Return new random bytes, or content that was used before."""
-        if self._random.random() < 0.3:
+    def _content(self, key: str) -> bytes:
+        """Return the file in `key`, usually edited, or content that was used before, or new content."""
+        previous = self._history.editable().get(key)
+        if previous and self._random.random() < EDIT_PROBABILITY:
+            content = previous if self._random.random() < 0.1 else edited(self._random, previous)[: max(SIZES)]
+        elif self._random.random() < 0.3:
             return self._random.choice(self._contents)
-        content = self._random.randbytes(self._random.choice(SIZES))
+        else:
+            content = new_content(self._random, self._random.choice(SIZES))
         self._contents.append(content)
         return content
 
     async def copy(self, node: SimNode) -> None:
         source, target = self._random.sample(KEYS, 2)
-        move = self._random.random() < 0.4
+        await self._copy(node, source, target, move=self._random.random() < 0.4)
+
+    async def _copy(self, node: SimNode, source: str, target: str, *, move: bool) -> None:
         version_id = VersionId(self._random.randbytes(VersionId.size))
         began = self._history.now()
         full = node.ready.full
@@ -325,13 +358,18 @@ class SimClient:
             return
         version = opened.version
         attempt = self._history.check_found(key, began, version.number, version.version_id, stale=opened.stale)
+        assert attempt.content is not None
+        start, end = 0, len(attempt.content)
+        if end and self._random.random() < 0.3:
+            start = self._random.randrange(end)
+            end = self._random.randint(start, end)
         try:
-            content = await self._cluster.ask(node, read_whole(full, opened))
+            content = await self._cluster.ask(node, read_range(full, opened, start, end))
         except DfsError as error:
             assert not isinstance(error, NotFound), f"{attempt}: {error}"
             self._note(f"unreadable {key}")
             return
-        assert content == attempt.content, f"{attempt}: the download returned {len(content)} different bytes"
+        assert content == attempt.content[start:end], f"{attempt}: bytes {start} to {end} are wrong"
         self._note(f"read {attempt}")
 
     async def list_keys(self, node: SimNode) -> None:
@@ -348,6 +386,6 @@ class SimClient:
         self._cluster.loop.note(f"{self.name} {text}")
 
 
-async def read_whole(full: FullParts, opened: OpenVersion) -> bytes:
-    async with aclosing(full.reader.stream(opened, 0, None)) as parts:
+async def read_range(full: FullParts, opened: OpenVersion, start: int = 0, end: int | None = None) -> bytes:
+    async with aclosing(full.reader.stream(opened, start, end)) as parts:
         return b"".join([bytes(part) async for part in parts])

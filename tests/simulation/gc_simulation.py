@@ -6,11 +6,14 @@ chunk and their commit, and the leader between selecting chunks and condemning t
 old deletion records. Disks are slow, and one is so slow that the deletion records that it has not carried out must be
 kept.
 
+A run with `edits` stores edited copies of its contents too, also in batches, and keeps no history. Uploads then reuse
+chunks and bases of a version that is being purged or replaced. The other runs have compression off.
+
 At all times, each chunk that is referenced in the most advanced catalog must have a write quorum of copies. After the
 faults end, every stored key must be readable, every unreferenced chunk must be gone from every node, and every deletion
 record must be discarded.
 
-    python -m tests.simulation.gc_simulation SEED…      run these seeds
+    python -m tests.simulation.gc_simulation SEED…      run these seeds, three in four with edits
 """
 
 import asyncio
@@ -29,18 +32,20 @@ from dfs_core.errors import ChunkNotFound, DfsError, KeyNotFound
 from dfs_core.limits import CHUNK_BYTES_MIN
 from dfs_core.model.ids import Address, VersionId
 from dfs_core.model.layout import LEVEL_FOLDER_COPIES
+from dfs_core.replication.files.batch_writer import NewFile, write_batch
 from dfs_core.replication.files.version_operations import KeyRemover
 from dfs_core.replication.files.writer import BytesSource, FileWriter, UploadRequest
 from dfs_core.replication.log.consensus import Consensus
 from dfs_core.replication.workers import gc
 from tests.simulation.cluster import NodeDied, SimChunkStore, SimCluster, SimNode, run_seed
+from tests.simulation.contents import edited, text
 
 FAULT_PHASE_S = 12.0
 SETTLE_WITHIN_S = 180.0
 # Short enough that deletion records are discarded during the faults. The first snapshots come after the run has
 # settled.
 FORGET_AFTER_S = 5.0
-KEYS = 6
+KEYS, EDITED_KEYS = 6, 2  # with few keys, most uploads find a previous version
 CLIENTS = 4
 
 
@@ -97,16 +102,20 @@ class InstantAudit:
 class GcSimulation:
     """One run of the garbage collection simulation. Construct and `run` it inside a `VirtualLoop`."""
 
-    def __init__(self, seed: int, folder: Path, *, single: int = 0) -> None:
+    def __init__(self, seed: int, folder: Path, *, single: int = 0, edits: bool = False) -> None:
         """`single` is the number of keys that are set to one copy; the others have two. All keys share their
         contents.
         """
-        self._single = single
+        self._single, self._edits = single, edits
         self.random = Random(f"collect {seed}")
+        settings = {"grace_ms": 0} | ({"history_versions": 1, "history_ms": 0} if edits else {"compress": 0})
         self.cluster = SimCluster(
-            seed, folder, nodes=3, vaults=self.random.choice((0, 0, 1)), copies=2, settings={"grace_ms": 0}
+            seed, folder, nodes=3, vaults=self.random.choice((0, 0, 1)), copies=2, settings=settings
         )
         self.contents = [self.random.randbytes(CHUNK_BYTES_MIN * size) for size in (1, 1, 2)]
+        if edits:
+            first = text(self.random, CHUNK_BYTES_MIN) + self.contents[0]
+            self.contents = [first, *(edited(self.random, first) for _ in range(4))]
         self.stats = Stats()
         self._stopping = False
         self._seen: set[Address] = set()  # every chunk that any node has ever had
@@ -148,9 +157,9 @@ class GcSimulation:
     async def _client(self, rng: Random) -> None:
         while not self._stopping:
             node = rng.choice(self.cluster.full_nodes)
-            key = f"key {rng.randrange(KEYS)}"
+            key = f"key {rng.randrange(EDITED_KEYS if self._edits else KEYS)}"
             try:
-                if rng.random() < 0.55:
+                if rng.random() < (0.7 if self._edits else 0.55):
                     await self._store(node, key, rng)
                 else:
                     await self._purge(node, key)
@@ -161,8 +170,14 @@ class GcSimulation:
     async def _store(self, node: SimNode, key: str, rng: Random) -> None:
         content = rng.choice(self.contents)
         request = UploadRequest(key, VersionId(rng.randbytes(16)), len(content), 0, 0o644)
-        store = node.ready.full.writer.store(request, BytesSource(content), lambda *_: None)
-        await self.cluster.ask(node, store)
+        writer = node.ready.full.writer
+        if self._edits and rng.random() < 0.5:
+            file = NewFile(request, memoryview(bytearray(content)), lambda *_: None)
+            (result,) = await self.cluster.ask(node, write_batch(writer, [file]))
+            if isinstance(result, DfsError):
+                raise result
+        else:
+            await self.cluster.ask(node, writer.store(request, BytesSource(content), lambda *_: None))
         self.stats.stored += 1
 
     async def _purge(self, node: SimNode, key: str) -> None:
@@ -299,21 +314,21 @@ def _slow_down(store: SimChunkStore, rng: Random, slowest_s: float) -> None:
     store.delete = slowly
 
 
-def run(seed: int, *, single: int = 0) -> Stats:
+def run(seed: int, *, single: int = 0, edits: bool = False) -> Stats:
     """Run one seed and return its statistics. Raises ChunkLost or AssertionError, with the seed in a note."""
     with (
         patch.multiple(gc, FORGET_AFTER_S=FORGET_AFTER_S, STORING_MS=0),
         # Enable the newer check without raising the level, which would change the races that the chosen seeds produce.
         patch.object(folder_target_copies, "LEVEL_QUORUM_AFTER_PURGE", LEVEL_FOLDER_COPIES),
     ):
-        return run_seed(seed, lambda folder: GcSimulation(seed, folder, single=single).run())[0]
+        return run_seed(seed, lambda folder: GcSimulation(seed, folder, single=single, edits=edits).run())[0]
 
 
 def main() -> None:
-    for text in sys.argv[1:]:
-        first, _, last = text.partition("-")
+    for argument in sys.argv[1:]:
+        first, _, last = argument.partition("-")
         for seed in range(int(first), int(last or first) + 1):
-            print(seed, run(seed), flush=True)
+            print(seed, run(seed, edits=seed % 4 > 0), flush=True)
 
 
 if __name__ == "__main__":

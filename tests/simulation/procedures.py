@@ -18,9 +18,11 @@ from dfs_core.client import Client, MemberChange
 from dfs_core.crypto.recovery import RecoverySheet
 from dfs_core.errors import DfsError, InvalidInput, Refused
 from dfs_core.model.ids import Address, NodeId
+from dfs_core.replication.files.previous_version import REUSE_BYTES_MIN
 from dfs_core.server import force_quorum
 from dfs_core.server.recovery import rejoin
 from tests.simulation.cluster import NodeDied, SimNode
+from tests.simulation.contents import edited, new_content
 from tests.simulation.recovery_cluster import RecoveryCluster
 
 WITHIN_S = 60.0
@@ -49,6 +51,7 @@ class Owner:
         self._recoverable: set[str] = set()
         self._fetched: set[str] = set()
         self._contents: dict[str, bytes] = {}
+        self._drafts: dict[str, bytes] = {}  # the first versions of edited files, which need not survive
         self._chunks: dict[str, set[Address]] = {}
         self._numbers: set[int] = set()
 
@@ -131,8 +134,14 @@ class Owner:
     # -- files
 
     async def store_new(self, size: int = 0) -> str:
-        key = f"file {len(self._contents)}"
-        self._contents[key] = self._random.randbytes(size or self._random.choice(SIZES))
+        """Store a new file. Most large ones are saved twice, so that they consist of deltas and reused chunks."""
+        key, size = f"file {len(self._contents)}", size or self._random.choice(SIZES)
+        random = Random(self._random.random())
+        self._contents[key] = new_content(random, size)
+        if size >= REUSE_BYTES_MIN and random.random() < 0.7:
+            await self._store(key)
+            self._drafts[key] = draft = self._contents[key]
+            self._contents[key] = (edited(random, draft) + draft)[: size + 1]
         await self._store(key)
         return key
 
@@ -164,7 +173,9 @@ class Owner:
         return found
 
     def _lists(self, node: SimNode, key: str) -> bool:
-        return node.instance is not None and node.instance.full.catalog.current(key) is not None
+        """Return whether `node` lists the last version of `key`, which is longer than its draft."""
+        version = node.instance.full.catalog.current(key) if node.instance else None
+        return version is not None and version.size == len(self._contents[key])
 
     def _with_all_chunks(self, disks: Sequence[SimNode]) -> set[str]:
         chunks = {address for node in disks for address in node.store.chunks}
@@ -353,6 +364,8 @@ class Owner:
         await self.until_all_follow()
         missing = [key for key in self._chunks if not self._lists(self.leader, key)]
         for key, content in (await self.cluster.files_in_directory(node, self.sheet, missing)).items():
+            if content == self._drafts.get(key):
+                continue
             assert content == self._contents[key], f"{key} has the wrong content"
             self.note("recovery files", node)
             self._fetched.add(key)

@@ -10,6 +10,7 @@ every seed does.
 import asyncio
 import gc
 import tempfile
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -18,13 +19,21 @@ from random import Random
 from dfs_core.catalog.query import CatalogReader
 from dfs_core.catalog.schema import open_catalog, recompute
 from dfs_core.crypto.recovery import RecoverySheet
-from dfs_core.encoding.commands import LiftHold
-from dfs_core.errors import ChunkNotFound, Refused
-from dfs_core.limits import ASSUMED_CHUNK_BYTES, CHUNK_BYTES_MIN, KIB, LOG_KEPT_BYTES, SEAL_OVERHEAD_BYTES
+from dfs_core.encoding.commands import LiftHold, SetSetting
+from dfs_core.errors import ChunkNotFound, DfsError, Refused
+from dfs_core.limits import (
+    ASSUMED_CHUNK_BYTES,
+    CHUNK_BASES_MAX,
+    CHUNK_BYTES_MIN,
+    KIB,
+    LOG_KEPT_BYTES,
+    SEAL_OVERHEAD_BYTES,
+)
 from dfs_core.model.ids import Address, NodeId
+from dfs_core.model.layout import LEVEL_COMPRESSION
 from dfs_core.model.placement import holders
 from dfs_core.replication.chunks.transfer_limits import WindowSizes
-from dfs_core.replication.files.reader import FileReader
+from dfs_core.replication.files.reader import FileReader, OpenVersion
 from dfs_core.server.db_repair import POLL_INTERVAL_S as DAMAGE_POLL_S
 from dfs_core.server.recovery.restore import check_file, lost_versions, rescue_catalog
 from tests.simulation.clients import (
@@ -36,7 +45,7 @@ from tests.simulation.clients import (
     Attempt,
     History,
     SimClient,
-    read_whole,
+    read_range,
 )
 from tests.simulation.cluster import NodeDied, SimCluster, SimNode, run_seed
 from tests.simulation.faults import FaultInjector
@@ -128,6 +137,7 @@ async def restore_with_sheet(sheet, newest_first, survivors):
 SEALED_BYTES = CHUNK_BYTES_MIN + SEAL_OVERHEAD_BYTES  # a sealed chunk of the configured size
 # A node that has not read the settings since it joined uses the default chunk size, so a whole file is one chunk.
 LARGEST_BYTES = max(SIZES) + SEAL_OVERHEAD_BYTES
+LARGEST_READ_BYTES = (1 + CHUNK_BASES_MAX) * LARGEST_BYTES  # a delta with its bases
 WINDOWS = WindowSizes(
     upload=2 * SEALED_BYTES,
     uploads=3 * SEALED_BYTES,
@@ -159,7 +169,7 @@ class MemoryBounds:
             # The limits allow for a chunk that was condemned during its upload and is buffered again to be resent, and
             # for the one chunk that each download may always have.
             self._observe(node, "bytes being stored", full.writer.window.used, WINDOWS.uploads + 2 * LARGEST_BYTES)
-            self._observe(node, "bytes read ahead", full.reader.window.used, WINDOWS.downloads + 4 * LARGEST_BYTES)
+            self._observe(node, "bytes read ahead", full.reader.window.used, WINDOWS.downloads + 4 * LARGEST_READ_BYTES)
             unsaved = full.consensus.last_index - full.consensus.durable_index
             self._observe(node, "log entries that are not on disk", unsaved, UNSAVED_ENTRIES)
         peers, members = instance.context.peers, instance.context.members.layout.members
@@ -189,6 +199,9 @@ class Simulation:
         self.random = Random(f"storm {seed}")
         nodes = self.random.choice((1, 2, 2, 3, 3, 4, 4, 5))
         intermittent = self.random.choice((0, 0, 1, 2)) if nodes < 4 else 0
+        # The setting `compress` at the start, and the values that it gets during the faults.
+        compress, *self._switches = self.random.choices(((1,), (0,), (0, 1), (1, 0, 1)), (14, 2, 3, 1))[0]
+        self._encodings = Counter[str]()  # of the chunks of all versions that are checked at the end
         self.cluster = SimCluster(
             seed,
             folder,
@@ -198,7 +211,7 @@ class Simulation:
             intermittent=intermittent,
             copies=3,
             max_skew_s=self.random.choice((0.0, 5.0, 86400.0)),
-            settings=SETTINGS,
+            settings=SETTINGS | {"compress": compress},
             log_kept_bytes=self.random.choice((LOG_KEPT_BYTES, 2_000, 10_000)),
             windows=WINDOWS,
         )
@@ -221,6 +234,7 @@ class Simulation:
             async with asyncio.TaskGroup() as group:
                 for client in self.clients:
                     group.create_task(client.work(), name=client.name)
+                group.create_task(self._switch_compression(), name="compress")
                 await self._inject_faults()
                 for client in self.clients:
                     client.stopping = True
@@ -237,6 +251,7 @@ class Simulation:
             "cut_logs": sum(node.ready.full.log.first_index > 1 for node in self.cluster.full_nodes),
             "virtual_s": self.cluster.loop.time(),
             **self.faults.stats,
+            **self._encodings,
         }
         await self.cluster.close()
         gc.collect()  # asyncio reports an unretrieved exception only when its future is freed
@@ -249,6 +264,17 @@ class Simulation:
             await asyncio.sleep(self.random.expovariate(1 / FAULT_EVERY_S))
             self.cluster.check_failures()
             await self.faults.inject()
+
+    async def _switch_compression(self) -> None:
+        """Change the setting `compress` while uploads are running. The faults may prevent that."""
+        for value in self._switches:
+            await asyncio.sleep(self.random.uniform(0.1, 0.4) * self._fault_phase_s)
+            node = self.random.choice(self.cluster.full_nodes)
+            command = SetSetting(self.random.randbytes(16), "compress", value)
+            with suppress(DfsError, NodeDied):
+                await self.cluster.ask(node, node.ready.full.levels.require(LEVEL_COMPRESSION))
+                await self.cluster.ask(node, node.ready.full.consensus.propose(command, timeout_s=2.0))
+                self.faults.stats["compress_set"] += 1
 
     async def _watch_bounds(self) -> None:
         while True:
@@ -428,8 +454,20 @@ class Simulation:
             assert self.cluster.loop.time() < calm_at, "reads are still stale after the faults ended"
             await asyncio.sleep(0.1)
         assert opened.version.version_id == attempt.version_id, f"node {node.number}: wrong version: {attempt}"
-        content = await self.cluster.ask(node, read_whole(full, opened))
+        content = await self.cluster.ask(node, read_range(full, opened))
         assert content == attempt.content, f"node {node.number}: wrong content: {attempt}"
+        self._check_references(node, opened)
+
+    def _check_references(self, node: SimNode, opened: OpenVersion) -> None:
+        """Check that the catalog counts every chunk that the version needs, so that the other checks cover bases."""
+        full, version = node.ready.full, opened.version
+        pages = full.catalog.pages(version.version_id, 1, version.page_count)
+        refs = [ref for page in pages for ref in full.reader.open_page(opened, page).refs]
+        needed = {each.address for ref in refs for each in ref.needed}
+        listed = {address for address, _ in full.catalog.chunks_of(version.version_id)}
+        assert listed == needed, f"{version.key}: the catalog lists other chunks than the manifest needs"
+        assert all(full.catalog.references(sorted(needed)).values()), f"{version.key}: a chunk has no reference"
+        self._encodings.update("deltas" if ref.bases else "compressed" if ref.frame_length else "plain" for ref in refs)
 
 
 def simulate(seed: int, *, fault_phase_s: float | None = None) -> tuple[dict[str, float], str]:
