@@ -244,7 +244,7 @@ def build_full_parts(
     reservations = SpaceReservations(
         context,
         info.all_reports,
-        writer.new_bytes,
+        writer,
         replica.admission,
         reclaimer.make_room,
         partial(_aborted_upload_bytes, aborted_uploads, writer),

@@ -21,6 +21,7 @@ from dfs_core.replication.files.previous_version import (
 )
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.log.feature_level import FeatureLevels
+from dfs_core.store.blocking_io import finish_in_thread
 
 
 class FileEncoder(Protocol):
@@ -78,6 +79,20 @@ class Compression:
             with suppress(DfsError):  # a damaged version must not prevent its own replacement
                 found[at] = PreviousVersion(context, await self._reader.open(version), files[at][1])
         return found
+
+    async def is_in_current_version(
+        self, sealer: Sealer, key: str, offset: int, content: memoryview, epoch: int
+    ) -> bool:
+        """Return whether an upload to `key` can reuse an unchanged chunk for the `content` at `offset`."""
+        if not self._is_on() or not content:
+            return False
+        with suppress(DfsError):
+            opened = await self._reader.find(key, 0, stale=False)
+            for piece in opened.head.pieces(offset, offset + 1) if opened.version.page_count else ():
+                ref = (await self._reader.page(opened, piece.page + 1))[0].refs[piece.place]
+                fingerprint = await finish_in_thread(sealer.fingerprint, content, epoch)
+                return (ref.fingerprint, ref.length) == (fingerprint, len(content))
+        return False
 
     async def _enable(self) -> bool:
         """Raise the feature level if all members support it, and return whether chunks may be compressed."""

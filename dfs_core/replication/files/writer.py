@@ -709,6 +709,13 @@ class FileWriter:
         """Return the fingerprint of a chunk's content. This is CPU-bound, so call it in a thread."""
         return content_fingerprint(content, secrets=self._secrets(), epoch=epoch, cluster_id=self._context.cluster)
 
+    async def is_in_current_version(self, key: str, offset: int, content: memoryview) -> bool:
+        """Return whether an upload to `key` can reuse an unchanged chunk for the `content` at `offset`."""
+        compression = self.compression
+        return compression is not None and await compression.is_in_current_version(
+            self, key, offset, content, self.epoch
+        )
+
     async def new_bytes(self, contents: Sequence[memoryview], copies: int) -> int:
         """Return how many bytes of these file contents the cluster does not store with `copies` copies yet.
 

@@ -43,7 +43,12 @@ from dfs_core.replication.files.writer import ByteSource, UploadRequest
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.log.space_admission import LogAdmission
 from dfs_core.server.api.dispatch import answers
-from dfs_core.server.api.reserved_source import ReservedSource, largest_reservations, reported_reservations
+from dfs_core.server.api.reserved_source import (
+    ReservedSource,
+    StoredContent,
+    largest_reservations,
+    reported_reservations,
+)
 from dfs_core.server.cluster_space import free_spaces, spaces_if_empty
 from dfs_core.transport.exchange import Exchange
 from dfs_core.util.format import format_size
@@ -98,19 +103,19 @@ class SpaceReservations:
         self,
         context: FullContext,
         reports: Callable[[], Mapping[NodeId, NodeReport]],
-        new_bytes: Callable[[Sequence[memoryview], int], Awaitable[int]],
+        stored: StoredContent,
         admission: LogAdmission,
         reclaim_space: Callable[[NodeId], Awaitable[None]],
         left_over: Callable[[], int],
     ) -> None:
         """`reports()` returns the newest report of each node, including this one.
 
-        `new_bytes` is `FileWriter.new_bytes`. `reclaim_space(node)` deletes the chunks of this node's failed uploads,
-        and then sends `node` a fresh report. `left_over()` returns the current size of those chunks.
+        `reclaim_space(node)` deletes the chunks of this node's failed uploads, and then sends `node` a fresh report.
+        `left_over()` returns the current size of those chunks.
         """
         self._reclaim_space, self._left_over = reclaim_space, left_over
         self._context, self._reports, self._clock = context, reports, context.clock
-        self._new_bytes, self._admission = new_bytes, admission
+        self.stored, self._admission = stored, admission
         self._grants: list[_Grant] = []
         self._uploads: set[ReservedSource] = set()
         self._batch_bytes = 0  # bytes of the small files that are being uploaded in batches
@@ -132,10 +137,6 @@ class SpaceReservations:
         """Return the largest reservations of this node's uploads."""
         found = [Reservation(upload.key, upload.left, str(self._context.node)) for upload in self._uploads]
         return largest_reservations(found)
-
-    async def new_bytes(self, contents: Sequence[memoryview], wanted: int) -> int:
-        """Return how many bytes of these files the cluster does not store with `wanted` copies yet."""
-        return await self._new_bytes(contents, wanted)
 
     def record_written(self, size: int) -> None:
         """Record that an upload has just written `size` bytes."""
@@ -180,7 +181,7 @@ class SpaceReservations:
             try:
                 await self.reserve(size, copies, wanted)
             except NotEnoughCopies:
-                whole, size = size, await self.new_bytes(contents, wanted)
+                whole, size = size, await self.stored.new_bytes(contents, wanted)
                 if size == whole:
                     raise
                 if size:

@@ -28,12 +28,20 @@ HORIZON_S = 120.0
 NAMED_MAX = 3  # reservations that an error or a report names
 
 
+class StoredContent(Protocol):
+    """The methods of `FileWriter` that find out whether content is already stored, and so needs no space."""
+
+    async def new_bytes(self, contents: Sequence[memoryview], copies: int) -> int: ...
+    async def is_in_current_version(self, key: str, offset: int, content: memoryview) -> bool: ...
+
+
 class Reservations(Protocol):
     """The methods of `SpaceReservations` that an upload uses. This is a protocol to avoid a circular import."""
 
+    stored: StoredContent
+
     async def reserve(self, size: int, copies: int, wanted: int = 0) -> None: ...
     async def request(self, size: int, copies: int, least: int, wanted: int = 0, key: str = "") -> int: ...
-    async def new_bytes(self, contents: Sequence[memoryview], wanted: int) -> int: ...
     def record_written(self, size: int) -> None: ...
 
 
@@ -94,7 +102,7 @@ class ReservedSource:
                 await self._reservations.reserve(self._size, self._copies, self._wanted)
             except NotEnoughCopies:  # content that is already stored needs no space
                 count = await self._read_next(buffer)
-                if await self._reservations.new_bytes([buffer[:count]], self._wanted):
+                if await self._is_new(buffer[:count]):
                     raise
                 self._resembles_stored = True
                 return count
@@ -102,11 +110,17 @@ class ReservedSource:
         count = await self._read_next(buffer)
         if self._size < 0 and self._read > max(self._reserved, INLINE_BYTES_MAX):
             await self._reserve_section(count)
-        elif self._resembles_stored and count and await self._reservations.new_bytes([buffer[:count]], self._wanted):
+        elif self._resembles_stored and count and await self._is_new(buffer[:count]):
             # As for a stream, the size of the rest is unknown: more of it may be stored already.
             await self._reservations.request(2 * count, self._copies, count, self._wanted, self.key)
             self._reserved = self._read
         return count
+
+    async def _is_new(self, chunk: memoryview) -> bool:
+        """Return whether the `chunk` that was just read needs space."""
+        if await self._reservations.stored.is_in_current_version(self.key, self._read - len(chunk), chunk):
+            return False  # it may be stored as a delta, whose address cannot be computed from its content
+        return await self._reservations.stored.new_bytes([chunk], self._wanted) > 0
 
     async def _reserve_section(self, count: int) -> None:
         """Reserve space for the `count` bytes that a stream has just delivered, and more if possible."""

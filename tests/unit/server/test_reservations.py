@@ -82,6 +82,16 @@ async def test_content_that_is_already_stored_needs_no_space(own_world):
     await own_world.client.store_files([small(f"more/{each[:8].hex()}", each) for each in (*photos, os.urandom(CHUNK))])
 
 
+async def test_a_file_that_is_stored_as_deltas_needs_no_space_when_it_is_stored_again(own_world):
+    await fill(own_world)
+    film = os.urandom(9 * MIB)
+    await own_world.client.store("film", film)
+    await own_world.client.store("film", b"tag" + film)
+    await own_world.client.store("other", os.urandom(5 * MIB))
+    await status_when(own_world.client, lambda status: status.room.free_bytes < 8 * MIB)
+    assert (await own_world.client.store("film", b"tag" + film)).new_chunks == 0
+
+
 async def test_an_upload_that_begins_like_a_stored_file_takes_no_reserved_space(own_world, monkeypatch):
     monkeypatch.setattr(reserved_source, "FULL_CLAIM_S", 3600.0)  # so that a busy machine does not end the claim
     await fill(own_world)
