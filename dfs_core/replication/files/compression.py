@@ -54,6 +54,10 @@ class Compression:
             return COMPRESSED
         return PLAIN
 
+    async def allows_deltas(self) -> bool:
+        """Return whether deltas may be stored. Raises the feature level if the setting is on and all nodes know it."""
+        return self._is_on() and await self._enable()
+
     async def encoder(self, writer: _Writer, key: str, size: int, epoch: int, needed: int, copies: int) -> FileEncoder:
         """Return the encoder for one upload. The arguments are as for `encoders`."""
         return (await self.encoders(writer, [(key, size)], epoch, needed, copies)).get(0) or _FirstVersion(self)

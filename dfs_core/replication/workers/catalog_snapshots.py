@@ -1,49 +1,34 @@
 """Catalog snapshots for disaster recovery: store the encrypted catalog as chunks on vaults, and keep it recent.
 
-The catalog is written to a file, which is chunked, encrypted and stored like any other file. A snapshot is needed
-precisely when there is no catalog, so its manifest cannot be kept there. Instead one more chunk, the *root*, lists the
-other chunks with their secrets, and is encrypted with the snapshot secret (`crypto.recovery`). The root's address and
-the recovery sheet are enough to restore the catalog.
-
-    root, before sealing    msgpack map: format 1, taken_at, term, size, chunk_bytes, hash (BLAKE3 of the file),
-                            epoch, pages: [addresses, page as in `model.manifest`] each,
-                            spares: [address, secret, length] of each parity chunk, group: chunks per parity chunk,
-                            taken_ms: the creation time, by the creating node's clock
-
-As with any upload, all chunks are durable before the log references them.
-
-The vaults may have only one copy of each chunk, and consecutive snapshots share most of their chunks, so one bad sector
-could damage every snapshot. Each group of consecutive chunks therefore has a parity chunk (a *spare* in the root), from
-which any one lost chunk of the group can be reconstructed. It is the XOR of the group with all bits inverted, so that
-the parity of a single chunk differs from that chunk.
+`replication/snapshot_content.py` describes the format. As with any upload, all chunks are durable before the log
+references them.
 """
 
 from __future__ import annotations
 
 import asyncio
 import shutil
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import closing
 from io import BufferedReader
 from pathlib import Path
-from typing import BinaryIO, NamedTuple, Protocol
+from typing import BinaryIO, NamedTuple
 
 import msgspec
-from blake3 import blake3
 
 from dfs_core.advice import MAKE_SPACE, with_advice
 from dfs_core.catalog.query import ClusterInfo, KeptSnapshot
 from dfs_core.catalog.schema import open_catalog
 from dfs_core.catalog.snapshot import SnapshotInfo, write_snapshot
 from dfs_core.crypto.identity import Identity
-from dfs_core.crypto.recovery import ROOT_BYTES_MAX, ROOT_OVERHEAD_BYTES, SnapshotPointer, open_root, seal_root
-from dfs_core.crypto.seal import open_chunk, open_manifest_part
+from dfs_core.crypto.recovery import ROOT_BYTES_MAX, ROOT_OVERHEAD_BYTES, SnapshotPointer, seal_root
+from dfs_core.crypto.seal import open_manifest_part
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.db.connection import translate_errors
 from dfs_core.db.page_usage import page_usage
 from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.encoding.commands import DropSnapshot, KeepSnapshot, ManifestPage
-from dfs_core.errors import DfsError, IntegrityError, InvalidInput, StoreError, StoreFull
+from dfs_core.errors import StoreError, StoreFull
 from dfs_core.limits import (
     CHUNK_BYTES_MAX,
     KIB,
@@ -54,13 +39,14 @@ from dfs_core.limits import (
 )
 from dfs_core.model.fullness import has_room, log_room
 from dfs_core.model.health import LatestSnapshot
-from dfs_core.model.ids import Address, ClusterId, NodeId, VersionId, split_addresses
-from dfs_core.model.manifest import ChunkRef, Page, decode_page
+from dfs_core.model.ids import Address, NodeId, VersionId
 from dfs_core.model.snapshot_note import SnapshotNote
 from dfs_core.replication.chunks.gc_race_recovery import recount_copies
 from dfs_core.replication.files.writer import FileWriter, Upload, UploadRequest
 from dfs_core.replication.log.node_context import FullContext
+from dfs_core.replication.snapshot_content import FORMAT_DELTA, FORMAT_WHOLE, Root, combine
 from dfs_core.replication.snapshot_pointers import PointerRegistry
+from dfs_core.replication.workers.snapshot_base import Delta, DeltaMaker, addresses_in
 from dfs_core.replication.workers.snapshot_coverage import SnapshotCoverage
 from dfs_core.replication.workers.worker import WorkerStats
 from dfs_core.util.format import format_size
@@ -84,55 +70,18 @@ def group_size(chunks: int) -> int:
     return max(GROUP, -(-chunks // PAGE_CHUNKS_MAX))
 
 
-def combine(blocks: Iterable[bytes | bytearray | memoryview], length: int) -> bytes:
-    """Return the inverted XOR of `blocks`, each padded with zeros to `length` bytes.
-
-    For the chunks of a group, this is their parity chunk. For the parity chunk and all but one of the chunks, it is the
-    missing chunk.
-    """
-    total = int.from_bytes(b"\xff" * length, "little")
-    for block in blocks:
-        total ^= int.from_bytes(block, "little")
-    return total.to_bytes(length, "little")
-
-
 SNAPSHOT_KEY = "\0catalog snapshot"  # the key that its manifest pages are sealed under; no file can have this key
 
-FORMAT = 1
-
-_TEMP_NAME = "snapshot.tmp"
+_TEMP_NAME, _DELTA_NAME = "snapshot.tmp", "snapshot-delta.tmp"
 
 
-class Root(msgspec.Struct, frozen=True):
-    """The decrypted root chunk of a catalog snapshot, which lists all the other chunks and their secrets.
+class _Copy(NamedTuple):
+    """A copy of the catalog that is ready to be stored, whole or as `delta`."""
 
-    Each item of `pages` holds the concatenated addresses of one manifest page, and that page without its addresses.
-    """
-
-    format: int
-    taken_at: int  # log index
-    term: int
-    size: int
-    chunk_bytes: int
-    hash: bytes
+    info: SnapshotInfo
+    deleted: int  # for its `SnapshotNote`
     epoch: int
-    pages: list[tuple[bytes, bytes]]
-    spares: list[tuple[bytes, bytes, int]] = []  # the address, secret and length of each parity chunk
-    group: int = 0  # the number of consecutive chunks that share a parity chunk
-    taken_ms: int = 0  # the creation time, by the creating node's clock
-
-    def chunks(self) -> list[tuple[Page, ChunkRef]]:
-        """Return the snapshot's chunks in order, each with its manifest page. Raises InvalidInput if a page is
-        malformed.
-        """
-        found = []
-        for addresses, plain in self.pages:
-            page = decode_page(plain, split_addresses(addresses))
-            found += [(page, ref) for ref in page.refs]
-        return found
-
-
-_decoder = msgspec.msgpack.Decoder(Root)
+    delta: Delta | None
 
 
 class _ParityChunk(NamedTuple):
@@ -181,6 +130,7 @@ class SnapshotMaker:
         self._cluster, self._catalog = context.cluster, context.catalog
         self._clock, self._token = context.clock, context.token
         self._data_dir, self._secrets, self._writer = data_dir, secrets, writer
+        self._deltas = DeltaMaker(context, writer)
         self._one_at_a_time = asyncio.Lock()
 
     async def take(self, used: int = 0) -> KeptSnapshot:
@@ -191,26 +141,32 @@ class SnapshotMaker:
         an upload.
         """
         async with self._one_at_a_time:
-            temp_path = self._data_dir / "tmp" / _TEMP_NAME
+            temp_path, delta_path = (self._data_dir / "tmp" / name for name in (_TEMP_NAME, _DELTA_NAME))
             try:
                 deleted = await asyncio.to_thread(self._catalog.deleted_versions)
                 info = await asyncio.to_thread(_write_copy, self._data_dir / "catalog.sqlite", temp_path)
-                with await asyncio.to_thread(temp_path.open, "rb") as file:
-                    number = await self._store(info, file, used, deleted)
+                request = UploadRequest(SNAPSHOT_KEY, VersionId(self._token(VersionId.size)), info.size_bytes, 0, 0)
+                epoch, needed = self._writer.epoch, self._writer.write_quorum(request)
+                delta = await self._deltas.write(temp_path, delta_path, self._secrets(), epoch, needed)
+                with await asyncio.to_thread((delta.path if delta else temp_path).open, "rb") as file:
+                    number = await self._store(_Copy(info, deleted, epoch, delta), request.version_id, file, used)
             finally:
                 self._writer.chunks.pins.unpin(self)
                 await asyncio.to_thread(temp_path.unlink, missing_ok=True)
+                await asyncio.to_thread(delta_path.unlink, missing_ok=True)
         kept = await asyncio.to_thread(self._catalog.snapshots)
         return next(each for each in kept if each.number == number)
 
-    async def _store(self, info: SnapshotInfo, file: BufferedReader, used: int, deleted: int) -> int:
-        epoch, chunk_bytes = self._writer.epoch, min(self._writer.chunk_bytes(), snapshot_chunk_bytes(info.size_bytes))
-        snapshot_id = VersionId(self._token(VersionId.size))
-        request = UploadRequest(SNAPSHOT_KEY, snapshot_id, info.size_bytes, 0, 0)
+    async def _store(self, copy: _Copy, snapshot_id: VersionId, file: BufferedReader, used: int) -> int:
+        """Store `file`, which has the copy or its delta, and register the snapshot. Return its number."""
+        info, deleted, epoch, delta = copy
+        size = delta.size if delta else info.size_bytes
+        chunk_bytes = min(self._writer.chunk_bytes(), snapshot_chunk_bytes(size))
+        request = UploadRequest(SNAPSHOT_KEY, snapshot_id, size, 0, 0)
         upload = Upload(self._writer, request, epoch, chunk_bytes, lambda *_: None)
         try:
             source = _FileSource(file)
-            first = bytearray(min(chunk_bytes, info.size_bytes + 1))
+            first = bytearray(min(chunk_bytes, size + 1))
             await upload.read_stream(first, await source.read_into(memoryview(first)), source)
             last = await upload.last_page()
             earlier = await asyncio.to_thread(self._catalog.pages, snapshot_id.digest)
@@ -219,17 +175,18 @@ class SnapshotMaker:
             parities, parity_as_of = await self._store_parity(file, chunk_bytes, group, epoch, needed)
             number = await asyncio.to_thread(self._catalog.next_snapshot_number, used)
             root = Root(
-                format=FORMAT,
+                format=FORMAT_DELTA if delta else FORMAT_WHOLE,
                 taken_at=info.index,
                 term=info.term,
                 size=info.size_bytes,
                 chunk_bytes=chunk_bytes,
-                hash=upload.content_hash(),
+                hash=delta.hash if delta else upload.content_hash(),
                 epoch=epoch,
                 pages=[(page.addresses, self._open(page, snapshot_id)) for page in (*earlier, last)],
                 spares=[(parity.address.digest, parity.secret, parity.length) for parity in parities],
                 group=group,
                 taken_ms=int(self._clock.wall() * 1000),
+                base=delta.base if delta else None,
             )
             sealed = seal_root(
                 _encoded(root), secrets=self._secrets(), epoch=epoch, cluster=self._cluster, number=number
@@ -241,8 +198,11 @@ class SnapshotMaker:
                 last.number + 1, parity_addresses, parities[0].size, parities[-1].size, b"spares"
             )
             note = SnapshotNote(root.taken_ms, deleted)
-            root_page = ManifestPage(last.number + 2, address.digest, len(sealed), len(sealed), note.encode())
-            extra_addresses = list(dict.fromkeys([address, *(parity.address for parity in parities)]))
+            base_pages = _renumbered(delta.pages if delta else (), last.number + 2)
+            root_page = ManifestPage(
+                last.number + 2 + len(base_pages), address.digest, len(sealed), len(sealed), note.encode()
+            )
+            extra_addresses = addresses_in([root_page, parity_page, *base_pages])
 
             async def again() -> int:
                 once_more = await recount_copies(
@@ -257,9 +217,9 @@ class SnapshotMaker:
                 epoch=epoch,
                 snapshot_id=snapshot_id.digest,
                 size=info.size_bytes,
-                pages=[last, parity_page, root_page],
+                pages=[last, parity_page, *base_pages, root_page],
                 page_count=root_page.number,
-                as_of=min(as_of, upload.as_of),
+                as_of=min(as_of, upload.as_of, delta.as_of if delta else as_of),
             )
             await self._writer.commit_references(command, again)
         except BaseException as error:
@@ -307,70 +267,8 @@ class SnapshotMaker:
         return as_of
 
 
-# Fetches an encrypted chunk and verifies it against its address. Raises ChunkNotFound or PeerError if it cannot.
-Fetch = Callable[[Address], Awaitable[bytes | bytearray]]
-
-
-class Target(Protocol):
-    """A writable binary file that receives a downloaded snapshot."""
-
-    def write(self, data: bytes | memoryview, /) -> int: ...
-
-
-def open_snapshot_root(sealed: bytes | bytearray, *, secrets: ClusterSecrets, cluster: ClusterId, number: int) -> Root:
-    """Decrypt and decode the root chunk of snapshot `number`.
-
-    Raises SealBroken if it cannot be decrypted, and InvalidInput if it is malformed or has a newer format.
-    """
-    plain = open_root(sealed, secrets=secrets, cluster=cluster, number=number)
-    try:
-        root = _decoder.decode(plain)
-    except msgspec.DecodeError as error:
-        raise InvalidInput("the root chunk of a catalog snapshot is malformed") from error
-    if root.format != FORMAT:
-        raise InvalidInput("this catalog snapshot was made by a newer dfs: upgrade dfs on this machine")
-    return root
-
-
-async def fetch_snapshot(root: Root, fetch: Fetch, target: Target, *, cluster: ClusterId) -> None:
-    """Download the snapshot that `root` describes and write it to `target`, verifying each chunk and the whole file.
-
-    A missing chunk is reconstructed from its parity chunk and the rest of its group. Raises ChunkNotFound or PeerError
-    if several chunks of one group are unavailable, and SealBroken or IntegrityError if the data is corrupt.
-    """
-    whole = blake3()
-    chunks = root.chunks()
-    for position, (page, ref) in enumerate(chunks):
-        try:
-            plain: bytes | memoryview = await _fetch_plaintext(ref, page.epoch, fetch, cluster)
-        except DfsError:
-            if not root.group:  # snapshots of earlier releases have no parity chunks
-                raise
-            plain = await _reconstruct(root, chunks, position, fetch, cluster)
-        whole.update(plain)
-        await asyncio.to_thread(target.write, plain)
-    if whole.digest() != root.hash:
-        raise IntegrityError("the catalog snapshot assembled from its chunks does not match its hash")
-
-
-async def _fetch_plaintext(ref: ChunkRef, epoch: int, fetch: Fetch, cluster: ClusterId) -> bytes | memoryview:
-    sealed = await fetch(Address(ref.address))
-    return await asyncio.to_thread(
-        open_chunk, sealed, secret=ref.secret, epoch=epoch, cluster_id=cluster, length=ref.length
-    )
-
-
-async def _reconstruct(
-    root: Root, chunks: Sequence[tuple[Page, ChunkRef]], position: int, fetch: Fetch, cluster: ClusterId
-) -> bytes:
-    """Reconstruct the chunk at `position` from its parity chunk and the other chunks of its group."""
-    number = position // root.group
-    first = number * root.group
-    parity = ChunkRef(*root.spares[number])
-    others = [each for at, each in enumerate(chunks[first : first + root.group], first) if at != position]
-    blocks = [await _fetch_plaintext(parity, root.epoch, fetch, cluster)]
-    blocks += [await _fetch_plaintext(ref, page.epoch, fetch, cluster) for page, ref in others]
-    return combine(blocks, parity.length)[: chunks[position][1].length]
+def _renumbered(pages: Sequence[ManifestPage], first: int) -> list[ManifestPage]:
+    return [msgspec.structs.replace(page, number=number) for number, page in enumerate(pages, first)]
 
 
 def _blocks(file: BinaryIO, size: int, count: int) -> list[bytes]:

@@ -67,7 +67,7 @@ from dfs_core.model.raft_types import COMMAND, CONFIGURATION, Configuration, Log
 from dfs_core.replication.files.reader import ChunkSource, FileReader
 from dfs_core.replication.files.under_replicated import under_replicated_versions
 from dfs_core.replication.log.member_list import record_of
-from dfs_core.replication.workers.catalog_snapshots import fetch_snapshot, open_snapshot_root
+from dfs_core.replication.snapshot_content import fetch_snapshot, open_snapshot_root
 from dfs_core.server.cluster_init import capacity_to_offer, load_or_create_identity
 from dfs_core.server.config import CONFIG_NAME, SECRETS_NAME, NodeConfig, render_config
 from dfs_core.server.members.addresses import check_listening, own_addresses

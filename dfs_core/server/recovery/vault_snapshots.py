@@ -29,7 +29,7 @@ from dfs_core.catalog.untrusted_snapshot import Difference, Totals, check_untrus
 from dfs_core.crypto.recovery import ROOT_MARKER, RecoverySheet, number_of_root
 from dfs_core.errors import ChunkNotFound, DfsError, IntegrityError, NotFound, StoreFull
 from dfs_core.model.ids import Address
-from dfs_core.replication.workers.catalog_snapshots import Root, fetch_snapshot, open_snapshot_root
+from dfs_core.replication.snapshot_content import Root, fetch_snapshot, open_snapshot_root
 from dfs_core.server.recovery.directory_catalogs import copy_catalog
 from dfs_core.server.recovery.vault_sources import Arrival, VaultSource
 

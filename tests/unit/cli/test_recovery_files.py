@@ -23,7 +23,7 @@ from dfs_core.model.chunking import padded_size
 from dfs_core.model.ids import Address, ClusterId, VersionId
 from dfs_core.model.manifest import ChunkRef, Head, Page, encode_head, encode_page
 from dfs_core.model.raft_types import COMMAND, LogEntry
-from dfs_core.replication.workers.catalog_snapshots import Root
+from dfs_core.replication.snapshot_content import Root
 from dfs_core.server.recovery import vault_snapshots
 
 from ..client.conftest import on_disk as contents

@@ -23,7 +23,7 @@ from dfs_core.crypto.recovery import (
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.errors import InvalidInput, SealBroken
 from dfs_core.model.ids import Address, ClusterId
-from dfs_core.replication.workers.catalog_snapshots import Root
+from dfs_core.replication.snapshot_content import Root
 
 CLUSTER = ClusterId(bytes(range(16)))
 SECRETS = ClusterSecrets({1: b"\x11" * 32, 2: b"\x22" * 32}, 2)

@@ -25,15 +25,13 @@ from dfs_core.model.health import LatestSnapshot
 from dfs_core.model.ids import Address, ClusterId, NodeId
 from dfs_core.model.snapshot_note import SnapshotNote
 from dfs_core.replication.log.member_list import MemberList
+from dfs_core.replication.snapshot_content import combine, fetch_snapshot, open_snapshot_root
 from dfs_core.replication.workers.catalog_snapshots import (
     FIRST_AFTER_MS,
     GROUP,
     STEP_S,
     SnapshotWorker,
-    combine,
-    fetch_snapshot,
     group_size,
-    open_snapshot_root,
     snapshot_chunk_bytes,
     snapshot_interval_ms,
 )
@@ -115,7 +113,7 @@ async def test_a_root_of_a_newer_format_asks_for_an_upgrade(node):
     plain = open_root(
         await node.chunk_service.store.get(Address(kept.root)), secrets=secrets, cluster=node.cluster, number=1
     )
-    newer = msgspec.msgpack.encode({**msgspec.msgpack.decode(plain), "format": 2})
+    newer = msgspec.msgpack.encode({**msgspec.msgpack.decode(plain), "format": 3})
     for content, why in ((newer, "upgrade"), (b"\xc1", "malformed")):
         sealed = seal_root(content, secrets=secrets, epoch=1, cluster=node.cluster, number=1)
         with pytest.raises(InvalidInput, match=why):
