@@ -522,7 +522,7 @@ def restorable(vaults: int, full_nodes: int, missing: int, sealed: LatestSnapsho
     taken = datetime.datetime.fromtimestamp(sealed.taken_ms / 1000, datetime.UTC)
     later = f"; {_counted(sealed.newer, 'later change')} not included yet" if sealed.newer else ""
     if sealed.deleted:
-        later += f", of which {sealed.deleted:,} deleted a version for good"
+        later += f", of which {sealed.deleted:,} deleted a version permanently"
     oldest = datetime.datetime.fromtimestamp(sealed.past_ms / 1000, datetime.UTC)
     earlier = f"; older snapshots back to {oldest:%Y-%m-%d %H:%M} UTC" if sealed.past_ms else ""
     what = "the remaining files" if sealed.deleted else "everything"
