@@ -32,11 +32,10 @@ from dfs_core.encoding.delta_messages import (
     StoreDelta,
     StoreFilesDelta,
 )
-from dfs_core.encoding.stream_compression import compress
 from dfs_core.errors import DfsError, NotFound, PeerError, Refused, RemoteProtocolError
 from dfs_core.limits import CLIENT_REPLY_TIMEOUT_S, FILE_BYTES_MAX, KIB, MIB, REQUEST_TIMEOUT_S
 from dfs_core.model.block_matching import BlockLayout, BlockMatcher, Copy, Piece
-from dfs_core.transport.delta_stream import END, Segment, encode, encode_next, send_segment
+from dfs_core.transport.delta_stream import END, Segment, compress, encode, encode_next, send_segment
 
 if TYPE_CHECKING:
     from dfs_core.transport.exchange import Exchange
@@ -149,7 +148,7 @@ def _seems_compressible(source: FileSource) -> bool:
     """Return whether a part of the file is likely to compress, judging by samples. Does blocking I/O."""
     starts = range(0, source.size, max(_SAMPLE_BYTES, source.size // _SAMPLES))
     samples = [source.read_at(start, _SAMPLE_BYTES) for start in starts]
-    return any(compress(b"".join(samples[at : at + 8])) for at in range(0, len(samples), 8))
+    return any(compress(memoryview(b"".join(samples[at : at + 8]))) for at in range(0, len(samples), 8))
 
 
 class _Content:

@@ -16,15 +16,17 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from typing import NamedTuple
 
-from dfs_core.encoding.stream_compression import compress, decompress
-from dfs_core.errors import DfsError, InvalidInput
+from dfs_core.errors import DfsError, IntegrityError, InvalidInput
 from dfs_core.limits import KIB, MIB
 from dfs_core.model.block_matching import BlockMatcher, Copy, Piece
+from dfs_core.model.compression import LEVEL, decompress, may_compress
+from dfs_core.util.zstd import zstd
 
 HEADER, COPY = struct.Struct(">III"), struct.Struct(">IQI")
 END = bytes(HEADER.size)
 NEW_BYTES_MAX = 8 * MIB
 COPIES_MAX = 16 * KIB
+_SAMPLED_BYTES_MIN = 128 * KIB  # trying to compress less than this costs little more than sampling it
 
 ReadInto = Callable[[memoryview], Awaitable[int]]  # fills the buffer, except at the end of the stream
 ReadBase = Callable[[int, int], Awaitable[bytes | memoryview]]  # returns 1 to `length` bytes from `offset`, or none
@@ -36,6 +38,17 @@ class Segment(NamedTuple):
     head: bytes
     body: bytes | memoryview
     length: int
+
+
+def compress(data: memoryview) -> bytes | None:
+    """Return `data` as one zstd frame, or None if that saves less than 1/32. CPU-bound.
+
+    Unlike a chunk, a segment is not padded, so small gains count too.
+    """
+    if len(data) >= _SAMPLED_BYTES_MIN and not may_compress(data):
+        return None
+    frame = zstd.compress(data, LEVEL)
+    return frame if len(frame) < len(data) - len(data) // 32 else None
 
 
 def encode(pieces: Iterable[Piece]) -> list[Segment]:
@@ -67,7 +80,7 @@ def _limited(pieces: Iterable[Piece]) -> Iterator[Piece]:
 
 def _segment(copies: list[bytes], new: list[memoryview], copied: int) -> Segment:
     plain = new[0] if len(new) == 1 else memoryview(b"".join(new))
-    body = (compress(plain) if plain else None) or plain
+    body = compress(plain) or plain
     return Segment(HEADER.pack(len(copies), len(plain), len(body)) + b"".join(copies), body, len(plain) + copied)
 
 
@@ -158,8 +171,8 @@ class DeltaDecoder:
     def _parse(self, copies: memoryview, body: memoryview, new_bytes: int) -> deque[Piece]:
         try:
             new = body if len(body) == new_bytes else memoryview(decompress(body, new_bytes))
-        except InvalidInput as error:
-            raise self._error(str(error)) from error
+        except IntegrityError as error:
+            raise self._error(f"a frame is damaged, or does not have the announced {new_bytes} bytes") from error
         pieces: deque[Piece] = deque()
         for before, offset, length in COPY.iter_unpack(copies):
             if before > len(new) or not length:

@@ -278,6 +278,7 @@ def _as_remote_clients() -> Iterator[None]:
         patch.object(connection, "PLAIN_ROLES", frozenset()),
         patch.object(client, "DELTA_BYTES_MIN", 1),
         patch.object(batch, "DELTA_BYTES_MIN", 1),
+        patch("tests.sync_model.user.PADDING_BYTES", 5000),  # enough for an edit to keep some blocks
         patch.object(delta_upload, "LOOKUP_BYTES_MIN", 1),
     ):
         yield

@@ -31,6 +31,7 @@ DATABASE = "d/notes.db"
 GROWING_FILE = "film.part"
 GROWING_STEPS, GROWING_STEP_S = 12, 0.25
 _LARGE_BYTES = 20_000
+PADDING_BYTES = 0  # of an ordinary file
 
 
 class User:
@@ -167,7 +168,7 @@ class User:
         name, token = name or self._new_name(self.names), self._ledger.new_token()
         in_place = self._random.random() < 0.5
         self._log(f"writes {token.decode()} to {name} {'in place' if in_place else 'by renaming'}")
-        self._save(name, token + b"." * padding, in_place=in_place)
+        self._save(name, token + b"." * (padding or PADDING_BYTES), in_place=in_place)
         if patterns_matching(name) and self._path(name).stat().st_nlink == 1:
             self._ledger.secrets[token] = excluding_patterns(read_tree(self._folder), name)
 
