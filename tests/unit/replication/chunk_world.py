@@ -92,6 +92,9 @@ class KeptInMemory(dict[str, bytes]):
     def put(self, name: str, value: bytes) -> None:
         self[name] = value
 
+    async def put_using_reserve(self, name: str, value: bytes) -> None:
+        self.put(name, value)
+
 
 def make_fence(store, kept=None, *, slowest=lambda: 0) -> tuple[GcFence, ToldVerdicts]:
     source = ToldVerdicts()
