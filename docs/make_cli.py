@@ -230,6 +230,8 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "surplus_bytes": "the part of `actual_bytes` that is waiting for deletion",
         "shared_bytes": "the part of `actual_bytes` that stays for files with the same content and more copies",
         "blocked_bytes": "size of the missing copies that wait for a node without free space",
+        "chunk_bytes": "size of one copy of their distinct chunks; -1 from an older node",
+        "possible_copies": "`copies`, limited by the number of nodes; 0 from an older node",
     },
     Difference: {
         "before": "the key's version at the start time (fields as for `ls`); null if it did not exist",
@@ -334,7 +336,12 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
             "the space on all nodes that have reported since this node started, counting each disk once: `free_bytes`"
             " (size of the files that still fit, with all their copies; -1 if unknown), `offered_bytes` (used and free"
             " space of the nodes), `full` (ids of the nodes that will fill up before the others), `left_bytes` (space"
-            " that is then left on the others)"
+            " that is then left on the others), `beyond_vaults_bytes` (size of the files that fit after `free_bytes`,"
+            " but without a copy on a vault)"
+        ),
+        "data": (
+            "all versions together: `logical_bytes` (sum of their sizes), `physical_bytes` (one copy, after compression"
+            " and deduplication) and `saved_bytes`; -1 from a vault, an older node, or while they are being counted"
         ),
     },
     FreeableFound: {
@@ -344,6 +351,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         ),
         "held": "the vaults that hold deleted chunks: `node`, `bytes`",
         "accounts": "the space account of each node; empty if the responding node is older than 0.10.0",
+        "paused": "why garbage collection is paused, so that nothing can be freed; otherwise empty",
         "as_of": "the newest version number when the figures were counted; -1 from a node older than 0.10.0",
         "stale": "true if no majority has confirmed the figures",
     },
@@ -659,7 +667,14 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
 
 PRINTED: list[tuple[str, type[msgspec.Struct], dict[str, str]]] = [
     ("`ls --json`, `find --json`: one object per key; `history --json`: one object per version", KeyEntry, {}),
-    ("`du --json`, folders in `ls --folders --json`: one object per folder", FolderTotal, {}),
+    (
+        "`du --json`, folders in `ls --folders --json`: one object per folder",
+        FolderTotal,
+        {
+            "physical_bytes": "`du` only: one copy after compression and deduplication; missing from an older node",
+            "saved_bytes": "`du` only: `bytes` minus `physical_bytes`, at least 0; missing from an older node",
+        },
+    ),
     ("`copies --json`: one object per folder", FolderCopies, {}),
     ("`ls --deleted --json`: one object per file or folder", DeletedEntry, {}),
     ("`diff --json`: one object per key", Difference, {}),

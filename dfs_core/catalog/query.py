@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from dfs_core.catalog import content_token_index, history_queries, trash
+from dfs_core.catalog import content_token_index, history_queries, physical_size, trash
 from dfs_core.catalog import folder_target_copies as copies
 from dfs_core.catalog.apply_context import find_outcome
 from dfs_core.catalog.folder_copies_queries import chunked_versions_at, paths_with_files, sample_versions
@@ -578,6 +578,21 @@ class CatalogReader:
             hidden_bytes=hidden_bytes,
             lost=_lost_versions(known),
         )
+
+    def data_size(self) -> tuple[int, int]:
+        """Return the logical and the physical size of all retained versions. Reads every version."""
+        with self._borrowed() as connection:
+            return physical_size.of_all_versions(connection)
+
+    def physical_folder_sizes(self, prefix: str, at_ms: int = 0) -> dict[str, int]:
+        """Return the physical size of the folder `prefix` and of each folder directly in it. Reads their manifests."""
+        with self._borrowed() as connection:
+            return physical_size.of_folders(connection, prefix, at_ms)
+
+    def physical_size_of(self, ranges: Iterable[tuple[str, str]]) -> physical_size.PhysicalSize:
+        """Return the physical size of the current files in these ranges of keys. Reads their manifests."""
+        with self._borrowed() as connection:
+            return physical_size.of_key_ranges(connection, ranges)
 
     def last_version(self) -> int:
         """Return the highest version number that the cluster has assigned."""

@@ -11,6 +11,7 @@ from dfs_core.client.connection import (
     Calls,
     label_link_errors,
 )
+from dfs_core.client.version_history import wall_ms
 from dfs_core.encoding import admin_messages as messages
 from dfs_core.encoding import alert_messages
 from dfs_core.encoding.control_messages import ConfirmRecovery, Drilled, KeyDetail, KeyEntry, KeyPage, ListKeys, StatKey
@@ -18,12 +19,14 @@ from dfs_core.encoding.message_base import Done
 from dfs_core.encoding.space_messages import (
     ChooseCopies,
     CopiesListed,
+    FoldersMeasured,
     FreeableFound,
     FreeSpace,
     ListCopies,
+    MeasureFolders,
     MeasureSpace,
 )
-from dfs_core.errors import PeerTooOld
+from dfs_core.errors import PeerTooOld, Refused
 from dfs_core.limits import BAN_S_DEFAULT, CLIENT_REPLY_TIMEOUT_S, REQUEST_TIMEOUT_S
 from dfs_core.model.ids import as_list
 
@@ -99,6 +102,20 @@ class AdministrationCalls(Calls):
             return await self._call(MeasureSpace(), FreeableFound, timeout_s=FREE_TIMEOUT_S)
         except PeerTooOld:
             return await self.free()
+
+    async def physical_sizes(self, folder: str = "", *, at: datetime | None = None) -> dict[str, int]:
+        """Return the size of one copy of `folder` and of each direct subfolder, after compression and deduplication.
+
+        `folder` and the keys of the result end with a slash or are empty, as in `folder_totals`. A node older than
+        release 0.10.0 returns no sizes.
+        """
+        try:
+            request = MeasureFolders(folder, wall_ms(at))
+            return (await self._call(request, FoldersMeasured, timeout_s=FREE_TIMEOUT_S)).sizes
+        except Refused as error:
+            if error.reason != "version":
+                raise
+            return {}
 
     async def free(self, kinds: str | Iterable[str] = (), *, as_of: int = -1, report: bool = True) -> FreeableFound:
         """Report what could be deleted to free up space, and delete the given `kinds` in the background.

@@ -62,6 +62,7 @@ if TYPE_CHECKING:
 
 IN_REQUEST_BYTES_MAX = 64 * 1024  # contents up to this total size are sent inside the request
 FIND_CONTENT_BYTES_MAX = 128 * 1024  # `find(small=True)` requests contents up to this size along with their entries
+_SETTLED_AT_ONCE = 16  # queries about the outcome of an earlier attempt
 _RETRY_DELAY_S = 0.2  # between retries
 Dial = Callable[[], Awaitable["Link"]]
 
@@ -177,10 +178,20 @@ async def _settle_failures(
 
     A node can refuse a retry, for example because a disk has become full, without knowing about the earlier attempt.
     """
-    return [
-        result if isinstance(result, FileStored) else await settle_upload(file.key, file.id, lost, client) or result
-        for file, result in zip(files, results, strict=True)
-    ]
+    slots = asyncio.Semaphore(_SETTLED_AT_ONCE)
+
+    async def settled(file: SmallFile, result: FileStored | DfsError) -> FileStored | DfsError:
+        if isinstance(result, FileStored):
+            return result
+        async with slots:
+            return await settle_upload(file.key, file.id, lost, client) or result
+
+    tasks = [asyncio.create_task(settled(*each)) for each in zip(files, results, strict=True)]
+    try:
+        return await asyncio.gather(*tasks)
+    finally:
+        for task in tasks:
+            task.cancel()
 
 
 def _result(file: SmallFile, outcome: SmallFileOutcome, log_copies: int) -> FileStored | DfsError:

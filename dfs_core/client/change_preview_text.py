@@ -182,10 +182,10 @@ def effect_of_copies(now: FolderCopies, copies: int, possible: int) -> str:
     them.
     """
     achievable = min(copies, possible)
-    more = now.bytes * achievable - now.disk_bytes
+    actual = now.possible_copies or (now.disk_bytes // now.bytes if now.bytes else now.copies)
+    more = (now.chunk_bytes if now.chunk_bytes >= 0 else now.bytes) * (achievable - actual)  # older nodes report none
     space = f"Disk usage {'grows' if more > 0 else 'falls'} by up to {format_size(abs(more))}"
     space = space if more else "Disk usage stays the same"
-    actual = now.disk_bytes // now.bytes if now.bytes else now.copies
     have = f"{now.path} ({format_size(now.bytes)}) has {f'{actual} of ' if actual < now.copies else ''}"
     have += counted(now.copies, "copy")
     few = f" ({achievable} for now, as {few_nodes(achievable)})" if achievable < copies else ""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
 from dfs_core.client.change_preview_text import FREEABLE
@@ -22,8 +22,22 @@ from dfs_core.util.format import counted, format_size, short_id
 
 if TYPE_CHECKING:
     from dfs_core.client import Freeable, FreeableFound, SpaceAccount
+    from dfs_core.encoding.space_messages import DataSize
 
 _MEASURED_BY_NODE = (DEAD, METADATA, UNUSED_PAGES, RESERVE_FILE, OTHER)
+
+
+def saving_text(logical_bytes: int, physical_bytes: int) -> str:
+    """Return the share of the logical size that is saved, such as "63%". Padding is no negative saving."""
+    return f"{100 * max(0, logical_bytes - physical_bytes) // max(1, logical_bytes)}%"
+
+
+def data_size_text(data: DataSize, size: Callable[[int], str] = format_size) -> str:
+    """Return the logical size, the physical size and the saving, or "" if they are unknown or nothing is stored."""
+    if data.logical_bytes <= 0:
+        return ""
+    saved = saving_text(data.logical_bytes, data.physical_bytes)
+    return f"{size(data.logical_bytes)} logical, {size(data.physical_bytes)} physical, {saved} saved"
 
 
 def available(found: FreeableFound) -> list[Freeable]:
@@ -84,8 +98,10 @@ def notes(found: FreeableFound) -> list[str]:
     if not accounts:
         lines.append("this node's release does not report the space of each node; that needs dfs 0.10.0")
     unfinished_bytes = sum(each.used.get(UNFINISHED, 0) for each in accounts)
-    if unfinished_bytes and not any(each.kind == UNFINISHED for each in available(found)):
+    if unfinished_bytes and not found.paused and not any(each.kind == UNFINISHED for each in available(found)):
         lines.append("unfinished uploads may still be running; S3 parts can be freed an hour after their upload stops")
+    if found.paused:
+        lines.append(f"nothing can be freed now: {found.paused}")
     if found.stale:
         lines.append("no majority has confirmed these figures, so they may be out of date")
     return lines + [

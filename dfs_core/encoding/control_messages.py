@@ -13,7 +13,7 @@ from typing import Any
 import msgspec
 
 from dfs_core.encoding.message_base import CLIENTS, LOCAL, RECOVERY, ClientRequest, Done, Message
-from dfs_core.encoding.space_messages import HeldHere, Reservation, Room
+from dfs_core.encoding.space_messages import DataSize, HeldHere, Reservation, Room
 from dfs_core.model.file_version import VersionsLost
 
 # -- keys and files
@@ -720,6 +720,7 @@ class NodeStatus(Message, frozen=True, tag="node_status"):
     surplus_copies: int = 0  # this and the next two are as in `HealthReport`
     surplus_wait: str = ""
     most_copies: int = 0
+    data: DataSize = DataSize()
 
 
 class GetStatus(ClientRequest, frozen=True, tag="get_status"):

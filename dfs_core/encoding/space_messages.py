@@ -29,6 +29,32 @@ class Room(msgspec.Struct, frozen=True):
     offered_bytes: int = 0  # used plus free space of all nodes, for all copies
     full: list[str] = []  # hex ids of the nodes that will fill up first; empty if all fill up together
     left_bytes: int = 0  # space that the other nodes will then have left, but that cannot be used
+    beyond_vaults_bytes: int = 0  # bytes of files that fit after `free_bytes`, but without a copy on a vault
+
+
+class DataSize(msgspec.Struct, frozen=True):
+    """The size of all retained versions, before and after compression and deduplication. All are -1 if unknown."""
+
+    logical_bytes: int = -1  # the sum of their file sizes
+    physical_bytes: int = -1  # one copy of their distinct chunks, and the small files that are in the catalog
+    saved_bytes: int = -1  # the difference, or 0 if padding makes the physical size the larger one
+
+
+class FoldersMeasured(Message, frozen=True, tag="folders_measured"):
+    """The response to MeasureFolders: physical sizes by folder. Of very many subfolders, the smallest are left out."""
+
+    sizes: dict[str, int]
+    protocol = 13
+
+
+class MeasureFolders(ClientRequest, frozen=True, tag="measure_folders"):
+    """A request for the physical size of `folder` and of each folder directly in it. Fields are as in `SumFolders`."""
+
+    folder: str = ""
+    at_ms: int = 0
+    reply = FoldersMeasured
+    right = "read"
+    protocol = 13
 
 
 class Reservation(msgspec.Struct, frozen=True):
@@ -158,6 +184,7 @@ class FreeableFound(Message, frozen=True, tag="freeable_found"):
     accounts: list[SpaceAccount] = msgspec.field(default_factory=list)  # empty from a node older than release 0.10.0
     stale: bool = False
     as_of: int = -1  # the newest version number when the count began; -1 from an older node
+    paused: str = ""  # why garbage collection is paused, so that nothing can be freed
     protocol = 9
 
 
@@ -241,6 +268,8 @@ class FolderCopies(msgspec.Struct, frozen=True):
     surplus_bytes: int = 0  # the part of it that is waiting for deletion
     shared_bytes: int = 0  # the part of it that stays, because files with more copies have the same content
     blocked_bytes: int = 0  # missing copies that belong on nodes without space
+    chunk_bytes: int = -1  # one copy of their distinct chunks; -1 if it was not measured
+    possible_copies: int = 0  # `copies`, as far as there are enough nodes; 0 if it was not measured
 
 
 class CopiesListed(Message, frozen=True, tag="copies_listed"):

@@ -1,7 +1,7 @@
 """Work out which nodes lack the space for additional copies of chunks that are already stored.
 
-An upload passes over a full node, but repair makes a copy only on the node on which the layout places it. The free
-space of the whole cluster therefore says nothing about a higher number of copies: each node needs room for its share.
+Uploads and repair pass over a full node, but only as a stopgap: such a copy ignores zones and vaults, and must move
+later. A higher number of copies is therefore accepted only if each node has room for its share.
 """
 
 from __future__ import annotations

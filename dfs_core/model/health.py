@@ -35,6 +35,7 @@ from dfs_core.advice import (
     FREE_SPACE,
     IMPORT_CHUNKS,
     INVITE,
+    MAKE_VAULT_SPACE,
     REJOIN,
     REPLACE,
     SEE_STATUS,
@@ -167,8 +168,8 @@ def audit_partition(
     - `counting` are the nodes whose copies are counted.
     - `held` lists the chunks, with sizes, of each such node whose checksum differs from the expected one.
     - `all_count` is true if `counting` includes all storing nodes. A chunk without a copy is then lost.
-    - `without_space` are the nodes that are full. If all vaults that should hold a chunk are full, another vault is
-      advised to fetch it.
+    - `without_space` are the nodes that are full. Other nodes are advised to fetch the copies that these lack. If all
+      vaults that should hold a chunk are full, so is another vault.
 
     No copies are expected on an intermittent node that is offline.
     """
@@ -201,7 +202,14 @@ def audit_partition(
             finding.absent += not all_count
         elif len(having) < len(placed):
             lacking = [node for node in placed if node in held and node not in having]
-            _note_missing(finding, advice, (address, size), _repair_priority(copies, number, layout), lacking)
+            priority = _repair_priority(copies, number, layout)
+            if full := [node for node in lacking if node in without_space and node not in layout.intermittent]:
+                able = (node for node in ranked(address, layout, number) if node in counting and node not in placed)
+                replaced, stand_ins = _stand_ins(layout, full, having, elsewhere, [*able], without_space)
+                for node in replaced:  # it fetches its copy once it has space, but no repair waits for that
+                    advice.to_fetch.setdefault(node, []).append((address, priority))
+                lacking = [*(node for node in lacking if node not in replaced), *stand_ins]
+            _note_missing(finding, advice, (address, size), priority, lacking)
         elif len(placed) >= layout.target_copies(number):
             for node in elsewhere:
                 advice.to_release.setdefault(node, []).append((address, number))
@@ -209,6 +217,30 @@ def audit_partition(
     finding.surplus_unconfirmed = finding.surplus - sum(map(len, advice.to_release.values()))
     _note_orphans(finding, expected, held)
     return finding, advice
+
+
+def _stand_ins(
+    layout: Layout,
+    full: Sequence[NodeId],
+    having: Sequence[NodeId],
+    elsewhere: Sequence[NodeId],
+    others: Sequence[NodeId],
+    without_space: Collection[NodeId],
+) -> tuple[list[NodeId], list[NodeId]]:
+    """Choose nodes to hold a chunk in place of its `full` holders, as an upload does.
+
+    `having` are the holders with a copy, `elsewhere` the other nodes with one, and `others` the nodes after the holders
+    in placement order. Returns the holders for which no repair needs to wait, and the nodes that should fetch a copy.
+    """
+    others = [node for node in others if node not in layout.intermittent]
+    standing_in = [node for node in elsewhere if node in others]
+    able = [node for node in others if node not in elsewhere and node not in without_space]
+    chosen = able[: max(0, len(full) - len(standing_in))]
+    if len(standing_in) < len(elsewhere):
+        return [], chosen  # a draining node gives up its copy only to the proper holders
+    on_a_vault = not layout.vaults.isdisjoint((*having, *standing_in, *chosen))
+    replaceable = [node for node in full if on_a_vault or node not in layout.vaults]
+    return replaceable[: len(standing_in) + len(chosen)], chosen
 
 
 def keep_surplus(finding: Finding, advice: RepairAdvice, grace: GracePeriod, while_offline: Layout) -> None:
@@ -375,6 +407,8 @@ def cluster_health(
         folders = ", ".join(single[:_NAMES_MAX]) + (" and others" if len(single) > _NAMES_MAX else "")
         reasons.append(f"these folders are set to 1 copy, so a disk failure loses files: {folders}")
     reasons += space_reasons(without_space, crowded, chunk_bytes)
+    if layout.vault_copies and layout.vaults and layout.vaults.issubset(without_space):
+        reasons.append(with_advice("new files get no copy on a vault, because every vault is full", MAKE_VAULT_SPACE()))
     if placed < wanted:
         state = _worse(state, AT_RISK if placed <= 1 else DEGRADED)
         reasons.append(_too_few_nodes_reason(totals, layout, wanted, away, add_command))

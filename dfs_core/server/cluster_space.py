@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 from collections import Counter
 from collections.abc import Mapping
 
@@ -44,7 +45,9 @@ def spaces_if_empty(layout: Layout, reports: Reports, current: Layout) -> dict[N
 
 
 def cluster_capacity(layout: Layout, reports: Reports) -> Room:
-    """Estimate how much more data the cluster can store with all copies. The estimate errs on the low side.
+    """Estimate how much more data the cluster can store with all copies, including one on a vault if it has vaults.
+
+    The estimate errs on the low side.
 
     This can take up to a second after a large layout has changed, so call it in a thread.
 
@@ -61,14 +64,30 @@ def cluster_capacity(layout: Layout, reports: Reports) -> Room:
     if_empty = {node: space for node, space in spaces_if_empty(layout, reports, layout).items() if node in storing}
     chunk_bytes = largest_chunk_bytes(max(report.chunk_bytes for report in reports.values()))
     for_uploads = free_spaces(layout, _as_seen_by_uploads(reports))
-    free_bytes = storable_bytes(layout, {node: for_uploads[node] for node in spaces}, copies, chunk_bytes)
+    for_uploads = {node: for_uploads[node] for node in spaces}
+    anywhere = storable_bytes(layout, for_uploads, copies, chunk_bytes)
+    free_bytes = min(anywhere, _storable_on_vaults(layout, for_uploads, chunk_bytes, anywhere))
     is_uneven = estimate.left_bytes > 0
     return Room(
         free_bytes=free_bytes,
         offered_bytes=offered_bytes(if_empty.values()),
         full=sorted(map(str, estimate.full)) if is_uneven else [],
         left_bytes=estimate.left_bytes,
+        beyond_vaults_bytes=anywhere - free_bytes,
     )
+
+
+def _storable_on_vaults(layout: Layout, spaces: Mapping[NodeId, NodeSpace], chunk_bytes: int, otherwise: int) -> int:
+    """Return the size of files that can still get a copy on a vault, or `otherwise` if they are not meant to get one.
+
+    A full node stands in for a full vault, but such a copy does not help to restore a lost cluster.
+    """
+    vaults = tuple(each for each in layout.without_intermittent.storing() if each.role == "vault")
+    if not layout.vault_copies or not any(each.node in spaces for each in vaults):
+        return otherwise
+    on_vaults, _ = layout.copies_by_kind()
+    only_vaults = dataclasses.replace(layout, members=vaults, copies=max(1, on_vaults), vault_copies=0)
+    return storable_bytes(only_vaults, spaces, 1, chunk_bytes) if on_vaults else otherwise
 
 
 def _as_seen_by_uploads(reports: Reports) -> Reports:

@@ -8,6 +8,7 @@ from rich.cells import cell_len
 
 from dfs_core.advice import ADD_VAULT, advice_in, strip_advice
 from dfs_core.client import NodeStatus, UnfinishedMove
+from dfs_core.client.space_text import data_size_text
 from dfs_core.client.unfinished_move_text import finish_advice
 from dfs_tui.cluster.empty_view_placeholders import brief
 from dfs_tui.cluster.state import Connection
@@ -120,6 +121,8 @@ def _summary(view_model: ViewModel, report: NodeStatus, width: int) -> Cell:
         remarks.append(cell(f"Keep the recovery sheet safe{' (E)' if view_model.changeable else ''}.", "warn"))
     if report.room.free_bytes >= 0:
         remarks.append(cell(f"room for {fmt.size(report.room.free_bytes)} more", "dim"))
+    if sizes := data_size_text(report.data, fmt.size):
+        remarks.append(cell(sizes, "dim"))
     for remark in remarks:
         if len(text_of(line)) + 3 + len(text_of(remark)) <= width:
             line = (*line, ("   ", ""), *remark)

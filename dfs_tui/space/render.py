@@ -6,7 +6,15 @@ from collections.abc import Sequence
 
 from dfs_core.client import Freeable, FreeableFound, NodeStatus, SpaceAccount
 from dfs_core.client.change_preview_text import FREEABLE
-from dfs_core.client.space_text import categories_in, count_text, freed_text, is_known, notes, total_text
+from dfs_core.client.space_text import (
+    categories_in,
+    count_text,
+    data_size_text,
+    freed_text,
+    is_known,
+    notes,
+    total_text,
+)
 from dfs_tui.cluster.events import SpaceMeasured
 from dfs_tui.space.state import GROUPS, Group, freeable
 from dfs_tui.widgets import format as fmt
@@ -88,11 +96,13 @@ def summary_lines(found: FreeableFound, status: NodeStatus | None, width: int, g
         parts.append(((freed_text(kinds), "strong"), (" freeable", "")))
     dot = cell(f"  {glyphs.dot}  ", "dim")
     line = tuple(span for part in parts for span in (*dot, *part))[1:]
+    sizes = data_size_text(status.data, fmt.size) if status else ""
+    saving: list[Cell] = [(("all versions: ", "dim"), (sizes, ""))] if sizes else []
     if not found.accounts:
-        return [line]
+        return [line, *saving]
     free_bytes = _free_bytes(found.accounts, status)
     full = f" {used / max(used + free_bytes, 1):4.0%} full"
-    return [line, (*usage_bar(found.accounts, free_bytes, width - len(full), glyphs), (full, "dim"))]
+    return [line, (*usage_bar(found.accounts, free_bytes, width - len(full), glyphs), (full, "dim")), *saving]
 
 
 def _free_bytes(accounts: Sequence[SpaceAccount], status: NodeStatus | None) -> int:

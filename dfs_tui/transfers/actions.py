@@ -148,7 +148,7 @@ class TransferActions(Controller):
         if report is None:
             return copies, -1
         if report.room.free_bytes >= 0:
-            return copies, report.room.free_bytes * view_model.copies_wanted
+            return copies, (report.room.free_bytes + report.room.beyond_vaults_bytes) * view_model.copies_wanted
         return copies, sum(max(peer.free, 0) for peer in report.peers) or -1  # an older node reports no total
 
     def retrieve_to(self, place: str, if_exists: IfExists) -> None:

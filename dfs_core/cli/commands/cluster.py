@@ -38,7 +38,9 @@ from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.run import NodeSelector, with_client
 from dfs_core.cli.terminal import StatusLine, confirmed, line_width, out, printable, say
 from dfs_core.client.change_preview_text import UNDRAIN_NOTE, changed_shares, drain_needs, drain_targets, effects_of
+from dfs_core.client.space_text import data_size_text
 from dfs_core.client.unfinished_move_text import describe_move
+from dfs_core.encoding.space_messages import Room
 from dfs_core.errors import LOSES_MAJORITY, InvalidInput, Refused
 from dfs_core.limits import BAN_S_DEFAULT
 from dfs_core.paths import local_add_command
@@ -115,9 +117,13 @@ def _free_space_text(found: NodeStatus) -> str:
     taking = sum(peer.member_state == "joined" and peer.capacity > 0 and peer.free >= 0 for peer in found.peers)
     wanted = found.copies if taking < found.copies else found.wanted_copies or found.copies
     copies = "all copies" if taking >= wanted else f"{taking} of {counted(wanted, 'copy')}"
-    return (
-        f"{here} on this node; the cluster has space for {format_size(found.room.free_bytes)} of files, with {copies}"
-    )
+    free = f"{format_size(found.room.free_bytes)} of files, with {copies}{_beyond_vaults_text(found.room)}"
+    return f"{here} on this node; the cluster has space for {free}"
+
+
+def _beyond_vaults_text(room: Room) -> str:
+    more = format_size(room.beyond_vaults_bytes)
+    return f"; the vaults limit this, and {more} more fit without a copy on a vault" if room.beyond_vaults_bytes else ""
 
 
 def _reservations_text(found: NodeStatus) -> str:
@@ -148,6 +154,7 @@ def _log_fields(found: NodeStatus) -> list[tuple[str, str]]:
     return [
         ("log", f"leader {leader}; {up}; applied {found.applied_index:,}"),
         ("stored", f"{counted(found.keys, 'key')}, {format_size(found.logical_bytes)}"),
+        *([("all versions", sizes)] if (sizes := data_size_text(found.data)) else []),
     ]
 
 
@@ -340,7 +347,7 @@ def _free_space_fields(found: LayoutFound) -> list[tuple[str, str]]:
     space = found.room
     if space.free_bytes < 0:  # older nodes do not report the cluster's free space
         return []
-    fields = [("free", f"{format_size(space.free_bytes)} of files")]
+    fields = [("free", f"{format_size(space.free_bytes)} of files{_beyond_vaults_text(space)}")]
     if space.full and space.left_bytes > UNUSABLE_FRACTION_MIN * space.offered_bytes:
         names = ", ".join(label_of(node) for node in found.nodes if node.node in space.full)
         fields.append(

@@ -38,7 +38,8 @@ async def copies(client: Client, folder: str, number: int | None, default: bool,
     other files use the setting 'copies'. Copies of existing files are added or removed in the background.
 
     TARGET is the disk space that the files need with this number of copies, and ON DISK is the space that they use now.
-    Both are estimated from the sizes of the files; 'dfs-core free' measures the disks.
+    Both allow for compression and shared content. Files of up to 4 KiB are in the catalog of every full node, whatever
+    their number of copies. 'dfs-core free' measures the disks.
     """
     if default and (number or not folder):
         raise InvalidInput("--default needs a folder and no number: 'dfs-core copies FOLDER --default'")

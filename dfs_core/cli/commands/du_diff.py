@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from datetime import datetime
 
 import click
@@ -20,6 +20,7 @@ from dfs_core.cli.output import out_json, out_table
 from dfs_core.cli.run import NodeSelector, with_client
 from dfs_core.cli.terminal import out, printable, say
 from dfs_core.client import Client, FolderTotal, KeyChange, KeyEntry, KeyNotFound
+from dfs_core.client.space_text import saving_text
 from dfs_core.model.ids import normal_forms
 from dfs_core.util.format import format_size, format_wall
 
@@ -66,15 +67,38 @@ async def du(client: Client, key: str, depth: int, at: datetime | None, as_json:
     """Show the size of the folder KEY (default: everything) and of its subfolders, largest first.
 
     A folder's size includes all its subfolders. It counts each file once, without older versions or extra copies.
+
+    SIZE is the logical size, the sum of the file sizes. PHYSICAL is the space that one copy takes after compression and
+    deduplication, and SAVED is the difference. Content that two folders share counts in both, but once in their parent.
     """
     await warn_if_expired(client, at)
     found = await _sizes(client, _prefix(key), depth, at)
     found.sort(key=lambda one: (-one.bytes, one.folder))
+    physical = await _physical_sizes(client, found, at)
     if as_json:
-        out_json(*found)
+        for one in found:
+            size = physical.get(one.folder)
+            out_json(one, **({} if size is None else {"physical_bytes": size, "saved_bytes": max(0, one.bytes - size)}))
         return
-    rows = ((format_size(one.bytes), f"{one.files:,}", one.folder or "(everything)") for one in found)
-    out_table(("SIZE", "FILES", "FOLDER"), rows, right=frozenset((0, 1)))
+    titles = ("SIZE", *(("PHYSICAL", "SAVED") if physical else ()), "FILES", "FOLDER")
+    out_table(titles, (_du_row(one, physical) for one in found), right=frozenset(range(len(titles) - 1)))
+
+
+def _du_row(one: FolderTotal, physical: Mapping[str, int]) -> tuple[str, ...]:
+    measured: tuple[str, ...] = ("?", "?") if physical else ()
+    if (size := physical.get(one.folder)) is not None:
+        measured = format_size(size), saving_text(one.bytes, size)
+    return format_size(one.bytes), *measured, f"{one.files:,}", one.folder or "(everything)"
+
+
+async def _physical_sizes(client: Client, folders: Sequence[FolderTotal], at: datetime | None) -> dict[str, int]:
+    """Return the physical sizes of `folders`, which are a folder and its subfolders. Empty if the node is too old."""
+    top = min((one.folder for one in folders), key=len)
+    parents = {one.folder[: one.folder.rfind("/", 0, -1) + 1] for one in folders if one.folder != top}
+    sizes: dict[str, int] = {}
+    for parent in sorted({top, *parents}):
+        sizes |= await client.physical_sizes(parent, at=at)
+    return sizes
 
 
 async def _sizes(client: Client, top: str, depth: int, at: datetime | None) -> list[FolderTotal]:

@@ -22,6 +22,7 @@ from dfs_core.client.space_text import (
     size_text,
     total_text,
 )
+from dfs_core.errors import Refused
 from dfs_core.util.format import format_size
 
 if TYPE_CHECKING:
@@ -50,13 +51,15 @@ async def free(client: Client, kinds: tuple[str, ...], yes: bool, as_json: bool)
     found = await with_wait_notice(client, client.space())
     chosen = HARMLESS if not kinds else tuple(FREEABLE) if "all" in kinds else kinds
     to_free = [each for each in available(found) if each.kind in chosen]
+    if found.paused and yes:
+        raise Refused("held", found.paused)
     if as_json and not yes:
         out_json(found)
         return 0
     if not as_json:
         _show(found, chosen)
     if not to_free:
-        if not as_json and not available(found):
+        if not as_json and not available(found) and not found.paused:
             out("nothing can be deleted now")
         return 0
     size = freed_text(to_free)

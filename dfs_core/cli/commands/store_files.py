@@ -38,6 +38,7 @@ from dfs_core.client import (
     walk,
 )
 from dfs_core.client.excludes import Excluded
+from dfs_core.client.missing_space import SpaceForCopies
 from dfs_core.client.tree import Walked
 from dfs_core.errors import DfsError, FileUnusable, InvalidInput
 from dfs_core.model.folder_move import copies_at
@@ -122,11 +123,15 @@ def store(
 
 
 async def _store_stdin(client: Client, options: StoreOptions) -> int:
+    targets, space = await _targets_and_space(client)
     with ProgressBar(f"storing {escaped(options.key)}") as bar:
         outcome = await client.store_stream(
             _read_stdin(), options.key, min_copies=options.min_copies, progress=bar.set_position
         )
-    _print_stored(outcome, STDIN, options, await _target_copies(client, options))
+    _print_stored(outcome, STDIN, options, targets)
+    space.add(outcome, copies_at(targets, outcome.key))
+    if warning := space.warning():
+        say(warning)
     return 0
 
 
@@ -160,7 +165,7 @@ async def _readable(descriptor: int) -> None:
 
 async def _store_paths(client: Client, paths: Sequence[str], options: StoreOptions) -> int:
     roots: list[Root] = []
-    report = StoreReport(options, await _target_copies(client, options))
+    report = StoreReport(options, *await _targets_and_space(client))
     for path in paths:
         try:
             root = root_of(
@@ -216,15 +221,16 @@ def _bytes_and_files(roots: Sequence[Root], excluded: Excluded) -> tuple[int, in
 class StoreReport(Report):
     """Progress reporter of `store`: prints failures and single files immediately, and a summary for directories."""
 
-    def __init__(self, options: StoreOptions, targets: Mapping[str, int]) -> None:
+    def __init__(self, options: StoreOptions, targets: Mapping[str, int], space: SpaceForCopies) -> None:
         super().__init__("storing")
-        self._options, self._targets = options, targets
+        self._options, self._targets, self._space = options, targets, space
         self._files = self._bytes = self._sent = self._unchanged = 0
         self._left_out: list[str] = []
 
     def stored(self, found: Found, outcome: FileStored) -> None:
         if self._options.as_json or not self._options.recursive:
             _print_stored(outcome, found.path, self._options, self._targets)
+        self._space.add(outcome, copies_at(self._targets, outcome.key))
         self.bar.file_done()
         self._files += 1
         self._bytes += outcome.size
@@ -241,7 +247,9 @@ class StoreReport(Report):
         self._left_out.append(path)
 
     def print_summary(self, roots: Sequence[Root]) -> None:
-        """Print the totals of a recursive upload, and mention skipped files that belong to dfs itself."""
+        """Print the totals of a recursive upload, and mention skipped files and copies that do not fit."""
+        if warning := self._space.warning():
+            say(warning)
         if self._left_out:
             more = f" and {len(self._left_out) - 1} more" if len(self._left_out) > 1 else ""
             say(f"skipped because it belongs to dfs itself: {self._left_out[0]}{more}")
@@ -256,13 +264,13 @@ class StoreReport(Report):
         out(f"{keys}: {'; '.join(parts)}")
 
 
-async def _target_copies(client: Client, options: StoreOptions) -> Mapping[str, int]:
-    """Return the numbers of copies in the form that `copies_at` takes, if they will be printed and are known."""
-    targets = {"": 0}
-    if not (options.as_json or options.recursive):
-        with contextlib.suppress(DfsError):  # the upload reports any real problem
-            targets |= {each.path: each.copies for each in (await client.copies(sizes=False)).folders}
-    return targets
+async def _targets_and_space(client: Client) -> tuple[Mapping[str, int], SpaceForCopies]:
+    """Return the numbers of copies in the form that `copies_at` takes, and the nodes' free space, as far as known."""
+    targets, peers = {"": 0}, []
+    with contextlib.suppress(DfsError):  # the upload reports any real problem
+        targets |= {each.path: each.copies for each in (await client.copies(sizes=False)).folders}
+        peers = (await client.status()).peers
+    return targets, SpaceForCopies(peers)
 
 
 def _print_stored(outcome: FileStored, path: str, options: StoreOptions, targets: Mapping[str, int]) -> None:

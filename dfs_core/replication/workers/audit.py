@@ -320,6 +320,9 @@ class Audit:
         full_before, self._full = self._full, frozenset(self._without_space())
         for partition in self._awaited if self._full - full_before else ():
             self._schedule(partition, now)
+        for partition, finding in self._findings.items() if self._full != full_before else ():
+            if finding.missing_on:  # other nodes may have to stand in now, or may be able to
+                self._schedule(partition, now)
         self._copies_in_use = await asyncio.to_thread(self._catalog.copies_in_use)
         if counting != self._counting or layout.revision != self._layout.revision or self._unchecked == _ALL:
             self._counting, self._layout = counting, layout

@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import replace
 from functools import partial
+from heapq import nlargest
 from itertools import accumulate
 from typing import Protocol, TypeVar
 
@@ -41,6 +42,7 @@ from dfs_core.encoding.control_messages import (
     StatKey,
     VersionPage,
 )
+from dfs_core.encoding.space_messages import FoldersMeasured, MeasureFolders
 from dfs_core.encoding.trash_messages import DeletedEntry, DeletedPage, ListDeleted
 from dfs_core.errors import DfsError, IntegrityError, InvalidInput, KeyNotFound, VersionNotFound
 from dfs_core.limits import (
@@ -497,6 +499,14 @@ class KeyListings:
         found, after = await asyncio.to_thread(sums, folder, request.after)
         shown = [FolderTotal(*one) for one in found if is_hidden(folder) or not is_hidden(one.folder)]
         await exchange.respond(FoldersSummed(shown, after, stale))
+
+    @answers(MeasureFolders)
+    async def _measure_folders(self, exchange: Exchange, request: MeasureFolders) -> None:
+        await self._log.catch_up()
+        sizes = await asyncio.to_thread(self._catalog.physical_folder_sizes, request.folder, request.at_ms)
+        fitting = PAGE_BYTES_MAX // (max(len(folder.encode()) for folder in sizes) + 16)
+        largest = nlargest(fitting, sizes.items(), key=lambda each: (each[1], -len(each[0])))
+        await exchange.respond(FoldersMeasured(dict(largest)))
 
     @answers(ListChanges)
     async def _list_changes(self, exchange: Exchange, request: ListChanges) -> None:

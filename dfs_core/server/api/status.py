@@ -37,7 +37,7 @@ from dfs_core.encoding.control_messages import (
 )
 from dfs_core.encoding.message_base import Message
 from dfs_core.encoding.peer_messages import CatalogDigest, Met, NodeReport, OperatorSeen, Silence
-from dfs_core.encoding.space_messages import HeldHere, LeftOver, Reservation, Room
+from dfs_core.encoding.space_messages import DataSize, HeldHere, LeftOver, Reservation, Room
 from dfs_core.errors import InvalidInput, NotFound, Refused
 from dfs_core.limits import BAN_S_MAX
 from dfs_core.model.fullness import is_full
@@ -49,6 +49,7 @@ from dfs_core.replication.crowded_nodes import crowded_nodes
 from dfs_core.replication.event_bus import EventBus
 from dfs_core.replication.log.member_list import MemberList
 from dfs_core.replication.log.node_context import FullContext, NodeContext
+from dfs_core.server.api.data_size import DataSizeCache
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.file_transfers import Transfers
 from dfs_core.server.api.node_names import NameRegistry
@@ -190,6 +191,7 @@ class StatusSource:
         self._met_voters, self._alarms, self._digests = met_voters, alarms, digests
         self._coming, self._left_over, self._abandoned_files = coming, left_over, abandoned_files
         self._left_over_on = left_over_on
+        self._data_size = DataSizeCache(full.catalog, context.clock) if full else None
         self._awaited_voters, self._reservations, self._refuses_files = awaited_voters, reservations, refuses_files
 
     @property
@@ -291,10 +293,11 @@ class StatusSource:
         info, consensus, layout = self._info, self._consensus, self._members.layout
         usage, pending = await self._store.usage(), await asyncio.to_thread(self._pending)
         counts, moves = await asyncio.to_thread(_counts_and_moves, self._catalog) if self._catalog else (None, ())
+        data = await self._data_size.get(counts) if self._data_size and counts else DataSize()
         reports = info.all_reports()  # read once, so that the free space and the node list are consistent
         room = await asyncio.to_thread(cluster_capacity, layout, reports)
         if self._refuses_files():
-            room = msgspec.structs.replace(room, free_bytes=0)
+            room = msgspec.structs.replace(room, free_bytes=0, beyond_vaults_bytes=0)
         crowded = crowded_nodes(reports)
         health, missing, named = self._health(), self._broken_links(), info.names.in_text
         return NodeStatus(
@@ -356,6 +359,7 @@ class StatusSource:
             folders=list(info.folders),
             held=HeldHere(info.hold_s, usage.held_chunks, usage.held_bytes),
             room=room,
+            data=data,
             reservations=reported_reservations(reports, self._mesh.alive() | {info.node}),
             unfinished_moves=self._unfinished(moves),
             abandoned_files={str(node): files for node, files in self._abandoned_files().items()},

@@ -86,7 +86,8 @@ class FolderCopiesApi:
             for key, version_id in self._catalog.chunked_versions_at(path)
             if copies_at(after, key) > copies_at(before, key)
         )
-        most_bytes = 2 * (size + counts.history_bytes - counts.logical_bytes)  # with all old versions, and padding
+        # With all old versions, padding, and the bases of deltas, which may be four times as large as their file.
+        most_bytes = min(counts.chunk_bytes, 6 * (size + counts.history_bytes - counts.logical_bytes))
         await self._space.check_folder(raised, path, most_bytes)
 
     def _normal_form(self, path: str) -> str:

@@ -118,10 +118,12 @@ class SpaceSurvey:
         kinds = self._freeable(census, known, await self._expiries())
         absent = any(each.holds_secrets and each.state != "out" and each.node not in alive for each in members)
         folder_copies = await asyncio.to_thread(context.catalog.folder_copies)
-        if absent and folder_copies:
+        if absent and folder_copies and not self._forbidden():
             # Every full node must then approve the deletion of a surplus copy (`SurplusCopies`).
             kinds[KINDS.index(COPIES)] = Freeable(COPIES, 0, 0, 0, "within 1 h, as a node is offline")
-        return FreeableFound(kinds, held, accounts, as_of=as_of)
+        if paused := self._forbidden():
+            kinds = [Freeable(each.kind, 0, 0, 0, each.expiry) for each in kinds]
+        return FreeableFound(kinds, held, accounts, as_of=as_of, paused=paused)
 
     async def _node_space(self, node: NodeId, *, walk: bool) -> NodeSpaceKnown:
         if walk:

@@ -135,6 +135,10 @@ class Scenario:
     def content(self, least: int, most: int) -> bytes:
         return self.random.randbytes(self.random.randint(least, most))
 
+    def text(self, least: int, most: int) -> bytes:
+        """Return content that compresses to about half of its size."""
+        return self.content(least // 2, most // 2).hex().encode()
+
     def some_keys(self, count: int, folders: Collection[str] = (*FOLDERS, BUCKET)) -> list[str]:
         """Return up to `count` random keys, preferring large files."""
         keys = [key for key in self.files if key.partition("/")[0] in folders]
@@ -213,6 +217,20 @@ class Scenario:
         for key in self.some_keys(2):
             old = self.files[key]
             await self.store(key, old[: self.random.randint(0, len(old))] + self.content(KIB, 2 * MIB))
+
+    @step
+    async def store_compressible_files(self) -> None:
+        await self.store_batch({self.new_key(): self.text(5 * KIB, 400 * KIB) for _ in range(8)})
+        await self.store(self.new_key(), self.text(MIB, 14 * MIB))
+
+    @step
+    async def edit_files(self) -> None:
+        """Insert a few bytes into a text and into other files, twice, so that versions depend on older chunks."""
+        await self.store(text_key := self.new_key(), self.text(100 * KIB, 10 * MIB))
+        for key in 2 * sorted({text_key, *self.some_keys(2)} & self.files.keys()):
+            old = self.files[key]
+            at = self.random.randint(0, len(old))
+            await self.store(key, old[:at] + self.content(1, 100) + old[at:])
 
     @step
     async def store_duplicates(self) -> None:

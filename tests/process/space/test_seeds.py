@@ -40,4 +40,5 @@ async def test_the_account_matches_the_disks_and_free_space_can_be_used(seed, mo
     steps = steps if SEEDS else [*steps[:SHORT_STEPS], Scenario.crash_during_cleanup]
     async with SmallCluster(nodes) as cluster:
         await cluster.create()
-        await Scenario(cluster, random, tmp_path).run([Scenario.store_large_files, Scenario.store_small_files, *steps])
+        first = (Scenario.store_large_files, Scenario.store_small_files, Scenario.edit_files)
+        await Scenario(cluster, random, tmp_path).run([*first, *steps])

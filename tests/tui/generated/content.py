@@ -12,6 +12,7 @@ from functools import partial
 from msgspec.structs import replace as changed
 
 from dfs_core.client import KeyEntry, Load, NodeStatus, PeerStatus, Repair, WorkerStatus
+from dfs_core.encoding.space_messages import DataSize
 from dfs_tui.cluster.events import NodeReported
 from dfs_tui.cluster.shared_value_types import Direction, ProcessState, with_defaults
 
@@ -238,7 +239,10 @@ def node_reports(cluster, rng, repair, *, moving):
             repair=repair,
             repair_bytes_s=cluster.repair_limit,
             health_age_s=0.2,
-            logical_bytes=sum(one.size for one in (*(key.entry for key in keys.values()), *cluster.announced)),
+            logical_bytes=(
+                logical := sum(one.size for one in (*(key.entry for key in keys.values()), *cluster.announced))
+            ),
+            data=DataSize(logical, logical - logical // 4, logical // 4),
             chunks=chunks[node.name],
             bytes=held[node.name],
             capacity=CAPACITY_BYTES,

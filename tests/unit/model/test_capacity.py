@@ -109,6 +109,13 @@ def test_the_reported_free_space_fits_with_all_copies_wherever_the_chunks_go(siz
     assert 0.6 * least < free < least + 4 * MIB * (len(sizes) == copies)  # the last chunk of a file is shorter
 
 
+def test_the_free_space_ends_where_files_get_no_copy_on_the_vault():
+    layout = Layout(7, (member(0), member(1), member(2), member(3, GIB, role="vault")), 3, 1)
+    room = cluster_capacity(layout, reports_of(layout, (0, 0, 0, GIB // 2)))
+    assert 0.45 * GIB < room.free_bytes < GIB // 2
+    assert 9 * GIB < room.free_bytes + room.beyond_vaults_bytes < 10.2 * GIB
+
+
 def test_a_failed_upload_frees_only_what_each_node_holds_of_it():
     """All nodes hold 1 GiB of files. An upload of 5 GiB has failed, of which the smallest node had received 1 GiB."""
     layout = Layout(7, (member(0, 4 * GIB), member(1), member(2)), 3)

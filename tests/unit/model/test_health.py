@@ -33,7 +33,7 @@ from dfs_core.model.ids import (
 )
 from dfs_core.model.layout import Layout
 from dfs_core.model.member import Member
-from dfs_core.model.placement import holders
+from dfs_core.model.placement import holders, ranked
 
 NODES = [NodeId(bytes([number]) * 32) for number in range(1, 5)]
 NAMES = [str(node)[:12] for node in NODES]
@@ -358,6 +358,27 @@ def test_another_vault_takes_the_copies_that_a_full_one_refuses():
     assert owed([]) == {NODES[0]}
     assert owed([NODES[0]]) == {NODES[0], NODES[1]}
     assert owed(NODES[:2]) == {NODES[0]}, "no vault has free space"
+
+
+def test_repair_passes_over_a_full_node_and_waits_only_if_all_others_are_full_too():
+    layout, (address, size) = layout_of(), CHUNKS[0]
+    full, *_ = holders(address, layout)
+    spare = ranked(address, layout)[3:]
+    held = {node: dict(chunks) for node, chunks in World(layout).held.items()}
+    del held[full][address]
+
+    def awaited(*without_space: NodeId) -> set[NodeId]:
+        wanted = World(layout).wanted
+        finding, advice = audit_partition(wanted, layout, NODES, held, all_count=True, without_space=without_space)
+        assert advice.to_fetch.keys() == {full, *finding.missing_on}
+        assert not advice.to_release
+        return set(finding.missing_on)
+
+    assert awaited() == awaited(full, *spare) == {full}
+    assert awaited(full) == {spare[0]}
+    held[spare[0]][address] = size
+    assert awaited(full) == set()
+    assert awaited() == {full}, "the copy moves back when there is space"
 
 
 SEALED = LatestSnapshot(1_700_000_000_000, 0, 1_204)

@@ -1,4 +1,4 @@
-"""What the reports of nodes say about the cause of a full disk."""
+"""Tests of `crowded_nodes`, which finds the nodes whose disks other programs have filled."""
 
 import pytest
 from msgspec.structs import replace

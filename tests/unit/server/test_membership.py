@@ -70,6 +70,13 @@ async def test_a_node_that_is_needed_is_removed_by_force_only(own_world):
         await client.remove_member(str(vault.node_id), force=True)
 
 
+async def test_the_search_for_files_that_only_one_node_holds_waits_for_a_slow_majority(own_world):
+    vault = await own_world.join()
+    with own_world.without_leader() as catch_up:
+        catch_up.side_effect = lambda leader_wait_s=0.0: leader_wait_s >= 1.0
+        assert not (await own_world.node.full.audit.only_on(vault.node_id, 1)).items
+
+
 ME, OTHER, OPERATOR = (NodeId(bytes([number]) * 32) for number in (0, 1, 2))
 THIRD = NodeId(bytes([1, 1]) + bytes(30))
 

@@ -39,13 +39,15 @@ async def test_each_kind_frees_its_estimate_and_nothing_else_and_nothing_during_
     assert len(held) == 15, "looking deletes nothing"
 
     # After a forced recovery, a file that looks deleted may be one that only the lost nodes knew.
-    with (
-        patch.object(
-            own_world.node.full.recovery, "alarms", lambda: ["nothing is deleted until 'dfs-core recovery lift'"]
-        ),
-        pytest.raises(Refused, match="recovery lift"),
+    with patch.object(
+        own_world.node.full.recovery, "alarms", lambda: ["nothing is deleted until 'dfs-core recovery lift'"]
     ):
-        await client.free("deleted")
+        with pytest.raises(Refused, match="recovery lift"):
+            await client.free("deleted")
+        assert await freeable(own_world) == {}
+        _, shown = await own_world.run("free")
+        assert "nothing can be freed now: nothing is deleted until 'dfs-core recovery lift'" in shown
+        assert "will be freed" not in shown
     assert (await client.free(["deleted"], report=False)).kinds == []
     await until(lambda: len(held) == 10)
     assert {each.kind: each.count for each in (await client.free(["versions"])).kinds}["versions"] == 1

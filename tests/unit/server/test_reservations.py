@@ -197,12 +197,30 @@ async def test_repair_and_copies_name_the_full_node_that_they_wait_for(own_world
     """Takes seconds, because it waits for the reports of three nodes."""
     client, small_node = own_world.client, await with_a_small_third_node(own_world)
     name = own_world.node.in_text(small_node.node_id.short)
-    await client.store("film", os.urandom(CAPACITY + 4 * MIB))
+    for size, warns in ((MIB, False), (CAPACITY + 4 * MIB, True)):
+        (film := own_world.place / "film").write_bytes(os.urandom(size))
+        code, shown = await own_world.run("store", str(film))
+        assert (code, f"not all 3 copies fit; too little space on {name}" in shown) == (0, warns), shown
     await status_when(client, lambda status: status.under_chunks and status.repair.waits_for == [name])
     assert f"left, waiting for space on {name}\n" in (await own_world.run("health"))[1]
     shown = (await own_world.run("copies"))[1]
     assert "MiB of copies are missing and wait for space" in shown
     assert f"no room for another chunk on {name} → 'dfs-core free'" in shown
+
+
+@pytest.mark.slow
+async def test_repair_uses_another_node_instead_of_a_full_one(own_world):
+    """Takes seconds, because it waits for the audit of four nodes."""
+    client = own_world.client
+    await client.change_setting("copies", 2)
+    full, leaving, _ = [await own_world.join("full") for _ in range(3)]
+    own_world.chunks[full.node_id].capacity_bytes = 0
+    await status_when(client, lambda status: sum(peer.full for peer in status.peers) == 1)
+    await client.store("film", os.urandom(40 * CHUNK))
+    await own_world.end(leaving)
+    await client.remove_member(str(leaving.node_id), force=True)
+    await until(lambda: sum(len(own_world.chunks[node].chunks) for node in own_world.nodes) >= 80)
+    await status_when(client, lambda status: status.health == "HEALTHY" and not status.repair.waits_for)
 
 
 @pytest.mark.slow

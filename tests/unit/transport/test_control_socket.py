@@ -64,6 +64,14 @@ def test_for_a_long_path_the_socket_is_in_a_directory_of_the_user(deep, state):
     assert control_socket_path(other) != path
 
 
+def test_a_restart_on_a_full_disk_needs_no_new_pointer_file(deep, state):
+    path = control_socket_path(deep)
+    (pointer,) = deep.iterdir()
+    written = pointer.stat().st_ino
+    assert control_socket_path(deep) == path
+    assert pointer.stat().st_ino == written
+
+
 def test_the_same_directory_by_a_relative_path_has_the_same_socket(deep, state, monkeypatch):
     path = control_socket_path(deep)
     monkeypatch.chdir(deep.parent)

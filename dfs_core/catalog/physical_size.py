@@ -1,0 +1,115 @@
+"""Measure the physical size of files: one copy of their distinct chunks, and their content that is in the catalog.
+
+Compression, deltas and deduplication make it smaller than the logical size, which is the sum of the file sizes. Padding
+and encryption make it slightly larger.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
+
+from dfs_core.catalog.listing import key_range, select_versions
+from dfs_core.db.connection import Connection
+from dfs_core.encoding.commands import ManifestPage
+from dfs_core.model.ids import UPLOADS, Address, split_addresses
+
+# The addresses that one measurement remembers, in about 50 MB. Further chunks count once for each use.
+TRACKED_CHUNKS_MAX = 500_000
+_ADDRESS_START_BYTES = 8  # enough to tell the remembered chunks apart
+_FILE = "iif(page_count > 0, version_id, NULL) AS id, {folder} AS folder, size"
+_PAGE = "page.number, addresses, chunk_bytes, tail_bytes, page.sealed"
+
+
+class PhysicalSize(NamedTuple):
+    """The size of one copy of some files' chunks, and of the small files among them, which have no chunks."""
+
+    chunk_bytes: int
+    inline_bytes: int
+
+
+def of_all_versions(connection: Connection) -> tuple[int, int]:
+    """Return the logical and the physical size of all retained versions. Reads every version, but not its manifest."""
+    counters = dict(connection.execute("SELECT name, value FROM counter"))
+    (inline,) = connection.execute("SELECT coalesce(sum(size), 0) FROM version WHERE page_count = 0").fetchone()
+    logical = counters.get("history_bytes", 0)
+    if counters.get("move"):  # a rename repeats a version, which is no saving
+        query = (
+            "SELECT coalesce(sum(new.size), 0) FROM move"
+            " JOIN version AS old ON old.key = move.key AND old.number = move.source"
+            " JOIN version AS new ON new.key = move.target AND new.number = move.arrival WHERE new.page_count > 0"
+        )
+        logical -= connection.execute(query).fetchone()[0]
+    return logical, counters.get("chunk_bytes", 0) - _bytes_outside_versions(connection) + inline
+
+
+def _bytes_outside_versions(connection: Connection) -> int:
+    """Return the size of the chunks that only catalog snapshots and uploads in progress refer to."""
+    uses = Counter(root for (root,) in connection.execute("SELECT root FROM snapshot"))
+    owners = "SELECT snapshot_id FROM snapshot UNION SELECT version_id FROM upload"
+    for (addresses,) in connection.execute(f"SELECT addresses FROM page WHERE version_id IN ({owners})"):
+        uses.update(split_addresses(addresses))
+    query = "SELECT bytes FROM reference WHERE address = ? AND count BETWEEN 1 AND ?"
+    return sum(size for use in uses.items() for (size,) in connection.execute(query, use))
+
+
+def of_key_ranges(connection: Connection, ranges: Iterable[tuple[str, str]]) -> PhysicalSize:
+    """Return the physical size of the current files in these ranges of keys, each a first key and an end."""
+    seen: set[bytes] = set()
+    chunk_bytes = inline_bytes = 0
+    for keys in ranges:
+        files = f"{select_versions(_FILE.format(folder=0))}key >= ? AND key < ?"
+        for _, chunk, size in _contents(connection, files, keys):
+            if not chunk:
+                inline_bytes += size
+            elif chunk not in seen:
+                chunk_bytes += size
+                if len(seen) < TRACKED_CHUNKS_MAX:
+                    seen.add(chunk)
+    return PhysicalSize(chunk_bytes, inline_bytes)
+
+
+def of_folders(connection: Connection, prefix: str, at_ms: int = 0) -> dict[str, int]:
+    """Return the physical size of the folder `prefix`, including its subfolders, and of each folder directly in it."""
+    where, values = key_range(prefix, "")
+    subfolder = f"substr(key, 1, {len(prefix)} + instr(substr(key, {len(prefix) + 1}), '/'))"
+    files = f"{select_versions(_FILE.format(folder=subfolder), at_ms=at_ms)}{where}"
+    sizes, total = Counter[str](), 0
+    first_folder: dict[bytes, str] = {}  # by chunk
+    other_folders: set[tuple[bytes, str]] = set()
+    for folder, chunk, size in _contents(connection, files, values):
+        if folder == UPLOADS and not prefix:
+            continue
+        first = first_folder.get(chunk)
+        if first is None:
+            total += size
+            sizes[folder] += size
+            if chunk and len(first_folder) < TRACKED_CHUNKS_MAX:
+                first_folder[chunk] = sys.intern(folder)
+        elif first != folder and (chunk, folder) not in other_folders:
+            sizes[folder] += size
+            if len(other_folders) < TRACKED_CHUNKS_MAX:
+                other_folders.add((chunk, sys.intern(folder)))
+    return {**sizes, prefix: total}
+
+
+def _contents(connection: Connection, files: str, values: tuple[str, ...]) -> Iterator[tuple[str, bytes, int]]:
+    """Yield (folder, start of the address, size) for each chunk of the files that the query `files` selects.
+
+    The address is empty for the content of a folder's files without chunks.
+    """
+    # Grouping adds up the small files, and sorts the others, so that the manifests are read sequentially.
+    query = (
+        f"WITH file AS MATERIALIZED (SELECT id, folder, sum(size) AS size FROM ({files}) GROUP BY id, folder)"
+        f" SELECT folder, size, {_PAGE} FROM file LEFT JOIN page ON page.version_id = file.id"
+    )
+    for folder, size, number, addresses, chunk_bytes, tail_bytes, sealed in connection.execute(query, values):
+        if addresses is None:
+            yield folder, b"", size
+            continue
+        start = 0
+        for stored in ManifestPage(number, addresses, chunk_bytes, tail_bytes, sealed).sizes():
+            yield folder, addresses[start : start + _ADDRESS_START_BYTES], stored
+            start += Address.size

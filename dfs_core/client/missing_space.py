@@ -1,0 +1,37 @@
+"""Warn if the copies that uploads have yet to get cannot fit. An upload succeeds once it has a write quorum."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+
+from dfs_core.advice import FREE_SPACE, with_advice
+from dfs_core.encoding.control_messages import FileStored, PeerStatus
+
+
+class SpaceForCopies:
+    """Compares what was stored with the free space that the nodes had before."""
+
+    def __init__(self, peers: Sequence[PeerStatus]) -> None:
+        self._storing = [peer for peer in peers if peer.member_state == "joined" and peer.capacity > 0]
+        self._added = Counter[int]()  # bytes of new chunks, by their target number of copies
+        self._incomplete: set[int] = set()  # the targets that a file has not reached yet
+
+    def add(self, stored: FileStored, target: int) -> None:
+        """Count a file that should get `target` copies."""
+        target = min(target, len(self._storing))
+        if stored.chunks:
+            self._added[target] += stored.sent_bytes // max(1, target)  # it counts each copy that was sent
+            if stored.copies < target:
+                self._incomplete.add(target)
+
+    def warning(self) -> str:
+        """Return a warning with advice, or "" if all copies fit."""
+        for target in sorted(self._incomplete):
+            size = sum(added for copies, added in self._added.items() if copies >= target)
+            lacking = [peer for peer in self._storing if peer.full or 0 <= peer.free < size]
+            missing = target - (len(self._storing) - len(lacking))  # a node holds at most one copy of each chunk
+            if missing > 0 and sum(peer.free for peer in lacking if not peer.full) < missing * max(1, size):
+                names = ", ".join(peer.name or peer.node for peer in lacking)
+                return with_advice(f"warning: not all {target} copies fit; too little space on {names}", FREE_SPACE())
+        return ""
