@@ -17,6 +17,7 @@ from dfs_core.catalog.folder_copies_queries import key_ranges
 from dfs_core.catalog.physical_size import PhysicalSize
 from dfs_core.catalog.query import CatalogReader
 from dfs_core.encoding.space_messages import FolderCopies
+from dfs_core.errors import StoreFull
 from dfs_core.model.ids import Address, NodeId, split_addresses
 from dfs_core.model.placement import holders
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager
@@ -43,7 +44,10 @@ async def with_actual_bytes(
     `counting` means that the catalog has not yet applied a changed number to all chunks.
     """
     samples = await asyncio.to_thread(_samples, catalog, [each.path for each in folders])
-    physical = await asyncio.to_thread(_physical_sizes, catalog, [each.path for each in folders])
+    try:
+        physical = await asyncio.to_thread(_physical_sizes, catalog, [each.path for each in folders])
+    except StoreFull:  # sorting very many files needs a temporary file, but lowering their copies must still work
+        physical = {each.path: PhysicalSize(each.bytes, 0) for each in folders}
     addresses, layout = sorted({address for sample in samples.values() for address in sample}), chunks.layout()
     held = await chunks.held_by(addresses, layout.possible_holders & chunks.reachable(), 0, settle=True)
     found = Counter(address for each in held.values() for address in each)

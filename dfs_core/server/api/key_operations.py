@@ -44,7 +44,7 @@ from dfs_core.encoding.control_messages import (
 )
 from dfs_core.encoding.space_messages import FoldersMeasured, MeasureFolders
 from dfs_core.encoding.trash_messages import DeletedEntry, DeletedPage, ListDeleted
-from dfs_core.errors import DfsError, IntegrityError, InvalidInput, KeyNotFound, VersionNotFound
+from dfs_core.errors import DfsError, IntegrityError, InvalidInput, KeyNotFound, StoreFull, VersionNotFound
 from dfs_core.limits import (
     COMMIT_TIMEOUT_S,
     KEY_BYTES_MAX,
@@ -503,8 +503,10 @@ class KeyListings:
     @answers(MeasureFolders)
     async def _measure_folders(self, exchange: Exchange, request: MeasureFolders) -> None:
         await self._log.catch_up()
-        sizes = await asyncio.to_thread(self._catalog.physical_folder_sizes, request.folder, request.at_ms)
-        fitting = PAGE_BYTES_MAX // (max(len(folder.encode()) for folder in sizes) + 16)
+        sizes: dict[str, int] = {}
+        with contextlib.suppress(StoreFull):  # sorting very many files needs a temporary file
+            sizes = await asyncio.to_thread(self._catalog.physical_folder_sizes, request.folder, request.at_ms)
+        fitting = PAGE_BYTES_MAX // (max((len(folder.encode()) for folder in sizes), default=0) + 16)
         largest = nlargest(fitting, sizes.items(), key=lambda each: (each[1], -len(each[0])))
         await exchange.respond(FoldersMeasured(dict(largest)))
 

@@ -55,3 +55,21 @@ async def test_small_files_use_the_disks_of_full_nodes_only(own_world):
     await own_world.client.store("notes/small", os.urandom(3000))
     (folder,) = (await own_world.client.copies("notes")).folders
     assert (folder.possible_copies, folder.disk_bytes, folder.actual_bytes) == (2, 3000, 3000)
+
+
+async def test_compressed_chunks_and_the_bases_of_deltas_count_with_their_stored_size(own_world):
+    client, text = own_world.client, os.urandom(2 * CHUNK).hex().encode()
+    await client.store("text/log", text)
+    await client.store("text/log", text[:100] + b"changed" + text[107:])
+    await client.free(["versions"])
+    addresses = {chunk.address for chunk in (await client.stat("text/log", chunk_list=True)).chunks}
+    held = own_world.chunks[own_world.node.node_id].chunks
+    stored = sum(len(chunk) for address, chunk in held.items() if str(address) in addresses)
+    assert len(addresses) > len(text) // CHUNK, "a base remains"
+    assert stored < 0.7 * len(text)
+
+    sizes = (len(text), stored, len(text) - stored)
+    assert (await client.status()).data == DataSize(*sizes)
+    assert await du(own_world, "text") == {"text/": sizes}
+    (folder,) = (await client.copies("text")).folders
+    assert (folder.disk_bytes, folder.actual_bytes) == (stored, stored)
