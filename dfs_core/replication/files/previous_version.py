@@ -150,7 +150,7 @@ class PreviousVersion:
 
     async def _near(self, offset: int, length: int) -> list[ChunkRef]:
         """Return the old chunks that overlap this range, counted from the start and from the end of the file."""
-        head, near = self._opened.head, []
+        head, near = self._opened.head, list[ChunkRef]()
         for start in dict.fromkeys((offset, offset - self._growth)):
             first, end = max(start, 0), min(start + length, head.size)
             for piece in head.pieces(first, end) if first < end else ():
@@ -171,11 +171,11 @@ class PreviousVersion:
             if page.epoch == self._epoch:  # after a rotation, no new version may depend on the old secret
                 copies = await self._counter.count(owner, [*map(Address, page.addresses)])
                 return _CountedPage(page.refs, {(ref.fingerprint, ref.length): ref for ref in page.refs}, copies, owner)
-        except BaseException as error:
-            self._counter.unpin(owner)
-            if not isinstance(error, DfsError):
-                raise
+        except DfsError as error:
             _log.info("an upload does not reuse the previous version of its file: %s", error)
+        except BaseException:
+            self._counter.unpin(owner)
+            raise
         return _CountedPage((), {}, {}, owner)
 
     def _with_content(self, fingerprint: bytes, length: int) -> ChunkRef | None:
