@@ -204,7 +204,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "mtime_ns": "modification time of the file, in nanoseconds since 1970",
         "mode": "the file's permissions; 0 if not set",
         "stored_ms": "when it was stored, in milliseconds since 1970 by the clock of the node that stored it",
-        "chunks": "number of chunks; 0 if the file is stored inline in the catalog",
+        "chunks": "number of chunks, including the bases of deltas; 0 if the file is stored inline in the catalog",
         "removed": "whether this version is a tombstone, which marks the key as removed",
         "hash": "BLAKE3 hash of the file in hex; empty for `find` and `history`",
         "stored_by": "id of the node that stored it",
@@ -259,7 +259,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
     },
     ChunkHolders: {
         "address": "BLAKE3 hash of the encrypted chunk",
-        "length": "number of the file's bytes in this chunk",
+        "length": "number of the file's bytes in this chunk; 0 for the base of a delta",
         "holders": "ids of the nodes that hold it",
         "placed": "ids of the nodes that should hold it",
     },
@@ -523,7 +523,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
     },
     FileMended: {
         "mended": "number of chunks that had no reachable copy and were restored",
-        "missing": "number of chunks that are still missing, because those parts of the given file differ",
+        "missing": "number of chunks that are still missing, because the given file differs or they cannot be rebuilt",
     },
     ScrubStatus: {
         "checked": "number of chunks checked in the current scrub pass",
