@@ -22,6 +22,7 @@ ARCHIVES = {  # state → archive, and the release that wrote it
     "buckets": "buckets",  # 0.4.0
     "synced": "synced",  # 0.8.0
     "renamed": "renamed",  # 0.9.0
+    "compressed": "compressed",  # 0.10.0
 }
 WRITTEN: Mapping[str, Any] = json.loads((HERE / "format-1.json").read_text())  # state → key → versions, oldest first
 

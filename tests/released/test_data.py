@@ -68,6 +68,22 @@ async def new_files_work(cluster: LocalCluster) -> None:
         assert await keys_of(others[-1]) == before
 
 
+async def compression_is_off(client: Client) -> None:
+    assert {entry.name: entry.value for entry in (await client.settings()).settings}["compress"] == 0
+
+
+async def an_edit_becomes_a_delta(cluster: LocalCluster, key: str) -> None:
+    """Assert that compression is off, and that once it is on, an edit of `key` has the release's chunks as bases."""
+    async with clients_of(cluster) as (client, other, _):
+        await compression_is_off(client)
+        old, edited = await client.stat(key, chunk_list=True), b"edited" + await client.retrieve(key)
+        await client.change_setting("compress", 1)
+        await client.store(key, edited)
+        bases = {chunk.address for chunk in (await other.stat(key, chunk_list=True)).chunks if not chunk.length}
+        assert bases and bases <= {chunk.address for chunk in old.chunks}
+        assert await other.retrieve(key) == edited
+
+
 async def test_all_that_was_stored_is_there_and_new_files_can_be_stored(cluster):
     await same_files(cluster, WRITTEN["stopped"])
     await new_files_work(cluster)
@@ -86,6 +102,7 @@ async def test_a_vault_and_an_operator_from_the_release_are_still_members(cluste
             assert {peer.role for peer in peers if peer.node == vault["node_id"]} == {"vault"}
             stored = await operator.store("by the operator", b"x" * 5000)
             assert stored.copies >= 3
+        await an_edit_becomes_a_delta(cluster, "history/copy")
 
 
 async def test_after_a_power_cut_all_that_was_acknowledged_is_there(tmp_path):
@@ -115,6 +132,7 @@ async def test_packs_and_chunks_under_a_deletion_hold_are_intact(tmp_path):
                 assert (await client.held()).chunks >= len(PURGED)
             async with clients_of(cluster) as (client,):
                 assert await keys_of(client) == set(KEPT)
+                await compression_is_off(client)
                 for key in KEPT:
                     assert await client.retrieve(key) == content(key)
                 stored = await eventually(
@@ -133,6 +151,8 @@ async def test_a_witness_and_locked_objects_are_intact(tmp_path):
     try:
         with node_running(cli, home / "vault", cluster.node("n1").listen):
             await eventually(lambda: _leader(cluster), bool)
+            async with clients_of(cluster, "n1") as (client,):
+                await compression_is_off(client)
             endpoint, url = await asyncio.to_thread(start_endpoint, cli)
             try:
                 await asyncio.to_thread(_same_bucket, Endpoint(url, *json.loads((home / "access.json").read_text())))
@@ -173,6 +193,7 @@ async def test_folder_copies_imported_keys_and_synced_folders_of_0_8_0_are_intac
             assert await client.retrieve(FILM[0]) == FILM[1]
             assert [folder.copies for folder in (await client.copies("Films")).folders] == [2]
             assert (await client.find_access(IMPORTED_KEY[0])).secret_access_key == IMPORTED_KEY[1]
+            await compression_is_off(client)
             await _sync_continues(home, client)
     finally:
         await cluster.down()
@@ -190,6 +211,7 @@ async def test_renamed_files_skipped_numbers_and_synced_folders_of_0_9_0_are_int
             assert [await client.retrieve(NEW_NAME, version=each.version) for each in earlier[::-1]] == [*VERSIONS]
             skipped = (await client.status()).versions_lost[0]
             assert skipped.last < (await client.stat("Documents/kept")).entry.version
+            await compression_is_off(client)
             await _sync_continues(home, client)
     finally:
         await cluster.down()

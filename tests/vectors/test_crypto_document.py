@@ -17,7 +17,13 @@ CHECKED = {  # section of the document → the tests of what it states
         "test_there_are_at_most_193_padded_sizes",
         "test_padding_is_padme_above_a_floor_and_costs_less_than_a_sixteenth",
     ),
+    "Compression": (
+        "test_incompressible_content_has_the_same_addresses_with_and_without_compression",
+        "test_deleted_text_stays_in_a_base_until_the_file_is_stored_without_deltas",
+        "test_nothing_of_the_old_secret_is_reused_after_a_rotation",
+    ),
     "2 Secrets": (
+        "test_two_frames_of_one_content_have_two_secrets_and_one_fingerprint",
         "test_secrets_are_derived_as_recorded",
         "seal.json",
         "test_one_secret_seals_one_byte_string",
@@ -41,6 +47,11 @@ CHECKED = {  # section of the document → the tests of what it states
         "test_a_chunk_opens_with_its_own_secret_epoch_cluster_and_length_only",
         "test_a_flipped_bit_anywhere_is_noticed",
     ),
+    "Compressed chunk": (
+        "compression.json",
+        "test_a_damaged_frame_is_refused_in_little_memory",
+        "test_many_saves_make_no_chain_and_get_a_new_base_in_time",
+    ),
     "Sealed part of a manifest": (
         "test_a_part_opens_for_its_own_cluster_key_version_and_place_only",
         "test_a_flipped_bit_anywhere_is_noticed",
@@ -48,6 +59,7 @@ CHECKED = {  # section of the document → the tests of what it states
     "Head and page, before sealing": (
         "test_a_head_has_one_encoding",
         "test_a_page_has_one_encoding",
+        "test_a_mangled_page_is_refused_unless_it_is_the_one_encoding_of_another_page",
         "manifest.json",
         "test_pages_must_fit_their_head",
     ),
@@ -98,6 +110,7 @@ def test_the_document_prints_the_markers_contexts_and_purposes_of_the_code():
         recovery.POINTER_MARKER,
         manifest.MARKER,
         manifest.MARKER_2,
+        manifest.MARKER_3,
         secrets.MARKER,
         identity.RECORD_MARKER,
         signed_node_names.MARKER,

@@ -1,29 +1,18 @@
 """Compression and deltas on a real node. Savings are counted in the bytes of its chunk store."""
 
-from random import Random
+from functools import partial
 
 import pytest
 
-from dfs_core.errors import ChunkNotFound
+from dfs_core.errors import ChunkNotFound, IntegrityError
 from dfs_core.limits import KIB, MIB
 from dfs_core.model import compression
 from dfs_core.model.ids import Address, ClusterId
-from dfs_core.replication.files import previous_version
+from dfs_core.replication.files import chunk_encoding, previous_version
+from dfs_core.replication.files.chunk_encoding import COMPRESSED, PLAIN, encode_chunk
+from tests.support.contents import inserted, noise, text
+from tests.support.damaged_frames import damaged_frame
 from tests.world import CHUNK, until
-
-WORDS = [Random(number).randbytes(4).hex().encode() for number in range(300)]
-
-
-def text(size, seed=0):
-    return b" ".join(Random(seed).choices(WORDS, k=size // 9 + 1))[:size]
-
-
-def noise(size, seed=0):
-    return Random(seed).randbytes(size)
-
-
-def inserted(content, at, new=b"one more line\n"):
-    return content[:at] + new + content[at:]
 
 
 def chunks(world):
@@ -87,6 +76,16 @@ async def test_an_unchanged_chunk_is_recognised_although_zstd_now_makes_other_fr
     assert await added_by(world, world.key("a"), content) == 0
 
 
+async def test_two_frames_of_one_content_have_two_secrets_and_one_fingerprint(world, monkeypatch):
+    """The nonce is zero, so a secret that depended only on the content would encrypt two different frames."""
+    writer, content, refs = world.node.full.writer, text(CHUNK), []
+    for level, encoding in ((1, COMPRESSED), (9, COMPRESSED), (9, PLAIN)):
+        monkeypatch.setattr(compression, "LEVEL", level)
+        refs.append(encode_chunk(writer, bytearray(content), CHUNK, writer.epoch, encoding)[0])
+    assert len({ref.secret for ref in refs}) == len({ref.address for ref in refs}) == 3
+    assert len({ref.fingerprint for ref in refs}) == 1
+
+
 async def test_a_new_cluster_raises_its_level_only_for_a_file_that_gains(own_world):
     catalog = own_world.node.full.catalog
     await added_by(own_world, "a", noise(3 * CHUNK))
@@ -143,6 +142,19 @@ async def test_nothing_of_the_old_secret_is_reused_after_a_rotation(own_world):
     assert not await bases_of(own_world, "a")
 
 
+async def test_deleted_text_stays_in_a_base_until_the_file_is_stored_without_deltas(own_world):
+    client, content = own_world.client, text(CHUNK - KIB)
+    await client.store("a", inserted(content, 100, b"a password"))
+    await client.store("a", content)
+    await client.copy("a", "b")
+    await client.remove("a", purge=True)
+    await client.store("b", content)
+    assert await bases_of(own_world, "b")
+    await set_compress(own_world, 0)
+    await client.store("b", content)
+    assert not await bases_of(own_world, "b")
+
+
 @pytest.mark.parametrize("lost", ["base", "delta"])
 async def test_storing_a_file_again_repairs_it(world, lost):
     key, content = world.key("a"), text(CHUNK - KIB, lost)
@@ -173,3 +185,24 @@ async def test_lost_restores_frames_and_deltas_from_the_file_or_stores_it_again(
     code, output = await own_world.run("lost", "a", "--from", str(path))
     assert (code, "which is intact" in output) == (1, True)
     assert await own_world.client.retrieve("a") == inserted(old, 0)
+
+
+@pytest.mark.parametrize(("damage", "is_delta"), [("far too long", False), ("truncated", True)])
+async def test_a_damaged_frame_gives_one_clear_error_and_no_file(world, monkeypatch, tmp_path, damage, is_delta):
+    """The frame is damaged before it is sealed, so that its address and its seal are right."""
+    key, content = world.key("a"), text(CHUNK - KIB, damage)
+    if is_delta:
+        await world.client.store(key, content[1:])
+        monkeypatch.setattr(previous_version, "make_delta", partial(damaged_frame, damage))
+    else:
+        monkeypatch.setattr(chunk_encoding, "compress", partial(damaged_frame, damage))
+    await world.client.store(key, content)
+    assert bool(await bases_of(world, key)) == is_delta
+    with pytest.raises(IntegrityError, match="a compressed chunk is damaged"):
+        await world.client.retrieve(key, start=1, end=2)
+    for what in ((key,), ("-r", world.key())):
+        code, output = await world.run("retrieve", *what, "-o", str(tmp_path / "out"))
+        (line,) = [line for line in output.splitlines() if "a compressed chunk is damaged" in line]
+        assert code and "Traceback" not in output, output
+        assert not [path for path in tmp_path.rglob("*") if path.is_file()]
+    assert key in line
