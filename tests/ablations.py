@@ -158,6 +158,17 @@ tests/cluster/test_gc.py::test_the_scenario_loses_data_without_the_safeguard
     a commit checks as_of
     the GC fence
     the GC fence is durable before a holder responds
+tests/cluster/test_reuse.py::test_without_its_address_in_the_log_a_base_is_collected
+    deltas: a manifest page lists the addresses of its bases
+tests/cluster/test_reuse.py::test_without_each_check_a_commit_refers_to_a_reused_chunk_that_was_deleted
+    deltas: the as_of of bases and unchanged chunks is part of the commit
+    deltas: bases and unchanged chunks are counted again after a refused commit
+tests/cluster/test_reuse.py::test_without_a_write_quorum_for_bases_an_edited_file_is_lost_with_one_disk
+    deltas: a base needs the write quorum
+tests/cluster/test_copies.py::test_if_reused_chunks_were_pinned_after_the_count_an_upload_would_miss_its_write_quorum
+    deltas: bases and unchanged chunks are pinned before their copies are counted
+tests/unit/server/test_compression.py::test_a_secret_from_the_uncompressed_content_would_encrypt_two_frames
+    a chunk's secret is derived from the compressed bytes
 tests/unit/client/test_folder_sync.py::test_without_each_safeguard_sync_loses_what_nobody_deleted
     sync: a version is only replaced if it was compared
     sync: a file is only deleted if its content is in the history

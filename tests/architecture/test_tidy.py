@@ -130,6 +130,7 @@ MAY_USE_PRIVATE_NAMES = {
     "tests/unit/catalog/test_damage.py": "it disables safeguards of the databases",
     "tests/unit/crypto/test_seal.py": "it removes the associated data from a seal",
     "tests/unit/replication/test_gc_fence.py": "it disables the guard of a new member's first query",
+    "tests/unit/server/test_compression.py": "it derives a chunk's secret from the uncompressed content",
     "tests/unit/store/test_packs_crash.py": "it disables safeguards of the packs",
 }
 # Private names that a file defines: with `def` or `class`, at module level, or as an attribute of `self`.

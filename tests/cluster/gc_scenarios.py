@@ -24,7 +24,12 @@ TIMEOUT_S = 600.0  # virtual seconds; without a limit, a condition that never ho
 
 
 class ProposalGate:
-    """Blocks a node's proposals of the type `kind` until `release` is set. `reached` is set when one is blocked."""
+    """Blocks a node's proposals of the type `kind` until `release` is set.
+
+    `reached` is set when one is blocked, and `command` is then that proposal.
+    """
+
+    command: AnyCommand
 
     def __init__(self, node: SimNode, kind: type[AnyCommand]) -> None:
         self.reached, self.release = asyncio.Event(), asyncio.Event()
@@ -33,6 +38,7 @@ class ProposalGate:
 
         async def propose_later(command: AnyCommand) -> Outcome:
             if isinstance(command, kind):
+                self.command = command
                 self.reached.set()
                 await self.release.wait()
             return await propose(command)

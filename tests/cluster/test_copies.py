@@ -10,6 +10,7 @@ from dfs_core.encoding.commands import Commit, SetCopies
 from dfs_core.limits import CHUNK_BYTES_MIN
 from dfs_core.model.ids import Address
 from dfs_core.model.layout import LEVEL_FOLDER_COPIES
+from dfs_core.replication.files.previous_version import CopyCounter
 from dfs_core.replication.workers import resync
 from tests.cluster.gc_scenarios import ProposalGate, RaceSteps, run_race
 from tests.simulation.gc_simulation import ChunkLost, run
@@ -74,6 +75,24 @@ async def upload_that_reuses_a_surplus_copy(steps: RaceSteps) -> None:
     check_copies(steps, 2)
 
 
+async def edit_that_reuses_surplus_copies(steps: RaceSteps) -> None:
+    """Edit the file with a write quorum of 2, and delete surplus copies just after the upload has counted them."""
+    await with_two_surplus_copies(steps)
+    chunks = steps.cluster.nodes[0].ready.full.writer.chunks
+    held_by = chunks.held_by
+
+    async def count_and_rebalance(*arguments, **options):
+        chunks.held_by = held_by
+        held = await held_by(*arguments, **options)
+        await resume_rebalancing(steps)
+        return held
+
+    chunks.held_by = count_and_rebalance
+    stored = await steps.store(steps.cluster.nodes[0], "one/key", b"edit" + NEW[4:], min_copies=2)
+    assert stored.sent_bytes < CHUNK_BYTES_MIN, "one chunk is a base, and the other is unchanged"
+    check_copies(steps, 2)
+
+
 async def raise_the_number_again(steps: RaceSteps) -> None:
     """Raise the number of copies again after the nodes have found their copies to be surplus."""
     await with_two_surplus_copies(steps)
@@ -115,3 +134,16 @@ def test_without_approval_by_all_full_nodes_a_needed_copy_is_deleted(race, monke
     monkeypatch.setattr(resync, "approve_on_all_nodes", approve_everything)
     with pytest.raises(ChunkLost):
         run_race(race)
+
+
+@pytest.mark.slow
+def test_if_reused_chunks_were_pinned_after_the_count_an_upload_would_miss_its_write_quorum(monkeypatch):
+    async def count_and_pin(self: CopyCounter, owner: object, addresses: list[Address]):
+        copies = await self._batcher.submit(addresses)
+        self._chunks.pins.pin(owner, addresses)
+        return copies
+
+    run_race(edit_that_reuses_surplus_copies)
+    monkeypatch.setattr(CopyCounter, "count", count_and_pin)
+    with pytest.raises(ChunkLost):
+        run_race(edit_that_reuses_surplus_copies)

@@ -137,9 +137,11 @@ class _FileBatch:
         )
         files = [(file.request.key, file.request.size) for file in self._files]
         self._encoders = await compression.encoders(self._writer, files, self._epoch, needed, copies)
-        async with asyncio.TaskGroup() as tasks:
-            for at, encoder in self._encoders.items():
-                tasks.create_task(self._choose_for_file(at, encoder, batch))
+        choosing = (self._choose_for_file(at, encoder, batch) for at, encoder in self._encoders.items())
+        # A TaskGroup would hide a DfsError from the callers in an ExceptionGroup.
+        for error in await asyncio.gather(*choosing, return_exceptions=True):
+            if error is not None:
+                raise error
 
     async def _choose_for_file(self, at: int, encoder: FileEncoder, batch: ChunkBatch) -> None:
         for number, length in enumerate(self._lengths[at]):

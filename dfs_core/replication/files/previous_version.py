@@ -240,7 +240,7 @@ class PreviousVersion:
                     contents[ref] = known.get(ref) or _as_bytes(await self._reader.read_chunk(ref, self._epoch))
         except (DfsError, TimeoutError) as error:
             self._is_readable = False
-            _log.info("an upload makes no further deltas, because a chunk cannot be read: %s", error or "timeout")
+            _log.info("an upload makes no further deltas, because a chunk cannot be read: %s", str(error) or "timeout")
         return contents
 
 

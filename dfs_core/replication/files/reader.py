@@ -93,11 +93,16 @@ class _RecentBases:
         if task is None:
             task = asyncio.create_task(self._reader.read_chunk(base, epoch))
             self._running.add(task)
-            task.add_done_callback(self._running.discard)
+            task.add_done_callback(self._on_read)
         self._recent[base] = task
         if len(self._recent) > CHUNK_BASES_MAX:
             del self._recent[next(iter(self._recent))]
         return asyncio.shield(task)
+
+    def _on_read(self, task: asyncio.Task[memoryview]) -> None:
+        self._running.discard(task)
+        if not task.cancelled():
+            task.exception()  # asyncio would log the error if the download was cancelled just before it
 
     async def close(self) -> None:
         for task in self._running:

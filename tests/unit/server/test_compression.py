@@ -4,12 +4,15 @@ from functools import partial
 
 import pytest
 
-from dfs_core.errors import ChunkNotFound, IntegrityError
+from dfs_core.crypto import seal
+from dfs_core.errors import ChunkNotFound, IntegrityError, Refused
 from dfs_core.limits import KIB, MIB
 from dfs_core.model import compression
-from dfs_core.model.ids import Address, ClusterId
+from dfs_core.model.ids import Address, ClusterId, VersionId
 from dfs_core.replication.files import chunk_encoding, previous_version
+from dfs_core.replication.files.batch_writer import NewFile, write_batch
 from dfs_core.replication.files.chunk_encoding import COMPRESSED, PLAIN, encode_chunk
+from dfs_core.replication.files.writer import UploadRequest
 from tests.support.contents import inserted, noise, text
 from tests.support.damaged_frames import damaged_frame
 from tests.world import CHUNK, until
@@ -86,6 +89,31 @@ async def test_two_frames_of_one_content_have_two_secrets_and_one_fingerprint(wo
     assert len({ref.fingerprint for ref in refs}) == 1
 
 
+async def shares_a_key_stream(world, monkeypatch, content):
+    """Store `content` as two different frames, and return whether both were encrypted with the same secret and nonce.
+
+    In that case the ciphertexts differ exactly as the frames do, which anybody can see without a secret.
+    """
+    secrets, key_streams, reader = set(), set(), world.node.full.reader
+    for level in (1, 9):
+        monkeypatch.setattr(compression, "LEVEL", level)
+        key = world.key(f"level {level}")
+        assert await added_by(world, key, content), "the second frame differs from the first"
+        (ref,) = (await reader.page(await reader.find(key, 0, stale=False), 1))[0].refs
+        frame, encrypted = compression.compress(memoryview(content)), chunks(world)[Address(ref.address)]
+        secrets.add(ref.secret)
+        key_streams.add(bytes(a ^ b for a, b in zip(frame[:KIB], encrypted[:KIB], strict=True)))
+    assert len(secrets) == len(key_streams)
+    return len(secrets) == 1
+
+
+async def test_a_secret_from_the_uncompressed_content_would_encrypt_two_frames(world, monkeypatch):
+    assert not await shares_a_key_stream(world, monkeypatch, text(CHUNK, 7))
+    content, keyed_hash = text(CHUNK, 8), seal._keyed_hash
+    monkeypatch.setattr(seal, "_keyed_hash", lambda _, *context: keyed_hash([content], *context))
+    assert await shares_a_key_stream(world, monkeypatch, content)
+
+
 async def test_a_new_cluster_raises_its_level_only_for_a_file_that_gains(own_world):
     catalog = own_world.node.full.catalog
     await added_by(own_world, "a", noise(3 * CHUNK))
@@ -153,6 +181,17 @@ async def test_deleted_text_stays_in_a_base_until_the_file_is_stored_without_del
     await set_compress(own_world, 0)
     await client.store("b", content)
     assert not await bases_of(own_world, "b")
+
+
+async def test_a_batch_reports_that_the_node_lacks_a_secret_that_was_just_rotated(world, monkeypatch):
+    def lacks_secret(*_):
+        raise Refused("epoch", "this node lacks the cluster secret")
+
+    await added_by(world, world.key("a"), noise(CHUNK, 9))
+    monkeypatch.setattr(world.node.full.writer, "fingerprint", lacks_secret)
+    request = UploadRequest(world.key("a"), VersionId(noise(16)), CHUNK, 0, 0o644)
+    with pytest.raises(Refused, match="lacks the cluster secret"):
+        await write_batch(world.node.full.writer, [NewFile(request, memoryview(bytearray(CHUNK)), lambda *_: None)])
 
 
 @pytest.mark.parametrize("lost", ["base", "delta"])
