@@ -89,7 +89,7 @@ async def test_a_move_succeeds_although_the_node_is_lost_right_after_it(at, worl
 
 async def test_a_folder_is_found_in_either_unicode_normal_form(at, world):
     await store(world, "U\u0308ber/d/a")
-    assert (await at("du", "\u00dcber")).out.splitlines()[1].split()[:3] == ["1", "B", "1"]
+    assert (await at("du", "\u00dcber")).out.splitlines()[1].split()[:6] == ["1", "B", "1", "B", "0%", "1"]
     assert (await at("mv", "-r", "\u00dcber", "new")).code == 0
     assert (await at("ls")).out == "new/d/a\n"
 
