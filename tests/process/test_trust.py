@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import os
 from collections.abc import Iterator
 from contextlib import AsyncExitStack, closing, suppress
 from pathlib import Path
@@ -105,7 +106,8 @@ SECRET_KEY_NAME = "a-very-telling-name/of-a-canary.txt"
 
 async def test_plain_content_appears_in_no_data_directory_and_on_no_connection(tmp_path):
     """Two nodes reach each other only through proxies, which record all bytes."""
-    traffic, large, folders = bytearray(), CANARY * 60_000, [tmp_path / "one", tmp_path / "two"]
+    large = b"".join(CANARY + os.urandom(4096) for _ in range(800))  # compression would hide the canary too
+    traffic, folders = bytearray(), [tmp_path / "one", tmp_path / "two"]
 
     async def pump(source: asyncio.StreamReader, sink: asyncio.StreamWriter) -> None:
         with suppress(ConnectionError):

@@ -274,7 +274,8 @@ def test_one_entry_drops_a_limited_number_of_deletion_records(ledger, drafts):
 def test_the_description_of_a_cluster_has_all_its_fields(empty, drafts):
     found = drafts.found(copies=2)
     empty.apply(found, elapsed_ms=40)
-    settings = {name: setting.default for name, setting in SETTINGS.items()} | {"copies": 2, "chunk_bytes": 65_536}
+    defaults = {name: setting.default for name, setting in SETTINGS.items()}
+    settings = defaults | {"copies": 2, "chunk_bytes": 65_536, "compress": 0}  # the id is like that of an older cluster
     assert empty.reader.cluster() == ClusterInfo(
         found.cluster, drafts.founder.node, founded_at=1, copies=2, chunk_bytes=65_536, settings=settings, log_ms=40
     )

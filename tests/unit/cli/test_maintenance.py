@@ -8,6 +8,7 @@ import pytest
 from dfs_core.cli.commands.maintenance import format_repair
 from dfs_core.client import FileMended, HealthItem, KeyVerified, Repair
 from dfs_core.encoding.admin_messages import GiveUpVersions, ItemsListed, ListItems, MendFile, SetWorker, VerifyKey
+from dfs_core.encoding.control_messages import StatKey
 
 from .states import losses
 
@@ -47,6 +48,8 @@ async def test_lost_finds_what_is_below_a_folder_and_refuses_unknown_keys(at, wo
 @pytest.mark.parametrize(("missing", "code"), [(0, 0), (2, 1)])
 async def test_lost_from_sends_the_original_for_the_named_version(at, world, tmp_path, missing, code):
     (tmp_path / "tea").write_bytes(b"tea")
+    stored = await world.client.store(world.key("tea"), b"other tea")
+    world.answers[StatKey] = await world.client.stat(stored.key)
     world.answers[MendFile] = FileMended("tea", 4, 3, 1, missing)
     ended = await at("lost", "tea", "--from", str(tmp_path / "tea"), "--version", "4")
     assert (ended.code, world.asked(MendFile)) == (code, [MendFile("tea", 4)])

@@ -122,7 +122,9 @@ def test_a_changed_report_is_sent_within_a_second_and_an_equal_one_rarely():
     totals = Totals(chunks=4, by_copies={3: 4})
     everybody = (ME, OTHER, VAULT)
     members = known_members(1, 3, [Member(node, b"", "full", "", 1 << 40, "joined", (), 0) for node in everybody])
-    peers = SimpleNamespace(alive=lambda: frozenset(up), rejected=frozenset, notify=lambda node, _: told.append(node))
+    peers = SimpleNamespace(
+        alive=lambda: frozenset(up), rejected=frozenset, notify=lambda node, _, within_s: told.append(node)
+    )
     audit = SimpleNamespace(totals=lambda: totals, counted_nodes=lambda: everybody, why_surplus_waits=lambda _: "")
     board = HealthBoard(context(clock=clock))
     here = context(node=ME, members=MemberList(members), peers=peers, clock=clock, consensus=SimpleNamespace(term=3))

@@ -10,7 +10,7 @@ from dfs_core.catalog.settings import SETTINGS
 from dfs_core.client import MemberChange
 from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.errors import InvalidInput, Refused, StaleLayout
-from dfs_core.limits import GIB
+from dfs_core.limits import GIB, SEAL_OVERHEAD_BYTES
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.server.api.settings import SharedSettings
 from tests.world import CHUNK, World, answer_when, recorded, status_when, until
@@ -19,7 +19,7 @@ pytestmark = pytest.mark.usefixtures("hurried")
 
 
 async def test_a_change_that_was_previewed_on_another_layout_is_refused(node, client):
-    await client.store("key", b"x" * 100_000)
+    await client.store("key", os.urandom(100_000))
     before, me = await client.layout(), str(node.node_id)
     (only,) = before.nodes
     assert (only.node, only.role, only.capacity, only.state, only.up) == (me, "full", GIB, "joined", True)
@@ -141,7 +141,8 @@ async def test_a_folders_number_of_copies_also_applies_to_files_moved_into_it(ow
     await client.store("Films/same", both)
     await has("Photos/one", 3)
     found = {one.path: (one.copies, one.files, one.bytes, one.disk_bytes) for one in (await client.copies()).folders}
-    assert found == {"": (3, 1, CHUNK, 3 * CHUNK), "Films": (1, 2, 2 * CHUNK, 2 * CHUNK)}
+    sealed = CHUNK + SEAL_OVERHEAD_BYTES
+    assert found == {"": (3, 1, CHUNK, 3 * sealed), "Films": (1, 2, 2 * CHUNK, 2 * sealed)}
     await answer_when(client.copies, lambda listed: not listed.counting)
     _, shown = await world.run("copies")
     assert re.search(r"Films +1 +128 KiB +128 KiB +256 KiB", shown) and "Films: 128 KiB stay on disk for files" in shown

@@ -214,7 +214,7 @@ async def test_a_full_disk_is_reported_until_there_is_enough_space_again(own_wor
     watcher = own_world.node.events.subscribe()
     assert await after_a_look() == []
     await client.change_setting("chunk_bytes", 2 * MIB)
-    await client.store("film", bytes(2 * MIB))
+    await client.store("film", os.urandom(2 * MIB))
     store.set_capacity(0)
     await recorded(watcher, "no space left for chunks")
     full = "this node has no room for another chunk (a chunk needs up to 2 MiB); new chunks go to other nodes"

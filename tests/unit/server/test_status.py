@@ -35,7 +35,7 @@ async def test_a_node_describes_itself_and_counts_no_hidden_files(own_world):
     async with own_world.stopped():
         pass
     node = own_world.node
-    await client.store("a", bytes(CHUNK))
+    await client.store("a", os.urandom(CHUNK))
     await client.store("a", b"123")
     await client.store("private/‛folder", b"")
     await client.store("‛uploads/photos~1/00001", b"a part")
@@ -54,7 +54,7 @@ async def test_every_node_is_listed_with_its_link_and_its_last_report(own_world)
     client, vault = own_world.client, await own_world.join()
     me, other = str(own_world.node.node_id), str(vault.node_id)
     await client.rename_node(me, "attic")
-    await client.store("a", bytes(CHUNK))
+    await client.store("a", os.urandom(CHUNK))
     there = await own_world.client_of(vault)
 
     def peers(status):

@@ -5,6 +5,8 @@ import pytest
 from dfs_core.limits import LINK_SILENT_S, PING_INTERVAL_S
 from dfs_core.transport.link_state_machine import LOCAL_TIMING, Deadlines, Timing
 
+SILENCE_S = 1.125 * PING_INTERVAL_S  # before a ping: a report that is slightly late needs none
+
 
 def greeted(now: float = 0.0, timing: Timing | None = None) -> Deadlines:
     deadlines = Deadlines(timing or Timing(), now)
@@ -38,11 +40,12 @@ def test_the_time_of_each_frame_counts_from_its_first_byte():
 
 def test_a_silent_link_is_pinged_every_interval_until_it_ends():
     deadlines = greeted()
-    assert deadlines.next() == PING_INTERVAL_S
-    assert deadlines.ping(0.9) is None
-    tokens = [deadlines.ping(float(second)) for second in range(1, int(LINK_SILENT_S)) if not deadlines.missed(second)]
+    assert deadlines.next() == SILENCE_S
+    assert deadlines.ping(PING_INTERVAL_S) is None
+    times = [number * SILENCE_S for number in range(1, int(LINK_SILENT_S / SILENCE_S) + 1)]
+    tokens = [deadlines.ping(now) for now in times if not deadlines.missed(now)]
     assert None not in tokens
-    assert len(set(tokens)) == LINK_SILENT_S - 1
+    assert len(set(tokens)) == len(times)
     assert "no response" in deadlines.missed(LINK_SILENT_S)
 
 
@@ -53,18 +56,18 @@ def test_a_busy_link_is_pinged_occasionally():
         now = tick / 10
         heard(deadlines, now)
         sent += deadlines.ping(now) is not None
-    assert sent == 5
+    assert sent == 4
 
 
 def test_answers_to_pings_are_measured_once_also_when_later_pings_were_sent():
     deadlines = greeted()
-    tokens = [deadlines.ping(float(second)) for second in range(1, 5)]
-    deadlines.on_pong(b"whatever", 5.0)
+    tokens = [deadlines.ping(now) for now in (2.0, 4.0, 6.0)]
+    deadlines.on_pong(b"whatever", 6.25)
     assert deadlines.trips.last_s is None
     for token in (tokens[0], tokens[1], tokens[0]):
-        deadlines.on_pong(token, 5.5)
-    assert deadlines.trips.last_s == 3.5
-    assert deadlines.slow_s == 4.375  # the first one, and an eighth of the way to the second
+        deadlines.on_pong(token, 6.5)
+    assert deadlines.trips.last_s == 2.5
+    assert deadlines.slow_s == 4.25  # the first one, and an eighth of the way to the second
 
 
 def test_a_message_that_arrives_slowly_counts_as_a_slow_network():
@@ -79,8 +82,8 @@ def test_a_message_that_arrives_slowly_counts_as_a_slow_network():
 @pytest.mark.parametrize(("round_trip_s", "silent_s"), [(0, LINK_SILENT_S), (2, 2 * LINK_SILENT_S)])
 def test_silence_ends_a_link_and_a_slow_network_extends_the_timeout(round_trip_s, silent_s):
     deadlines = greeted()
-    token = deadlines.ping(1.0)
-    heard_at = 1.0 + round_trip_s
+    token = deadlines.ping(SILENCE_S)
+    heard_at = SILENCE_S + round_trip_s
     heard(deadlines, heard_at)
     deadlines.on_pong(token, heard_at)
     for second in range(1, int(silent_s)):
