@@ -110,6 +110,7 @@ COMMIT_TIMEOUT_S = 8.0  # without a majority, an upload fails within the 10 s th
 
 # -- the control API
 LIST_PAGE_MAX = 10_000
+CHUNKS_LISTED_MAX = 4096  # the most chunks of one file that are listed with their holders; fits in one message
 PURGE_NAMES_MAX = 1000  # other names of files in the reply to a purge
 PASSED_FILES_MAX = 64  # descriptors passed by clients and not yet used; further files are sent as data
 EVENTS_PENDING_MAX = 2048  # per watcher; the oldest are dropped first, and the watcher receives their count

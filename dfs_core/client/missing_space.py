@@ -21,7 +21,8 @@ class SpaceForCopies:
         """Count a file that should get `target` copies."""
         target = min(target, len(self._storing))
         if stored.chunks:
-            self._added[target] += stored.sent_bytes // max(1, target)  # it counts each copy that was sent
+            # `sent_bytes` counts each copy that was sent before the reply, which may be more than `copies`.
+            self._added[target] += min(stored.size, stored.sent_bytes // max(1, stored.copies))
             if stored.copies < target:
                 self._incomplete.add(target)
 

@@ -151,7 +151,11 @@ class Operator:
 def _operator_error(address: str, error: PeerUnreachable) -> PeerUnreachable:
     """Reword a connection error for an operator, naming the address that was dialled."""
     if isinstance(error.__cause__, ssl.SSLCertVerificationError):
-        return NotAdmitted(address, "the node belongs to another cluster, or this client's list of members is too old")
+        return NotAdmitted(
+            address,
+            "the node belongs to another cluster, or this client's list of members is too old; to update the list, run"
+            " 'dfs-core status --connect ADDRESS' once with the address of an older node or vault",
+        )
     _, refused, why = error.reason.partition(REFUSED)
     if refused:
         return NotAdmitted(address, f"the node rejected this operator: {why.partition(';')[0]}")

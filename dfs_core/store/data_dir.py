@@ -447,6 +447,8 @@ def _check_unused(path: Path) -> None:
         raise StoreError(f"{path} is a file; choose a new or empty directory") from error
     if MARKER_NAME in names:
         next_step = why_rejected(path) or "start its node with 'dfs-core node'"
+        if OPERATOR_NAME in names:
+            next_step = "it belongs to an operator: use --connect, or delete it to join again"
         raise StoreError(
             f"{path} is already a data directory; nothing was changed. {next_step[0].upper()}{next_step[1:]}"
         )

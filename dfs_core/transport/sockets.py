@@ -471,7 +471,7 @@ async def open_socket(host: str, port: int, *, name: str, timeout_s: float) -> s
                 await asyncio.get_running_loop().sock_connect(connection, (address, port))
         except OSError as error:  # includes TimeoutError
             connection.close()
-            failed = _error_text(error)
+            failed = _error_text(error) or f"no response within {timeout_s:g} s"
         except BaseException:
             connection.close()
             raise

@@ -22,6 +22,7 @@ from dfs_core.cli.run import OK, PARTIAL, USAGE, NodeSelector, exit_code_of, wit
 from dfs_core.cli.terminal import StatusLine, confirmed, out, printable, say
 from dfs_core.client.change_preview_text import verification_summary
 from dfs_core.errors import ChunkCorrupt, DfsError, InvalidInput, KeyNotFound
+from dfs_core.limits import CHUNKS_LISTED_MAX
 from dfs_core.model.ids import to_nfc
 from dfs_core.util.format import counted, format_duration, format_size, short_id
 
@@ -242,7 +243,7 @@ async def _restore_chunks(client: Client, key: str, source: Path, version: int, 
     if not found.missing:
         return OK
     missing = f"{counted(found.missing, 'chunk')} still missing"
-    detail = await client.stat(key, found.version)
+    detail = await client.stat(key, found.version, chunk_list=found.chunks <= CHUNKS_LISTED_MAX)
     if detail.entry.hash != await asyncio.to_thread(_hash_of, source):
         say(f"{missing}: those parts of {source} differ from the stored version")
         return PARTIAL
@@ -254,7 +255,13 @@ async def _restore_chunks(client: Client, key: str, source: Path, version: int, 
     if detail.history[0].version == entry.version:
         stored = await client.store_path(source, key, expects=entry.version, attributes=entry.attributes)
         say(f"the file was stored as version {stored.version}, which is intact")
-    say(f"'dfs-core lost --give-up' deletes the damaged version {entry.version}")
+    older = [each.version for each in detail.history if each.version < entry.version and not each.removed]
+    if older and any(not chunk.length and not chunk.holders for chunk in detail.chunks):
+        say(
+            f"version {entry.version} needs a lost chunk of an older version ({', '.join(map(str, older[:5]))}"
+            f"{', …' if older[5:] else ''}). Repair that one from a copy with --from and --version, which repairs both"
+        )
+    say(f"if you have no other copy, 'dfs-core lost --give-up' deletes the damaged version {entry.version}")
     return PARTIAL
 
 

@@ -256,7 +256,8 @@ class StoreReport(Report):
         if self._options.as_json or not self._options.recursive or not roots:
             return
         keys = ", ".join(printable(root.key) for root in roots)
-        parts = [f"stored {counted(self._files, 'file')}, {format_size(self._bytes)}, {format_size(self._sent)} sent"]
+        sizes = f"{format_size(self._bytes)}, {format_size(self._sent)} of new copies"
+        parts = [f"stored {counted(self._files, 'file')}, {sizes}"]
         if self._unchanged:
             parts.append(f"{counted(self._unchanged, 'file')} unchanged")
         if self.errors:

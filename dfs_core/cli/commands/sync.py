@@ -243,7 +243,7 @@ class SyncReport(Report):
         for action, words in SYNC_ACTION_WORDS.items():
             if count := self._counts[action]:
                 size = f", {format_size(self._bytes[action])}" if action in ("store", "retrieve") else ""
-                sent = f", {format_size(self._sent)} sent" if action == "store" else ""
+                sent = f", {format_size(self._sent)} of new copies" if action == "store" else ""
                 parts.append(f"{words[0].format(counted(count, 'file'))}{size}{sent}")
         parts.append(f"{counted(result.same, 'file')} unchanged")
         if self.errors:

@@ -46,6 +46,7 @@ from dfs_core.encoding.space_messages import FoldersMeasured, MeasureFolders
 from dfs_core.encoding.trash_messages import DeletedEntry, DeletedPage, ListDeleted
 from dfs_core.errors import DfsError, IntegrityError, InvalidInput, KeyNotFound, StoreFull, VersionNotFound
 from dfs_core.limits import (
+    CHUNKS_LISTED_MAX,
     COMMIT_TIMEOUT_S,
     KEY_BYTES_MAX,
     LARGE_HEAD_BYTES_MAX,
@@ -83,7 +84,6 @@ from dfs_core.util.batcher import Batcher
 
 COUNTED_CHUNKS_MAX = 20_000  # a page of a listing with copies ends after this many chunks, so that it stays fast
 
-CHUNKS_LISTED_MAX = 4096  # the most chunks of one file that are listed with their holders; fits in one message
 
 HISTORY_MAX = 100
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 
-from dfs_core.catalog.settings import SETTINGS, user_refusal
+from dfs_core.catalog.settings import SETTINGS, format_setting, user_refusal
 from dfs_core.encoding.commands import SetSetting
 from dfs_core.encoding.control_messages import ChangeSetting, GetSettings, SettingEntry, SettingsListed
 from dfs_core.encoding.peer_messages import NodeReport
@@ -71,7 +71,8 @@ class SettingsApi:
             await self._levels.require(level)
         await self._writer.propose(SetSetting(self._writer.command_id(), request.name, request.value))
         await self._reload()
-        self._events.record("info", f"the cluster setting {request.name} was set to {request.value:,}")
+        value = format_setting(request.name, request.value)
+        self._events.record("info", f"the cluster setting {request.name} was set to {value}")
 
 
 REPAIR, SCRUB, CHUNK = "repair_bytes_s", "scrub_ms", "chunk_bytes"

@@ -222,7 +222,7 @@ async def test_lost_restores_frames_and_deltas_from_the_file_or_stores_it_again(
 
     chunks(own_world).clear()
     code, output = await own_world.run("lost", "a", "--from", str(path))
-    assert (code, "which is intact" in output) == (1, True)
+    assert (code, "which is intact" in output, f"of an older version ({first})" in output) == (1, True, True)
     assert await own_world.client.retrieve("a") == inserted(old, 0)
 
 
