@@ -270,7 +270,7 @@ async def _targets_and_space(client: Client) -> tuple[Mapping[str, int], SpaceFo
     targets, peers = {"": 0}, []
     with contextlib.suppress(DfsError):  # the upload reports any real problem
         targets |= {each.path: each.copies for each in (await client.copies(sizes=False)).folders}
-        peers = (await client.status()).peers
+        peers = await client.peers()
     return targets, SpaceForCopies(peers)
 
 
