@@ -21,7 +21,7 @@ from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.run import OK, PARTIAL, USAGE, NodeSelector, exit_code_of, with_client
 from dfs_core.cli.terminal import StatusLine, confirmed, out, printable, say
 from dfs_core.client.change_preview_text import verification_summary
-from dfs_core.errors import ChunkCorrupt, DfsError, InvalidInput, KeyNotFound
+from dfs_core.errors import ChunkCorrupt, DfsError, InvalidInput, KeyNotFound, NotFound
 from dfs_core.limits import CHUNKS_LISTED_MAX
 from dfs_core.model.ids import to_nfc
 from dfs_core.util.format import counted, format_duration, format_size, short_id
@@ -256,10 +256,11 @@ async def _restore_chunks(client: Client, key: str, source: Path, version: int, 
         stored = await client.store_path(source, key, expects=entry.version, attributes=entry.attributes)
         say(f"the file was stored as version {stored.version}, which is intact")
     older = [each.version for each in detail.history if each.version < entry.version and not each.removed]
-    if older and any(not chunk.length and not chunk.holders for chunk in detail.chunks):
+    if any(not chunk.length and not chunk.holders for chunk in detail.chunks):
+        numbers = f" ({', '.join(map(str, older[:5]))}{', …' if older[5:] else ''})" if older else ""
         say(
-            f"version {entry.version} needs a lost chunk of an older version ({', '.join(map(str, older[:5]))}"
-            f"{', …' if older[5:] else ''}). Repair that one from a copy with --from and --version, which repairs both"
+            f"version {entry.version} needs a lost chunk of an older version{numbers}. If you have a copy of that one,"
+            " pass it with --from and --version; if that version is gone, store the copy under any new key"
         )
     say(f"if you have no other copy, 'dfs-core lost --give-up' deletes the damaged version {entry.version}")
     return PARTIAL
@@ -276,18 +277,30 @@ async def _abandon_versions(client: Client, found: Sequence[HealthItem], *, yes:
     if not yes and not confirmed(question):
         out("not confirmed: nothing was changed")
         return PARTIAL
-    kept = 0
+    kept = deleted = 0
     for key, items in itertools.groupby(found, lambda item: item.key):
-        versions = [item.version for item in items]
-        gone = await with_wait_notice(client, client.give_up_versions(key, versions))
+        versions = [item.version for item in items if await _is_still_lost(client, item)]
+        gone = await with_wait_notice(client, client.give_up_versions(key, versions)) if versions else []
+        deleted += len(gone)
         for version in sorted(set(versions) - set(gone)):
             kept += 1
             say(
                 f"{key}: version {version} is the current one and was not deleted. First restore an older one "
                 "('dfs-core restore KEY --version N') or remove the key ('dfs-core rm KEY'), then repeat this command"
             )
-    say(f"{counted(len(found) - kept, 'version')} deleted")
+    say(f"{counted(deleted, 'version')} deleted")
     return PARTIAL if kept else OK
+
+
+async def _is_still_lost(client: Client, item: HealthItem) -> bool:
+    """Count the version's copies now, because the list is some seconds old and the question may have been open long."""
+    try:
+        copies = (await client.stat(item.key, item.version)).entry.copies
+    except NotFound:
+        return False
+    if copies:
+        say(f"{printable(item.key)}: version {item.version} has been repaired and was not deleted")
+    return not copies
 
 
 ALL = "all"

@@ -1,9 +1,11 @@
 """Compression and deltas on a real node. Savings are counted in the bytes of its chunk store."""
 
 from functools import partial
+from unittest.mock import patch
 
 import pytest
 
+from dfs_core.client import Client, HealthItem
 from dfs_core.crypto import seal
 from dfs_core.errors import ChunkNotFound, IntegrityError, Refused
 from dfs_core.limits import KIB, MIB
@@ -204,6 +206,22 @@ async def test_storing_a_file_again_repairs_it(world, lost):
     with pytest.raises(ChunkNotFound):
         await world.client.retrieve(key)
     await added_by(world, key, inserted(content, 0))
+
+
+async def test_lost_gives_up_no_version_that_was_repaired_after_it_was_listed(own_world):
+    versions = [(await own_world.client.store("a", noise(CHUNK, seed))).version for seed in range(3)]
+    (lost,) = (await own_world.client.stat("a", versions[0], chunk_list=True)).chunks
+    del chunks(own_world)[Address.parse(lost.address)]
+    stale = [HealthItem("a", version, CHUNK, 1, 1, 0, 1) for version in versions[:2]]
+    with patch.object(Client, "short_files", lambda _: listed(stale)):
+        code, output = await own_world.run("lost", "--give-up", "--yes")
+    assert (code, "1 version deleted" in output) == (0, True), output
+    assert [each.version for each in (await own_world.client.stat("a")).history] == versions[:0:-1]
+
+
+async def listed(items):
+    for item in items:
+        yield item
 
 
 async def test_lost_restores_frames_and_deltas_from_the_file_or_stores_it_again(own_world):
