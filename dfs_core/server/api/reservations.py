@@ -247,7 +247,6 @@ class SpaceReservations:
                 return
             await self._reclaim_on_all_nodes()
             await self._clock.sleep(POLL_INTERVAL_S)
-            await self._reclaim_on_all_nodes()  # for fresh reports: the first ones may be older than the deletions
 
     async def wait_for_space(self, fits: Callable[[], Awaitable[bool]]) -> None:
         """Make all nodes delete the chunks of failed uploads, until `fits()` or no more space becomes free."""
