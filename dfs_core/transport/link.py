@@ -11,6 +11,7 @@ import logging
 import socket
 import ssl
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -224,7 +225,8 @@ class Link:
             self._waiting_timer = None
         if not self.ended:
             for message in messages:
-                self.connection.send_one_way(message)
+                with suppress(PeerTooOld):  # as in `notify`, such a message is dropped
+                    self.connection.send_one_way(message)
             self.connection.ping_early(asyncio.get_running_loop().time())
             self.wire.pump()
 

@@ -259,8 +259,9 @@ async def _restore_chunks(client: Client, key: str, source: Path, version: int, 
     if any(not chunk.length and not chunk.holders for chunk in detail.chunks):
         numbers = f" ({', '.join(map(str, older[:5]))}{', …' if older[5:] else ''})" if older else ""
         say(
-            f"version {entry.version} needs a lost chunk of an older version{numbers}. If you have a copy of that one,"
-            " pass it with --from and --version; if that version is gone, store the copy under any new key"
+            f"version {entry.version} needs a lost chunk of an older version{numbers}. Pass the copies that you have"
+            " of older versions with --from and --version, oldest first. If the version is gone, see 'Compression' in"
+            " docs/operating.md"
         )
     say(f"if you have no other copy, 'dfs-core lost --give-up' deletes the damaged version {entry.version}")
     return PARTIAL
@@ -296,8 +297,8 @@ async def _is_still_lost(client: Client, item: HealthItem) -> bool:
     """Count the version's copies now, because the list is some seconds old and the question may have been open long."""
     try:
         copies = (await client.stat(item.key, item.version)).entry.copies
-    except NotFound:
-        return False
+    except NotFound:  # deleting it again does no harm
+        return True
     if copies:
         say(f"{printable(item.key)}: version {item.version} has been repaired and was not deleted")
     return not copies

@@ -436,6 +436,8 @@ async def test_condemned_chunks_with_a_remaining_copy_are_sent_again(files):
 
 async def test_condemned_chunks_are_sent_again_with_the_number_of_copies_of_their_folder(files, monkeypatch):
     monkeypatch.setattr(files.world.chunks.target_copies, "for_keys", AsyncMock(return_value=2))
+    for_chunks = AsyncMock(side_effect=lambda addresses: dict.fromkeys(addresses, 2))  # or a read keeps a third copy
+    monkeypatch.setattr(files.world.chunks.target_copies, "for_chunks", for_chunks)
     stores = files.world.stores
 
     def first_holder():
