@@ -19,7 +19,7 @@ from dfs_core.server.recovery.secret_and_snapshot_upkeep import PointerRegistry,
 from dfs_core.store.node_state import NodeState
 from tests.support.context import context
 from tests.support.lost_cluster import LostCluster
-from tests.world import until
+from tests.world import answer_when, until
 
 from .exchanges import ask
 
@@ -154,10 +154,16 @@ async def test_a_vault_is_introduced_at_its_current_address_until_it_has_a_newer
             structs.replace(each, addresses=["127.0.0.1:1"] if each.node == vault.digest else each.addresses)
             for each in members.known.members
         ]
-        members.offer(structs.replace(members.known, revision=members.revision + 1, members=moved))
-        assert peers.addresses(vault) == (cluster.vault_address,), "it has signed this one"
         monkeypatch.setattr(introducer, "unlinked_vaults", lambda: [vault])
-        assert await introducer.step() == 1
+
+        async def introduce_moved_list():
+            revision = max(members.revision, cluster.vault.context.members.revision) + 1
+            members.offer(structs.replace(members.known, revision=revision, members=moved))
+            assert peers.addresses(vault) == (cluster.vault_address,), "it has signed this one"
+            return await introducer.step()
+
+        # The vault is really linked, so it can get a newer list at the same time, and then refuses this one.
+        await answer_when(introduce_moved_list, lambda accepted: accepted == 1)
         cluster.vault.context.members.offer(structs.replace(cluster.vault.context.members.known, revision=10**6))
         assert await introducer.step() == 0
         assert cluster.vault.context.members.revision == 10**6
