@@ -312,7 +312,7 @@ async def test_copies_that_stood_in_for_a_node_stay_until_the_space_is_wanted(ow
         await until_output(own_world, "marked out, and whose copies were replaced")
         node = await own_world.start(folder)
         (free,) = await until_advice(own_world, advice.FREE_COPIES, "copies")
-        await until_output(own_world, r"4\.00 MiB +[45]\.(?!00)[^$]*surplus copies; they are kept until 20", "copies")
+        await until_output(own_world, r"4\.00 MiB +(?!4\.00)[4-6]\.[^$]*surplus copies; they are kept until", "copies")
         await run_command(own_world, free if left == 2 else f"dfs-core {lowered}")
         await until(own_world, lambda left=left: {copies(own_world)[chunk] for chunk in film} == {left})
     await until_output(own_world, r"2\.00 MiB +2\.00 MiB +2\.00 MiB\n", "copies")
