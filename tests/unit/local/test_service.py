@@ -14,8 +14,7 @@ from click.testing import CliRunner
 from dfs_core.cli.main import dfs_core_command
 from dfs_core.cli.run import EXIT_CODES
 from dfs_core.errors import ConfigError, InvalidInput, NodeFailed
-from dfs_core.local import folder_service
-from dfs_core.local import service as service_module
+from dfs_core.local import folder_service, launchd
 from dfs_core.local.service import FINAL_CODES, MADE_BY, ServicePlan, service
 
 
@@ -103,7 +102,7 @@ def test_on_macos_a_job_is_loaded_again_only_when_the_old_one_has_ended(machine,
 def test_on_macos_a_job_of_the_system_can_write_its_log(machine, monkeypatch):
     """launchd opens it as the node's user, who may make no files in the folder of logs. Not tried on macOS."""
     monkeypatch.setattr(sys, "platform", "darwin")
-    monkeypatch.setattr(service_module, "SYSTEM_LOGS", machine)
+    monkeypatch.setattr(launchd, "SYSTEM_LOGS", machine)
     found = service("dfs", system=True, folder=machine)
     owners: dict[int, int] = {}  # only root can give files away
     monkeypatch.setattr(os, "fchown", lambda file, owner, _: owners.update({os.fstat(file).st_ino: owner}))

@@ -1,0 +1,71 @@
+"""What a service runs and the state that it is in, independent of the service manager."""
+
+from __future__ import annotations
+
+import sys
+from dataclasses import dataclass
+from pathlib import Path
+
+import msgspec
+
+# Identifies installed files as ours, including those of older releases, so it must not be reworded.
+MADE_BY = "Written by 'dfs-core service install'; 'dfs-core service remove' deletes it."
+
+
+FINAL_CODES = (2, 15)  # exit codes that prevent a restart: invalid command line, node permanently rejected
+
+SIGNALLED = 128
+
+SYSTEM_USER = "dfs"  # also the name of its group
+SYSTEM_DATA_DIR = Path("/var/lib/dfs")
+
+
+def program(*words: str) -> list[str]:
+    """Return the command line that runs this installation's `dfs-core` with the arguments `words`."""
+    script = Path(sys.executable).with_name("dfs-core")
+    return [*([str(script)] if script.exists() else [sys.executable, "-m", "dfs_core"]), *words]
+
+
+@dataclass(frozen=True, slots=True)
+class FoldersPlan:
+    """The configuration of the per-user service that runs the folder sync daemon (`dfs-core folder run`)."""
+
+    home: Path  # DFS_HOME, which holds the list of synced folders
+
+    @property
+    def command(self) -> list[str]:
+        """The command line that the service runs."""
+        return program("folder", "run")
+
+
+@dataclass(frozen=True, slots=True)
+class ServicePlan:
+    """The configuration of a node's service. `writes` lists directories besides `data_dir` that the node writes to."""
+
+    data_dir: Path
+    options: tuple[str, ...] = ()  # passed to 'dfs-core node'
+    user: str = ""  # the account of a system service; if empty, the owner of `data_dir`
+    environment: Path | None = None  # a file with environment variables
+    writes: tuple[Path, ...] = ()
+    executable: Path | None = None  # default: this installation's `dfs-core`
+
+    @property
+    def command(self) -> list[str]:
+        """The command line that the service runs."""
+        words = ["node", "--data-dir", str(self.data_dir), *self.options]
+        return [str(self.executable), *words] if self.executable else program(*words)
+
+
+class ServiceState(msgspec.Struct, frozen=True):
+    """The state of a service as the operating system reports it.
+
+    `exit_code` is from the last run, or -1 if unknown. After a signal it is 128 plus the signal's number, as in shells.
+    """
+
+    name: str
+    path: str
+    installed: bool
+    state: str = "unknown"  # active, activating, failed, inactive
+    at_boot: bool = False
+    pid: int = 0
+    exit_code: int = -1
