@@ -21,6 +21,15 @@ import msgspec
 
 from dfs_core.advice import MAKE_NODE, START_NODE
 from dfs_core.errors import ConfigError, InvalidInput
+from dfs_core.node_record import (
+    DEFAULT_SERVICE,
+    RECORD_NAME,
+    RecordedNode,
+    read_record,
+    record_of_service,
+    system_record_path,
+    write_record,
+)
 from dfs_core.rejection_mark import why_rejected
 from dfs_core.util.format import shell_word
 
@@ -88,9 +97,67 @@ def local_root() -> Path:
     return home() / "local"
 
 
+def recorded_node(*, system: bool) -> RecordedNode | None:
+    """Return the record of the system node or of this user's own node, or None if there is none.
+
+    Raises ConfigError if the record is damaged.
+    """
+    if record := read_record(_record_path(system)):
+        return record
+    if system or (_is_default_home() and not _exists(home() / "node")):
+        return record_of_service(system=system)
+    return None
+
+
+def record_node(data_dir: Path, *, system: bool, service: str, service_file: Path, user: str = "") -> None:
+    """Record that `service` runs the node in `data_dir`, so that commands find it. Call this before the service starts.
+
+    `user` is the account that runs a system service. A service that is not named dfs runs an additional node, which is
+    recorded only if there is no other. Raises ConfigError if the record cannot be written.
+    """
+    if service != DEFAULT_SERVICE:
+        known = recorded_node(system=system)
+        other = known.directory if known else None if system or not _exists(home() / "node") else home() / "node"
+        if other not in (None, data_dir) and (known is None or known.service != service):
+            return
+    if system and not user:
+        user = str(data_dir.stat().st_uid)
+    write_record(_record_path(system), RecordedNode(str(data_dir), service, str(service_file), user if system else ""))
+
+
+def forget_service(service: str, *, system: bool) -> None:
+    """Record that `service` no longer exists. Call this before its file is deleted, and also if it is not installed.
+
+    The node stays this machine's node as long as its data is there; otherwise the record is deleted. Raises ConfigError
+    if the record cannot be written.
+    """
+    try:
+        known = recorded_node(system=system)
+    except ConfigError:  # a damaged record is of no use
+        write_record(_record_path(system), None)
+        return
+    if known is not None and known.service in (service, ""):
+        keep = _exists(known.directory / MARKER_NAME) and (system or known.directory != home() / "node")
+        write_record(_record_path(system), RecordedNode(known.data_dir, user=known.user) if keep else None)
+
+
+def _record_path(system: bool) -> Path:
+    return system_record_path() if system else home() / RECORD_NAME
+
+
+def _is_default_home() -> bool:
+    """Return whether `home()` is the usual directory. Another `DFS_HOME` is isolated from this machine's services."""
+    with contextlib.suppress(RuntimeError):
+        return _from_environment("DFS_HOME") in (None, _user_data_dir())
+    return not os.environ.get("DFS_HOME")
+
+
 def node_data_dir() -> Path:
-    """Return the data directory for this machine's own node: `DFS_DATA_DIR`, or `node` below `home()`."""
-    return _from_environment("DFS_DATA_DIR") or home() / "node"
+    """Return the data directory for this user's own node: `DFS_DATA_DIR`, the recorded one, or `node` in `home()`."""
+    if chosen := _from_environment("DFS_DATA_DIR"):
+        return chosen
+    record = recorded_node(system=False)
+    return record.directory if record else home() / "node"
 
 
 def operator_dir() -> Path:
@@ -107,7 +174,7 @@ def own_node() -> Path | None:
         data_dir = node_data_dir()
     except ConfigError:  # the user has no home directory
         return None
-    return data_dir if os.environ.get("DFS_DATA_DIR") or _exists(data_dir) else None
+    return data_dir if os.environ.get("DFS_DATA_DIR") or recorded_node(system=False) or _exists(data_dir) else None
 
 
 def meant_node(data_dir: str | os.PathLike[str] | None = None) -> SelectedNode:

@@ -1,0 +1,132 @@
+"""The record of where this machine's node is, and of the service that runs it.
+
+There is one record for each user, below `DFS_HOME`, and one for the system node in /etc/dfs, which everybody can read.
+`service install` writes them. Releases before 0.10.0 wrote none, so the file of a service named dfs stands in for a
+missing record. `paths.py` chooses between the records. This module has few imports, since every command loads it.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from contextlib import suppress
+from pathlib import Path
+
+import msgspec
+
+from dfs_core.errors import ConfigError
+
+RECORD_NAME = "node.json"
+DEFAULT_SERVICE = "dfs"
+UNIT_DESCRIPTION = "Description=dfs node in "  # in a unit file, followed by the data directory
+
+
+class RecordedNode(msgspec.Struct, frozen=True):
+    """The location of a node. It remains valid while the node is stopped or its disk is missing."""
+
+    data_dir: str
+    service: str = ""  # the name of the service that runs the node, or "" if there is none
+    service_file: str = ""  # the unit file or property list of that service
+    user: str = ""  # the account that runs the system node; "" for a user's own node
+
+    @property
+    def directory(self) -> Path:
+        return Path(self.data_dir)
+
+    @property
+    def has_service(self) -> bool:
+        """Whether the service still exists. Its file may have been deleted by hand, or with its package."""
+        return bool(self.service) and os.path.exists(self.service_file)  # noqa: PTH110  # False if it is not accessible
+
+    def names(self, data_dir: Path) -> bool:
+        """Return whether this is the record of the node in `data_dir`, which may be reached through symlinks."""
+        return os.path.realpath(data_dir) == os.path.realpath(self.data_dir)
+
+
+def system_path(path: str) -> Path:
+    """Return the location of a system-wide file. Tests set `DFS_SYSTEM_ROOT` to keep away from the real ones."""
+    return Path(os.environ.get("DFS_SYSTEM_ROOT") or "/", path.lstrip("/"))
+
+
+def system_record_path() -> Path:
+    return system_path("/etc/dfs") / RECORD_NAME
+
+
+def read_record(path: Path) -> RecordedNode | None:
+    """Return the record in the file `path`, or None if there is none. Raises ConfigError if it cannot be read."""
+    try:
+        record = msgspec.json.decode(path.read_bytes(), type=RecordedNode)
+    except (FileNotFoundError, NotADirectoryError):
+        return None
+    except OSError as error:
+        raise ConfigError(f"{path}: {error.strerror}; give the node's data directory with --data-dir") from error
+    except (msgspec.DecodeError, UnicodeDecodeError):
+        record = None
+    if record is None or not record.data_dir.startswith("/") or "\0" in record.data_dir:
+        raise ConfigError(f"{path} is damaged: delete it, then run 'dfs-core service install' with --data-dir")
+    return record
+
+
+def write_record(path: Path, record: RecordedNode | None) -> None:
+    """Replace the record in the file `path` atomically, or delete it if `record` is None.
+
+    Raises ConfigError if the file cannot be written.
+    """
+    try:
+        if record is None:
+            path.unlink(missing_ok=True)
+            return
+        if not path.parent.exists():
+            path.parent.mkdir(parents=True)
+            path.parent.chmod(0o755 if record.user else 0o700)
+        temporary = path.with_suffix(".new")
+        with temporary.open("wb") as file:
+            os.fchmod(file.fileno(), 0o644)
+            file.write(msgspec.json.format(msgspec.json.encode(record)) + b"\n")
+            file.flush()
+            os.fsync(file.fileno())
+        temporary.replace(path)
+    except OSError as error:
+        sudo = "; run the same command with sudo" if isinstance(error, PermissionError) else ""
+        raise ConfigError(f"cannot write {path}: {error.strerror}{sudo}") from error
+
+
+def record_of_service(*, system: bool) -> RecordedNode | None:
+    """Derive a record from the file of the service named dfs. Returns None if there is no such service."""
+    for path in _service_files(system):
+        with suppress(OSError, ValueError, LookupError):
+            data_dir, user = (_read_job if path.suffix == ".plist" else _read_unit)(path.read_text())
+            return RecordedNode(data_dir, DEFAULT_SERVICE, str(path), (user or "root") if system else "")
+    return None
+
+
+def _service_files(system: bool) -> list[Path]:
+    unit, job = f"{DEFAULT_SERVICE}.service", f"{DEFAULT_SERVICE}.node.plist"
+    if system and sys.platform == "darwin":
+        return [system_path("/Library/LaunchDaemons") / job]
+    if system:  # the unit of a package counts once it is enabled
+        units = system_path("/etc/systemd/system")
+        return [units / unit, units / "multi-user.target.wants" / unit]
+    with suppress(RuntimeError):  # the user has no home directory
+        if sys.platform == "darwin":
+            return [Path.home() / "Library/LaunchAgents" / job]
+        chosen = os.environ.get("XDG_CONFIG_HOME", "")
+        return [(Path(chosen) if chosen.startswith("/") else Path.home() / ".config") / "systemd/user" / unit]
+    return []
+
+
+def _read_unit(text: str) -> tuple[str, str]:
+    data_dir = text.split(f"\n{UNIT_DESCRIPTION}")[1].partition("\n")[0].replace("%%", "%")
+    return data_dir, text.partition("\nUser=")[2].partition("\n")[0]
+
+
+def _read_job(text: str) -> tuple[str, str]:
+    import plistlib
+    from xml.parsers.expat import ExpatError
+
+    try:
+        job = plistlib.loads(text.encode())
+    except ExpatError as error:
+        raise ValueError("not a property list") from error
+    words = job["ProgramArguments"]
+    return words[words.index("--data-dir") + 1], job.get("UserName", "")
