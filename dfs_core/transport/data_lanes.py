@@ -19,6 +19,7 @@ import struct
 from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine
 from concurrent.futures import Executor, ThreadPoolExecutor
+from functools import cache
 from typing import Any, NamedTuple, ParamSpec, TypeVar, cast
 
 import msgspec
@@ -279,12 +280,24 @@ def _configure_socket(connection: socket.socket) -> None:
             connection.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
 
 
+@cache
+def _timeval() -> struct.Struct:
+    """Return the layout of this system's `struct timeval`: seconds and microseconds.
+
+    It has 16 bytes, also where `long` has 32 bits, unless the system still counts time with 32 bits. On macOS the
+    microseconds are 32 bits and padding, which in little-endian order is the same as 64 bits.
+    """
+    with socket.socket(socket.AF_UNIX) as probe:
+        size = len(probe.getsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, 16))
+    return struct.Struct("=ii" if size == 8 else "=qq")
+
+
 def _set_timeout(connection: socket.socket, seconds: float) -> None:
     """Set the socket's send and receive timeouts.
 
     They limit the time without progress: a system call that times out still transfers the bytes that were available.
     """
-    limit = struct.pack("ll", int(seconds), int(seconds % 1 * 1_000_000))
+    limit = _timeval().pack(int(seconds), int(seconds % 1 * 1_000_000))
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, limit)
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_SNDTIMEO, limit)
 
