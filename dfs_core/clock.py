@@ -1,11 +1,12 @@
 """Access to time. Code in `model/` gets `now` as an argument; all other code uses a `Clock`, which tests replace.
 
-`Clock.now` is monotonic, with an arbitrary origin. `Clock.wall` is only for display and must never be used to order
-events.
+`Clock.now` is monotonic, with an arbitrary origin. `Clock.wall` may jump, and must never be used to order events.
 
-Monotonic time keeps running while a process is stopped (Ctrl-Z) or its machine sleeps. On resume every deadline has
-passed, although responses may be waiting to be read. `awake_timeout` therefore counts only the time in which this
-process was running.
+Monotonic time keeps running while a process is stopped (Ctrl-Z). On resume every deadline has passed, although
+responses may be waiting to be read. `awake_timeout` therefore counts only the time in which this process was running.
+
+While the machine sleeps, monotonic time stands still on Linux, and may keep running on other systems. An interval may
+therefore be longer by the length of a sleep, and code that must notice a sleep has to look at `Clock.wall`, too.
 """
 
 from __future__ import annotations

@@ -120,7 +120,9 @@ class Alerts:
         self._pending = (
             msgspec.msgpack.decode(pending, type=dict[str, list[PendingAlert]]) if pending else {}
         )  # by the receiver's id
-        self._evaluator, self._checked_at = AlertEvaluator(), context.clock.now()
+        self._evaluator = AlertEvaluator()
+        self._awake_at, self._awake_wall = context.clock.now(), context.clock.wall()  # at the last check for a sleep
+        self._woke_at = context.clock.now() - ALERT_AGE_MAX_S  # when the last sleep of at least that length ended
         self._in_sync_at = context.clock.now() - ALERT_AGE_MAX_S  # when a peer last had the same alert state
         self._sending: dict[str, asyncio.Task[None]] = {}  # by the receiver's id
         info.alerts = alert_state_digest(self._alert_state)
@@ -141,10 +143,8 @@ class Alerts:
 
     async def send_due(self) -> None:
         """Send an alert if one is due and this node is the cluster's sender."""
+        self._notice_sleep()
         now = self._clock.now()
-        if now - self._checked_at > SUSPEND_GAP_S:
-            self._evaluator = AlertEvaluator()
-        self._checked_at = now
         reported = {
             name: ReportedProblem(each.level, each.over)
             for name, each in self._reported_problems().items()
@@ -159,6 +159,19 @@ class Alerts:
         message = AlertSent(number, self._info.node.digest, wall_ms, text, notification.is_good, known)
         _log.info("%s", message.line)
         await self._try_update_alert_state(AlertBook([], [message]))
+
+    def _notice_sleep(self) -> None:
+        """Forget the problems that were seen so far, if this machine has slept since the last call.
+
+        On Linux only the wall clock shows a sleep. If it was merely set forward, an alert comes a little later.
+        """
+        now, wall = self._clock.now(), self._clock.wall()
+        gap_s = max(now - self._awake_at, wall - self._awake_wall)
+        self._awake_at, self._awake_wall = now, wall
+        if gap_s > SUSPEND_GAP_S:
+            self._evaluator = AlertEvaluator()
+        if gap_s >= ALERT_AGE_MAX_S:
+            self._woke_at = now
 
     def _reported_problems(self) -> Mapping[str, Known]:
         return self._alert_state.sent[-1].told if self._alert_state.sent else {}
@@ -266,8 +279,10 @@ class Alerts:
         if self._alert_state == before:
             return
         self._info.alerts = alert_state_digest(self._alert_state)
-        was_offline = self._clock.now() - self._in_sync_at >= ALERT_AGE_MAX_S  # or has just started
-        now_ms = self._clock.wall() * 1000
+        self._notice_sleep()
+        now, now_ms = self._clock.now(), self._clock.wall() * 1000
+        # After a start or a sleep, too. Just after a sleep, the peers' old reports make this node look in sync.
+        was_offline = now - self._in_sync_at >= ALERT_AGE_MAX_S or now - self._woke_at < ALERT_AGE_MAX_S
         for message in [each for each in self._alert_state.sent if each not in before.sent]:
             # Timestamps alone are unreliable: clocks differ
             is_old = was_offline and abs(now_ms - message.at_ms) >= ALERT_AGE_MAX_S * 1000

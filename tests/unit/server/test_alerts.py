@@ -54,6 +54,7 @@ class Cluster:
         self.up = {NodeId(bytes([number]) * 32): True for number in range(1, count + 1)}
         self.leader: NodeId | None = min(self.up)
         self.behind_s = dict.fromkeys(self.up, 0)  # the time of day of each node
+        self.slept_s = dict.fromkeys(self.up, 0)  # missing from the monotonic time of each node, as on Linux
         self.turns = {node: asyncio.Event() for node in self.up}  # to look
         self.facts: dict[NodeId, Any] = {}
         self.seats: dict[NodeId, Alerts] = {}
@@ -85,7 +86,11 @@ class Cluster:
             else:
                 await self.clock.sleep(seconds)
 
-        clock = SimpleNamespace(now=self.clock.now, wall=lambda: self.clock.wall() - self.behind_s[node], sleep=sleep)
+        clock = SimpleNamespace(
+            now=lambda: self.clock.now() - self.slept_s[node],
+            wall=lambda: self.clock.wall() - self.behind_s[node],
+            sleep=sleep,
+        )
         if node in self.running:
             self.running[node].cancel()
         self.seats[node] = Alerts(
@@ -163,6 +168,21 @@ async def test_one_node_sends_and_another_one_goes_on_where_it_stopped(monkeypat
     cluster.up[first], cluster.leader = True, first
     await cluster.let_pass(1000)
     assert cluster.sent == [], "it learns what was sent while it was away"
+
+
+async def test_a_machine_that_wakes_up_sends_no_old_alerts(monkeypatch):
+    cluster = Cluster(2, monkeypatch)
+    laptop = max(cluster.up)
+    await cluster.ask(laptop, AddAlert("mail", "mail -s dfs me"))
+    await cluster.let_pass(100)
+    cluster.up[laptop], cluster.state = False, "AT RISK"
+    await cluster.let_pass(1000)
+    cluster.up[laptop], cluster.slept_s[laptop] = True, 1000
+    await cluster.let_pass(1000)
+    assert cluster.sent == []
+    cluster.state = "LOST"
+    await cluster.let_pass(1000)
+    assert [address for address, _ in cluster.sent] == ["mail -s dfs me"]
 
 
 async def test_a_wrong_clock_suppresses_no_alert(monkeypatch):
