@@ -35,6 +35,7 @@ _log = logging.getLogger(__name__)
 
 Value = TypeVar("Value")
 
+APSW_OLDEST = (3, 53)  # as in pyproject.toml; older releases reject the checkpoint mode that `_check_wal` needs
 _BUSY_TIMEOUT_MS = 10_000  # the node's lock file keeps other processes out
 _LOCK_PAGE_OFFSET = 1 << 30  # offset of SQLite's lock-byte page, which is never written
 _HEADROOM_BYTES = 64 * MIB  # must remain free after a database is copied to add checksums
@@ -177,6 +178,7 @@ def open_writable(
 
     Raises StoreError if the file is of another kind, has a newer schema, is damaged or cannot be opened.
     """
+    _check_apsw()
     with translate_errors(path), translate_os_errors(path):
         fresh = not path.exists()
         if fresh:
@@ -214,6 +216,16 @@ def open_writable(
     if fresh:
         fsync_directory(path.parent)  # otherwise a power cut could undo the creation
     return connection
+
+
+def _check_apsw() -> None:
+    """Raise StoreError if the installed apsw is too old. Its own errors would look like those of a failing disk."""
+    version = apsw.apsw_version()
+    if tuple(map(int, version.split(".")[:2])) < APSW_OLDEST:
+        raise StoreError(
+            f"the Python package apsw {version} in {Path(apsw.__file__).parent} is too old: dfs needs "
+            f"{'.'.join(map(str, APSW_OLDEST))} or newer; install dfs again, which upgrades it"
+        )
 
 
 def close_writable(connection: Connection, path: Path) -> None:

@@ -3,7 +3,9 @@
 import errno
 import sqlite3
 import tempfile
+import tomllib
 from contextlib import closing
+from pathlib import Path
 
 import apsw
 import pytest
@@ -181,3 +183,14 @@ def test_on_macos_commits_flush_the_cache_of_the_drive(path):
         assert connection.execute("PRAGMA fullfsync").fetchone() == (1,)
         assert connection.execute("PRAGMA checkpoint_fullfsync").fetchone() == (1,)
         connection.close()
+
+
+def test_an_apsw_older_than_the_project_requires_is_named_before_a_file_is_created(path, monkeypatch):
+    project = tomllib.loads((Path(__file__).parents[2] / "pyproject.toml").read_text())["project"]
+    (oldest,) = [each.removeprefix("apsw>=") for each in project["dependencies"] if each.startswith("apsw")]
+    monkeypatch.setattr(apsw, "apsw_version", lambda: "3.51.3.0")
+    with pytest.raises(StoreError, match=f"apsw 3.51.3.0 in .* is too old: dfs needs {oldest} or newer"):
+        make(path)
+    assert not path.exists()
+    monkeypatch.setattr(apsw, "apsw_version", lambda: f"{oldest}.0.0")
+    make(path).close()
