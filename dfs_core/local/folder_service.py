@@ -18,6 +18,7 @@ from dfs_core.client.sync_service.config import daemon_pid, default_config_dir, 
 from dfs_core.errors import ConfigError, NodeFailed
 from dfs_core.local.service import FoldersPlan, Service, program, service
 from dfs_core.paths import home
+from dfs_core.util.child_python import python_environment
 
 _WAIT_S = 20.0
 _POLL_S = 0.05
@@ -117,14 +118,13 @@ def _terminate(pid: int) -> None:
 def start_standalone() -> None:
     """Start the folder sync daemon as a detached process, without a service manager.
 
-    Its working directory is "/". In the user's working directory, it would prevent that disk from being unmounted, and
-    Python might import the user's files in place of modules with the same names.
+    Its working directory is "/". In the user's working directory, it would prevent that disk from being unmounted.
     """
     chosen = {"DFS_HOME": str(home())} if os.environ.get("DFS_HOME") else {}  # it may be relative
     subprocess.Popen(
         program("folder", "run"),
         cwd="/",
-        env={**os.environ, **chosen},
+        env={**python_environment(), **chosen},
         stdin=subprocess.DEVNULL,
         stdout=subprocess.DEVNULL,
         stderr=subprocess.DEVNULL,

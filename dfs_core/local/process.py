@@ -21,11 +21,11 @@ from typing import NamedTuple, NoReturn, TypeVar
 
 import msgspec
 
-import dfs_core
 from dfs_core.disk.mounts import boot_id
 from dfs_core.errors import NodeFailed
 from dfs_core.limits import NODE_LOG_BYTES_MAX, NODE_START_TIMEOUT_S
 from dfs_core.paths import DATA_NAME
+from dfs_core.util.child_python import python_command, python_environment
 
 Result = TypeVar("Result")
 
@@ -121,8 +121,6 @@ LOG_NAME = "node.log"
 
 OWN_NAMES = frozenset((DATA_NAME, READY_NAME, LOG_NAME, f"{LOG_NAME}.1"))  # all that a node puts in its directory
 
-_SOURCE = Path(dfs_core.__file__).parent.parent
-
 
 # These variables configure one specific node, so child processes must not inherit them.
 _PER_NODE_VARIABLES = ("DFS_DATA_DIR", "DFS_LISTEN", "DFS_ADVERTISE", "DFS_BOOTSTRAP", "DFS_NAME", "DFS_CONTROL")
@@ -153,14 +151,13 @@ class NodePlan(NamedTuple):
 
 def command(*arguments: str) -> list[str]:
     """Return the command line that runs `dfs-core` with these arguments under the current interpreter."""
-    return [sys.executable, "-m", "dfs_core", *arguments]
+    return python_command("dfs_core", *arguments)
 
 
 def environment(name: str, extra: Mapping[str, str]) -> dict[str, str]:
     """Return the environment for a child node called `name`, set up to import the same dfs source as this process."""
     kept = {key: value for key, value in os.environ.items() if key not in _PER_NODE_VARIABLES}
-    path = os.pathsep.join(filter(None, (str(_SOURCE), kept.get("PYTHONPATH"))))
-    return {**kept, "PYTHONPATH": path, "PYTHONUNBUFFERED": "1", "DFS_NAME": name, "DFS_MDNS": "off", **extra}
+    return {**python_environment(kept), "PYTHONUNBUFFERED": "1", "DFS_NAME": name, "DFS_MDNS": "off", **extra}
 
 
 async def run(
@@ -282,15 +279,12 @@ async def freeze(pid: int, mark: str, seconds: float) -> bool:
 async def _freeze_with_guard(pid: int, mark: str, seconds: float) -> bool:
     arguments = (str(pid), mark, str(seconds))
     guard = await asyncio.create_subprocess_exec(
-        sys.executable,
-        "-m",
-        __name__,
-        *arguments,
+        *python_command(__name__, *arguments),
         stdin=asyncio.subprocess.PIPE,
         stdout=asyncio.subprocess.DEVNULL,
         stderr=asyncio.subprocess.DEVNULL,
         env=environment("guard", {}),
-        cwd="/",  # prevents importing files in the user's working directory that are named like our modules
+        cwd="/",
         start_new_session=True,
     )
     try:

@@ -8,6 +8,8 @@ from pathlib import Path
 
 import msgspec
 
+from dfs_core.util.child_python import python_command
+
 # Identifies installed files as ours, including those of older releases, so it must not be reworded.
 MADE_BY = "Written by 'dfs-core service install'; 'dfs-core service remove' deletes it."
 
@@ -23,7 +25,7 @@ SYSTEM_DATA_DIR = Path("/var/lib/dfs")
 def program(*words: str) -> list[str]:
     """Return the command line that runs this installation's `dfs-core` with the arguments `words`."""
     script = Path(sys.executable).with_name("dfs-core")
-    return [*([str(script)] if script.exists() else [sys.executable, "-m", "dfs_core"]), *words]
+    return [str(script), *words] if script.exists() else python_command("dfs_core", *words)
 
 
 @dataclass(frozen=True, slots=True)

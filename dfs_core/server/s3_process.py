@@ -9,12 +9,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-import os
-import sys
 from collections.abc import AsyncIterator
 from subprocess import DEVNULL, PIPE
 
 from dfs_core.server.config import NodeConfig
+from dfs_core.util.child_python import python_command, python_environment
 
 _log = logging.getLogger(__name__)
 _RESTART_DELAYS_S = (1.0, 5.0, 30.0)
@@ -36,7 +35,7 @@ async def s3_gateway(config: NodeConfig) -> AsyncIterator[None]:
 
 
 async def _supervise(config: NodeConfig) -> None:
-    command = [sys.executable, "-m", "dfs_core", "serve", "s3", "--data-dir", str(config.data_dir)]
+    command = python_command("dfs_core", "serve", "s3", "--data-dir", str(config.data_dir))
     command += ["--listen", config.s3, "--until-input-ends"]
     if config.s3_domain:
         command += ["--domain", config.s3_domain]
@@ -45,7 +44,7 @@ async def _supervise(config: NodeConfig) -> None:
     if config.s3_stale_reads == "on":
         command += ["--allow-stale-reads"]
     # A webhook's URL is often a secret, and every user of the machine can read a process's command line.
-    environment = {**os.environ, "DFS_S3_EVENTS": config.s3_events}
+    environment = {**python_environment(), "DFS_S3_EVENTS": config.s3_events}
     failures = 0
     while True:
         started = asyncio.get_running_loop().time()

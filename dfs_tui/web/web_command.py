@@ -12,6 +12,7 @@ import socket
 import sys
 from collections.abc import Mapping, Sequence
 
+from dfs_core.util.child_python import python_command, python_environment
 from dfs_tui.web.access import PASSWORD_LENGTH_MIN, AccessControl, ListenAddress, parse_address
 from dfs_tui.web.server import WebServer, listening
 
@@ -31,8 +32,9 @@ def main(where: str, arguments: Sequence[str], title: str) -> int:
         print(f"dfs-tui: --web: {error}", file=sys.stderr)
         return 2
     os.environ.pop(PASSWORD, None)  # the dashboards must not inherit it
+    os.environ.update(python_environment())  # textual-serve starts them with this process's environment
     with contextlib.suppress(KeyboardInterrupt):
-        return asyncio.run(serve(listener, access, [sys.executable, "-m", "dfs_tui", *arguments], title))
+        return asyncio.run(serve(listener, access, python_command("dfs_tui", *arguments), title))
     return 0
 
 

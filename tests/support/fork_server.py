@@ -84,6 +84,8 @@ def _execute_child(popen: subprocess.Popen[bytes], *arguments: Any) -> None:
     """Replace `Popen._execute_child`: use the fork server if possible, and the original method otherwise."""
     named = _parameters.bind(popen, *arguments).arguments
     command, environment = list(named["args"]), named["env"]
+    if command[1:2] == ["-P"]:  # a fork does not import from its working directory in any case
+        del command[1]
     if not _enabled.get() or not _is_ours(command) or not _starts_alike(environment):
         _execute(popen, *arguments)
         return

@@ -35,6 +35,7 @@ from dfs_core.cli.terminal import out, printable, say
 from dfs_core.disk.fsync import fsync_path
 from dfs_core.errors import DfsError, NotFound
 from dfs_core.paths import home, meant_node, operator_dir
+from dfs_core.util.child_python import python_command, python_environment
 from dfs_core.util.format import format_wall, shell_line
 
 PAUSE_S_MIN, PAUSE_S_MAX = 5.0, 60.0
@@ -217,7 +218,8 @@ def resume() -> None:
         if not acquired:
             return
     subprocess.Popen(
-        [sys.executable, "-m", "dfs_core", "queue", "send"],
+        python_command("dfs_core", "queue", "send"),
+        env=python_environment(),
         stdin=subprocess.DEVNULL,
         stdout=subprocess.DEVNULL,
         stderr=subprocess.DEVNULL,
@@ -383,9 +385,9 @@ def _execute(job: Job) -> tuple[int, str]:
     others = {name: value for name, value in os.environ.items() if not name.startswith("DFS_")}
     try:
         process = subprocess.run(
-            [sys.executable, "-m", "dfs_core", *job.words],
+            python_command("dfs_core", *job.words),
             cwd=job.folder,
-            env={**others, **job.environment, "DFS_HOME": str(home())},
+            env=python_environment({**others, **job.environment, "DFS_HOME": str(home())}),
             stdin=subprocess.DEVNULL,
             stdout=subprocess.DEVNULL,
             stderr=subprocess.PIPE,
