@@ -51,6 +51,8 @@ endif
 $(VENV)/bin/python:
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || \
 		{ echo "dfs needs Python 3.11 or newer; try: make PYTHON=python3.12 $(MAKECMDGOALS)"; exit 1; }
+	@$(PYTHON) -c 'import sys; sys.exit(sys.maxsize < 2**32)' || \
+		{ echo "dfs needs a 64-bit system and a 64-bit Python, but $(PYTHON) has 32 bits"; exit 1; }
 	@$(PYTHON) -c 'import ensurepip, venv' 2>/dev/null || \
 		{ echo "Python cannot create virtual environments here; on Debian and Ubuntu: sudo apt install python3-venv"; exit 1; }
 	@echo "Making a virtual environment in $(VENV)"
@@ -58,12 +60,16 @@ $(VENV)/bin/python:
 	$(PYTHON) -m venv $(VENV) 2>$(PIP_LOG) || { tail -1 $(PIP_LOG); exit 1; }; rm $(SETTING_UP)
 
 # $(call install,PACKAGES,DESCRIPTION): pip's output goes to $(PIP_LOG); on failure, its first error lines are shown.
+# --prefer-binary takes an older release with a wheel over a newer one that would have to be compiled.
 define install
 	@echo "Installing $(2)"
 	@trap 'exit 130' INT; echo $$$$ >$(SETTING_UP); \
-	$(BIN)/python -m pip install --quiet --disable-pip-version-check $(1) >$(PIP_LOG) 2>&1; code=$$?; rm $(SETTING_UP); \
+	$(BIN)/python -m pip install --quiet --disable-pip-version-check --prefer-binary $(1) >$(PIP_LOG) 2>&1; code=$$?; rm $(SETTING_UP); \
 	if [ $$code -ne 0 ]; then grep '^ERROR' $(PIP_LOG) | head -3; \
-		echo "Installing failed; is this machine online? The full output of pip is in $(PIP_LOG)"; exit $$code; fi
+		if grep -Eq 'Failed building wheel|metadata-generation-failed' $(PIP_LOG); then \
+			echo "A package could not be built for this system; an older Python may have a wheel for it"; \
+		elif grep -q 'Retrying' $(PIP_LOG); then echo "Downloading failed; is this machine online?"; fi; \
+		echo "Installing failed; the full output of pip is in $(PIP_LOG)"; exit $$code; fi
 endef
 
 $(INSTALLED): pyproject.toml | $(VENV)/bin/python

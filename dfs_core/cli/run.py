@@ -21,6 +21,7 @@ import click
 from dfs_core.advice import SEE_HEALTH, with_advice
 from dfs_core.cli.terminal import say, say_all
 from dfs_core.errors import ConfigError, DfsError, InvalidInput, KeyNotFound, NodeNotRunning
+from dfs_core.util.macos_privacy import file_error_text
 from dfs_core.util.process_setup import end_imports
 
 if TYPE_CHECKING:
@@ -292,7 +293,7 @@ def run_command(command: Callable[[], object]) -> int:
         ):  # `dfs_core.util.process_setup` fills closed standard streams with unusable ones
             say("this command needs standard input or output, which is closed")
         else:
-            say(": ".join(str(part) for part in (error.filename, error.strerror or error) if part))
+            say(": ".join(str(part) for part in (error.filename, file_error_text(error)) if part))
         return PARTIAL
     return code if isinstance(code, int) else OK
 

@@ -29,6 +29,7 @@ from dfs_core.client.symlink_following import is_from_cluster, stat_followed
 from dfs_core.errors import DfsError, FileUnusable, InvalidInput
 from dfs_core.model.ids import as_list, check_key
 from dfs_core.paths import CLUSTER_NAME
+from dfs_core.util.macos_privacy import file_error_text
 
 if TYPE_CHECKING:
     from dfs_core.encoding.control_messages import KeyEntry
@@ -212,7 +213,7 @@ def root_of(
             mode = disk.lstat(path, follow=True).st_mode
         except OSError as error:
             if not (keep_links and disk.is_link(path)):
-                raise FileUnusable(path, error.strerror or str(error)) from error
+                raise FileUnusable(path, file_error_text(error)) from error
             mode = stat.S_IFLNK
     folder = stat.S_ISDIR(mode)
     if folder and not recursive:
@@ -343,7 +344,7 @@ def _list(folder: _Entry, how: Walked) -> list[_Entry] | Problem:
     except OSError as error:
         if folder.rules.leave_out(folder.path, is_folder=True):
             return []
-        return Problem(folder.path, FileUnusable(folder.path, error.strerror or str(error)), folder.key)
+        return Problem(folder.path, FileUnusable(folder.path, file_error_text(error)), folder.key)
     if belongs_to_dfs(folder.path, listed):
         if not folder.rules.leave_out(folder.path, is_folder=True):
             how.left_out(folder.path)

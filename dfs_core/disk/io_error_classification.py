@@ -18,6 +18,7 @@ from pathlib import Path
 
 from dfs_core.disk.damage_tolerant_open import SMALL_BYTES_MAX, read_small
 from dfs_core.errors import StoreError, StoreFull
+from dfs_core.util.macos_privacy import disk_advice
 
 _log = logging.getLogger(__name__)
 
@@ -103,7 +104,7 @@ def store_error(error: OSError, path: str | Path) -> StoreError:
     if str(filename).startswith(f"{path}/"):
         path = filename
     kind = StoreFull if error.errno in NO_ROOM else StoreError
-    hint = _HINTS.get(error.errno or 0, "check the disk and the permissions of the directory")
+    hint = disk_advice(error) or _HINTS.get(error.errno or 0, "check the disk and the permissions of the directory")
     return kind(f"{path}: {error.strerror or error}; {hint}")
 
 

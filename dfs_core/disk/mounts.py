@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import os
 import re
+from collections.abc import Iterable
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
 from typing import NamedTuple
 
 from blake3 import blake3
+
+from dfs_core.disk.path_spelling import disk_spelling
 
 TABLE = Path("/proc/self/mountinfo")
 UUIDS = Path("/dev/disk/by-uuid")  # symlinks to block devices, named by file system UUID
@@ -31,6 +34,7 @@ _NETWORK = re.compile(
     r"(fuse\.)?(afs|ceph|cifs|smb3|smbfs|sshfs|ncpfs|ncp|nfs4?|gfs2?|glusterfs|pvfs2|ocfs2|lustre|davfs|9p|afpfs|webdav"
     r"|ceph-fuse|gvfsd-fuse|juicefs|rclone|s3fs)"
 )
+_FUSE = frozenset(("fuse", "macfuse", "osxfuse"))
 _HOST_SHARES = frozenset(("virtiofs", "vboxsf", "prl_fs"))  # shared by the host of this virtual machine
 
 
@@ -47,18 +51,15 @@ class Mount(NamedTuple):
 def mount_of(directory: Path) -> Mount | None:
     """Return the mount that contains `directory`, or None if the mount table cannot be read. Does blocking I/O."""
     real = Path(os.path.realpath(directory))
-    found = {mount.path: mount for mount in _linux_table() or _portable_table()}  # the last one on a path is visible
+    found = {mount.path: mount for mount in _linux_table() or _portable_table(real)}  # the last on a path is visible
     return next((found[path] for path in (real, *real.parents) if path in found), None)
 
 
 def mounts_of(directory: Path) -> list[Mount]:
-    """Return the mount that contains `directory`, followed by the mounts below it. Does blocking I/O.
-
-    On systems without a Linux mount table, the mounts below it are not found.
-    """
+    """Return the mount that contains `directory`, followed by the mounts below it. Does blocking I/O."""
     directory = Path(os.path.realpath(directory))
     above = [directory, *directory.parents]
-    table = _linux_table() or [Mount(path, "") for path in above if path.is_mount()]
+    table = _linux_table() or _portable_table(directory) or [Mount(path, "") for path in above if path.is_mount()]
     found = {mount.path: mount for mount in table}  # of several file systems on one directory, the last is visible
     known = {path: mount for path, mount in found.items() if mount.kind != _AUTOMOUNT}
     here = [path for path in above if path in known][:1]
@@ -72,11 +73,21 @@ def is_network(kind: str) -> bool:
 
 
 def misses_inotify_events(kind: str) -> bool:
-    """Return whether files on this file system type can change without an inotify(7) event.
+    """Return whether files on this file system type can change without an event of inotify(7) or FSEvents.
 
     This happens when another machine, a virtual machine's host or a FUSE server makes the change.
     """
-    return is_network(kind) or kind in _HOST_SHARES or kind == "fuse" or kind.startswith("fuse.")
+    return is_network(kind) or kind in _HOST_SHARES or kind.partition(".")[0] in _FUSE
+
+
+def silent_directories(folder: Path, mounts: Iterable[Mount]) -> dict[Path, str]:
+    """Return the directories of `folder` whose files can change without an event, each with the reason.
+
+    `mounts` is the result of `mounts_of(folder)`.
+    """
+    reason = "this file system does not report changes made by other machines"
+    shares = (mount.path for mount in mounts if misses_inotify_events(mount.kind))
+    return {path if path.is_relative_to(folder) else folder: reason for path in shares}
 
 
 @cache
@@ -158,8 +169,8 @@ def _portable_devices_without_ctime(path: Path) -> frozenset[int]:
     Only mounts above or below `path` are examined, since a mount of an offline server can hang for minutes.
     """
     found = set()
-    for mount in _portable_table():
-        if mount.kind in _WITHOUT_CTIME and (path.is_relative_to(mount.path) or mount.path.is_relative_to(path)):
+    for mount in _portable_table(path):
+        if mount.kind in _WITHOUT_CTIME:
             with suppress(OSError):  # it was just unmounted
                 found.add(mount.path.stat().st_dev)
     return frozenset(found)
@@ -198,15 +209,28 @@ def _parse(line: bytes) -> Mount:
     return Mount(Path(_text(path)), kind.decode(), _text(source), options, os.makedev(*map(int, device.split(b":"))))
 
 
-def _portable_table() -> list[Mount]:
-    """List the mounts on systems other than Linux, without their sources and device numbers."""
+def _portable_table(directory: Path) -> list[Mount]:
+    """List the mounts above and below `directory` on systems other than Linux, without their device numbers.
+
+    Their paths are spelled like `directory`, even if the disk spells it differently.
+    """
     import psutil  # imported late, because Linux does not need it
 
     try:
         found = psutil.disk_partitions(all=True)
     except (OSError, RuntimeError, psutil.Error):
         return []
-    return [Mount(Path(each.mountpoint), each.fstype, options=frozenset(each.opts.split(","))) for each in found]
+    spelled, related = disk_spelling(directory), []
+    for each in found:
+        path = Path(each.mountpoint)
+        if path.is_relative_to(spelled):
+            path = directory / path.relative_to(spelled)
+        elif spelled.is_relative_to(path):
+            path = Path(*directory.parts[: len(path.parts)])
+        else:
+            continue
+        related.append(Mount(path, each.fstype, each.device, frozenset(each.opts.split(","))))
+    return related
 
 
 def _text(word: bytes) -> str:

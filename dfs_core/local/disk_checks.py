@@ -1,15 +1,19 @@
-"""Check whether a disk suits a node: its file system type, its mount options and its fsync latency."""
+"""Check whether a disk suits a node: its file system type, its mount options, its size and its fsync latency."""
 
 from __future__ import annotations
 
 import os
+import re
 import secrets
+import sys
 import time
 from pathlib import Path
 
 from dfs_core.disk.fsync import fsync_file
 from dfs_core.disk.mounts import Mount, is_network
+from dfs_core.local.service_host import run_program
 
+MAY_MISREAD_SIZES = sys.platform == "darwin"
 SYNCS = 5
 SYNC_BYTES = 4096
 
@@ -40,6 +44,18 @@ def mount_problem(mount: Mount) -> tuple[str, str]:
         problem = "the mount options disable disk flushes, so a power cut can lose data"
         return problem, "mount the file system without 'nobarrier' or 'barrier=0'"
     return "", ""
+
+
+def misread_size(directory: Path) -> int:
+    """Return the true size of the disk of `directory` in bytes if this Python misreads it, and otherwise 0.
+
+    On macOS, `os.statvfs` counts blocks with 32 bits before Python 3.13 (CPython gh-87804), and df(1) with 64.
+    """
+    if not MAY_MISREAD_SIZES or (done := run_program(["df", "-Pk", str(directory)])) is None:
+        return 0
+    found = re.search(r"\s(\d+)\s+\d+\s+\d+\s+\d+%\s", done.stdout)
+    size, disk = int(found[1]) * 1024 if found else 0, os.statvfs(directory)
+    return size if disk.f_blocks < 2**32 <= size // disk.f_frsize else 0
 
 
 def measure_fsync(directory: Path) -> float:

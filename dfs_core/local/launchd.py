@@ -7,6 +7,7 @@ import plistlib
 import pwd
 import re
 import time
+from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 from xml.parsers.expat import ExpatError
@@ -24,11 +25,13 @@ from dfs_core.local.service_host import (
     user_name,
     write_service_file,
 )
-from dfs_core.local.service_plan import MADE_BY, FoldersPlan, ServicePlan, ServiceState
+from dfs_core.local.service_plan import MADE_BY, SIGNALLED, FoldersPlan, ServicePlan, ServiceState
 
 SYSTEM_LOGS = Path("/Library/Logs")
 
 _POLL_S = 0.2
+# A property of the job itself. Nested blocks, such as its coalitions, are indented further and have a `state` too.
+_PROPERTY = re.compile(r"^\t(\w[\w ]*) = (.*)$", re.MULTILINE)
 
 
 class LaunchdJob:
@@ -69,12 +72,13 @@ class LaunchdJob:
             "KeepAlive": {"SuccessfulExit": False},
             "ThrottleInterval": 10,
             "ExitTimeOut": 60,
-            "Umask": 0o077,
             "SoftResourceLimits": {"NumberOfFiles": 65536},
             "StandardErrorPath": str(self._log),
             "StandardOutPath": str(self._log),
             "EnvironmentVariables": variables,
         }
+        if isinstance(plan, ServicePlan):  # synced folders get the usual permissions, like the user's other files
+            job["Umask"] = 0o077
         if self._system and isinstance(plan, ServicePlan):
             job["UserName"] = plan.user or owner_name(plan.data_dir)
         return plistlib.dumps(job).decode().replace("<plist", f"<!-- {MADE_BY} -->\n<plist", 1)
@@ -142,8 +146,8 @@ class LaunchdJob:
         if not self.path.exists():
             return ServiceState(self.name, str(self.path), installed=False)
         shown = self._shown()
-        properties = dict(re.findall(r"^\s*(state|pid|last exit code) = (\S+)", shown, re.MULTILINE))
-        exit_code = number(properties.get("last exit code"), -1)
+        properties = dict(_PROPERTY.findall(shown))
+        exit_code = _exit_code(properties)
         idle_state = "failed" if exit_code > 0 else "activating" if shown and exit_code < 0 else "inactive"
         return ServiceState(
             self.name,
@@ -169,6 +173,16 @@ class LaunchdJob:
         if done is None or done.returncode:
             stderr = done.stderr.strip() if done else "no answer"
             raise NodeFailed(self._label, f"'launchctl {' '.join(words)}' failed: {stderr}")
+
+
+def _exit_code(properties: Mapping[str, str]) -> int:
+    """Return the exit code of a job's last run, as `ServiceState` defines it.
+
+    launchctl prints a code like "1", "78: EX_CONFIG" or "(never exited)", and a signal like "Killed: 9".
+    """
+    if signal := number(properties.get("last terminating signal", "").rpartition(" ")[2], 0):
+        return SIGNALLED + signal
+    return number(properties.get("last exit code", "").partition(":")[0], -1)
 
 
 def _make_log(path: Path, user: str) -> None:

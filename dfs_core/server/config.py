@@ -24,6 +24,7 @@ from dfs_core.model.member import check_listen, check_zone, split_host_port
 from dfs_core.model.quantities import parse_duration, parse_size
 from dfs_core.paths import expand_path
 from dfs_core.store.object_url import ObjectUrl
+from dfs_core.util.macos_privacy import file_error_text
 from dfs_core.util.typed_text import TypingMistake, decode, encoding_of
 from dfs_core.util.typed_toml import line_numbers, parse_toml
 
@@ -217,7 +218,7 @@ def read_config_and_backup(data_dir: Path) -> tuple[bytes, bytes]:
         with suppress(FileNotFoundError, NotADirectoryError):
             content = _strip_trailing_zeros(read_or_empty(path))
     except OSError as error:
-        raise ConfigError(f"{path}: {error.strerror or error}") from error
+        raise ConfigError(f"{path}: {file_error_text(error)}") from error
     for name in (CONFIG_BACKUP, LEGACY_BACKUP_NAME):
         with suppress(OSError):
             backup = backup or _strip_trailing_zeros(read_or_empty(data_dir / name))

@@ -136,7 +136,7 @@ class BlockingDriver(LinuxDriver):
                 for event in parser.feed(text):
                     self.process_message(event)
 
-        with selectors.DefaultSelector() as selector:
+        with selectors.SelectSelector() as selector:  # the kqueue of macOS refuses /dev/tty
             selector.register(self.fileno, selectors.EVENT_READ)
             selector.register(self._ended, selectors.EVENT_READ)
             while not self.exit_event.is_set():

@@ -823,6 +823,7 @@ ON_MACHINES: dict[Advice, Callable[[World, NodeStatus], Any]] = {
     advice.INSTALL_SERVICE: lambda *_: patch("dfs_core.local.service.services_of", return_value=[]),
     advice.FREE_DISK: lambda *_: patch.object(disk_checks, "measure_fsync", side_effect=OSError(28, "No space left")),
     advice.MAKE_VAULT_SPACE: with_full_vault,
+    advice.USE_NEWER_PYTHON: lambda *_: patch.object(disk_checks, "misread_size", return_value=18 * 10**12),
     advice.USE_DYNAMIC_DNS: lambda world, _: with_member(world, forwarded="203.0.113.7:7420"),
     advice.OPEN_PORT: lambda world, _: with_member(world, no_way_back="refused"),
     advice.REPLACE_DISK: lambda world, node_status: patch.dict(

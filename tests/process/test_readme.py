@@ -199,10 +199,13 @@ SYSTEM_PYTHON = """#!/bin/sh
 case "$*" in
 *"-m venv"*) mkdir -p .venv/bin; cp "$0" .venv/bin/python; printf '#!/bin/sh\\necho the dashboard' >.venv/bin/dfs-tui
     chmod +x .venv/bin/dfs-tui ;;
-*"-m pip"*) case "$PIP" in
+*maxsize*) [ "$PIP" != 32 ] ;;
+*"-m pip"*--prefer-binary*) case "$PIP" in
+    compiles) echo "WARNING: Retrying"; echo "  ERROR: Failed building wheel for cffi"; exit 1 ;;
     fails) echo "WARNING: Retrying"; echo "ERROR: No matching distribution found for blake3"; exit 1 ;;
     hangs) : >hangs; sleep 60 ;;
     esac ;;
+*"-m pip"*) exit 1 ;;
 *"-m pytest"*) echo the tests ;;
 esac
 """
@@ -255,8 +258,17 @@ def test_an_error_of_pip_is_summarized_and_the_next_run_retries(checkout):
     output = make(checkout, "run", "fails")
     assert "ERROR: No matching distribution found for blake3" in output
     assert not any("Retrying" in line for line in output)
-    assert any("pip.log" in line for line in output)
+    assert any("pip.log" in line for line in output) and any("online" in line for line in output)
+    compiling = " ".join(make(checkout, "run", "compiles"))
+    assert "could not be built" in compiling and "online" not in compiling
     assert make(checkout, "run")[-1] == "the dashboard"
+
+
+def test_a_32_bit_system_is_refused_before_anything_is_installed(checkout):
+    assert make(checkout, "run", "32")[:-1] == [
+        "dfs needs a 64-bit system and a 64-bit Python, but ./python has 32 bits"
+    ]
+    assert not (checkout / ".venv").exists()
 
 
 def test_an_interrupted_setup_is_repeated(checkout):

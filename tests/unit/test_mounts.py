@@ -39,8 +39,8 @@ def test_only_mounts_related_to_a_directory_are_queried_for_their_device_number(
     for path in (card / "DCIM", server):
         path.mkdir(parents=True)
     disks = [
-        SimpleNamespace(mountpoint=str(server), fstype="macfuse", opts="rw"),
-        SimpleNamespace(mountpoint=card, fstype="exfat", opts="rw"),
+        SimpleNamespace(mountpoint=str(server), device="server", fstype="macfuse", opts="rw"),
+        SimpleNamespace(mountpoint=card, device="/dev/disk4s1", fstype="exfat", opts="rw"),
     ]
     monkeypatch.setattr(mounts, "TABLE", tmp_path / "missing")
     monkeypatch.setattr(psutil, "disk_partitions", lambda **_: disks)

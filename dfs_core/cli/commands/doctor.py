@@ -43,6 +43,7 @@ from dfs_core.advice import (
     TURN_ON_COMPRESSION,
     UPGRADE,
     USE_DYNAMIC_DNS,
+    USE_NEWER_PYTHON,
     advice_in,
     strip_advice,
 )
@@ -351,6 +352,7 @@ def _check_synced_folders() -> Iterator[Finding]:
 def _check_machine(data_dir: Path, status: NodeStatus | None) -> list[Finding]:
     checks: list[Callable[[Path], Iterator[Finding]]] = [
         _check_file_system,
+        _check_disk_size,
         partial(_check_free_space, status=status),
         _check_fsync,
         _check_checksums,
@@ -379,6 +381,15 @@ def _check_file_system(data_dir: Path) -> Iterator[Finding]:
     trouble, advice = mount_problem(mount)
     text = f"{mount.kind} at {mount.path}"
     yield Finding("file system", _wrong_if(bool(trouble)), f"{text}: {trouble}" if trouble else text, advice)
+
+
+def _check_disk_size(data_dir: Path) -> Iterator[Finding]:
+    from dfs_core.local.disk_checks import misread_size
+
+    if size := misread_size(data_dir):
+        seen = format_size(shutil.disk_usage(data_dir).total)
+        text = f"this Python misreads the disk of {format_size(size)} as {seen}, so its free space is wrong too"
+        yield Finding("room", "wrong", text, USE_NEWER_PYTHON())
 
 
 def _check_free_space(data_dir: Path, status: NodeStatus | None) -> Iterator[Finding]:

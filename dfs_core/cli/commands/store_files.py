@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
+import select
 import stat
 import sys
 from collections.abc import AsyncIterator, Mapping, Sequence
@@ -48,6 +49,7 @@ from dfs_core.util.malloc import use_one_heap
 
 STDIN = "-"
 
+_STDIN_POLL_S = 0.05
 _STDIN_BLOCK_BYTES = 1024 * 1024
 
 
@@ -155,7 +157,9 @@ async def _readable(descriptor: int) -> None:
     ready = asyncio.Event()
     try:
         loop.add_reader(descriptor, ready.set)
-    except PermissionError:  # devices like /dev/null cannot be awaited and never block
+    except OSError:  # epoll refuses /dev/null, and the kqueue of macOS also /dev/tty
+        while not select.select([descriptor], [], [], 0)[0]:  # noqa: ASYNC110 - there is no event to wait for
+            await asyncio.sleep(_STDIN_POLL_S)
         return
     try:
         await ready.wait()

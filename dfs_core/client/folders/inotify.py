@@ -16,7 +16,7 @@ from typing import NamedTuple
 from inotify_simple import INotify, flags
 
 from dfs_core.client.tree import identity_of
-from dfs_core.disk.mounts import misses_inotify_events, mounts_of
+from dfs_core.disk.mounts import mounts_of, silent_directories
 
 _CONTENT = flags.MODIFY | flags.CLOSE_WRITE | flags.ATTRIB
 _NAMES = flags.CREATE | flags.DELETE | flags.MOVED_FROM | flags.MOVED_TO
@@ -79,13 +79,7 @@ class FolderEvents:
     @property
     def unwatched(self) -> dict[Path, str]:
         """The directories in which changes may go unnoticed, each with the reason."""
-        shares = [mount.path for mount in self._mounts if misses_inotify_events(mount.kind)]
-        return self._watch_errors | {
-            path
-            if path.is_relative_to(self._folder)
-            else self._folder: "this file system does not report changes made by other machines"
-            for path in shares
-        }
+        return self._watch_errors | silent_directories(self._folder, self._mounts)
 
     def watch(self, folder: Path) -> None:
         """Add watches for `folder` and its subdirectories. Call it again after exclude patterns have changed."""

@@ -33,6 +33,7 @@ from dfs_core.client.upload import FileSource
 from dfs_core.encoding.control_messages import FileStored, KeyEntry
 from dfs_core.errors import FileThere, FileUnusable, VersionChanged
 from dfs_core.model.file_version import stored_mode
+from dfs_core.util.macos_privacy import file_error_text
 
 
 class SyncOutcome(msgspec.Struct, frozen=True):
@@ -184,7 +185,7 @@ class SyncRun:
         except PER_FILE_ERRORS as error:
             self.failed(Problem(str(path), error))
         except OSError as error:
-            unusable = FileUnusable(str(path), error.strerror or str(error))
+            unusable = FileUnusable(str(path), file_error_text(error))
             unusable.__cause__ = error
             self.failed(Problem(str(path), unusable))
 

@@ -29,11 +29,16 @@ from dfs_core.client.folders.tree_diff import IgnoredKeys
 from dfs_core.client.tree import Root, Walked, folders_in, is_folder, is_partial
 from dfs_core.encoding.control_messages import EventsDropped, KeyChanged, KeyEntry
 from dfs_core.errors import DfsError, FileUnusable, Unconfirmed
+from dfs_core.util.macos_privacy import file_error_text
 
 if TYPE_CHECKING:
+    from dfs_core.client.folders.fsevents import TreeEvents
     from dfs_core.client.folders.inotify import FolderEvents
     from dfs_core.encoding.message_base import Message
 
+_ReportUnwatched = Callable[[Mapping[Path, str]], None]  # takes directories, each with the reason
+
+HAS_INOTIFY = sys.platform == "linux"
 POLL_UNWATCHED_S = 30.0
 _COLLECT_S = 0.01  # between two reads of events, so that a burst is read in few calls
 _NAMES_SHOWN = 3
@@ -323,29 +328,29 @@ class _WatchedTree:
 
 
 async def _watch_folder(sync: Synchroniser, changes: PendingChanges) -> None:
-    folder = Path(await asyncio.to_thread(os.path.realpath, sync.root.path))
-    watch = _watch_on_linux if sys.platform == "linux" else _watch_elsewhere
+    folder, reported = Path(sync.root.path), set[str]()
+
+    def report_unwatched(unwatched: Mapping[Path, str]) -> None:
+        changes.unwatched = len(unwatched)
+        if reasons := set(unwatched.values()) - reported:
+            reported.update(reasons)
+            sync.watcher.noted(str(folder), _unwatched_warning(unwatched))
+
+    watch = _watch_on_linux if HAS_INOTIFY else _watch_elsewhere
     try:
+        folder = Path(await asyncio.to_thread(os.path.realpath, folder))
         with disk.confined_to(folder):
-            await watch(_WatchedTree(sync, folder), changes, sync.watcher.noted)
+            await watch(_WatchedTree(sync, folder), changes, report_unwatched)
     except OSError as error:  # the directory is gone
-        changes.add_all(FileUnusable(str(folder), f"cannot be watched for changes: {error.strerror or error}"))
+        changes.add_all(FileUnusable(str(folder), f"cannot be watched for changes: {file_error_text(error)}"))
     except Exception as error:  # noqa: BLE001 - raised by `PendingChanges.next`
         changes.add_all(error)
     finally:
         changes.ready.set()
 
 
-async def _watch_on_linux(tree: _WatchedTree, changes: PendingChanges, noted: Callable[[str, str], None]) -> None:
+async def _watch_on_linux(tree: _WatchedTree, changes: PendingChanges, report_unwatched: _ReportUnwatched) -> None:
     from dfs_core.client.folders.inotify import FolderEvents  # only --watch needs it
-
-    reported: set[str] = set()
-
-    def report_unwatched(events: FolderEvents) -> None:
-        changes.unwatched = len(events.unwatched)
-        if reasons := set(events.unwatched.values()) - reported:
-            reported.update(reasons)
-            noted(str(tree.folder), _unwatched_warning(events.unwatched))
 
     while True:
         events = await asyncio.to_thread(FolderEvents, tree.folder, tree.directories)
@@ -360,7 +365,7 @@ async def _watch_on_linux(tree: _WatchedTree, changes: PendingChanges, noted: Ca
 
 
 async def _process_events(
-    events: FolderEvents, tree: _WatchedTree, changes: PendingChanges, report_unwatched: Callable[[FolderEvents], None]
+    events: FolderEvents, tree: _WatchedTree, changes: PendingChanges, report_unwatched: _ReportUnwatched
 ) -> None:
     """Add inotify events to `changes`, and poll the directories that cannot be watched.
 
@@ -371,7 +376,7 @@ async def _process_events(
     poll_at = loop.time() + POLL_UNWATCHED_S
     ended, is_synced = False, dict[Path, bool]()  # of the files that were written to since the last poll
     while not ended:
-        report_unwatched(events)
+        report_unwatched(events.unwatched)
         await _wait_until_readable(events.fileno(), poll_at)
         should_poll = loop.time() >= poll_at
         paths, _, ended, written = await asyncio.to_thread(events.read, everywhere=should_poll)
@@ -421,16 +426,34 @@ def _unwatched_warning(unwatched: Mapping[Path, str]) -> str:
     )
 
 
-async def _watch_elsewhere(tree: _WatchedTree, changes: PendingChanges, noted: Callable[[str, str], None]) -> None:
-    from watchfiles import awatch
+async def _watch_elsewhere(tree: _WatchedTree, changes: PendingChanges, report_unwatched: _ReportUnwatched) -> None:
+    from dfs_core.client.folders.fsevents import TreeEvents  # Linux has no watchfiles
 
-    changes.ready.set()
-    async for found in awatch(tree.folder, watch_filter=None):
-        for path in (Path(name) for _, name in found):
-            if path == tree.folder:
+    while True:
+        events = await asyncio.to_thread(TreeEvents, tree.folder)
+        report_unwatched(events.unwatched)
+        if changes.ready.is_set():
+            changes.add_all()
+        changes.ready.set()  # no other task runs before the watch is set
+        await _process_batches(events, tree, changes)
+
+
+async def _process_batches(events: TreeEvents, tree: _WatchedTree, changes: PendingChanges) -> None:
+    """Add the events of watchfiles to `changes`, and poll network shares. Returns when the watch must be set again."""
+    now = asyncio.get_running_loop().time
+    poll_at = now() + POLL_UNWATCHED_S
+    async with contextlib.aclosing(events.changes(POLL_UNWATCHED_S)) as batches:
+        async for paths in batches:
+            should_poll = now() >= poll_at
+            if (paths is None or should_poll) and await asyncio.to_thread(events.has_ended):
+                return
+            if paths is None:
                 changes.add_all()
-            elif not is_partial(path.name):
-                changes.add_local(tree.key(path))
+            for path in (*(paths or ()), *(events.unwatched if should_poll else ())):
+                if not is_partial(path.name):
+                    changes.add_local(tree.key(path))
+            if should_poll:
+                poll_at = now() + max(POLL_UNWATCHED_S, _POLL_FACTOR * changes.took_s)
 
 
 async def _watch_cluster(

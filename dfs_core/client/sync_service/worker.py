@@ -52,6 +52,7 @@ from dfs_core.errors import (
     PeerError,
     Unconfirmed,
 )
+from dfs_core.util import macos_privacy
 from dfs_core.util.format import shell_word
 
 UNAVAILABLE_RETRY_S = (1.0, 2.0, 5.0, 10.0, 30.0)  # retry delays while a node, a majority or a disk is unavailable
@@ -134,6 +135,8 @@ class FolderWorker:
         Returns normally only if the local directory is missing.
         """
         path = Path(self._folder.path)
+        if macos_privacy.applies():
+            await asyncio.to_thread(_check_privacy_settings, path)
         if not await asyncio.to_thread(is_folder, path) and not await self._recreate_if_requested(path):
             return
         connection = await self._connections.get(self._folder.reach)
@@ -366,6 +369,16 @@ class FolderWorker:
     def _name(self, key: str) -> str:
         """Return the path of `key` relative to the synced folder."""
         return key.removeprefix(f"{self._root}/")
+
+
+def _check_privacy_settings(folder: Path) -> None:
+    """Raise FileUnusable if macOS denies access to `folder`, which might otherwise seem missing. Does blocking I/O."""
+    try:
+        with disk.confined_to(folder):
+            any(disk.entries(folder))
+    except OSError as error:
+        if macos_privacy.disk_advice(error):
+            raise FileUnusable(str(folder), macos_privacy.file_error_text(error)) from error
 
 
 def _problem_text(problem: Problem) -> str:

@@ -1,11 +1,13 @@
 """`store`, `retrieve` and `cat` beyond the transcripts: standard streams, symlinks, errors and progress."""
 
 import asyncio
+import errno
 import os
 import stat
 import subprocess
 import sys
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -22,10 +24,12 @@ async def test_an_unreadable_file_does_not_keep_the_others_from_being_stored(at,
     assert (await at("ls")).out == "a\nb\n"
 
 
-@pytest.mark.parametrize("kind", ["pipe", "file", "null"])
+@pytest.mark.parametrize("kind", ["pipe", "file", "null", "refused by kqueue"])
 async def test_standard_input_is_stored_under_its_key(at, world, tmp_path, monkeypatch, kind):
     data = b"" if kind == "null" else os.urandom(50_000)
-    if kind == "pipe":
+    if kind == "refused by kqueue":
+        monkeypatch.setattr(asyncio.get_running_loop(), "add_reader", Mock(side_effect=OSError(errno.EINVAL, "")))
+    if kind in ("pipe", "refused by kqueue"):
         reading, writing = os.pipe()
         os.write(writing, data)
         os.close(writing)

@@ -3,10 +3,14 @@
 import asyncio
 import contextlib
 import errno
+import fcntl
+import os
 import shutil
 import unicodedata
+from types import SimpleNamespace
 from unittest.mock import patch
 
+import psutil
 import pytest
 
 from dfs_core.client import FileUnusable, KeyNotFound
@@ -16,6 +20,7 @@ from dfs_core.client.folders.plan import SyncOptions
 from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.folders.watch import PendingChanges, sync_continuously
 from dfs_core.client.tree import Root
+from dfs_core.disk import mounts
 from tests.simulation.loop import VirtualLoop
 from tests.world import until
 
@@ -169,6 +174,74 @@ async def test_folders_that_cannot_be_watched_are_named_once_and_compared_often(
             write(folder / name)
             await watcher.until(f"store k/{name}")
     assert ["max_user_watches" in note for note in watcher.notes] == [True]
+
+
+@pytest.fixture
+def fsevents(monkeypatch):
+    """Selects the watcher of macOS. Its library, watchfiles, also runs on Linux."""
+    from dfs_core.client.folders import fsevents
+
+    monkeypatch.setattr(watching_module, "HAS_INOTIFY", False)
+    return fsevents
+
+
+async def test_watchfiles_follows_a_folder_that_the_disk_spells_differently(world, folder, fsevents, monkeypatch):
+    """A symlink provides the second spelling."""
+    spelled = folder.with_name("Spelled")
+    spelled.symlink_to(folder)
+    control = fcntl.fcntl
+    monkeypatch.setattr(fcntl, "F_GETPATH", 50, raising=False)
+    answer = os.fsencode(spelled).ljust(1024, b"\0")
+    monkeypatch.setattr(fcntl, "fcntl", lambda file, what, *more: answer if what == 50 else control(file, what, *more))
+    write(folder / "a")
+    async with watching(world, folder, Direction.UP) as watcher:
+        await watcher.until("store k/a")
+        with patch.object(PendingChanges, "add_all", side_effect=AssertionError("the path fits")):
+            write(folder / "b")
+            await watcher.until("store k/b")
+    assert not watcher.notes
+
+
+@pytest.mark.parametrize("fault", ["foreign path", "error", "share"])
+async def test_a_change_that_watchfiles_does_not_name_is_found(world, folder, fsevents, monkeypatch, fault):
+    written = asyncio.Event()
+
+    async def awatch(*_, **__):
+        await written.wait()
+        written.clear()
+        if fault == "error":
+            raise ExceptionGroup("", [RuntimeError("error in underlying watcher")])
+        while True:
+            yield {(1, "/elsewhere/b")} if fault == "foreign path" else set()
+            await (written.wait() if fault == "foreign path" else asyncio.sleep(0.05))
+
+    monkeypatch.setattr(fsevents, "awatch", awatch)
+    if fault == "share":
+        share = SimpleNamespace(mountpoint=str(folder.parent), device="//nas/home", fstype="smbfs", opts="rw")
+        monkeypatch.setattr(mounts, "TABLE", folder / "missing")
+        monkeypatch.setattr(psutil, "disk_partitions", lambda **_: [share])
+        monkeypatch.setattr(watching_module, "POLL_UNWATCHED_S", 0.05)
+    write(folder / "a")
+    async with watching(world, folder, Direction.UP) as watcher:
+        await watcher.until("store k/a")
+        write(folder / "b")
+        written.set()
+        await watcher.until("store k/b")
+    expected = {"foreign path": [], "error": ["underlying watcher"], "share": ["other machines"]}[fault]
+    assert all(text in note for text, note in zip(expected, watcher.notes, strict=True))
+
+
+async def test_watchfiles_follows_a_folder_that_is_replaced(world, folder, fsevents, monkeypatch):
+    monkeypatch.setattr(watching_module, "POLL_UNWATCHED_S", 0.05)
+    write(folder / "a")
+    async with watching(world, folder, Direction.UP) as watcher:
+        await watcher.until("store k/a")
+        shutil.copytree(folder, folder.with_name("new"))
+        folder.rename(folder.with_name("old"))
+        folder.with_name("new").rename(folder)
+        for name in "bc":
+            write(folder / name)
+            await watcher.until(f"store k/{name}")
 
 
 async def test_patterns_that_change_concern_their_whole_folder(world, folder):
