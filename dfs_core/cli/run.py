@@ -21,7 +21,7 @@ import click
 from dfs_core.advice import SEE_HEALTH, with_advice
 from dfs_core.cli.terminal import say, say_all
 from dfs_core.errors import ConfigError, DfsError, InvalidInput, KeyNotFound, NodeNotRunning
-from dfs_core.util.macos_privacy import file_error_text
+from dfs_core.macos_privacy import file_error_text
 from dfs_core.util.process_setup import end_imports
 
 if TYPE_CHECKING:

@@ -27,9 +27,9 @@ from dfs_core.client.excludes import Excluded, Rules
 from dfs_core.client.filename_key_mapping import FOLDER_PART, file_name, folder_key, is_folder_key, key_part
 from dfs_core.client.symlink_following import is_from_cluster, stat_followed
 from dfs_core.errors import DfsError, FileUnusable, InvalidInput
+from dfs_core.macos_privacy import file_error_text
 from dfs_core.model.ids import as_list, check_key
 from dfs_core.paths import CLUSTER_NAME
-from dfs_core.util.macos_privacy import file_error_text
 
 if TYPE_CHECKING:
     from dfs_core.encoding.control_messages import KeyEntry

@@ -14,9 +14,10 @@ from contextlib import suppress
 
 from blake3 import blake3
 
-from dfs_core.client.sync_service.config import daemon_pid, default_config_dir, load_folders
+from dfs_core.client.sync_service.config import daemon_pid, default_config_dir, load_folders, now_ms
 from dfs_core.errors import ConfigError, NodeFailed
-from dfs_core.local.service import FoldersPlan, Service, program, service
+from dfs_core.local.launchd_permissions import folders_warning
+from dfs_core.local.service import FoldersPlan, LaunchdJob, Service, program, service
 from dfs_core.paths import home
 from dfs_core.util.child_python import python_environment
 
@@ -34,14 +35,14 @@ def folder_service() -> Service:
 def ensure_running() -> str:
     """Make sure that the folder sync daemon runs now, and if possible after every reboot.
 
-    If the daemon will not start at boot by itself, returns instructions for the user, and otherwise "". Raises
-    NodeFailed if the daemon does not start.
+    If the daemon will not start at boot by itself or lacks a permission of macOS, returns instructions for the user,
+    and otherwise "". Raises NodeFailed if the daemon does not start.
     """
-    running_pid = daemon_pid()
+    running_pid, started_ms = daemon_pid(), now_ms()
     try:
         found = folder_service()
         if running_pid and found.state().state == "active":
-            return ""
+            return folders_warning()
         _install(found)
         if running_pid:  # replace the daemon that is already running with the service
             _terminate(running_pid)
@@ -61,6 +62,8 @@ def ensure_running() -> str:
             " 'dfs-core folder resume' after each reboot"
         )
     _await_start(found.logs())
+    if isinstance(found, LaunchdJob):  # launchd cannot start a user's job at boot
+        return folders_warning(started_ms) or "syncing starts whenever you log in"
     return "" if found.start_at_boot() else f"syncing starts when you log in; to start at boot, run: {found.by_hand()}"
 
 

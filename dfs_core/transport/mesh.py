@@ -21,6 +21,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from dfs_core import macos_privacy
 from dfs_core.clock import Clock
 from dfs_core.crypto.identity import node_id_of_certificate
 from dfs_core.encoding.message_base import Message
@@ -643,15 +644,17 @@ class Mesh:
         addresses = tuple(dict.fromkeys((*self.addresses(peer.node), *peer.suggested)))
         if not addresses:
             peer.error = "no network address is known for it"
+        is_blocked = False  # by macOS; the errors of further addresses must not replace that advice
         for address in addresses:
             peer.address = address
             try:
                 link = await self._network.dial(address, self._callbacks, expected=peer.node, role=self._role)
             except PeerUnreachable as error:
-                if not peer.links:
-                    peer.error = f"{address}: {error.reason}"
+                is_refused = error.reason.partition("goodbye: ")[2].startswith((REFUSED, WAIT))
+                if not peer.links and (is_refused or not is_blocked):
+                    peer.error, is_blocked = f"{address}: {error.reason}", macos_privacy.has_advice(error.reason)
                 _log.debug("%s: %s", address, error)
-                if error.reason.partition("goodbye: ")[2].startswith((REFUSED, WAIT)):  # also at its other addresses
+                if is_refused:  # also at its other addresses
                     return False
                 continue
             self._adopt(link)

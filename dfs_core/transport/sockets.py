@@ -25,8 +25,8 @@ from dfs_core.clock import awake_timeout
 from dfs_core.encoding.frame import HEADER_BYTES
 from dfs_core.errors import NodeNotRunning, NotAllowed, PeerUnreachable, RemoteProtocolError
 from dfs_core.limits import ADDRESSES_MAX, HELLO_BYTES_MAX, SEND_QUEUE_BYTES_MAX
+from dfs_core.macos_privacy import network_note
 from dfs_core.transport.link_state_machine import Connection, Event, Piece
-from dfs_core.util.macos_privacy import network_note
 
 _WRITE_HIGH_BYTES = 1024 * 1024  # limit of the transport's write buffer; one write may exceed it by as much again
 _WRITE_BYTES = 512 * 1024  # taken from the connection per write

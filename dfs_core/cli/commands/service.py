@@ -18,6 +18,7 @@ from dfs_core.cli.output import out_fields, out_json
 from dfs_core.cli.run import MEANINGS
 from dfs_core.cli.terminal import out, say
 from dfs_core.errors import DfsError, Expelled, InvalidInput
+from dfs_core.local.launchd_permissions import folders_warning, peers_warning, start_advice
 from dfs_core.local.service import SIGNALLED, ServicePlan, ServiceState, data_dir_of, service
 from dfs_core.local.state import is_listening
 from dfs_core.paths import local_cluster_of, node_data_dir, own_node
@@ -107,8 +108,11 @@ def _restart_sync_service() -> bool:
     """Restart the sync service if the user has synced folders, and return whether there are any."""
     from dfs_core.local.folder_service import renew
 
+    started_ms = int(time.time() * 1000)
     if count := renew():
         out(f"a separate service syncs {counted(count, 'folder')}; 'dfs-core folder list' shows the status")
+        if warning := folders_warning(started_ms):
+            say(warning)
     return count > 0
 
 
@@ -157,8 +161,12 @@ def _wait_for_node(managed: Service, data_dir: Path) -> int:
         ended = state.state in ("failed", "inactive") or (state.state == "activating" and state.exit_code > 0)
         if ended or time.monotonic() >= give_up_at:
             say(f"the node has not started{_exit_text(state)}; see {managed.logs()}")
+            if advice := start_advice():
+                say(advice)
             return NOT_RUNNING
         time.sleep(_POLL_S)
+    if warning := peers_warning(data_dir):
+        say(warning)
     return 0
 
 

@@ -32,8 +32,8 @@ from dfs_core.client.tree import Found, Problem, Root, path_below
 from dfs_core.client.upload import FileSource
 from dfs_core.encoding.control_messages import FileStored, KeyEntry
 from dfs_core.errors import FileThere, FileUnusable, VersionChanged
+from dfs_core.macos_privacy import file_error_text
 from dfs_core.model.file_version import stored_mode
-from dfs_core.util.macos_privacy import file_error_text
 
 
 class SyncOutcome(msgspec.Struct, frozen=True):

@@ -29,7 +29,7 @@ from dfs_core.client.folders.tree_diff import IgnoredKeys
 from dfs_core.client.tree import Root, Walked, folders_in, is_folder, is_partial
 from dfs_core.encoding.control_messages import EventsDropped, KeyChanged, KeyEntry
 from dfs_core.errors import DfsError, FileUnusable, Unconfirmed
-from dfs_core.util.macos_privacy import file_error_text
+from dfs_core.macos_privacy import file_error_text
 
 if TYPE_CHECKING:
     from dfs_core.client.folders.fsevents import TreeEvents

@@ -20,6 +20,7 @@ from typing import Any, NoReturn
 
 import msgspec
 
+from dfs_core import macos_privacy
 from dfs_core.client import confined_disk as disk
 from dfs_core.client.client import Client
 from dfs_core.client.excludes import Excluded
@@ -52,7 +53,6 @@ from dfs_core.errors import (
     PeerError,
     Unconfirmed,
 )
-from dfs_core.util import macos_privacy
 from dfs_core.util.format import shell_word
 
 UNAVAILABLE_RETRY_S = (1.0, 2.0, 5.0, 10.0, 30.0)  # retry delays while a node, a majority or a disk is unavailable

@@ -32,7 +32,7 @@ def interpreter() -> str:
     """Return the path of the program that macOS grants permissions to when launchd runs dfs."""
     import psutil  # only needed after an error
 
-    return str(psutil.Process().exe())  # `sys.executable` may be a symlink, or a launcher for Python.app
+    return str(psutil.Process().exe())  # the path that was run may be a symlink, or a launcher for Python.app
 
 
 def has_advice(text: str) -> bool:
