@@ -13,7 +13,7 @@ PYTEST = $(BIN)/python -m pytest -n $(PYTEST_WORKERS) --dist loadgroup --max-wor
 # Without .pyc files, every node and command recompiles the whole program, which doubles a node's startup time.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help build run test slow quick check lint docs process moving emergencies simulate recoveries months dashboards space ablation mutants thrash bench screenshots wheel clean
+.PHONY: help build packages run test slow quick check lint docs process moving emergencies simulate recoveries months dashboards space ablation mutants thrash bench screenshots wheel clean
 
 help:
 	@echo "make run          start three local nodes and open the dashboard"
@@ -34,6 +34,8 @@ help:
 	@echo "make ablation     disable each safeguard in turn, and find a simulation seed that fails without it"
 	@echo "make mutants      check that the tests catch small changes to the source; ONLY=dfs_core/store runs a subset"
 	@echo "make build        install dfs-core and dfs-tui into .venv, and build a wheel in dist/"
+	@echo "make packages     build a .deb and an archive with their own Python in dist/; ARCH='amd64 arm64' builds both,"
+	@echo "                  FORMATS=archive only one format, and FAST=1 compresses less"
 	@echo "make bench        run the benchmarks; results are printed and saved in bench/results/"
 	@echo "make screenshots  take screenshots of the dashboard on a real cluster"
 	@echo "make clean        remove what the other targets created (never your data)"
@@ -86,6 +88,9 @@ $(INSTALLED_TEST): pyproject.toml | $(VENV)/bin/python
 
 build: $(INSTALLED_TEST)
 	$(BIN)/python -m pip wheel --quiet --disable-pip-version-check --no-deps --wheel-dir dist .
+
+packages: $(INSTALLED)
+	@$(BIN)/python -m tools.packages $(if $(ARCH),--arch $(ARCH)) $(if $(FORMATS),--formats $(FORMATS)) $(if $(FAST),--fast)
 
 run: $(INSTALLED)
 	@echo "Starting the dashboard"

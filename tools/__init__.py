@@ -1,0 +1,1 @@
+"""Programs that build dfs for release. They are not part of the installed product."""

@@ -1,0 +1,71 @@
+"""Collect the licences of everything in the runtime, and write the list of its components."""
+
+from __future__ import annotations
+
+import json
+import re
+import shutil
+from collections.abc import Iterator
+from importlib import metadata
+from pathlib import Path
+from typing import NamedTuple
+
+from tools.packages.project import SITE_PACKAGES, BuildError, write
+
+DIRECTORY = "share/doc/dfs/licenses"
+
+_LICENCE_FILE = re.compile(r"licen[cs]e|copying|notice|authors|sboms", re.IGNORECASE)
+_PUBLIC_DOMAIN = "blessing"  # the SPDX name of SQLite's terms, which need no text
+
+
+class Component(NamedTuple):
+    """Third-party software in the runtime. `texts` maps the relative name of each licence file to its location."""
+
+    name: str
+    version: str
+    licence: str
+    texts: dict[Path, Path]
+
+
+def collect(tree: Path, prefix: Path, copied: set[str]) -> None:
+    """Copy the licences of the wheels in `tree`, and of the conda packages in `prefix` that own a file of `copied`.
+
+    Raises BuildError if a component comes without the text of its licence.
+    """
+    components = sorted([*_conda_packages(prefix, copied), *_wheels(tree)], key=lambda each: each.name.lower())
+    if bare := [each.name for each in components if not each.texts and each.licence != _PUBLIC_DOMAIN]:
+        raise BuildError(f"these components come without the text of their licence: {', '.join(bare)}")
+    for component in components:
+        for name, source in component.texts.items():
+            target = tree / DIRECTORY / component.name / name
+            target.parent.mkdir(parents=True, exist_ok=True)
+            shutil.copyfile(source, target)
+    write(tree / DIRECTORY / "INDEX", "".join(f"{each.name} {each.version}: {each.licence}\n" for each in components))
+
+
+def _conda_packages(prefix: Path, copied: set[str]) -> Iterator[Component]:
+    for path in (prefix / "conda-meta").glob("*.json"):
+        record = json.loads(path.read_text(encoding="utf-8"))
+        if copied.intersection(record["files"]):
+            directory = Path(record["extracted_package_dir"], "info/licenses")
+            texts = {text.relative_to(directory): text for text in directory.rglob("*") if text.is_file()}
+            yield Component(record["name"], record["version"], record["license"], texts)
+
+
+def _wheels(tree: Path) -> Iterator[Component]:
+    for directory in (tree / SITE_PACKAGES).glob("*.dist-info"):
+        wheel = metadata.Distribution.at(directory)
+        texts = {}
+        for file in wheel.files or ():
+            location = Path(str(file.locate()))
+            if _LICENCE_FILE.search(str(file)) and file.suffix not in (".py", ".pyc") and location.is_file():
+                name = str(file).removeprefix(f"{directory.name}/").removeprefix("licenses/")
+                texts[Path(name)] = location
+        yield Component(wheel.name, wheel.version, _licence_name(wheel), texts)
+
+
+def _licence_name(wheel: metadata.Distribution) -> str:
+    fields = wheel.metadata
+    classifiers = [line.rpartition(" :: ")[2] for line in fields.get_all("Classifier", []) if line.startswith("License")]
+    names = [*fields.get_all("License-Expression", []), *fields.get_all("License", []), *classifiers]
+    return next((name for name in names if name and "\n" not in name), "see its directory")
