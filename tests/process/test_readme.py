@@ -34,9 +34,11 @@ README = (ROOT / "README.md").read_text(encoding="utf-8")
 
 RUNNABLE = re.findall(r"<!-- run -->\n```console\n(.*?)```", README, re.DOTALL)
 
-INSTALL, FIRST, OTHER, PHOTOGRAPHS = re.findall(
-    r"<!-- run on .*? machines? -->\n```console\n(.*?)```", README, re.DOTALL
-)
+ON_MACHINES = re.compile(r"<!-- run on .*? machines? -->\n```console\n(.*?)```", re.DOTALL)
+
+# The blocks with sudo change the system, so they are run on separate machines with a real systemd, and not here.
+PHOTOGRAPHS = ON_MACHINES.findall(README)[-1]
+FIRST, OTHER, INSTALL = ON_MACHINES.findall((ROOT / "docs/installing.md").read_text(encoding="utf-8"))
 
 (PYTHON,) = re.findall(r"```python\n(.*?)```", README, re.DOTALL)
 
@@ -189,10 +191,10 @@ def test_the_commands_of_the_operations_manual_work_in_order(shell, tmp_path):
     assert (tmp_path / "work" / "backup" / "one.jpg").stat().st_size == 3_000_000
 
 
-def test_only_make_blocks_are_not_run():
-    run_above = (*RUNNABLE, INSTALL, FIRST, OTHER, PHOTOGRAPHS)
+def test_only_make_and_sudo_blocks_are_not_run():
+    run_above = (*RUNNABLE, PHOTOGRAPHS)
     rest = [command for block in ALL if block not in run_above for command in commands(block)]
-    assert all(command.startswith("make ") for command in rest), rest
+    assert all(command.startswith(("make ", "sudo ")) for command in rest), rest
 
 
 SYSTEM_PYTHON = """#!/bin/sh

@@ -10,11 +10,12 @@ from importlib import metadata
 from pathlib import Path
 from typing import NamedTuple
 
-from tools.packages.project import SITE_PACKAGES, BuildError, write
+from tools.packages.project import ROOT, SITE_PACKAGES, BuildError, write
 
 DIRECTORY = "share/doc/dfs/licenses"
 
 _LICENCE_FILE = re.compile(r"licen[cs]e|copying|notice|authors|sboms", re.IGNORECASE)
+_APACHE_2 = re.compile(r".*apache.*2(\.0)?", re.IGNORECASE)
 _PUBLIC_DOMAIN = "blessing"  # the SPDX name of SQLite's terms, which need no text
 
 
@@ -61,11 +62,16 @@ def _wheels(tree: Path) -> Iterator[Component]:
             if _LICENCE_FILE.search(str(file)) and file.suffix not in (".py", ".pyc") and location.is_file():
                 name = str(file).removeprefix(f"{directory.name}/").removeprefix("licenses/")
                 texts[Path(name)] = location
-        yield Component(wheel.name, wheel.version, _licence_name(wheel), texts)
+        licence = _licence_name(wheel)
+        if not texts and _APACHE_2.fullmatch(licence):  # the same text as that of dfs, which names no owner
+            texts[Path("LICENSE")] = ROOT / "LICENSE"
+        yield Component(wheel.name, wheel.version, licence, texts)
 
 
 def _licence_name(wheel: metadata.Distribution) -> str:
     fields = wheel.metadata
-    classifiers = [line.rpartition(" :: ")[2] for line in fields.get_all("Classifier", []) if line.startswith("License")]
+    classifiers = [
+        line.rpartition(" :: ")[2] for line in fields.get_all("Classifier", []) if line.startswith("License")
+    ]
     names = [*fields.get_all("License-Expression", []), *fields.get_all("License", []), *classifiers]
     return next((name for name in names if name and "\n" not in name), "see its directory")

@@ -23,7 +23,9 @@ _HEADING = re.compile(r"\w[\w ]*:")
 
 def pages(date: str) -> dict[str, str]:
     """Return the roff source of each man page by its name: dfs-core, one page for each of its commands, and dfs-tui."""
-    root = click.Context(dfs_core_command, info_name="dfs-core", terminal_width=_WIDTH, help_option_names=["-h", "--help"])
+    root = click.Context(
+        dfs_core_command, info_name="dfs-core", terminal_width=_WIDTH, help_option_names=["-h", "--help"]
+    )
     exit_codes = [line for code, meaning in MEANINGS.items() for line in (".TP", f".B {code}", _escaped(meaning))]
     main = [*_converted(root.get_help(), ".SH"), '.SH "EXIT STATUS"', *exit_codes]
     commands = [f"dfs-core-{name}" for name in VERBS]

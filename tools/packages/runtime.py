@@ -29,7 +29,7 @@ from tools.packages.project import (
     write,
 )
 
-# Parts of the standard library that dfs does not use. Without `readline`, the packages contain no copyleft library.
+# Parts of the standard library that dfs does not use. Without `readline`, the packages contain nothing under the GPL.
 _UNUSED = (
     "__phello__ _pyrepl _sysconfigdata_*conda* *.orig config-* curses ensurepip idlelib pydoc_data site-packages test"
     " tkinter turtle.py turtledemo venv lib-dynload/_ctypes_test* lib-dynload/_curses* lib-dynload/_test*"
@@ -78,7 +78,7 @@ def compile_modules(python: Path, tree: Path, *directories: Path) -> None:
 
 
 def _cached(directory: Path, inputs: list[str], create: Callable[[Path], None]) -> Path:
-    """Return `directory`. It is created anew unless it was completed today from the same `inputs`."""
+    """Return `directory`. It is created again unless it was completed today from the same `inputs`."""
     key = hashlib.sha256(repr((datetime.date.today(), PYTHON, directory, inputs)).encode()).hexdigest()
     stamp = directory.with_suffix(".complete")
     if not (directory.exists() and stamp.exists() and stamp.read_text() == key):
@@ -97,7 +97,7 @@ def _create_environment(prefix: Path, *options: str) -> None:
 def _copy_python(prefix: Path, tree: Path) -> set[str]:
     """Copy the interpreter, its standard library and the libraries that they load from the conda environment.
 
-    Returns the paths of the interpreter and the libraries, relative to `prefix`.
+    Returns a path of each conda package that was used, relative to `prefix`.
     """
     shutil.copytree(prefix / STANDARD_LIBRARY, tree / STANDARD_LIBRARY, ignore=shutil.ignore_patterns("__pycache__"))
     for pattern in _UNUSED.split():
@@ -109,7 +109,8 @@ def _copy_python(prefix: Path, tree: Path) -> set[str]:
     # the user's site-packages, also in child processes, and no environment variable has to be changed for that.
     module_path = (STANDARD_LIBRARY, f"{STANDARD_LIBRARY}/lib-dynload", SITE_PACKAGES)
     write(tree / "bin/dfs-python._pth", "".join(f"../{directory}\n" for directory in module_path))
-    copied = {f"bin/python{PYTHON}"}
+    write(tree / "lib/cacert.pem", (prefix / "ssl/cacert.pem").read_bytes())  # for systems and images without any
+    copied = {f"bin/python{PYTHON}", "ssl/cacert.pem"}
     while missing := _missing_libraries(tree):
         for name in missing:
             write(tree / "lib" / name, (prefix / "lib" / name).read_bytes())
