@@ -30,6 +30,7 @@ from dfs_core.local.service_plan import MADE_BY, SIGNALLED, FoldersPlan, Service
 SYSTEM_LOGS = Path("/Library/Logs")
 
 _POLL_S = 0.2
+_ENVIRONMENT_SOURCE = "SERVICE_ENVIRONMENT_FILE"  # names the file of a job's variables, for the next installation
 # A property of the job itself. Nested blocks, such as its coalitions, are indented further and have a `state` too.
 _PROPERTY = re.compile(r"^\t(\w[\w ]*) = (.*)$", re.MULTILINE)
 
@@ -64,7 +65,8 @@ class LaunchdJob:
             words, variables = plan.command, {"DFS_HOME": str(plan.home)}
         else:
             words = [*plan.command, "--launchd"]
-            variables = read_variables(plan.environment) if plan.environment else {}
+            source = plan.environment
+            variables = {**read_variables(source), _ENVIRONMENT_SOURCE: str(source.absolute())} if source else {}
         job: dict[str, object] = {
             "Label": self._label,
             "ProgramArguments": words,
@@ -108,7 +110,10 @@ class LaunchdJob:
             job = plistlib.loads(self.path.read_bytes())
             words = [word for word in job["ProgramArguments"] if word != "--launchd"]
             data_dir, *options = words[words.index("--data-dir") + 1 :]
-            return ServicePlan(Path(data_dir), tuple(options), job.get("UserName", ""))
+            source = job.get("EnvironmentVariables", {}).get(_ENVIRONMENT_SOURCE)
+            return ServicePlan(
+                Path(data_dir), tuple(options), job.get("UserName", ""), Path(source) if source else None
+            )
         return None
 
     def restart(self) -> None:

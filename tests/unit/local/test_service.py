@@ -62,7 +62,8 @@ def test_on_macos_a_job_is_loaded_and_ends_with_0_where_it_must_not_start_again(
     assert job["ProgramArguments"][-6:] == [
         "node", "--data-dir", str(machine / "data"), "--metrics", "7421", "--launchd",
     ]  # fmt: skip
-    assert (job["KeepAlive"], job["EnvironmentVariables"]) == ({"SuccessfulExit": False}, {"AWS_REGION": "eu"})
+    assert (job["KeepAlive"], job["EnvironmentVariables"]["AWS_REGION"]) == ({"SuccessfulExit": False}, "eu")
+    assert found.installed_plan() == ServicePlan(machine / "data", ("--metrics", "7421"), "", machine / "variables")
     assert MADE_BY in found.path.read_text()
     assert "launchctl bootstrap gui/" in (machine / "calls").read_text()
     assert found.remove() and not found.path.exists()
