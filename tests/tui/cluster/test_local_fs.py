@@ -110,10 +110,15 @@ async def test_folders_files_and_missing_paths_are_distinguished(tmp_path):
 
 async def test_a_disk_that_hangs_is_reported_without_waiting(tmp_path, monkeypatch):
     (tmp_path / "file").touch()
-    monkeypatch.setattr(local_fs, "DISK_TIMEOUT_S", 0.0)  # no disk is as quick
-    assert await local_fs.list_directory(str(tmp_path)) == ()
-    with pytest.raises(SourceError, match="did not answer"):
-        await local_fs.write_file(str(tmp_path / "new"), "")
+    answers, with_deadline = threading.Event(), local_fs.with_deadline
+    monkeypatch.setattr(local_fs, "DISK_TIMEOUT_S", 0.0)
+    monkeypatch.setattr(local_fs, "with_deadline", lambda timeout_s, work: with_deadline(timeout_s, answers.wait))
+    try:
+        assert await local_fs.list_directory(str(tmp_path)) == ()
+        with pytest.raises(SourceError, match="did not answer"):
+            await local_fs.write_file(str(tmp_path / "new"), "")
+    finally:
+        answers.set()
 
 
 async def test_a_name_that_is_not_utf8_round_trips(tmp_path):

@@ -101,7 +101,9 @@ def test_a_client_command_imports_only_necessary_modules(name):
     loaded = loaded_by(name, "--control", "/nowhere.sock", *CLIENT_COMMANDS[name])
     assert "dfs_core.transport.link" in loaded, "the command reached the dial"
     unwanted = {"cryptography", "rich", "textual", "sqlite3", "apsw", "dfs_core.server", "dfs_core.replication"}
-    unwanted |= {"dataclasses", "json", "shutil", "platformdirs"}
+    unwanted |= {"json", "shutil", "platformdirs"}
+    if sys.version_info < (3, 14):  # later, asyncio imports it
+        unwanted.add("dataclasses")
     unwanted |= {"dfs_core.encoding.messages", "dfs_core.transport.sender_authorization"}  # all messages
     assert loaded & unwanted == set()
 
