@@ -20,6 +20,7 @@ from typing import NamedTuple
 import msgspec
 
 from dfs_core.advice import MAKE_NODE, START_NODE
+from dfs_core.disk import presence
 from dfs_core.errors import ConfigError, InvalidInput
 from dfs_core.node_record import (
     DEFAULT_SERVICE,
@@ -260,7 +261,7 @@ def surviving_nodes(root: Path, document: bytes) -> dict[str, Path]:
 
 def _is_node(directory: Path) -> bool:
     try:
-        return (directory / DATA_NAME / MARKER_NAME).exists()
+        return presence.exists(directory / DATA_NAME / MARKER_NAME)
     except OSError:  # owned by another user
         return False
 

@@ -22,7 +22,7 @@ from dfs_core.advice import (
     strip_advice,
     with_advice,
 )
-from dfs_core.disk import fsync
+from dfs_core.disk import fsync, presence
 from dfs_core.disk.damage_tolerant_open import open_file, read_small
 from dfs_core.util.format import shell_word
 
@@ -41,6 +41,14 @@ def mark_rejected(data_dir: Path, reason: str) -> None:
     finally:
         os.close(file)
     fsync.fsync_path(data_dir)
+
+
+def is_marked(data_dir: Path) -> bool:
+    """Return whether the node in `data_dir` must not be started. Raises OSError if the disk does not tell.
+
+    The functions below only explain, and so ignore errors.
+    """
+    return any(presence.lexists(data_dir / name) for name in (REJECTED_NAME, REJOINING_NAME))
 
 
 def rejection_reason(data_dir: Path) -> str:

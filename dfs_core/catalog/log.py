@@ -44,6 +44,7 @@ from dfs_core.db.connection import (
 )
 from dfs_core.db.page_usage import page_usage
 from dfs_core.db.unused_space import UnusedSpace
+from dfs_core.disk import presence
 from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.errors import StoreError, StoreFull
 from dfs_core.limits import MIB
@@ -132,7 +133,7 @@ class LogStore:
         self._path = Path(path)
         own_marker = LogEndMarker(self._path.with_suffix(".end"))
         self._end_markers: list[EndMarker] = [own_marker]
-        is_new = not self._path.exists()
+        is_new = not presence.exists(self._path)
         self._writer = open_log_for_writing(self._path)
         self._reader = open_readonly(self._path, marker=MARKER, schema_version=SCHEMA_VERSION)
         self._writing, self._reading = threading.Lock(), threading.Lock()

@@ -15,6 +15,7 @@ import apsw
 from dfs_core.catalog.log import hash_of
 from dfs_core.db.page_checksums import checksum_matches
 from dfs_core.db.wal_check import Wal
+from dfs_core.disk import presence
 from dfs_core.disk.damage_tolerant_open import read_data
 from dfs_core.model.raft_types import LogEntry
 
@@ -38,7 +39,7 @@ def _merged_image(log: Path, wal: Path, *, include_damaged: bool) -> bytearray:
     Pages with a wrong checksum are applied only if `include_damaged` is set.
     """
     data = bytearray(read_data(log))
-    if wal.exists():
+    if presence.exists(wal):
         with closing(Wal(wal, _PAGE_BYTES, 0)) as frames:
             most = len(data) + frames.size
             for number, page in frames.pages():

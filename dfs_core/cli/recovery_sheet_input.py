@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dfs_core.cli.terminal import say
+from dfs_core.disk import presence
 from dfs_core.errors import FileUnusable, InvalidInput
 
 if TYPE_CHECKING:
@@ -29,7 +30,7 @@ def read_sheet(words: Sequence[str]) -> RecoverySheet:
         if not given.strip():
             raise InvalidInput("no recovery sheet was given: name its file, or type the code and end with Ctrl-D")
         return RecoverySheet.parse(given) if isinstance(given, str) else RecoverySheet.read(given)
-    if len(words) == 1 and Path(words[0]).is_file():
+    if len(words) == 1 and presence.is_file(Path(words[0])):
         try:
             return RecoverySheet.read(Path(words[0]).read_bytes())
         except OSError as error:

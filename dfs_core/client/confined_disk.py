@@ -29,6 +29,8 @@ from functools import lru_cache
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
+from dfs_core.disk.presence import means_absent
+
 if TYPE_CHECKING:
     from _typeshed import StrPath
 
@@ -231,6 +233,17 @@ def file_type(path: StrPath) -> int:
 
 def lexists(path: StrPath) -> bool:
     return file_type(path) != 0
+
+
+def is_absent(path: StrPath) -> bool:
+    """Return whether there is certainly nothing at `path`. Unlike `not lexists`, this is false after an I/O error."""
+    try:
+        lstat(path)
+    except ValueError:
+        return True
+    except OSError as error:
+        return means_absent(error) or error.errno == errno.ENAMETOOLONG
+    return False
 
 
 def is_dir(path: StrPath) -> bool:

@@ -68,7 +68,7 @@ def live_journals(path: Path) -> list[str]:
 
 def orphaned_side_files(path: Path) -> list[str]:
     """Return the suffixes of the side files that SQLite has written for a database at `path` that is gone."""
-    if disk.lexists(path):
+    if not disk.is_absent(path):
         return []
     suffixes = live_journals(path)
     if (_beginning(side_file(path, SHARED_MEMORY)) or b"").startswith(_INDEX_MAGIC):

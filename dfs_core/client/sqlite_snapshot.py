@@ -33,6 +33,7 @@ from dfs_core.client.sqlite_files import (
 )
 from dfs_core.client.tree import STATE_DIR, Found
 from dfs_core.client.upload import FileSource, open_file_blocking, open_found_blocking
+from dfs_core.disk import presence
 from dfs_core.errors import DfsError, FileChanged, FileUnusable
 from dfs_core.limits import CLIENT_BLOCK_BYTES
 from dfs_core.model.file_version import stored_mode
@@ -146,7 +147,7 @@ def hash_copy(copy: Path) -> str:
 
 def recover(copy: Path, name: str) -> None:
     """Apply the journals to the database at the private path `copy`. Raises FileUnusable for `name` on errors."""
-    if not any(side_file(copy, suffix).exists() for suffix in JOURNALS):
+    if not any(presence.exists(side_file(copy, suffix)) for suffix in JOURNALS):
         return
     if _names_super_journal(side_file(copy, JOURNAL)):  # SQLite would read and delete that file, wherever it is
         text = "a transaction across several databases is unfinished. Open and close this one with its program"

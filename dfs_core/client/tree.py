@@ -301,14 +301,14 @@ def _walk(root: Root, how: Walked, rules: Rules | None) -> Iterator[Found | Prob
             levels.pop()
         elif not entry.is_folder:
             item = stat_path(entry.path, entry.key, how)
-            if isinstance(item, Found) or disk.lexists(entry.path):
+            if isinstance(item, Found) or not disk.is_absent(entry.path):
                 yield item
             else:
                 how.gone(entry.path)
         else:
             inside = _list(entry, how)
             if isinstance(inside, Problem):
-                if entry is begin or disk.lexists(entry.path):
+                if entry is begin or not disk.is_absent(entry.path):
                     yield inside
                 else:
                     how.gone(entry.path)
@@ -416,7 +416,7 @@ def identity_of(folder: Path | str) -> tuple[int, int] | None:
 
 
 def is_folder(path: Path) -> bool:
-    """Return whether `path` is a directory. Unlike `Path.is_dir`, return False if the file system rejects the name."""
+    """Return whether `path` is a directory. Returns False if the file system rejects the name."""
     return disk.is_dir(path if disk.is_confined() else f"{path}/")  # the slash follows a symlink that the user named
 
 

@@ -26,7 +26,7 @@ import apsw
 
 from dfs_core.db import page_checksums
 from dfs_core.db.wal_check import Wal, written_since_boot
-from dfs_core.disk import fsync
+from dfs_core.disk import fsync, presence
 from dfs_core.disk.io_error_classification import NO_ROOM, translate_os_errors
 from dfs_core.errors import FileDamaged, StoreError, StoreFull
 from dfs_core.limits import MIB
@@ -180,7 +180,7 @@ def open_writable(
     """
     _check_apsw()
     with translate_errors(path), translate_os_errors(path):
-        fresh = not path.exists()
+        fresh = not presence.exists(path)
         if fresh:
             os.close(os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600))  # accessible only to its owner
         fsync_committed(path)
@@ -257,7 +257,7 @@ def checkpoint(connection: Connection, path: Path) -> None:
 def _check_wal(connection: apsw.Connection, path: Path) -> None:
     """Raise FileDamaged if damage in the write-ahead log has made SQLite drop durable commits."""
     wal = path.with_name(f"{path.name}-wal")
-    if not wal.exists():
+    if not presence.exists(wal):
         return
     page_bytes = int(str(connection.execute("PRAGMA page_size").get))
     frames, _ = connection.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_NOOP)
@@ -284,7 +284,7 @@ def _check_length(connection: apsw.Connection, path: Path) -> None:
     page_bytes, pages = (int(str(connection.execute(f"PRAGMA {name}").get)) for name in ("page_size", "page_count"))
     missing = set(range(path.stat().st_size // page_bytes + 1, pages + 1)) - {_LOCK_PAGE_OFFSET // page_bytes + 1}
     wal = path.with_name(f"{path.name}-wal")
-    if missing and wal.exists():  # pages that are still in the WAL reach the file at the next checkpoint
+    if missing and presence.exists(wal):  # pages that are still in the WAL reach the file at the next checkpoint
         with closing(Wal(wal, page_bytes, 0)) as log:
             missing -= {number for number, _ in log.pages()}
     if missing:
@@ -327,7 +327,7 @@ def fsync_committed(path: Path) -> None:
     Only the write-ahead log needs an fsync, since checkpoints fsync the main file. Readers do not block this.
     """
     log = path.with_name(f"{path.name}-wal")
-    if log.exists():
+    if presence.exists(log):
         fsync_file(log)
 
 

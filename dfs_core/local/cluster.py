@@ -24,6 +24,7 @@ from typing import TypeVar
 import msgspec
 
 from dfs_core.client import Client, DfsError, InvalidInput, NodeNotRunning
+from dfs_core.disk import presence
 from dfs_core.errors import NodeFailed, NoMajority, StoreError
 from dfs_core.limits import LOCAL_DOWN_TIMEOUT_S, LOCAL_LOCK_TIMEOUT_S, LOCAL_RETRY_TIMEOUT_S, NODE_START_TIMEOUT_S
 from dfs_core.local import process, state
@@ -226,7 +227,7 @@ class LocalCluster:
         lock. The other process may still be starting nodes, so this is repeated until no node is running.
         """
         report = on_progress or _ignore_progress
-        if not self.root.exists():
+        if not presence.exists(self.root):
             return
         timeout_s, left = LOCAL_DOWN_TIMEOUT_S, True
         while left:
@@ -371,7 +372,7 @@ class LocalCluster:
         report(record.name, "creating the cluster")
         data_dir = self._processes.plan(record).data_dir
         # The node already exists if an earlier run was interrupted after this step, or if cluster.json was lost.
-        if (data_dir / MARKER_NAME).exists():
+        if presence.exists(data_dir / MARKER_NAME):
             from dfs_core.server.cluster_init import recovery_sheet_of  # rarely needed
 
             text = await asyncio.to_thread(recovery_sheet_of, data_dir)
@@ -433,7 +434,7 @@ class LocalCluster:
             return text
 
         # The marker exists if an earlier run was interrupted after this step.
-        if not (self._processes.plan(record).data_dir / MARKER_NAME).exists():
+        if not presence.exists(self._processes.plan(record).data_dir / MARKER_NAME):
             record, _ = await self._set_up(record, wish, ["join", "-"], report, given=line)
         report(record.name, "joined")
         return record
@@ -493,7 +494,7 @@ def _delete(directory: Path, *, user_chosen: bool) -> None:
         return
     for name in process.OWN_NAMES:
         path = directory / name
-        if path.is_dir() and not path.is_symlink():
+        if presence.is_dir(path) and not path.is_symlink():
             shutil.rmtree(path)
         else:
             path.unlink(missing_ok=True)

@@ -20,6 +20,7 @@ from pathlib import Path
 
 import msgspec
 
+from dfs_core.disk import presence
 from dfs_core.disk.fsync import fsync_path
 from dfs_core.errors import PORT_IN_USE, ConfigError, DfsError, InvalidInput, NodeFailed, StoreError
 from dfs_core.limits import CAPACITY_BYTES_MAX, CHUNK_BYTES_MAX
@@ -344,7 +345,7 @@ def _name_problem(name: str, root: Path, nodes: Collection[NodeRecord]) -> str:
     # Some file systems are case-insensitive, so N1 and n1 would collide.
     if any(node.name.casefold() == name.casefold() for node in nodes):
         return f"a node named {name} already exists; choose another name"
-    if (root / name).is_file() or name in (LOCK_NAME, STATE_NAME):
+    if presence.is_file(root / name) or name in (LOCK_NAME, STATE_NAME):
         return f"the cluster's directory has a file named {name}; choose another name"
     return ""
 
@@ -360,7 +361,7 @@ def _directory_problem(directory: Path, name: str, root: Path, nodes: Collection
         return "this directory contains the cluster's own files; choose a new or empty one"
     try:
         foreign = sorted(set(os.listdir(directory)) - OWN_NAMES - IGNORED_NAMES)  # noqa: PTH208 - only the names are needed
-        made = directory != root / name and (directory / DATA_NAME / MARKER_NAME).exists()
+        made = directory != root / name and presence.exists(directory / DATA_NAME / MARKER_NAME)
     except FileNotFoundError:
         return _creation_problem(directory)
     except NotADirectoryError:
@@ -378,8 +379,8 @@ def _directory_problem(directory: Path, name: str, root: Path, nodes: Collection
 
 def _creation_problem(directory: Path) -> str:
     """Return why a missing directory cannot be created, or "" if it can."""
-    above = next(path for path in directory.parents if path.exists())
-    if not above.is_dir():
+    above = next(path for path in directory.parents if presence.exists(path))
+    if not presence.is_dir(above):
         return f"{above} is a file; choose another directory"
     if not os.access(above, os.W_OK | os.X_OK):
         return f"no permission to create a directory in {above}; choose another one"

@@ -20,6 +20,7 @@ from dfs_core.catalog.settings import refusal
 from dfs_core.crypto.identity import SEED_BYTES, Identity
 from dfs_core.crypto.recovery import RecoverySheet, recovery_authority
 from dfs_core.crypto.secrets import ClusterSecrets
+from dfs_core.disk import presence
 from dfs_core.encoding.commands import AnyCommand, Found, SecretEpoch, SetSetting, encode_batch, encode_command
 from dfs_core.encoding.peer_messages import MemberRecord, MembersKnown
 from dfs_core.errors import (
@@ -80,7 +81,7 @@ def disk_usage_for(data_dir: Path) -> DiskUsage:
     """
     path = data_dir.absolute()
     try:
-        while not path.exists():
+        while not presence.exists(path):
             path = path.parent
         return DiskUsage(*shutil.disk_usage(path))
     except OSError as error:

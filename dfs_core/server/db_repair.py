@@ -32,6 +32,7 @@ from dfs_core.catalog.log_salvage import readable_entries
 from dfs_core.catalog.snapshot import GAP, SnapshotInfo
 from dfs_core.clock import Clock
 from dfs_core.db.connection import damaged_files
+from dfs_core.disk import presence
 from dfs_core.errors import DfsError, FileDamaged, StoreError
 from dfs_core.model.ids import NodeId
 from dfs_core.model.raft_types import (
@@ -157,12 +158,12 @@ def open_log_and_catalog(
     `full_nodes` are all nodes that may be voters. Raises CatalogMissing if the catalog must be fetched from another
     node, FileDamaged if a file is damaged, and StoreError if the disk fails or a forced recovery was interrupted.
     """
-    if (data_dir / NEXT_LOG_NAME).exists():  # the catalog may already belong to the new log
+    if presence.exists(data_dir / NEXT_LOG_NAME):  # the catalog may already belong to the new log
         raise StoreError(with_advice("a forced recovery was interrupted on this node", FORCE_AGAIN()))
     applier = Applier(data_dir / CATALOG_NAME)
     log: LogStore | None = None
     try:
-        if is_new := not (data_dir / LOG_NAME).exists():
+        if is_new := not presence.exists(data_dir / LOG_NAME):
             install_incoming(data_dir, applier)
             if not applier.applied_index:
                 starts.begin()

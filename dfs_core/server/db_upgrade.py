@@ -14,6 +14,7 @@ from pathlib import Path
 from dfs_core.catalog.schema import check_rows, open_catalog
 from dfs_core.db import page_checksums
 from dfs_core.db.connection import record_damage, rewrite_checksums, translate_errors
+from dfs_core.disk import presence
 from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.errors import StoreError
 from dfs_core.replication.log.rollback_detection import END_NAME
@@ -32,12 +33,12 @@ def upgrade_databases(data_dir: Path) -> None:
     files = (log, catalog, data_dir / OBJECTS_NAME, state)
     page_checksums.unchecked.difference_update(path.absolute() for path in files)
     with translate_os_errors(data_dir):
-        if not state.exists() or not state.stat().st_size or not was_used_by_older_release(state):
+        if not presence.exists(state) or not state.stat().st_size or not was_used_by_older_release(state):
             return
         for end in (log.with_suffix(".end"), data_dir / END_NAME):  # older releases do not update these end markers
             end.unlink(missing_ok=True)
     for path in files:
-        if not path.exists():
+        if not presence.exists(path):
             continue
         with translate_errors(path), translate_os_errors(path):
             has_checksums = not page_checksums.MISSING and page_checksums.has_checksums(path)

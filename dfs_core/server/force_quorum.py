@@ -33,6 +33,7 @@ from dfs_core.catalog.query import CatalogReader
 from dfs_core.catalog.snapshot import GAP, begin_log, first_free_index, move_catalog, snapshot_place, write_snapshot
 from dfs_core.catalog.untrusted_snapshot import delete_catalog
 from dfs_core.db.connection import fsync_directory
+from dfs_core.disk import presence
 from dfs_core.encoding.commands import (
     AnyCommand,
     BeginGeneration,
@@ -218,7 +219,7 @@ async def make_plan(
 
 def _read_log(data_dir: Path, node: NodeId, last_voter: bool) -> _OldLog:
     """Apply the whole log to a copy of the catalog in tmp/. Raises InvalidInput if this node must not continue."""
-    if not (data_dir / LOG_NAME).exists() or not (data_dir / CATALOG_NAME).exists():
+    if not presence.exists(data_dir / LOG_NAME) or not presence.exists(data_dir / CATALOG_NAME):
         raise InvalidInput("this node has no log or no catalog: start it, so that it can rebuild them")
     with closing(LogStore(data_dir / LOG_NAME)) as log:
         with closing(NodeState(data_dir / STATE_NAME)) as state:
@@ -404,7 +405,7 @@ def finish_interrupted(directory: DataDir) -> bool:
         raise InvalidInput(f"{data_dir} belongs to a {role} node, which has no log; run this on a full node that voted")
     upgrade_databases(data_dir)
     path = data_dir / NEXT_LOG_NAME
-    if not path.exists():
+    if not presence.exists(path):
         return False
     with closing(Applier(data_dir / CATALOG_NAME)) as applier, closing(LogStore(path)) as log:
         committed = applier.applied_index == log.first_index - 1

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 
 from dfs_core.advice import REJOIN_HERE, with_advice
 from dfs_core.crypto.identity import Identity
+from dfs_core.disk import presence
 from dfs_core.errors import ConfigError, InvalidInput, StoreError
 from dfs_core.replication.chunks.inventory_checksums import InventoriedStore, Inventory
 from dfs_core.replication.log.member_admission import TimedInvitations
@@ -166,7 +167,7 @@ async def _open_chunks(data_dir: DataDir, config: NodeConfig, environment: Envir
             durability=config.durability,
             cluster=str(marker.cluster),
         )
-    if await asyncio.to_thread(index.exists):  # an empty local chunk store would look as if all chunks were lost
+    if await asyncio.to_thread(presence.exists, index):  # with an empty local store, all chunks would look lost
         raise ConfigError(
             f"{data_dir.path}: the chunks of this node are in object storage, but the setting 'chunks' is missing"
         )
@@ -183,7 +184,7 @@ def _back_up_config(data_dir: DataDir) -> None:
     try:
         if settings and (content != settings or path.stat().st_size != len(settings)):
             data_dir.replace_document(CONFIG_NAME, settings)
-        if settings and (copied != settings or not copy.exists() or copy.stat().st_size != len(settings)):
+        if settings and (copied != settings or not presence.exists(copy) or copy.stat().st_size != len(settings)):
             data_dir.write_backup_copy(CONFIG_NAME, settings)
         (data_dir.path / LEGACY_BACKUP_NAME).unlink(missing_ok=True)
     except (OSError, StoreError) as error:  # a full disk: the next start tries again

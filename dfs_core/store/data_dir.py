@@ -36,13 +36,14 @@ import msgspec
 from blake3 import blake3
 
 from dfs_core.advice import REJOIN_AS_NEW_NODE, with_advice
+from dfs_core.disk import presence
 from dfs_core.disk.damage_tolerant_open import check_file_type, open_file, restore_owner_access, truncate_trailing_hole
 from dfs_core.disk.io_error_classification import is_damage, read_or_empty, skip_damaged_file, translate_os_errors
 from dfs_core.encoding.operator_file_format import OPERATOR_NAME
 from dfs_core.errors import Expelled, InvalidInput, StoreError
 from dfs_core.model.ids import ClusterId, NodeId
 from dfs_core.model.member import check_role
-from dfs_core.rejection_mark import why_rejected
+from dfs_core.rejection_mark import is_marked, why_rejected
 from dfs_core.store.durable_io import Disk
 from dfs_core.util.format import shell_word
 
@@ -109,13 +110,13 @@ class DataDir:
         disk, path = disk or Disk(), path.absolute()
         with translate_os_errors(path):
             _check_unused(path)
-            before = _PriorState(_make_directories(path, disk), path.stat().st_mode, (path / LOCK_NAME).exists())
+            before = _PriorState(_make_directories(path, disk), path.stat().st_mode, presence.exists(path / LOCK_NAME))
             lock = _lock(path)
-            resumed = (path / UNFINISHED_NAME).exists()
+            resumed = presence.exists(path / UNFINISHED_NAME)
             try:
                 _check_unused(path)  # again, now that the directory is locked
                 path.chmod(0o700)
-                if not (path / UNFINISHED_NAME).exists():
+                if not presence.exists(path / UNFINISHED_NAME):
                     disk.write_new(str(path / UNFINISHED_NAME), b"")
                 disk.fsync_directory(str(path))  # `unfinished` must be durable before anything else is written
                 for name in SUBDIRECTORIES:
@@ -144,19 +145,19 @@ class DataDir:
             marker, is_copy = _read_marker(path)
             lock = _lock(path)
             try:
-                if not even_if_rejected and (why := why_rejected(path)):
-                    raise Expelled(why)
+                if not even_if_rejected and is_marked(path):
+                    raise Expelled(why_rejected(path))
                 for name in SUBDIRECTORIES:
                     restore_owner_access(path / name)
                 for name in _RECREATED:
-                    if not (path / name).is_dir():
+                    if not presence.is_dir(path / name):
                         _quarantine(path, path / name)
                     disk.ensure_directory(str(path / name))
                 _repair_files(path)
                 for name in SUBDIRECTORIES:  # they existed, since the marker is written last
-                    if not (path / name).is_dir():
+                    if not presence.is_dir(path / name):
                         raise StoreError(f"{path / name} is missing: restore it, or replace this node with a new one")
-                if (path / UNFINISHED_NAME).exists():  # a crash after the marker was written
+                if presence.exists(path / UNFINISHED_NAME):  # a crash after the marker was written
                     (path / UNFINISHED_NAME).unlink()
                 _delete_files_in(path / "tmp")
                 data_dir = cls(path, lock, marker, disk)
@@ -244,7 +245,7 @@ class DataDir:
         """Return whether the secret's file exists. Raises StoreError if the directory cannot be read."""
         path = self._secret_path(kind, name)
         with translate_os_errors(path):
-            return path.exists()
+            return presence.exists(path)
 
     def secret_names(self, kind: SecretKind) -> list[str]:
         """Return the sorted file names in identity/ or secrets/. Raises StoreError if they cannot be listed."""
@@ -262,7 +263,7 @@ class DataDir:
         """
         path = self._secret_path(kind, name)
         with self._changing, translate_os_errors(path):
-            if not path.exists():
+            if not presence.exists(path):
                 self._write_atomically(path, content)
                 return
         if self.read_secret(kind, name) != content:
@@ -322,7 +323,7 @@ def _write_atomically(data_dir: Path, path: Path, content: bytes, disk: Disk) ->
     with contextlib.suppress(FileNotFoundError):
         disk.unlink(temporary)
     disk.write_new(temporary, content)
-    if path.is_dir():  # disk damage turned it into a directory, which rename cannot replace
+    if presence.is_dir(path):  # disk damage turned it into a directory, which rename cannot replace
         _quarantine(data_dir, path)
     disk.rename(temporary, str(path))
     disk.fsync_directory(str(path.parent))
@@ -333,7 +334,7 @@ def raise_format(data_dir: Path, number: int, disk: Disk) -> None:
 
     A higher version is left unchanged. Raises StoreError if the marker is damaged, and OSError if it cannot be written.
     """
-    if (data_dir / MARKER_NAME).exists():  # otherwise this is not a node's data directory
+    if presence.exists(data_dir / MARKER_NAME):  # otherwise this is not a node's data directory
         marker = _read_marker(data_dir)[0]
         if marker.format < number:
             _set_format(data_dir, marker, number, disk)
@@ -411,7 +412,7 @@ def _read_marker(path: Path) -> tuple[Marker, bool]:
     try:
         data = read_or_empty(path / MARKER_NAME)
     except (FileNotFoundError, NotADirectoryError) as error:
-        if (path / UNFINISHED_NAME).exists():
+        if presence.exists(path / UNFINISHED_NAME):
             raise StoreError(
                 f"{path}: the creation of this node was interrupted. Run 'dfs-core join' again with the same"
                 " invitation, or remove the directory and start over"
@@ -434,7 +435,11 @@ def _read_marker(path: Path) -> tuple[Marker, bool]:
 def _restore_advice(path: Path) -> str:
     """Return advice on restoring a missing marker from its copy, or "" if there is no copy."""
     copy = path / _MARKER_COPY
-    return f". If only the marker was deleted, 'cp {copy} {path / MARKER_NAME}' restores it" if copy.is_file() else ""
+    return (
+        f". If only the marker was deleted, 'cp {copy} {path / MARKER_NAME}' restores it"
+        if presence.is_file(copy)
+        else ""
+    )
 
 
 def _check_unused(path: Path) -> None:
@@ -460,7 +465,7 @@ def _check_unused(path: Path) -> None:
 
 def _make_directories(path: Path, disk: Disk) -> tuple[Path, ...]:
     """Durably create a directory and its parents. Return the ones that were missing, outermost first."""
-    missing = [directory for directory in (path, *path.parents) if not directory.exists()][::-1]
+    missing = [directory for directory in (path, *path.parents) if not presence.exists(directory)][::-1]
     for directory in missing:
         disk.ensure_directory(str(directory))
     return tuple(missing)

@@ -30,6 +30,7 @@ from typing import NamedTuple, ParamSpec, Protocol, TypeVar
 
 from dfs_core.clock import Clock, SystemClock
 from dfs_core.crypto.recovery import ROOT_MARKER
+from dfs_core.disk import presence
 from dfs_core.disk.mounts import disk_id
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, ConfigError, StoreError, StoreFull
 from dfs_core.limits import SEALED_BYTES_MAX
@@ -105,7 +106,7 @@ def open_client(url: ObjectUrl, *, synced: bool = True) -> ObjectClient:
         from dfs_core.store.object_storage_client import ServiceClient  # needs a library that few nodes have
 
         return ServiceClient(url)
-    if not url.directory.is_dir():
+    if not presence.is_dir(url.directory):
         raise ConfigError(f"{url.directory} is not a directory: is its disk mounted?")
     return DirectoryClient(url.directory, OWNER_NAME, synced=synced)
 
@@ -334,7 +335,7 @@ class BlockingObjectStore:
         self.capacity_bytes = capacity_bytes
         synced = durability == "durable"
         self._objects = open_client(url, synced=synced)
-        if not index.exists():  # check first: an index marks the data directory as one that uses object storage
+        if not presence.exists(index):  # check first: an index marks the data directory as one that uses object storage
             check_owner(self._objects, url, owner.node)
         self._index = ObjectIndex(index, synced=synced)
         self._condition = threading.Condition()  # guards the attributes below

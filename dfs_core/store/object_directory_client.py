@@ -17,6 +17,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import BinaryIO
 
+from dfs_core.disk import presence
 from dfs_core.disk.damage_tolerant_open import open_file
 from dfs_core.disk.io_error_classification import is_damage, skip_damaged_file, translate_os_errors
 from dfs_core.errors import StoreError
@@ -91,14 +92,14 @@ class DirectoryClient:
                 self._fsync_parents(path)
 
     def put(self, name: str, data: Buffer) -> None:
-        if not (self._root / self._owner_name).is_file():
+        if not presence.is_file(self._root / self._owner_name):
             raise StoreError(f"{self._root} has no {self._owner_name}: is its disk mounted?")
         path = self._root / name
         temporary = self._tmp / f"{path.name}.{secrets.token_hex(4)}"
         with translate_os_errors(path):
             self._disk.ensure_directory(str(self._tmp), sync=False)
             self._disk.write_new(str(temporary), data, sync=self._synced)
-            if path.is_dir():  # disk damage turned it into a directory, which rename cannot replace
+            if presence.is_dir(path):  # disk damage turned it into a directory, which rename cannot replace
                 self._rename(path, self._root / "quarantine" / temporary.name)
             self._rename(temporary, path)
 

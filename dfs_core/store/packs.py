@@ -30,6 +30,7 @@ from typing import NamedTuple
 
 from blake3 import blake3
 
+from dfs_core.disk import presence
 from dfs_core.disk.damage_tolerant_open import data_end, open_file, size_of_file
 from dfs_core.disk.fsync import drop_cached
 from dfs_core.disk.io_error_classification import NO_ROOM, is_damage, read_or_empty, skip_damaged_file
@@ -478,7 +479,7 @@ class Packs:
     def has_changed_on_disk(self) -> bool:
         """Return whether the set of packs on disk differs from the set that `open` found."""
         known = {os.path.basename(pack.path) for pack in self._packs.values()}
-        return os.path.isdir(self._directory) and known != set(filter(_NAME.fullmatch, os.listdir(self._directory)))
+        return presence.is_dir(self._directory) and known != set(filter(_NAME.fullmatch, os.listdir(self._directory)))
 
     def check_mounted(self) -> None:
         """Raise FileNotFoundError if `packs/` is gone: an unmounted disk must not look like missing chunks."""
@@ -511,7 +512,7 @@ class Packs:
         `flush` is called before each pack is deleted, and must make its chunks durable. On error, the remaining packs
         are kept.
         """
-        if not os.path.isdir(self._directory):
+        if not presence.is_dir(self._directory):
             return
         with self._write_lock:
             self._finish_pack()

@@ -17,6 +17,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from dfs_core.disk import presence
 from dfs_core.model.ids import Address
 
 _ROOT = re.compile(r"[0-9a-f]{64}")
@@ -45,12 +46,12 @@ class ArrivalFiles:
 
         False if the vault was created by an older release and has not begun such a scan.
         """
-        return self._directory.is_dir() and not self.are_complete
+        return presence.is_dir(self._directory) and not self.are_complete
 
     @property
     def are_complete(self) -> bool:
         """Whether the arrival of every catalog snapshot on this vault is recorded by a file in snapshots/."""
-        return self._all.is_file()
+        return presence.is_file(self._all)
 
     def read(self) -> dict[Address, RootArrival]:
         """Return all recorded arrivals by the address of the root."""

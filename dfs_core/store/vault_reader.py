@@ -22,6 +22,7 @@ from typing import Protocol
 
 from dfs_core.clock import SystemClock
 from dfs_core.crypto.recovery import ROOT_MARKER
+from dfs_core.disk import presence
 from dfs_core.disk.damage_tolerant_open import check_file_type, read_small
 from dfs_core.disk.io_error_classification import is_damage, skip_damaged_file, translate_os_errors
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, StoreError
@@ -86,7 +87,7 @@ class DirectoryVaultReader:
     def __init__(self, data_dir: Path) -> None:
         """Open the packs read-only. Raises StoreError if the directory has no `chunks/`."""
         self._data_dir, self._chunks = data_dir, data_dir / "chunks"
-        if not self._chunks.is_dir():
+        if not presence.is_dir(self._chunks):
             raise StoreError(f"{data_dir} has no 'chunks' directory: specify the data directory of a vault")
         with translate_os_errors(data_dir):
             self._packs = open_packs_read_only(data_dir)
@@ -154,7 +155,7 @@ class DirectoryVaultReader:
             tempfile.TemporaryDirectory(prefix="dfs-past-") as name,
         ):
             for end in ("", "-wal"):
-                if (source := self._data_dir / f"{HELD_NAME}{end}").exists():
+                if presence.exists(source := self._data_dir / f"{HELD_NAME}{end}"):
                     shutil.copy(source, Path(name, f"{HELD_NAME}{end}"))
             return read_roots(Path(name, HELD_NAME))
         return []

@@ -11,6 +11,7 @@ from dfs_core.cli.options import CAPACITY, PATH, PLACE, WholeNumber, json_option
 from dfs_core.cli.output import out_json, out_table
 from dfs_core.cli.run import run_async
 from dfs_core.cli.terminal import out, say
+from dfs_core.disk import presence
 from dfs_core.errors import InvalidInput
 from dfs_core.local import NODES_DEFAULT, LocalCluster, LocalNode, NodeWish
 from dfs_core.local.cluster import SHEET_NAME
@@ -58,7 +59,7 @@ def up(nodes: int, base_port: int | None, root: Path | None, as_json: bool) -> i
         await cluster.up(nodes if is_given else None, lambda name, step: say(f"{name}: {step}"), base_port=base_port)
         return cluster
 
-    fresh = not (LocalCluster(root).root / SHEET_NAME).exists()
+    fresh = not presence.exists(LocalCluster(root).root / SHEET_NAME)
     try:
         cluster = run_async(start())
     except KeyboardInterrupt:

@@ -12,6 +12,7 @@ import click
 
 from dfs_core.cli.options import CAPACITY, DURATION, PATH, json_option
 from dfs_core.cli.terminal import confirmed, out, say
+from dfs_core.disk import presence
 from dfs_core.errors import ConfigError, Expelled, InvalidInput
 from dfs_core.paths import node_data_dir, operator_dir
 from dfs_core.util.format import format_size, shell_word, short_id
@@ -260,7 +261,7 @@ def _feature_level_of(data_dir: Path) -> int:
     from dfs_core.catalog.query import CatalogReader
     from dfs_core.server.db_repair import CATALOG_NAME
 
-    if not (data_dir / CATALOG_NAME).exists():
+    if not presence.exists(data_dir / CATALOG_NAME):
         return 0
     with closing(CatalogReader(data_dir / CATALOG_NAME)) as catalog:
         return catalog.level()
@@ -357,7 +358,7 @@ def _listen_error(data_dir: Path, listen: str | None) -> ConfigError | None:
     from dfs_core.server.members.addresses import check_listening
     from dfs_core.store.data_dir import MARKER_NAME
 
-    if (data_dir / MARKER_NAME).exists():  # an existing node may be using the port; `init` reports that node later
+    if presence.exists(data_dir / MARKER_NAME):  # that node may be using the port; `init` reports it later
         return None
     config = NodeConfig.load(data_dir, {"listen": listen})
     try:

@@ -13,6 +13,7 @@ from pathlib import Path
 from dfs_core.cli.commands.recovery_comparison import Comparison
 from dfs_core.client import KeyEntry
 from dfs_core.client.filename_key_mapping import is_folder_key
+from dfs_core.disk import presence
 from dfs_core.errors import KeyNotFound
 from dfs_core.server.recovery.vault_snapshots import VaultSnapshot, VaultSnapshots
 from dfs_core.util.format import counted
@@ -84,4 +85,4 @@ def warning_about(catalogs: Sequence[ExaminedCatalog]) -> str:
 
 def _is_replaced(catalog: Path) -> bool:
     """Return whether `catalog` was set aside by a forced recovery or by `recovery rejoin`."""
-    return "given-up" in catalog.name or not (catalog.parent / "chunks").exists()
+    return "given-up" in catalog.name or not presence.exists(catalog.parent / "chunks")

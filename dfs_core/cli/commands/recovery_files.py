@@ -26,6 +26,7 @@ from dfs_core.cli.progress import PeriodicProgress, ProgressBar
 from dfs_core.cli.recovery_sheet_input import read_sheet
 from dfs_core.cli.run import exit_code_of_all, run_async
 from dfs_core.cli.terminal import StatusLine, out, printable, say
+from dfs_core.disk import presence
 from dfs_core.errors import DfsError, FileThere, IntegrityError, InvalidInput, KeyNotFound
 from dfs_core.paths import expand_path
 from dfs_core.util.format import counted, format_size, shell_line, shell_word
@@ -94,7 +95,7 @@ class NextCommand:
 
     def __init__(self, words: Sequence[str], places: Sequence[str], keys: Sequence[str], *, everything: bool) -> None:
         # Repeat the sheet argument only if it is a file name. A typed recovery code must not be printed.
-        self._sheet = words[0] if len(words) == 1 and Path(words[0]).is_file() else "SHEET"
+        self._sheet = words[0] if len(words) == 1 and presence.is_file(Path(words[0])) else "SHEET"
         self._places, self._keys, self._everything = places, keys, everything
 
     def __call__(self, at: str, *, to: str) -> str:
@@ -214,7 +215,7 @@ async def _open_vaults(
     full_nodes: list[Survivor] = []
     for name in names:
         path = expand_path(name)
-        if "://" in name or path.is_dir():
+        if "://" in name or presence.is_dir(path):
             found = [] if "://" in name or not os.access(path, os.R_OK | os.X_OK) else catalogs_in(path)
             catalogs += found
             place = name if "://" in name else (found and chunks_setting(path)) or path

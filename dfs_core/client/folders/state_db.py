@@ -33,6 +33,7 @@ from blake3 import blake3
 from dfs_core.advice import WRITABLE, with_advice
 from dfs_core.client.folders.change_detection import SETTLE_S, UNKNOWN_NS, KnownFile
 from dfs_core.client.tree import FOLDER_MODE, STAT_CACHE_NAME, STATE_DIR, SYNC_BASE_NAME
+from dfs_core.disk import presence
 from dfs_core.disk.mounts import devices_without_ctime
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.encoding.sync_checkpoint_messages import BASE_ID_BYTES
@@ -674,7 +675,7 @@ def _update_unused_mark(path: Path, *, for_transfer: bool) -> bool:
     with contextlib.suppress(OSError):
         if not for_transfer:
             mark.unlink()
-        elif mark.exists() or not path.exists():
+        elif presence.exists(mark) or not presence.exists(path):
             path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
             mark.touch()
             return True

@@ -591,7 +591,7 @@ def _read_one(found: Found, size_max: int) -> FileSource | None:
 def _was_deleted(found: Found) -> bool:
     """Return whether the file was deleted, as opposed to missing because its disk was unmounted. Does blocking I/O."""
     path = Path(found.path)
-    return not disk.lexists(path) and device_of(path.parent) == found.facts.st_dev
+    return disk.is_absent(path) and device_of(path.parent) == found.facts.st_dev
 
 
 def device_of(folder: Path) -> int:

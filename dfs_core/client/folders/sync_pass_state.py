@@ -264,7 +264,7 @@ class SyncRun:
         """
         with disk.batch():
             for key, (_, path) in list(self.planned_renames.items()):
-                if not disk.lexists(path):  # the pass was interrupted before it could report the rename
+                if disk.is_absent(path):  # the pass was interrupted before it could report the rename
                     self.mark_renamed(key)
             for entry, path in self._downloaded:
                 with contextlib.suppress(OSError):

@@ -170,7 +170,7 @@ def _forget_deleted(sync_base: SyncBase, directory: str, prefix: str) -> None:
 
     def exists(key: str) -> bool:
         parts = key.removeprefix(f"{prefix}/").split("/")
-        return disk.lexists(Path(directory, *map(file_name, parts[:-1] if is_folder_key(key) else parts)))
+        return not disk.is_absent(Path(directory, *map(file_name, parts[:-1] if is_folder_key(key) else parts)))
 
     rows = sync_base.below(prefix).finish()
     sync_base.write({}, [key for key, row in rows.items() if not row.was_refused and not exists(key)])

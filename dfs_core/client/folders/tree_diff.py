@@ -108,7 +108,7 @@ def _items(root: Root, how: Walked, rules: Rules | None) -> Iterator[Found | Pro
     is_folder = disk.is_dir(root.path)
     if is_folder and not is_folder_key(root.key):
         yield from walk(root, how, rules)
-    elif rules is not None and disk.lexists(root.path) and is_folder == is_folder_key(root.key):
+    elif rules is not None and not disk.is_absent(root.path) and is_folder == is_folder_key(root.key):
         yield stat_path(root.path, root.key, how)
 
 

@@ -19,6 +19,7 @@ from dfs_core.client.folders.state_db import SyncBase
 from dfs_core.client.sync_service.config import SyncedFolder, check_new, edit_folders, load_folders, now_ms
 from dfs_core.client.sync_service.move import move, moved_to
 from dfs_core.client.tree import has_files
+from dfs_core.disk import presence
 from dfs_core.errors import FileUnusable, InvalidInput
 from dfs_core.model.ids import check_key, normal_forms
 from dfs_core.util.format import shell_line
@@ -116,7 +117,7 @@ def _check_folder(requested: SyncedFolder) -> bool:
         if requested.direction == "up":
             raise FileUnusable(requested.path, "does not exist")
         return False
-    if not path.is_dir():
+    if not presence.is_dir(path):
         raise FileUnusable(requested.path, "is not a directory; add the directory that contains it")
     needed = os.R_OK | os.X_OK | (0 if requested.direction == "up" else os.W_OK)
     if not os.access(path, needed):

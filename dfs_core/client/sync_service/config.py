@@ -17,6 +17,7 @@ from pathlib import Path
 
 import msgspec
 
+from dfs_core.disk import presence
 from dfs_core.disk.fsync import fsync_path
 from dfs_core.errors import ConfigError, InvalidInput, NotFound
 from dfs_core.paths import home
@@ -236,7 +237,7 @@ def check_new(folders: list[SyncedFolder], path: str, key: str) -> None:
                 f"{one.path} is inside {path} and is already synced with {one.key}/; 'dfs-core folder remove {shown}'"
                 " stops syncing it and keeps all files"
             )
-        if one.key == key and not old.is_dir():
+        if one.key == key and not presence.is_dir(old):
             raise InvalidInput(
                 f"{key}/ is synced with {one.path}, which is missing. If it was moved here, run 'dfs-core folder move"
                 f" {shell_word(key)} {shell_word(path)}'; to start again, first run 'dfs-core folder remove {shown}'"

@@ -17,6 +17,7 @@ from dfs_core.client import confined_disk as disk
 from dfs_core.client.filename_key_mapping import file_name, is_folder_key
 from dfs_core.client.folders.state_db import SyncBase, SyncBaseEntry
 from dfs_core.client.sync_service.config import FolderRequest, SyncedFolder, check_new
+from dfs_core.disk import presence
 from dfs_core.disk.mounts import mounts_of
 from dfs_core.errors import FileUnusable, InvalidInput
 from dfs_core.util.format import shell_word
@@ -40,7 +41,7 @@ def _compare(folder: SyncedFolder, path: Path) -> tuple[int, dict[str, SyncBaseE
 def moved_to(folders: Sequence[SyncedFolder], path: Path) -> SyncedFolder | None:
     """Return a synced folder whose directory is missing and most of whose files are in `path`, or None."""
     for folder in folders:
-        if not Path(folder.path).is_dir():
+        if not presence.is_dir(Path(folder.path)):
             present, missing = _compare(folder, path)
             if present > sum(not is_folder_key(key) for key in missing):
                 return folder
@@ -54,7 +55,7 @@ def move(folders: list[SyncedFolder], index: int, path: Path, *, is_certain: boo
     instead of counting as deleted. Raises FileUnusable or InvalidInput if `path` cannot be the folder's directory.
     """
     old, path = folders[index], Path(os.path.abspath(path))  # noqa: PTH100 - without following symlinks
-    if not path.is_dir():
+    if not presence.is_dir(path):
         raise FileUnusable(str(path), "is not a directory; move the directory there first, then repeat this command")
     check_new([one for one in folders if one is not old], str(path), old.key)
     before, after = Path(os.path.realpath(old.path)), Path(os.path.realpath(path))

@@ -25,6 +25,7 @@ from dfs_core.catalog.log import LogStore
 from dfs_core.catalog.snapshot import check_snapshot, snapshot_place, write_snapshot
 from dfs_core.clock import Clock
 from dfs_core.db.connection import fsync_directory
+from dfs_core.disk import presence
 from dfs_core.disk.fsync import fsync_file
 from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.encoding.peer_messages import FetchSnapshot, SnapshotPage
@@ -240,7 +241,7 @@ class SnapshotFetcher:
             await self._wake.wait()
             self._wake.clear()
             wanted, self._wanted = self._wanted, None
-            if wanted is None or (self._data_dir / INCOMING_NAME).exists():  # one is being installed
+            if wanted is None or presence.exists(self._data_dir / INCOMING_NAME):  # one is being installed
                 continue
             try:
                 if not offer(await self._transfer.fetch(wanted)):
@@ -288,7 +289,7 @@ def install_incoming(data_dir: Path, applier: Applier) -> SnapshotPlace | None:
     deleted. Raises StoreError if the catalog cannot be written.
     """
     incoming = data_dir / INCOMING_NAME
-    if not incoming.exists():
+    if not presence.exists(incoming):
         return None
     try:
         check_snapshot(incoming)

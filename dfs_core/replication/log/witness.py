@@ -27,6 +27,7 @@ from dfs_core.catalog.apply_context import ApplyResult
 from dfs_core.catalog.log import LogStore
 from dfs_core.crypto.seal import open_log_entry, seal_log_entry
 from dfs_core.crypto.secrets import ClusterSecrets
+from dfs_core.disk import presence
 from dfs_core.encoding.peer_messages import AskLogPlace, LogPlace, MembersKnown, PassEntries
 from dfs_core.errors import DfsError, InvalidInput, NotLeader, SealBroken, StoreError, StoreFull
 from dfs_core.limits import FULL_WAIT_S, GIB, MIB
@@ -82,7 +83,7 @@ class UnusableLog:
 
 def has_voted(data_dir: Path, state: NodeState) -> bool:
     """Return whether this vault has ever had a witness log, even if that log is now lost. Does blocking I/O."""
-    return state.get(DOCUMENT) is not None or (data_dir / LOG_NAME).exists()
+    return state.get(DOCUMENT) is not None or presence.exists(data_dir / LOG_NAME)
 
 
 class EntrySealer:
@@ -178,7 +179,7 @@ class Witness:
         self._settings = replace(settings, election_delay_s=ELECTION_DELAY_S * settings.election_timeout_s_max)
         self._data_dir, self._error = data_dir, ""
         lost = StoreError("its log is lost")
-        is_new = not (data_dir / LOG_NAME).exists()
+        is_new = not presence.exists(data_dir / LOG_NAME)
         if is_new and has_voted(data_dir, state):  # a new log would lack the earlier votes
             raise lost
         self.log = LogStore(data_dir / LOG_NAME)

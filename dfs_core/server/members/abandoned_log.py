@@ -29,6 +29,7 @@ from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.given_up import free_number, given_up_path
 from dfs_core.catalog.log import LogStore
 from dfs_core.db.connection import fsync_directory
+from dfs_core.disk import presence
 from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.encoding.peer_messages import MembersKnown
 from dfs_core.errors import DfsError, StoreError
@@ -151,7 +152,7 @@ def record_start(data_dir: Path, starts: StartCounter, full_nodes: Collection[No
     If the node later falls back to that log, a missing start would make it look restored from a backup. Does blocking
     I/O. Raises StoreError on failure.
     """
-    if not (data_dir / LOG_NAME).exists():
+    if not presence.exists(data_dir / LOG_NAME):
         starts.begin()
         return
     with closing(LogStore(data_dir / LOG_NAME)) as log:
@@ -164,10 +165,10 @@ def finish_rejoin(data_dir: Path, state: NodeState) -> None:
 
     Does blocking I/O. Raises StoreError on failure.
     """
-    if not is_rejoining(state) or not (data_dir / INCOMING_NAME).exists():
+    if not is_rejoining(state) or not presence.exists(data_dir / INCOMING_NAME):
         return
     log, catalog = data_dir / LOG_NAME, data_dir / CATALOG_NAME
-    if log.exists() and catalog.exists():
+    if presence.exists(log) and presence.exists(catalog):
         try:  # the end of the log may contain acknowledged files
             with closing(Applier(catalog)) as applier, closing(LogStore(log)) as entries:
                 apply_whole_log(entries, applier)
@@ -194,5 +195,5 @@ def apply_whole_log(log: LogStore, applier: Applier) -> None:
 def move_aside(path: Path, number: int) -> None:
     """Rename a closed database and its write-ahead log, if they exist. Raises OSError on failure."""
     for suffix in ("", "-wal", "-shm"):  # the database goes first, because SQLite deletes a WAL that has none
-        if (file := Path(f"{path}{suffix}")).exists():
+        if presence.exists(file := Path(f"{path}{suffix}")):
             file.rename(f"{given_up_path(path, number)}{suffix}")

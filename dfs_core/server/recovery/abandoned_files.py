@@ -21,6 +21,7 @@ import msgspec
 from dfs_core.advice import RECOVER_FILES, with_advice
 from dfs_core.catalog.given_up import files_only_in
 from dfs_core.catalog.query import CatalogReader
+from dfs_core.disk import presence
 from dfs_core.encoding.admin_messages import LiftForcedHold
 from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.errors import StoreError
@@ -49,7 +50,7 @@ def _settled_by_former_members(data_dir: Path) -> dict[str, int]:
     """
     settled: dict[str, int] = {}
     for former in former_directories(data_dir):
-        if not (former / STATE_NAME).exists():
+        if not presence.exists(former / STATE_NAME):
             continue
         with suppress(StoreError), closing(NodeState(former / STATE_NAME)) as state:  # else they are counted again
             for name, files in _saved_counts(state).items():

@@ -15,6 +15,7 @@ from dfs_core.catalog.given_up import GIVEN_UP_CATALOGS
 from dfs_core.catalog.log import LogStore
 from dfs_core.catalog.query import CatalogReader
 from dfs_core.catalog.untrusted_snapshot import check_untrusted, delete_catalog
+from dfs_core.disk import presence
 from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.errors import DfsError
 from dfs_core.limits import MIB
@@ -30,7 +31,7 @@ def catalogs_in(data_dir: Path) -> list[Path]:
     found = []
     for place in (*former_directories(data_dir), data_dir / REJOINING_NAME, data_dir):
         given_up = sorted(place.glob(GIVEN_UP_CATALOGS), key=lambda path: (len(path.name), path.name))
-        found += [path for path in (*given_up, place / CATALOG_NAME) if path.is_file()]
+        found += [path for path in (*given_up, place / CATALOG_NAME) if presence.is_file(path)]
     return found
 
 

@@ -27,6 +27,7 @@ import msgspec
 
 from dfs_core.crypto.identity import SEED_BYTES, Identity
 from dfs_core.crypto.invitation import Invitation
+from dfs_core.disk import presence
 from dfs_core.disk.fsync import fsync_path
 from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.encoding.peer_messages import Admitted, MemberRecord
@@ -129,7 +130,7 @@ def _finished_with(directory: DataDir, invitation: Invitation) -> Path | None:
 
     Returns the directory with the files of the member that it replaced, or None if it has not.
     """
-    if rejection_reason(directory.path) or (directory.path / REJOINING_NAME).exists():
+    if rejection_reason(directory.path) or presence.exists(directory.path / REJOINING_NAME):
         return None
     for former in former_directories(directory.path)[-1:]:
         with suppress(OSError):
@@ -163,18 +164,18 @@ def _check_role(directory: DataDir, invitation: Invitation) -> None:
 def _check_object_storage(directory: DataDir, config: NodeConfig) -> None:
     """Raise a DfsError if the chunks are in object storage, and the new member could not take them over."""
     if not config.chunks:
-        if (directory.path / OBJECTS_NAME).exists():
+        if presence.exists(directory.path / OBJECTS_NAME):
             raise ConfigError(
                 f"{directory.path}: the chunks of this node are in object storage, but the setting 'chunks' is missing"
             )
         return
-    if not (directory.path / REJOINING_NAME).exists():
+    if not presence.exists(directory.path / REJOINING_NAME):
         check_objects_owner(config.chunks, str(directory.marker.node))
 
 
 def _warnings(data_dir: Path, config: NodeConfig) -> list[str]:
     """Return the warnings that the user must confirm, because a working member may be harmed."""
-    if (data_dir / REJOINING_NAME).exists():
+    if presence.exists(data_dir / REJOINING_NAME):
         return []
     reason, warnings = rejection_reason(data_dir), []
     if not reason:
@@ -201,7 +202,7 @@ class _FormerMember:
 def _read_former(directory: DataDir, config: NodeConfig) -> _FormerMember:
     """Read the properties of the member that is being replaced. If its state is damaged, defaults are returned."""
     place = directory.path
-    if (place / REJOINING_NAME).exists():
+    if presence.exists(place / REJOINING_NAME):
         _move_aside(directory)
         place /= REJOINING_NAME
     marker = marker_of(place)
@@ -297,7 +298,7 @@ def replace_member(
 
 def _is_moved_aside(directory: DataDir) -> bool:
     """Return whether all files of the former member have been moved, so that any others belong to the new one."""
-    return (directory.path / REJOINING_NAME / MARKER_NAME).exists()
+    return presence.exists(directory.path / REJOINING_NAME / MARKER_NAME)
 
 
 def _move_aside(directory: DataDir) -> None:

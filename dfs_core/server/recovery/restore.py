@@ -36,6 +36,7 @@ from dfs_core.catalog.snapshot import SnapshotInfo, begin_log, first_free_index,
 from dfs_core.catalog.untrusted_snapshot import delete_catalog, has_given_up
 from dfs_core.crypto.recovery import RecoverySheet, recovery_authority
 from dfs_core.crypto.secrets import ClusterSecrets
+from dfs_core.disk import presence
 from dfs_core.encoding.admin_messages import HealthItem
 from dfs_core.encoding.commands import (
     Admit,
@@ -374,7 +375,7 @@ def _is_damaged(directory: DataDir, name: str) -> bool:
 
 def is_data_dir(data_dir: Path) -> bool:
     """Return whether `data_dir` is the data directory of an existing node."""
-    return (data_dir / MARKER_NAME).exists()
+    return presence.exists(data_dir / MARKER_NAME)
 
 
 SMALL_CATALOG_BYTES = 32 << 20  # catalogs up to this size are cheap enough to fetch several and compare them

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
 
+from dfs_core.disk import presence
 from dfs_core.errors import InvalidInput, StoreError
 from dfs_core.model.ids import Address, ClusterId
 from dfs_core.server.config import CONFIG_NAME, OBJECTS_NAME, chunks_setting
@@ -86,12 +87,12 @@ def check_data_dir(directory: Path, cluster: ClusterId) -> None:
     with contextlib.suppress(StoreError):  # a damaged marker does not matter
         if (owner := marker_of(directory).cluster) != cluster:
             raise _wrong_cluster(str(directory), str(owner), cluster)
-    if (directory / OBJECTS_NAME).exists():
+    if presence.exists(directory / OBJECTS_NAME):
         raise InvalidInput(
             "the chunks of this vault are in object storage: instead of its directory, pass their URL in quotes. It is"
             f" the setting 'chunks' in {directory / CONFIG_NAME}"
         )
-    if not (directory / "chunks").is_dir():
+    if not presence.is_dir(directory / "chunks"):
         raise InvalidInput(
             f"{directory} is not a node's data directory: it has no subdirectory 'chunks'. Is its disk mounted? The"
             " usual location is .local/share/dfs/node in the home directory of the user who runs the vault"
@@ -115,12 +116,12 @@ def chunks_to_import(
             raise InvalidInput(f"{directory} belongs to cluster {owner}, but the node is in cluster {cluster}")
     if url := chunks_setting(directory):
         return chunks_in_object_storage(ObjectUrl.parse(url))
-    if (directory / OBJECTS_NAME).exists():
+    if presence.exists(directory / OBJECTS_NAME):
         raise InvalidInput(
             f"the chunks of {directory} are in object storage, but its {CONFIG_NAME} does not say where. Create an"
             f' empty directory, write chunks = "URL" with the URL of that object storage into a {CONFIG_NAME} there,'
             " and import that directory"
         )
-    if not any((directory / name).is_dir() for name in CHUNK_DIRECTORIES):
+    if not any(presence.is_dir(directory / name) for name in CHUNK_DIRECTORIES):
         raise InvalidInput(f"{directory} is not a node's data directory: it has no subdirectory 'chunks' or 'packs'")
     return chunks_in_directory(directory, unreadable)

@@ -147,6 +147,27 @@ async def test_a_folder_that_cannot_be_read_is_not_missing_under_its_name_in_the
     assert await world.names("k/") == names
 
 
+@each_storing
+@pytest.mark.parametrize("damaged", ["d", "d/a"])
+async def test_a_damaged_inode_is_reported_and_does_not_count_as_deleted(world, folder, run, damaged):
+    for name in ("d/a", "other"):
+        write(folder / name, b"x")
+    await run(world.client, folder, world.key("k"))
+
+    def failing(call):
+        def fail_for_damaged(path, **more):
+            if Path(path) == folder / damaged:
+                raise OSError(errno.EIO, "Input/output error", path)
+            return call(path, **more)
+
+        return fail_for_damaged
+
+    with patch.multiple(disk, lstat=failing(disk.lstat), entries=failing(disk.entries)):
+        watcher = await run(world.client, folder, world.key("k"))
+    assert [call.args[0].text for call in watcher.failed.call_args_list] == [f"{folder / damaged}: Input/output error"]
+    assert await world.names("k/") == ["k/d/a", "k/other"]
+
+
 @pytest.mark.parametrize("run", [store_r, sync(Direction.BOTH)], ids=["store -r", "sync --both"])
 async def test_both_unicode_forms_of_a_directory_map_to_one_stored_folder(world, folder, run):
     """Earlier releases retrieved new files into a second folder. No file gets a second key or copy because of that."""

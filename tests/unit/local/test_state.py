@@ -201,14 +201,14 @@ def test_a_read_only_directory_is_refused(tmp_path, monkeypatch):
 
 def test_a_directory_with_other_data_is_refused(tmp_path, monkeypatch):
     (tmp_path / "theirs" / "data").mkdir(parents=True)
-    stat = Path.stat
+    stat = os.stat
 
     def refuse(path: Path, **more: bool) -> os.stat_result:
-        if path.parent == tmp_path / "theirs" / "data":
+        if Path(path).parent == tmp_path / "theirs" / "data":
             raise PermissionError(errno.EACCES, "Permission denied")  # root may read everything
         return stat(path, **more)
 
-    monkeypatch.setattr(Path, "stat", refuse)
+    monkeypatch.setattr(os, "stat", refuse)
     assert said(tmp_path, folder=str(tmp_path / "theirs")) == {
         "folder": "this directory cannot be read: Permission denied"
     }

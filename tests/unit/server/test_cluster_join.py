@@ -16,6 +16,7 @@ from dfs_core.crypto.identity import Identity
 from dfs_core.crypto.invitation import Invitation
 from dfs_core.crypto.recovery import RecoverySheet
 from dfs_core.crypto.secrets import ClusterSecrets
+from dfs_core.disk import presence
 from dfs_core.encoding.peer_messages import Admitted, MemberRecord, MembersKnown, Propose, ReadIndex
 from dfs_core.errors import (
     ConfigError,
@@ -247,6 +248,6 @@ def test_a_node_offers_nine_tenths_of_what_its_disk_has_free(tmp_path, monkeypat
     monkeypatch.setattr(shutil, "disk_usage", denied)
     with pytest.raises(StoreError, match="Permission denied"):
         capacity_to_offer(tmp_path, None)
-    monkeypatch.setattr(Path, "exists", denied)
+    monkeypatch.setattr(presence, "exists", denied)
     with pytest.raises(StoreError, match="Permission denied"):
         capacity_to_offer(tmp_path / "a", None)
