@@ -28,6 +28,10 @@ class Advice:
 # there is no node, or it is not running
 MAKE_NODE = Advice("create one with 'dfs-core init' or 'dfs-core join'")
 START_NODE = Advice("start it with 'dfs-core {command}'")
+START_SERVICE = Advice(
+    "'dfs-core service status{options}' shows why, and '{sudo}dfs-core service restart{options}' starts it"
+)
+MOUNT_NODE_DISK = Advice("mount its disk; if the node is gone for good, run '{sudo}dfs-core service remove{options}'")
 
 # a node is unreachable, or too few voters are reachable
 START = Advice("start {it}, or check the network between the machines")

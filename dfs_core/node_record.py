@@ -28,6 +28,8 @@ class RecordedNode(msgspec.Struct, frozen=True):
     service: str = ""  # the name of the service that runs the node, or "" if there is none
     service_file: str = ""  # the unit file or property list of that service
     user: str = ""  # the account that runs the system node; "" for a user's own node
+    group: str = "dfs"  # the members of this group may use the system node
+    cluster: str = ""  # the id of the system node's cluster, which members cannot read from the data directory
 
     @property
     def directory(self) -> Path:
@@ -59,7 +61,8 @@ def read_record(path: Path) -> RecordedNode | None:
     except (FileNotFoundError, NotADirectoryError):
         return None
     except OSError as error:
-        raise ConfigError(f"{path}: {error.strerror}; give the node's data directory with --data-dir") from error
+        problem = " belongs to another user" if isinstance(error, PermissionError) else f": {error.strerror}"
+        raise ConfigError(f"{path}{problem}; give the node's data directory with --data-dir") from error
     except (msgspec.DecodeError, UnicodeDecodeError):
         record = None
     if record is None or not record.data_dir.startswith("/") or "\0" in record.data_dir:

@@ -6,6 +6,9 @@ A machine can have a node of its own (`dfs-core init` or `join`) and a "local cl
 up`, the dashboard). If a command names no node, it uses the machine's own node, even if that is not running. Falling
 back to the local cluster would send files to the wrong cluster whenever the own node is stopped. The local cluster is
 therefore the default only on a machine without a node of its own.
+
+The machine's node is the user's own one, or else the system node (`node_record.py`, `system_node.py`). A `DFS_HOME`
+other than the usual one hides the system node, and so does the local cluster of a user who may not use that node.
 """
 
 from __future__ import annotations
@@ -19,7 +22,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from dfs_core.advice import MAKE_NODE, START_NODE
+from dfs_core.advice import MAKE_NODE, MOUNT_NODE_DISK, START_NODE, START_SERVICE
 from dfs_core.disk import presence
 from dfs_core.errors import ConfigError, InvalidInput
 from dfs_core.node_record import (
@@ -32,6 +35,7 @@ from dfs_core.node_record import (
     write_record,
 )
 from dfs_core.rejection_mark import why_rejected
+from dfs_core.system_node import may_use, system_node_in
 from dfs_core.util.format import shell_word
 
 CLUSTER_NAME = "cluster.json"  # describes a local cluster; `dfs_core.local` writes it to the cluster's root
@@ -110,20 +114,24 @@ def recorded_node(*, system: bool) -> RecordedNode | None:
     return None
 
 
-def record_node(data_dir: Path, *, system: bool, service: str, service_file: Path, user: str = "") -> None:
+def record_node(
+    data_dir: Path, *, system: bool, service: str, service_file: Path, user: str = "", cluster: str = ""
+) -> None:
     """Record that `service` runs the node in `data_dir`, so that commands find it. Call this before the service starts.
 
-    `user` is the account that runs a system service. A service that is not named dfs runs an additional node, which is
-    recorded only if there is no other. Raises ConfigError if the record cannot be written.
+    A system service runs as `user`, and `cluster` is the id of its node's cluster. A service that is not named dfs runs
+    an additional node, which is recorded only if there is no other. Raises ConfigError if the record cannot be
+    written.
     """
     if service != DEFAULT_SERVICE:
         known = recorded_node(system=system)
         other = known.directory if known else None if system or not _exists(home() / "node") else home() / "node"
         if other not in (None, data_dir) and (known is None or known.service != service):
             return
-    if system and not user:
-        user = str(data_dir.stat().st_uid)
-    write_record(_record_path(system), RecordedNode(str(data_dir), service, str(service_file), user if system else ""))
+    record = RecordedNode(str(data_dir), service, str(service_file))
+    if system:
+        record = msgspec.structs.replace(record, user=user or str(data_dir.stat().st_uid), cluster=cluster)
+    write_record(_record_path(system), record)
 
 
 def forget_service(service: str, *, system: bool) -> None:
@@ -139,7 +147,8 @@ def forget_service(service: str, *, system: bool) -> None:
         return
     if known is not None and known.service in (service, ""):
         keep = _exists(known.directory / MARKER_NAME) and (system or known.directory != home() / "node")
-        write_record(_record_path(system), RecordedNode(known.data_dir, user=known.user) if keep else None)
+        without_service = msgspec.structs.replace(known, service="", service_file="")
+        write_record(_record_path(system), without_service if keep else None)
 
 
 def _record_path(system: bool) -> Path:
@@ -167,26 +176,48 @@ def operator_dir() -> Path:
 
 
 def own_node() -> Path | None:
-    """Return the data directory of this machine's own node, running or not, or None if there is no such node.
+    """Return the data directory of this user's own node, running or not, or None if there is no such node.
 
-    `DFS_DATA_DIR` counts even if the directory does not exist. Raises ConfigError if the directory is inaccessible.
+    `DFS_DATA_DIR` and a recorded node count even if the directory does not exist. Raises ConfigError if the directory
+    is inaccessible or the record is damaged.
     """
+    if chosen := _from_environment("DFS_DATA_DIR"):
+        return chosen
     try:
-        data_dir = node_data_dir()
+        usual = home() / "node"
     except ConfigError:  # the user has no home directory
         return None
-    return data_dir if os.environ.get("DFS_DATA_DIR") or recorded_node(system=False) or _exists(data_dir) else None
+    if _exists(usual) and not _exists(_record_path(system=False)):
+        return usual
+    record = recorded_node(system=False)
+    return record.directory if record else None
+
+
+def default_node() -> Path | None:
+    """Return the data directory of the node that commands use by default: the user's own, or else the system node.
+
+    Returns None if they use the local cluster, or if there is no node. Raises ConfigError like `own_node`.
+    """
+    if (own := own_node()) is not None:
+        return own
+    record = recorded_node(system=True) if _is_default_home() else None
+    if record is None:
+        return None
+    with contextlib.suppress(ConfigError):  # without a home directory, there is no local cluster
+        if _exists(local_root() / CLUSTER_NAME) and not may_use(record, os.getuid()):
+            return None
+    return record.directory
 
 
 def meant_node(data_dir: str | os.PathLike[str] | None = None) -> SelectedNode:
     """Choose the node that a client should connect to, without connecting.
 
-    This is the node in `data_dir` if given, otherwise this machine's own node, otherwise any node of the local cluster.
+    This is the node in `data_dir` if given, otherwise `default_node()`, otherwise any node of the local cluster.
     Reads a few small files, and raises ConfigError or StoreError if they cannot be read.
     """
     if data_dir is not None:
         return _node_in(expand_path(data_dir).absolute())
-    own = own_node()
+    own = default_node()
     if own is None:
         return _local_node(local_root())
     selected = _node_in(own)
@@ -285,8 +316,11 @@ def _node_in(data_dir: Path) -> SelectedNode:
 
 
 def _how_to_start(data_dir: Path) -> str:
+    record = _record_naming(data_dir)
+    if record is not None and (advice := missing_node(data_dir) or _how_to_start_recorded(record)):
+        return advice
     if not _exists(data_dir):
-        return f"there is no directory {data_dir}; {MAKE_NODE()}"
+        return f"there is no directory {data_dir}: check the path, or mount its disk"
     if not _exists(data_dir / MARKER_NAME):
         for inside in (data_dir / DATA_NAME, data_dir / "node"):
             if _exists(inside / MARKER_NAME):
@@ -297,6 +331,58 @@ def _how_to_start(data_dir: Path) -> str:
     if (root := local_cluster_of(data_dir)) is not None:
         return START_NODE(command=f"local up{_option_unless_default('--root', root, local_root)}")
     return START_NODE(command=f"node{_option_unless_default('--data-dir', data_dir, node_data_dir)}")
+
+
+def _how_to_start_recorded(record: RecordedNode) -> str:
+    """Return how to start the node through its service, or "" if it is a user's node without a service."""
+    if why := why_rejected(record.directory):
+        return why
+    if record.has_service:
+        return START_SERVICE(**_service_words(record))
+    if not record.user:
+        return ""
+    return f"start it with 'sudo dfs-core service install --system --data-dir {_quoted(record.data_dir)}'"
+
+
+def service_restart(data_dir: Path) -> str:
+    """Return the command that restarts the service of the node in `data_dir`, or "" if it has no service."""
+    record = _record_naming(data_dir)
+    if record is None or not record.has_service:
+        return ""
+    return "{sudo}dfs-core service restart{options}".format(**_service_words(record))
+
+
+def missing_node(data_dir: Path) -> str:
+    """Return a message with advice if a record names `data_dir` but the node is not there, or else ""."""
+    record = _record_naming(data_dir)
+    if record is None:
+        return ""
+    try:
+        (data_dir / MARKER_NAME).stat()
+    except PermissionError:  # members cannot look into the system node's directory
+        return ""
+    except OSError:
+        return f"this machine's node is missing from {data_dir}: {MOUNT_NODE_DISK(**_service_words(record))}"
+    return ""
+
+
+def is_recorded(data_dir: Path) -> bool:
+    """Return whether the user's record or the system's names `data_dir`."""
+    return _record_naming(data_dir) is not None
+
+
+def _record_naming(data_dir: Path) -> RecordedNode | None:
+    """Return the record of the node in `data_dir`, preferring one with a service, or None. `DFS_HOME` hides none."""
+    records = [system_node_in(data_dir), record_of_service(system=False)]
+    with contextlib.suppress(ConfigError):  # a command that names its node needs no record
+        records.append(read_record(_record_path(system=False)))
+    naming = [record for record in records if record is not None and record.names(data_dir)]
+    return max(naming, key=lambda record: record.has_service, default=None)
+
+
+def _service_words(record: RecordedNode) -> dict[str, str]:
+    unit = "" if record.service in ("", DEFAULT_SERVICE) else f" --unit {record.service}"
+    return {"sudo": "sudo ", "options": f" --system{unit}"} if record.user else {"sudo": "", "options": unit}
 
 
 def local_cluster_of(data_dir: Path) -> Path | None:

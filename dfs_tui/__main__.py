@@ -260,7 +260,8 @@ def clusters_of(options: argparse.Namespace) -> list[Cluster]:
     Without any option, this is the cluster of this machine's own node, or else the local cluster. Raises DfsError if it
     cannot be determined whether this machine has a node.
     """
-    from dfs_core.local import local_root, own_node
+    from dfs_core.local import local_root
+    from dfs_core.paths import default_node
     from dfs_tui.cluster import connect as places
     from dfs_tui.widgets.format import printable
 
@@ -277,7 +278,7 @@ def clusters_of(options: argparse.Namespace) -> list[Cluster]:
 
         found.append(Cluster(printable(recording), partial(ReplaySource, Path(recording), speed=options.speed)))
     wants_local = options.local or options.nodes or options.base_port
-    own = None if found or wants_local else own_node()
+    own = None if found or wants_local else default_node()
     if own is not None:
         found.append(_own_cluster(own))
     if not found or wants_local:
@@ -306,13 +307,13 @@ def others_of(options: argparse.Namespace, named: Mapping[str, str]) -> list[Clu
     """
     if options.demo or options.replay:
         return []
-    from dfs_core.local import DfsError, local_root, own_node
-    from dfs_core.paths import read_cluster
+    from dfs_core.local import DfsError, local_root
+    from dfs_core.paths import default_node, read_cluster
     from dfs_tui.cluster.connect import source_at
 
     found = []
     with contextlib.suppress(DfsError):  # skip clusters that this user cannot read
-        if (own := own_node()) is not None:
+        if (own := default_node()) is not None:
             found.append(_own_cluster(own))
         if read_cluster(local_root()) is not None:
             found.append(_local_cluster(options))

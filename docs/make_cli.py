@@ -77,16 +77,20 @@ A command uses the first of these that applies:
 2. `--control SOCKET`: a node's control socket;
 3. `--data-dir DIR`: a node's data directory;
 4. the environment variable `DFS_CONNECT` (like `--connect`), or else `DFS_DATA_DIR`;
-5. this machine's own node, created by `dfs-core init` or `join` without `--data-dir`. Its data directory is `node` in
-   `DFS_HOME`, which defaults to the platform's directory for user data (`~/.local/share/dfs` on Linux);
-6. on a machine without its own node: the first node of the local cluster (`dfs-core local up`) that responds.
+5. your own node: the one that `dfs-core service install` has recorded in `node.json` in `DFS_HOME`, or else the one in
+   `node` in `DFS_HOME`, which defaults to the platform's directory for user data (`~/.local/share/dfs` on Linux);
+6. the [system node](setting-up.md#who-may-use-the-system-node), which is recorded in `/etc/dfs/node.json`. It is
+   skipped if you have changed `DFS_HOME`, or if you may not use it and have a local cluster;
+7. the first node of the local cluster (`dfs-core local up`) that responds.
 
 If that node is not running, the command prints how to start it. It does not try the next item of the list, so a file
-never goes to the wrong cluster. On a machine that has both its own node and a local cluster, select a node of the local
+never goes to the wrong cluster. On a machine that has both a node and a local cluster, select a node of the local
 cluster with `--data-dir`; `dfs-core local status` lists the directories. `dfs_core.client.Client.connect()` without
-arguments uses `DFS_DATA_DIR`, or else items 5 and 6; it ignores `DFS_CONNECT`.
+arguments uses `DFS_DATA_DIR`, or else items 5 to 7; it ignores `DFS_CONNECT`.
 
-`init`, `join` and `node` use `--data-dir`, or else `DFS_DATA_DIR`, or else `node` in `DFS_HOME`.
+`init` and `join` use `--data-dir`, or else `DFS_DATA_DIR`, or else the directory of item 5; they record nothing. `node`
+and the commands for a stopped node also use item 6. A record stays while its disk is missing, and `service remove`
+deletes it only if the node's data is gone.
 
 **From another machine.** `dfs-core invite --role operator` on a node prints an invitation. `dfs-core join INVITATION`
 on any machine then creates an operator directory (at `--data-dir`, or else `DFS_OPERATOR_DIR`, or else `operator` in

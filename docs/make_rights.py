@@ -38,6 +38,11 @@ node's machine as the node's user. Each operator permission includes those in th
 `manage` to change, move or remove the configuration of an S3 bucket, such as its policy, and to delete anything
 permanently.
 
+On the [system node](setting-up.md#who-may-use-the-system-node), root and the members of the group `dfs` are `local`
+too. A member can therefore read, change and purge every file of the cluster, manage its nodes and settings, and create
+and read access keys. A member cannot get the cluster's secrets: the node refuses a member's `invite` for a full node,
+and `add_alert` for a mail receiver, which can run a command.
+
 | sender | messages |
 |---|---|
 """

@@ -6,10 +6,12 @@ The secrets come from the files of a full node on this machine. The sheet can al
 from __future__ import annotations
 
 import asyncio
+import os
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dfs_core.errors import InvalidInput
+from dfs_core.errors import InvalidInput, NotAllowed
+from dfs_core.system_node import is_administrator, system_node_in
 
 if TYPE_CHECKING:
     import segno
@@ -26,7 +28,8 @@ async def read_recovery_sheet(client: Client) -> RecoverySheet:
     """Build the cluster's recovery sheet. `client` must be connected to a full node on this machine.
 
     The secrets are read from the node's files and never sent over the control socket, so only users who can read those
-    files get them. Raises StoreError if this user cannot read them, and InvalidInput if the node lacks a secret.
+    files get them. Raises StoreError or NotAllowed if this user cannot read them, and InvalidInput if the node lacks a
+    secret.
     """
     from dfs_core.catalog.query import SecretEpochRecord
 
@@ -43,6 +46,9 @@ def _read(cluster: str, data_dir: Path, epochs: list[SecretEpochRecord]) -> Reco
     from dfs_core.server.recovery.keyring import Keyring
     from dfs_core.store.data_dir import ReadOnlyDataDir
 
+    system = system_node_in(data_dir)
+    if system is not None and not is_administrator(system, os.geteuid()):
+        raise NotAllowed("only root may read the system node's secrets: run 'sudo dfs-core recovery show'")
     keyring = Keyring(ReadOnlyDataDir(data_dir))
     keyring.follow(epochs)
     if keyring.missing_epoch is not None:

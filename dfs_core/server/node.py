@@ -44,7 +44,9 @@ from dfs_core.server.node_dependencies import Environment
 from dfs_core.server.node_parts import NodeParts, build_node_parts
 from dfs_core.server.open_data_dir import open_local_state
 from dfs_core.server.peer_api import PeerApi
+from dfs_core.server.shared_socket import listen_for_members, own_record
 from dfs_core.transport.control_socket import control_socket_path
+from dfs_core.transport.exchange import Handler
 from dfs_core.transport.listener import ControlListener
 from dfs_core.util.forward_reference import Forward
 
@@ -100,13 +102,20 @@ class Node:
             self._mapping = PortMapping(bound, find_router, self._clock)
         await parts.announcer.announce()
         if self._environment.local_clients:
-            path = await asyncio.to_thread(control_socket_path, parts.local.data_dir.path)
-            info.control = str(path)
-            handler = self._environment.local_requests(dispatcher.handle)
-            control = ControlListener(handler, passed_files=parts.transfers.passed_files)
-            await control.listen(path)
-            self._stack.push_async_callback(control.close)
+            await self._listen_locally(parts, self._environment.local_requests(dispatcher.handle))
         info.state, info.ready_at = "ready", self._clock.now()
+
+    async def _listen_locally(self, parts: NodeParts, handler: Handler) -> None:
+        """Listen on the control socket. The system node also admits root there, and members on its shared socket."""
+        data_dir, files = parts.local.data_dir.path, parts.transfers.passed_files
+        system = await asyncio.to_thread(own_record, data_dir)
+        if system is not None and (shared := await listen_for_members(system, handler, files)):
+            self._stack.push_async_callback(shared.close)
+        path = await asyncio.to_thread(control_socket_path, data_dir)
+        parts.local.info.control = str(path)
+        control = ControlListener(handler, passed_files=files, admits=lambda uid: uid == 0 and system is not None)
+        await control.listen(path)
+        self._stack.push_async_callback(control.close)
 
     def _forwarded(self) -> tuple[str, ...]:
         """Return the addresses at which a router forwards connections to this node."""

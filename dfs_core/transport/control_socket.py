@@ -4,7 +4,8 @@ The path of a Unix socket is limited to about a hundred bytes, while a data dire
 usual path is too long, the socket is created in another directory of the user, and its path is written to the data
 directory, so clients still need to know only the data directory. That other directory must exist as long as the node
 runs, which rules out `XDG_RUNTIME_DIR` (deleted at logout). Any user who can open the socket controls the node, so the
-directory must be owned by the node's user and inaccessible to others.
+directory must be owned by the node's user and inaccessible to others. Members of the group dfs reach the system node
+through another socket (`dfs_core/system_node.py`).
 
 This module has few imports, since every command loads it.
 """
@@ -20,6 +21,7 @@ from pathlib import Path
 from dfs_core.disk.io_error_classification import read_or_empty
 from dfs_core.errors import StoreError
 from dfs_core.limits import CONTROL_PATH_BYTES_MAX
+from dfs_core.system_node import is_administrator, shared_socket, system_node_in
 
 SOCKET_NAME = "control.sock"
 POINTER_NAME = "control.path"
@@ -49,11 +51,14 @@ def control_socket_path(data_dir: Path) -> Path:
 
 
 def find_control_socket(data_dir: Path | str) -> Path:
-    """Return the path of the control socket on which the node in `data_dir` listens when it is running.
+    """Return the path of the control socket on which the node in `data_dir` listens for this user when it is running.
 
     Does blocking I/O. Raises StoreError if the file control.path exists but is unreadable or invalid.
     """
     data_dir = Path(data_dir).absolute()
+    system = system_node_in(data_dir)
+    if system is not None and not is_administrator(system, os.getuid()):
+        return shared_socket(system)
     pointer = data_dir / POINTER_NAME
     try:
         text = read_or_empty(pointer, CONTROL_PATH_BYTES_MAX + 1)

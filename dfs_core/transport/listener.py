@@ -179,8 +179,8 @@ def _bind_all(found: Sequence[tuple[Any, ...]], port: int) -> list[socket.socket
     return sockets
 
 
-def bind_unix(path: Path) -> socket.socket:
-    """Bind a Unix socket at `path` that only this user can access, replacing any old one.
+def bind_unix(path: Path, *, shared: bool = False) -> socket.socket:
+    """Bind a Unix socket at `path`, replacing any old one. Unless it is `shared`, only this user can access it.
 
     Does blocking I/O. Raises OSError on failure.
     """
@@ -188,7 +188,9 @@ def bind_unix(path: Path) -> socket.socket:
     bound = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
         bound.bind(str(path))
-        path.chmod(0o600)
+        path.chmod(0o666 if shared else 0o600)
+        if shared:
+            path.parent.chmod(0o711)  # systemd creates the runtime directory for this user only
     except OSError:
         bound.close()
         raise
@@ -333,25 +335,34 @@ def _check_purpose(theirs: Hello, role: str) -> str:
 
 
 class ControlListener:
-    """Accepts links on the control socket, a Unix socket for programs run by the node's own user."""
+    """Accepts links on the control socket, a Unix socket for programs on the node's machine."""
 
     def __init__(
-        self, handler: Handler, *, passed_files: PassedFiles | None = None, version: str = __version__
+        self,
+        handler: Handler,
+        *,
+        passed_files: PassedFiles | None = None,
+        version: str = __version__,
+        admits: Callable[[int], bool] = lambda uid: False,
     ) -> None:
-        """All accepted links have the role `local`. `passed_files` receives the file descriptors that clients pass."""
+        """All accepted links have the role `local`. `passed_files` receives the file descriptors that clients pass.
+
+        `admits(uid)` returns whether a user other than the node's own may connect. It is called in a thread.
+        """
+        self._admits = admits
         self._handler, self._passed_files, self._version = handler, passed_files, version
         self._acceptor = Acceptor(self._greet, lambda link: None)
         self._path: Path | None = None
 
-    async def listen(self, path: Path | str) -> None:
-        """Start accepting links on a Unix socket at `path`.
+    async def listen(self, path: Path | str, *, shared: bool = False) -> None:
+        """Start accepting links on a Unix socket at `path`. If it is `shared`, only `admits` keeps other users out.
 
         An old socket there is replaced, since the node's lock guarantees that it is unused. Raises StoreError if the
         socket cannot be created.
         """
         self._path = Path(path)
         try:
-            bound = await asyncio.to_thread(bind_unix, self._path)
+            bound = await asyncio.to_thread(bind_unix, self._path, shared=shared)
         except OSError as error:
             raise StoreError(f"cannot create the control socket {path}: {error.strerror or error}") from error
         self._acceptor.start([bound])
@@ -363,12 +374,11 @@ class ControlListener:
             await asyncio.to_thread(self._path.unlink, missing_ok=True)
 
     async def _greet(self, accepted: socket.socket) -> Link | None:
-        uid = peer_uid(accepted)
-        if uid != os.getuid():
-            accepted.close()
-            raise PeerUnreachable("control socket", f"only user {os.getuid()} may connect, not user {uid}")
         with contextlib.ExitStack() as closing:
             closing.enter_context(accepted)
+            uid = peer_uid(accepted)
+            if uid != os.getuid() and not await asyncio.to_thread(self._admits, uid):
+                raise PeerUnreachable("control socket", f"user {uid} may not use this node")
             if await is_passing_file(accepted):
                 if self._passed_files is not None:
                     await self._passed_files.receive(accepted)

@@ -23,9 +23,12 @@ from typing import Any
 from dfs_core.advice import RUN_AS, with_advice
 from dfs_core.clock import awake_timeout
 from dfs_core.encoding.frame import HEADER_BYTES
-from dfs_core.errors import NodeNotRunning, NotAllowed, PeerUnreachable, RemoteProtocolError
+from dfs_core.errors import NodeNotRunning, NotAllowed, PeerUnreachable, RemoteProtocolError, StoreError
 from dfs_core.limits import ADDRESSES_MAX, HELLO_BYTES_MAX, SEND_QUEUE_BYTES_MAX
 from dfs_core.macos_privacy import network_note
+from dfs_core.node_record import RecordedNode
+from dfs_core.system_node import account_of, may_use, refusal, shared_socket, system_node
+from dfs_core.transport.control_socket import find_control_socket
 from dfs_core.transport.link_state_machine import Connection, Event, Piece
 
 _WRITE_HIGH_BYTES = 1024 * 1024  # limit of the transport's write buffer; one write may exceed it by as much again
@@ -360,26 +363,47 @@ def owner_of(path: Path | str) -> str:
 async def open_local(path: Path | str, *, timeout_s: float) -> tuple[asyncio.Transport, Wire]:
     """Connect to a node's control socket.
 
-    Raises NodeNotRunning if no node is listening, and NotAllowed if the socket belongs to another user. Raises
-    PeerUnreachable if root connects to another user's node.
+    Raises NodeNotRunning if no node is listening, and NotAllowed if this user may not use the node. Raises
+    PeerUnreachable if the socket is open to this user but an unexpected user listens on it.
     """
     wire = Wire()
+    system = _system_node_at(Path(path))
+    if system is not None and not may_use(system, os.getuid()):
+        raise NotAllowed(refusal(system, user_name(os.getuid())))
     try:
         async with awake_timeout(timeout_s):
             connected = await _connect_unix(str(path))
-            if (uid := peer_uid(connected)) != os.getuid():  # files created by root would get in that user's way
+            expected = os.getuid() if system is None else account_of(system)
+            if (uid := peer_uid(connected)) not in (expected, os.getuid()):  # that user would get our files
                 connected.close()
-                user = user_name(uid)
-                raise PeerUnreachable("the node", with_advice(f"it runs as {user}, not as root", RUN_AS(user=user)))
+                user, wanted = user_name(uid), user_name(os.getuid() if expected is None else expected)
+                raise PeerUnreachable("the node", with_advice(f"it runs as {user}, not as {wanted}", RUN_AS(user=user)))
             transport, _ = await asyncio.get_running_loop().create_unix_connection(lambda: wire, sock=connected)
     except PermissionError as error:
-        owner = owner_of(path)
+        if system is not None:  # a node of an older release is still running, which has no shared socket
+            raise NodeNotRunning(str(path)) from error
+        owner = _visible_owner(Path(path))
         raise NotAllowed(
             with_advice(f"{path} belongs to {owner}, and only that user may control the node", RUN_AS(user=owner))
         ) from error
     except (OSError, TimeoutError) as error:
         raise NodeNotRunning(str(path)) from error
     return transport, wire
+
+
+def _visible_owner(path: Path) -> str:
+    """Return the owner of `path`, or of the directory that hides it from this user."""
+    return owner_of(next(each for each in (path, *path.parents) if os.path.lexists(each)))
+
+
+def _system_node_at(path: Path) -> RecordedNode | None:
+    """Return the record of the system node if `path` is one of its sockets. Reads a few small files."""
+    record = system_node()
+    with contextlib.suppress(StoreError):
+        if record is not None:
+            sockets = (shared_socket(record), find_control_socket(record.directory))
+            return record if os.path.realpath(path) in map(os.path.realpath, sockets) else None
+    return None
 
 
 async def _connect_unix(path: str) -> socket.socket:

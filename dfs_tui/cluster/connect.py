@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
 
 from dfs_core.client import DfsError, NodeStatus
-from dfs_core.paths import operator_dir, own_node
+from dfs_core.paths import default_node, is_recorded, operator_dir
 from dfs_tui.cluster.empty_view_placeholders import CERTIFICATE
 from dfs_tui.cluster.local_fs import expand_home
 from dfs_tui.cluster.recording import ReplaySource, is_recording
@@ -100,7 +100,7 @@ def local(clock: Clock, *, nodes: int | None = None, base_port: int | None = Non
 def _default_node() -> Path | None:
     """Return the data directory of the node that commands use by default, or None if they use the local cluster."""
     try:
-        return own_node()
+        return default_node()
     except DfsError:
         return None
 
@@ -200,7 +200,7 @@ async def dial(location: str, operator_folder: str = "") -> Client:
 
     Raises SourceError, with advice for the user, if no node accepts the connection.
     """
-    from dfs_core.client import Client, NodeNotRunning, NotAdmitted, find_control_socket
+    from dfs_core.client import Client, NodeNotRunning, NotAdmitted
     from dfs_core.local import LocalCluster, why_rejected
 
     if location == DEMO:
@@ -221,12 +221,11 @@ async def dial(location: str, operator_folder: str = "") -> Client:
             raise SourceError(f"no such file or directory: {path}")
         if await asyncio.to_thread(is_recording, path):
             raise SourceError("it is a recording")
-        socket = await asyncio.to_thread(find_control_socket, path) if is_dir else path
-        return await Client.connect(socket, timeout_s=DIAL_S)
+        return await Client.connect(None if is_dir else path, data_dir=path, timeout_s=DIAL_S)
     except NotAdmitted as error:
         raise SourceError(f"{error}; {CERTIFICATE}") from error
     except NodeNotRunning as error:
-        if not is_path(location):
+        if not is_path(location) or await asyncio.to_thread(is_recorded, path):
             raise SourceError(str(error)) from error
         if is_dir and (why := await asyncio.to_thread(why_rejected, path)):
             raise SourceError(why) from error
@@ -239,6 +238,8 @@ async def dial(location: str, operator_folder: str = "") -> Client:
 def _inspect_path(location: str) -> tuple[Path, bool, bool]:
     """Return the absolute path of `location`, whether it is a directory, and whether it exists."""
     path = expand_home(location).absolute()
+    if is_recorded(path):  # its disk may be missing, or closed to this user
+        return path, True, True
     try:
         return path, path.is_dir(), path.exists()
     except OSError as error:

@@ -11,7 +11,7 @@ import msgspec
 from dfs_core.client import DfsError
 from dfs_core.client.sync_service.config import NodeTarget, SyncedFolder, edit_folders, find, load_folders, with_request
 from dfs_core.client.sync_service.state import current_state, question_digests
-from dfs_core.paths import operator_dir, own_node
+from dfs_core.paths import default_node, operator_dir, own_node
 from dfs_core.util.format import shell_word, tilde
 from dfs_tui.cluster.connect import is_remote
 from dfs_tui.cluster.local_fs import expand_home, with_deadline
@@ -58,7 +58,7 @@ def node_target(location: str, operator_folder: str) -> NodeTarget:
 
     own = own_node()
     if not location:  # if this machine has no default node, any node of the local cluster is the default
-        nodes = LocalCluster().nodes() if own is not None else []
+        nodes = LocalCluster().nodes() if default_node() is not None else []
         return NodeTarget(data_dir=nodes[0].data_dir) if nodes else NodeTarget()
     if is_remote(location):
         folder = expand_home(operator_folder) if operator_folder else operator_dir()
@@ -66,7 +66,7 @@ def node_target(location: str, operator_folder: str) -> NodeTarget:
     path = expand_home(location).absolute()
     if own is not None and path == own.absolute():
         return NodeTarget()
-    return NodeTarget(data_dir=str(path)) if path.is_dir() else NodeTarget(control=str(path))
+    return NodeTarget(data_dir=str(path)) if path == default_node() or path.is_dir() else NodeTarget(control=str(path))
 
 
 async def check_folder(path: str, location: str, operator_folder: str) -> CheckedFolder:

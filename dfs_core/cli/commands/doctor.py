@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import os
 import shutil
 import statistics
 from collections.abc import Callable, Iterator, Mapping
@@ -57,6 +58,7 @@ from dfs_core.model.fullness import is_full
 from dfs_core.model.incarnation import reworded, will_not_return
 from dfs_core.paths import local_cluster_of, meant_node
 from dfs_core.rejection_mark import why_rejected
+from dfs_core.system_node import system_node_in
 from dfs_core.util.format import counted, format_duration, format_size
 
 if TYPE_CHECKING:
@@ -313,10 +315,11 @@ def _check_stopped_node(where: NodeSelector) -> list[Finding]:
 
     if where.is_remote:
         return []
-    sockets = meant_node(where.data_dir).sockets if where.control is None else (where.control,)
-    data_dir = where.data_dir or (sockets[0].parent if sockets else None)
-    if data_dir is None or not (data_dir / MARKER_NAME).exists():
+    data_dir = meant_node(where.data_dir).folder if where.control is None else where.control.parent
+    if data_dir is None:
         return []
+    if not os.path.lexists(data_dir / MARKER_NAME):  # the disk is missing, or this user cannot look into it
+        return list(_check_services(data_dir)) if system_node_in(data_dir) else []
     findings = _check_machine(data_dir.absolute(), None)
     try:
         config = NodeConfig.load(data_dir)
@@ -362,8 +365,9 @@ def _check_machine(data_dir: Path, status: NodeStatus | None) -> list[Finding]:
         try:
             findings += list(check(data_dir))
         except PermissionError:
-            advice = RUN_AS(user="the user who runs the node")
-            return [*findings, Finding("disk", "note", f"{data_dir} belongs to another user", advice)]
+            advice = RUN_AS(user="root" if system_node_in(data_dir) else "the user who runs the node")
+            findings.append(Finding("disk", "note", f"not checked fully: {data_dir} belongs to another user", advice))
+            break
         except OSError as error:
             advice = FREE_DISK() if error.errno in (errno.ENOSPC, errno.EDQUOT) else CONNECT_DISK()
             findings.append(Finding("disk", "wrong", f"{data_dir}: {error.strerror}", advice))

@@ -45,7 +45,7 @@ from dfs_core.client.sync_service.move import move as move_in_list
 from dfs_core.client.sync_service.state import FolderState, Question, current_state, question_digests
 from dfs_core.client.sync_service.status_text import STOPPED, details, summary
 from dfs_core.errors import InvalidInput
-from dfs_core.paths import node_data_dir, operator_dir
+from dfs_core.paths import default_node, node_data_dir, operator_dir, own_node
 from dfs_core.util.format import format_wall, tilde
 
 _NEEDS_CONFIRMATION, _STOPPED = EXIT_CODES["unconfirmed"], EXIT_CODES["not_running"]
@@ -144,6 +144,8 @@ def _node_target(where: NodeSelector) -> NodeTarget:
     if where.control:
         return NodeTarget(control=str(where.control.absolute()))
     data_dir = where.data_dir or (node_data_dir() if os.environ.get("DFS_DATA_DIR") else None)
+    if data_dir is None and own_node() is None:  # stay with the system node, also if the user creates a node later
+        data_dir = default_node()
     return NodeTarget(data_dir=str(data_dir.absolute()) if data_dir else "")
 
 

@@ -16,7 +16,7 @@ from dfs_core.errors import InvalidInput
 from dfs_core.local import NODES_DEFAULT, LocalCluster, LocalNode, NodeWish
 from dfs_core.local.cluster import SHEET_NAME
 from dfs_core.local.state import PORT_MAX, PORT_MIN
-from dfs_core.paths import own_node
+from dfs_core.paths import default_node
 from dfs_core.util.format import shell_word, short_id
 
 root_option = click.option("--root", metavar="DIR", type=PATH, help="Cluster directory. Default: below DFS_HOME.")
@@ -74,7 +74,7 @@ def up(nodes: int, base_port: int | None, root: Path | None, as_json: bool) -> i
             f"the recovery sheet is in {cluster.root / SHEET_NAME}; restoring a lost cluster needs this sheet and a"
             " vault, and this cluster has no vault yet"
         )
-    if own_node() is not None:
+    if default_node() is not None:
         first = shell_word(cluster.nodes()[0].data_dir)
         say(f"other commands use this machine's own node; to use the local cluster, add --data-dir {first}")
     return 0

@@ -10,11 +10,12 @@ from pathlib import Path
 
 import click
 
+from dfs_core.cli.data_dir_access import enter_data_dir, new_data_dir
 from dfs_core.cli.options import CAPACITY, DURATION, PATH, json_option
 from dfs_core.cli.terminal import confirmed, out, say
 from dfs_core.disk import presence
 from dfs_core.errors import ConfigError, Expelled, InvalidInput
-from dfs_core.paths import node_data_dir, operator_dir
+from dfs_core.paths import default_node, operator_dir, service_restart
 from dfs_core.util.format import format_size, shell_word, short_id
 
 _SHEET_INSTRUCTIONS = (
@@ -27,7 +28,7 @@ data_dir_option = click.option(
     "--data-dir",
     metavar="DIR",
     type=PATH,
-    help="Data directory of the node. Default: DFS_DATA_DIR, else below DFS_HOME.",
+    help="Data directory of the node. Default: DFS_DATA_DIR, else that of this machine's node, else below DFS_HOME.",
 )
 listen_option = click.option(
     "--listen", metavar="HOST:PORT", help="Address to listen on. Default: 0.0.0.0:7420. Port 0 picks a free port."
@@ -89,7 +90,7 @@ def init(
     """
     from dfs_core.server.cluster_init import init as init_cluster
 
-    directory = _resolve_data_dir(data_dir)
+    directory = new_data_dir(data_dir)
     unusable = _listen_error(directory, listen)
     if unusable is not None and start:
         raise unusable
@@ -157,7 +158,7 @@ def join(
     operator = Invitation.parse(line).role == "operator"
     if operator and (start or away):
         raise InvalidInput(f"an operator invitation creates no node: leave out {'--start' if start else '--away'}")
-    directory = operator_dir() if operator and data_dir is None else _resolve_data_dir(data_dir)
+    directory = operator_dir() if operator and data_dir is None else new_data_dir(data_dir)
     if not operator:
         capacity = _checked_capacity(directory, capacity, chunks)
     joined = join_cluster(
@@ -240,7 +241,7 @@ def downgrade_command(data_dir: Path | None) -> int:
     from dfs_core.model.layout import LEVEL_S3
     from dfs_core.store.downgrade import downgrade
 
-    directory = _resolve_data_dir(data_dir)
+    directory = enter_data_dir(data_dir)
     level = _feature_level_of(directory)
     if level > LEVEL_S3:
         raise InvalidInput(
@@ -311,15 +312,11 @@ def run_here(data_dir: Path | None, **overrides: object) -> int:
         pass
     except OSError as error:  # a system service, for example, may not write to the queue's directory
         say(f"queued uploads will not be sent until you run 'dfs-core queue': {error}")
-    return run_node(NodeConfig.load(_resolve_data_dir(data_dir), overrides))
+    return run_node(NodeConfig.load(enter_data_dir(data_dir), overrides))
 
 
 def _out_json_fields(result: object, *names: str) -> None:
     out(json.dumps({name: getattr(result, name) for name in names}))
-
-
-def _resolve_data_dir(data_dir: Path | None) -> Path:
-    return (data_dir or node_data_dir()).absolute()
 
 
 def _checked_capacity(data_dir: Path, capacity: int | None, chunks: str | None) -> int | None:
@@ -346,6 +343,8 @@ def _checked_capacity(data_dir: Path, capacity: int | None, chunks: str | None) 
 
 def how_to_start(data_dir: Path | None) -> str:
     """Return a hint with the commands that start the node. `data_dir` is the value of --data-dir, if one was given."""
+    if (directory := data_dir or default_node()) and (command := service_restart(directory.absolute())):
+        return f"start it: '{command}'"
     dir_argument = f" --data-dir {shell_word(str(data_dir))}" if data_dir else ""
     return f"start it: 'dfs-core service install{dir_argument}', or in this terminal 'dfs-core node{dir_argument}'"
 
@@ -371,6 +370,6 @@ def _listen_error(data_dir: Path, listen: str | None) -> ConfigError | None:
 def _print_how_to_select(data_dir: Path | None) -> None:
     if data_dir is not None and os.environ.get("DFS_DATA_DIR") is None:
         say(
-            "to use this node, give other commands the same --data-dir, or set "
-            f"DFS_DATA_DIR={shell_word(str(_resolve_data_dir(data_dir)))}"
+            "until a service runs this node, give other commands the same --data-dir, or set "
+            f"DFS_DATA_DIR={shell_word(str(data_dir.absolute()))}"
         )

@@ -35,6 +35,7 @@ from dfs_core.cli.terminal import out, printable, say
 from dfs_core.disk.fsync import fsync_path
 from dfs_core.errors import DfsError, NotFound
 from dfs_core.paths import home, meant_node, operator_dir
+from dfs_core.system_node import is_administrator, system_node_in
 from dfs_core.util.child_python import python_command, python_environment
 from dfs_core.util.format import format_wall, shell_line
 
@@ -176,6 +177,8 @@ def _cluster_of(where: NodeSelector) -> str:
         return ""
     with suppress(DfsError):
         folder = (where.operator_dir or operator_dir()) if where.is_remote else meant_node(where.data_dir).folder
+        if folder and (system := system_node_in(folder)) and not is_administrator(system, os.getuid()):
+            return system.cluster
         return str(marker_of(folder).cluster) if folder else ""
     return ""
 

@@ -22,6 +22,7 @@ from dfs_core.cli.commands.force_quorum import REPEAT_REVOCATIONS, force_majorit
 from dfs_core.cli.commands.node import capacity_option, data_dir_option, how_to_start, listen_option, zone_option
 from dfs_core.cli.commands.recovery_chunks import import_chunks, rejoin
 from dfs_core.cli.commands.recovery_files import files, last_ms
+from dfs_core.cli.data_dir_access import enter_data_dir
 from dfs_core.cli.options import (
     PATH,
     WholeNumber,
@@ -39,7 +40,6 @@ from dfs_core.cli.run import EXIT_CODES, NodeSelector, with_client
 from dfs_core.cli.terminal import confirm_with_yes, out, printable, read_answer, say
 from dfs_core.errors import DfsError, FileUnusable, InvalidInput, KeyNotFound, NotAllowed, NotFound, VersionNotFound
 from dfs_core.local.recovery_sheet_builder import BYTES_MAX, QUIET_ZONE, qr_code, qr_matrix, read_recovery_sheet
-from dfs_core.paths import node_data_dir
 from dfs_core.util.format import counted, format_duration, format_size, short_id
 
 if TYPE_CHECKING:
@@ -232,8 +232,8 @@ def restore(
     from dfs_core.server.recovery.restore import is_data_dir, restore_secrets
     from dfs_core.server.recovery.restore import restore as restore_cluster
 
-    directory = (data_dir or node_data_dir()).absolute()
-    sheet = read_sheet(words)
+    sheet = read_sheet(words)  # first, since the owner of the data directory may not be able to read it
+    directory = enter_data_dir(data_dir)
     if is_data_dir(directory):
         restored = restore_secrets(sheet, directory)
         unchanged = f"nothing was restored: {directory} already contains a node with intact secrets"

@@ -23,11 +23,12 @@ from dfs_core.cli.commands.node import (
     start_option,
     zone_option,
 )
+from dfs_core.cli.data_dir_access import enter_data_dir
 from dfs_core.cli.options import CAPACITY, PATH, json_option, with_node
 from dfs_core.cli.run import OK, PARTIAL
 from dfs_core.cli.terminal import StatusLine, confirm_with_yes, out, printable, say
 from dfs_core.limits import ASK_CHUNKS_MAX, SEALED_BYTES_MAX
-from dfs_core.paths import local_cluster_of, node_data_dir
+from dfs_core.paths import local_cluster_of
 from dfs_core.util.format import counted, format_size, shell_word, short_id
 
 if TYPE_CHECKING:
@@ -70,7 +71,7 @@ def rejoin(
     """
     from dfs_core.server.recovery.rejoin import rejoin as rejoin_cluster
 
-    directory = (data_dir or node_data_dir()).absolute()
+    directory = enter_data_dir(data_dir)
     result = rejoin_cluster(
         invitation_line(invitation),
         directory,
@@ -88,7 +89,7 @@ def rejoin(
     for line in _steps_after_rejoin(result):
         say(line)
     if start:
-        return run_here(data_dir)
+        return run_here(directory)
     root = local_cluster_of(directory)
     say(f"start it: 'dfs-core local up --root {shell_word(str(root))}'" if root else how_to_start(data_dir))
     return OK

@@ -191,7 +191,7 @@ async def test_another_user_on_the_control_socket_is_disconnected(tmp_path, monk
     async with controlled(tmp_path) as answers:
         with pytest.raises(PeerUnreachable):
             await connect_local(tmp_path / "control")
-        assert "control socket: dropped" in caplog.text and f"not user {os.getuid() + 1}" in caplog.text
+        assert "control socket: dropped" in caplog.text and f"user {os.getuid() + 1} may not" in caplog.text
         assert answers.started == []
 
 

@@ -1,0 +1,65 @@
+"""Choose the data directory for commands that work on its files instead of connecting to the node."""
+
+from __future__ import annotations
+
+import os
+import pwd
+from contextlib import suppress
+from pathlib import Path
+
+from dfs_core.cli.terminal import say
+from dfs_core.errors import ConfigError, NotAllowed
+from dfs_core.paths import MARKER_NAME, default_node, home, missing_node, node_data_dir, recorded_node
+from dfs_core.system_node import is_administrator, system_node_in
+
+
+def new_data_dir(given: Path | None) -> Path:
+    """Return the directory in which `init` or `join` creates a node. `given` is the value of --data-dir.
+
+    Raises ConfigError if the default is a recorded node that is missing: a new node would hide below the mount point.
+    """
+    if given is not None or os.environ.get("DFS_DATA_DIR"):
+        return (given or node_data_dir()).absolute()
+    directory = node_data_dir()
+    if directory != home() / "node":
+        _check_present(directory)
+    if (system := default_node()) not in (None, directory):
+        say(f"this machine already has a system node, in {system}; your commands will use the new node instead")
+    return directory
+
+
+def enter_data_dir(given: Path | None) -> Path:
+    """Return the data directory that a command is about to change, and continue as its owner if this is root.
+
+    Files that root created there would be unusable for the node. `given` is the value of --data-dir. Raises NotAllowed
+    if the directory is the system node's and this user cannot enter it, and ConfigError if the default node is missing.
+    """
+    directory = (given or default_node() or node_data_dir()).absolute()
+    system = system_node_in(directory)
+    if system is not None and not is_administrator(system, os.geteuid()):
+        raise NotAllowed(f"{directory} belongs to the system node: run the same command with sudo")
+    if given is None and not os.environ.get("DFS_DATA_DIR") and (system or recorded_node(system=False)):
+        _check_present(directory)
+    if os.geteuid() == 0:
+        _become_owner(directory / MARKER_NAME, *([directory] if system else []))
+    return directory
+
+
+def _check_present(directory: Path) -> None:
+    if problem := missing_node(directory):
+        raise ConfigError(f"{problem}. To create a new node there, give the directory with --data-dir")
+
+
+def _become_owner(*candidates: Path) -> None:
+    """Permanently change this process's user to the owner of the first of `candidates` that exists."""
+    found = next((path.stat() for path in candidates if path.exists()), None)
+    if found is None or found.st_uid == 0:
+        return
+    group, groups = found.st_gid, []
+    with suppress(KeyError):
+        owner = pwd.getpwuid(found.st_uid)
+        group, groups = owner.pw_gid, os.getgrouplist(owner.pw_name, owner.pw_gid)
+        os.environ["HOME"] = owner.pw_dir
+    os.setgroups(groups)
+    os.setgid(group)
+    os.setuid(found.st_uid)

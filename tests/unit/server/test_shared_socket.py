@@ -1,0 +1,52 @@
+"""Who may use the system node. Tests need not run as root, so they replace the user id that the kernel reports."""
+
+import grp
+import os
+import pwd
+import sys
+
+import pytest
+
+from dfs_core.client import Client
+from dfs_core.errors import NotAllowed, PeerUnreachable
+from dfs_core.node_record import RecordedNode, system_record_path, write_record
+from dfs_core.system_node import shared_socket
+
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only systemd provides the shared socket's directory")
+
+STRANGER = 54321  # a user id that is in no group
+
+
+async def test_members_store_files_but_get_no_secrets_and_other_users_get_nothing(own_world, tmp_path, monkeypatch):
+    monkeypatch.setenv("DFS_SYSTEM_ROOT", str(tmp_path))
+    member, data_dir = pwd.getpwnam("nobody"), own_world.place / "n1"
+    record = RecordedNode(str(data_dir), user=str(os.getuid()), group=grp.getgrgid(member.pw_gid).gr_name)
+    socket = shared_socket(record)
+    socket.parent.mkdir(parents=True)
+    async with own_world.stopped():
+        write_record(system_record_path(), record)
+
+    monkeypatch.setattr("dfs_core.transport.listener.peer_uid", lambda _: member.pw_uid)
+    async with Client.connect(socket) as client:
+        await client.store("a", b"mine")
+        assert await client.retrieve("a") == b"mine"
+        await client.invite(role="vault")
+        with pytest.raises(NotAllowed, match="sudo dfs-core invite"):
+            await client.invite(role="full")
+        with pytest.raises(NotAllowed, match="only root"):
+            await client.add_alert("mail", "cat secrets/1")
+    with pytest.raises(PeerUnreachable):
+        await Client.connect(data_dir=data_dir)  # the unrestricted socket
+
+    monkeypatch.setattr("dfs_core.transport.listener.peer_uid", lambda _: STRANGER)
+    with pytest.raises(PeerUnreachable):
+        await Client.connect(socket)
+
+    monkeypatch.setattr("dfs_core.transport.listener.peer_uid", lambda _: os.getuid())
+    monkeypatch.setattr("dfs_core.transport.sockets.peer_uid", lambda _: STRANGER)
+    with pytest.raises(PeerUnreachable, match=f"it runs as {STRANGER}"):
+        await Client.connect(socket)
+
+    monkeypatch.setattr(os, "getuid", lambda: STRANGER)
+    with pytest.raises(NotAllowed, match=f"sudo usermod -aG {record.group} {STRANGER}"):
+        await Client.connect(data_dir=data_dir)
