@@ -59,7 +59,10 @@ def _become_owner(*candidates: Path) -> None:
     with suppress(KeyError):
         owner = pwd.getpwuid(found.st_uid)
         group, groups = owner.pw_gid, os.getgrouplist(owner.pw_name, owner.pw_gid)
-        os.environ["HOME"] = owner.pw_dir
-    os.setgroups(groups)
+    try:
+        os.setgroups(groups)
+    except PermissionError:  # root without capabilities, as in a sandbox; NFS may show its own files as another user's
+        return
+    os.environ.pop("HOME", None)  # root's queue and state are no longer accessible
     os.setgid(group)
     os.setuid(found.st_uid)

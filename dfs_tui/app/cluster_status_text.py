@@ -201,7 +201,8 @@ def banner(view_model: ViewModel) -> Cell:
             key = "r" if view.attached else "ctrl+r"
             key = f" ({key}: now)" if waits > 0 else " (r: try again)" if link.retry_at < 0 else ""
             if link.denied:
-                text = f"{view_model.glyphs.down} Refused: ask for 'dfs-core invite --role operator'; {when}{key}:"
+                advice = ": ask for 'dfs-core invite --role operator'" if link.needs_certificate else ""
+                text = f"{view_model.glyphs.down} Refused{advice}; {when}{key}:"
                 return ((text, "bad"), (f" {fmt.printable(link.reason)}", ""))
             text = f"{view_model.glyphs.attention} No answer, {when}{key}:"
             return ((text, "warn"), (f" {fmt.printable(link.reason)}", ""))

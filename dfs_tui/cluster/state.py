@@ -82,6 +82,11 @@ class Link(msgspec.Struct, frozen=True):
     tries: int = 0
     denied: bool = False  # the node is reachable but refuses this dashboard
 
+    @property
+    def needs_certificate(self) -> bool:
+        """Whether an operator certificate is the remedy. A refusal by the system node names a sudo command instead."""
+        return self.denied and "sudo" not in self.reason
+
 
 class ReceivedReport(msgspec.Struct, frozen=True):
     """A node's status report and its monotonic arrival time."""

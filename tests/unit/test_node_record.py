@@ -2,6 +2,8 @@
 
 import os
 import shutil
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -109,3 +111,15 @@ def test_a_damaged_record_is_reported_and_replaced_by_no_other_node(tmp_path):
     with pytest.raises(ConfigError, match="is damaged"):
         meant_node()
     assert meant_node(data_dir).folder == data_dir
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can change its user")
+def test_root_continues_as_the_owner_of_a_data_directory(tmp_path):
+    os.chown(make_node(tmp_path / "node") / MARKER_NAME, STRANGER, STRANGER)
+    script = (
+        "import os, pathlib; from dfs_core.cli.data_dir_access import enter_data_dir;"
+        "enter_data_dir(pathlib.Path('node')); print(os.getuid(), os.getgid(), os.getgroups())"
+    )
+    environment = os.environ | {"PYTHONPATH": str(Path(__file__).parents[2])}
+    shown = subprocess.check_output([sys.executable, "-c", script], cwd=tmp_path, env=environment, text=True)
+    assert shown == f"{STRANGER} {STRANGER} []\n"
