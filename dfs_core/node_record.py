@@ -30,6 +30,7 @@ class RecordedNode(msgspec.Struct, frozen=True):
     user: str = ""  # the account that runs the system node; "" for a user's own node
     group: str = "dfs"  # the members of this group may use the system node
     cluster: str = ""  # the id of the system node's cluster, which members cannot read from the data directory
+    prepared: bool = False  # the system service waits for `init` or `join` to create its node
 
     @property
     def directory(self) -> Path:

@@ -131,6 +131,7 @@ def record_node(
     record = RecordedNode(str(data_dir), service, str(service_file))
     if system:
         record = msgspec.structs.replace(record, user=user or str(data_dir.stat().st_uid), cluster=cluster)
+        record = msgspec.structs.replace(record, prepared=not _exists(data_dir / MARKER_NAME))
     write_record(_record_path(system), record)
 
 
@@ -352,11 +353,19 @@ def service_restart(data_dir: Path) -> str:
     return "{sudo}dfs-core service restart{options}".format(**_service_words(record))
 
 
+def is_prepared(data_dir: Path) -> bool:
+    """Return whether a system service was prepared for `data_dir`, and has not had a node yet."""
+    record = system_node_in(data_dir)
+    return record is not None and record.prepared
+
+
 def missing_node(data_dir: Path) -> str:
     """Return a message with advice if a record names `data_dir` but the node is not there, or else ""."""
     record = _record_naming(data_dir)
     if record is None:
         return ""
+    if record.prepared and not os.path.lexists(data_dir / MARKER_NAME):
+        return "the system service has no node yet: create one with 'sudo dfs-core init' or 'sudo dfs-core join'"
     try:
         (data_dir / MARKER_NAME).stat()
     except PermissionError:  # members cannot look into the system node's directory

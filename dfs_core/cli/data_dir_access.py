@@ -22,7 +22,7 @@ def new_data_dir(given: Path | None) -> Path:
         return (given or node_data_dir()).absolute()
     directory = node_data_dir()
     if directory != home() / "node":
-        _check_present(directory)
+        check_present(directory)
     if (system := default_node()) not in (None, directory):
         say(f"this machine already has a system node, in {system}; your commands will use the new node instead")
     return directory
@@ -39,13 +39,14 @@ def enter_data_dir(given: Path | None) -> Path:
     if system is not None and not is_administrator(system, os.geteuid()):
         raise NotAllowed(f"{directory} belongs to the system node: run the same command with sudo")
     if given is None and not os.environ.get("DFS_DATA_DIR") and (system or recorded_node(system=False)):
-        _check_present(directory)
+        check_present(directory)
     if os.geteuid() == 0:
         _become_owner(directory / MARKER_NAME, *([directory] if system else []))
     return directory
 
 
-def _check_present(directory: Path) -> None:
+def check_present(directory: Path) -> None:
+    """Raise ConfigError if a record names `directory`, but the node is not there."""
     if problem := missing_node(directory):
         raise ConfigError(f"{problem}. To create a new node there, give the directory with --data-dir")
 

@@ -127,7 +127,7 @@ SUGGESTIONS = {  # command names from other programs → the command to suggest
     "pull": "retrieve",
     "replicas": "copies",
     "push": "store",
-    "restart": "service install",
+    "restart": "service restart",
     "run": "node",
     "save": "store",
     "search": "find",

@@ -100,7 +100,7 @@ MEANINGS: dict[int, str] = {
     8: "the connection was lost before the node responded; it is safe to store again",
     9: "a node cannot be reached or did not respond in time",
     10: "not allowed, or refused by the cluster",
-    11: "a node's data directory is full, locked, or incompatible with this version of dfs",
+    11: "a node's data directory is full, locked, or incompatible with this version of dfs, or it cannot listen",
     12: "a setting is missing, malformed or unknown",
     13: "the selected node is not running, or did not start",
     14: "the two programs use incompatible protocol versions",

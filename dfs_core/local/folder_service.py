@@ -64,7 +64,9 @@ def ensure_running() -> str:
     _await_start(found.logs())
     if isinstance(found, LaunchdJob):  # launchd cannot start a user's job at boot
         return folders_warning(started_ms) or "syncing starts whenever you log in"
-    return "" if found.start_at_boot() else f"syncing starts when you log in; to start at boot, run: {found.by_hand()}"
+    if found.start_at_boot():
+        return ""
+    return f"syncing stops when you log out, and starts when you log in; to keep it running, run: {found.by_hand()}"
 
 
 def renew() -> int:
@@ -79,6 +81,11 @@ def renew() -> int:
         _install(folder_service())
         _await_start(folder_service().logs())
     return count
+
+
+def is_set_up() -> bool:
+    """Return whether the folder sync daemon runs or has a service."""
+    return bool(daemon_pid()) or folder_service().is_installed()
 
 
 def end() -> None:

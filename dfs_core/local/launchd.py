@@ -44,6 +44,13 @@ class LaunchdJob:
         self.path = (folder or default_directory) / f"{self._label}.plist"
 
     @property
+    def system(self) -> bool:
+        return self._system
+
+    def is_installed(self) -> bool:
+        return self.path.exists()
+
+    @property
     def _label(self) -> str:
         return f"{self.name}.node"
 

@@ -1,21 +1,25 @@
 """Run a node or the folder sync daemon as a service: a systemd unit on Linux, a launchd job on macOS.
 
-The service starts the node at boot and restarts it after a failure, unless the cluster has rejected it permanently. A
+The service starts the node at boot and restarts it whenever it exits, unless the cluster has rejected it permanently. A
 user unit needs no administrator; it starts at boot if systemd has *lingering* enabled for the user. A system unit is
 sandboxed to the node's data directory.
 """
 
 from __future__ import annotations
 
+import os
 import re
 import shutil
 import sys
+from contextlib import suppress
 from pathlib import Path
 
-from dfs_core.errors import ConfigError, InvalidInput, NodeFailed
+from dfs_core.errors import ConfigError, DfsError, InvalidInput
 from dfs_core.local.launchd import LaunchdJob
 from dfs_core.local.service_plan import FINAL_CODES, MADE_BY, SIGNALLED, FoldersPlan, ServicePlan, ServiceState, program
 from dfs_core.local.systemd import SystemdUnit
+from dfs_core.node_record import DEFAULT_SERVICE
+from dfs_core.paths import recorded_node
 
 __all__ = [
     "FINAL_CODES",
@@ -55,15 +59,18 @@ def service(name: str, *, system: bool, folder: Path | None = None, of_node: boo
 
 
 def services_of(data_dir: Path) -> list[ServiceState]:
-    """Return the user and system services that run the node in `data_dir`. Only services named 'dfs' are found."""
+    """Return the user and system services that run the node in `data_dir`: those named dfs, and the recorded ones."""
     found = []
     for system in (False, True):
-        try:
-            known = service("dfs", system=system)
-            if (its_dir := data_dir_of(known)) and its_dir.resolve() == data_dir.resolve():
-                found.append(known.state())
-        except (OSError, ConfigError, NodeFailed, UnicodeDecodeError):
-            continue
+        names = {DEFAULT_SERVICE}
+        with suppress(ConfigError):
+            if (record := recorded_node(system=system)) and record.service:
+                names.add(record.service)
+        for name in sorted(names):
+            with suppress(OSError, DfsError):
+                known = service(name, system=system)
+                if (its_dir := data_dir_of(known)) and os.path.realpath(its_dir) == os.path.realpath(data_dir):
+                    found.append(known.state())
     return found
 
 

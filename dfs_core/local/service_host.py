@@ -14,10 +14,12 @@ from dfs_core.local.service_plan import MADE_BY
 COMMAND_TIMEOUT_S = 90.0  # stopping a node takes up to a minute
 
 
-def run_program(command: Sequence[str]) -> subprocess.CompletedProcess[str] | None:
+def run_program(
+    command: Sequence[str], timeout_s: float = COMMAND_TIMEOUT_S
+) -> subprocess.CompletedProcess[str] | None:
     """Run a command and capture its output. Returns None if it could not be started or timed out."""
     try:
-        return subprocess.run(command, capture_output=True, text=True, check=False, timeout=COMMAND_TIMEOUT_S)
+        return subprocess.run(command, capture_output=True, text=True, check=False, timeout=timeout_s)
     except (OSError, subprocess.TimeoutExpired):
         return None
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -28,6 +29,14 @@ def program(*words: str) -> list[str]:
     return [str(script), *words] if script.exists() else python_command("dfs_core", *words)
 
 
+def is_this_program(executable: Path) -> bool:
+    """Return whether `executable` is this installation's `dfs-core`, or a link to it."""
+    script, *arguments = program()
+    with suppress(OSError):
+        return not arguments and executable.samefile(script)
+    return False
+
+
 @dataclass(frozen=True, slots=True)
 class FoldersPlan:
     """The configuration of the per-user service that runs the folder sync daemon (`dfs-core folder run`)."""
@@ -50,6 +59,7 @@ class ServicePlan:
     environment: Path | None = None  # a file with environment variables
     writes: tuple[Path, ...] = ()
     executable: Path | None = None  # default: this installation's `dfs-core`
+    mounts: tuple[Path, ...] = ()  # the mount points above `data_dir` and `writes`
 
     @property
     def command(self) -> list[str]:
@@ -71,3 +81,10 @@ class ServiceState(msgspec.Struct, frozen=True):
     at_boot: bool = False
     pid: int = 0
     exit_code: int = -1
+    detail: str = ""  # what the process last reported: why it is not ready, or why it exited
+    ends_at_logout: bool = False  # a user service of systemd without lingering
+
+    @property
+    def keeps_failing(self) -> bool:
+        """Whether the last run failed, and the service manager is waiting to try again."""
+        return self.state == "activating" and not self.pid and self.exit_code > 0

@@ -1,9 +1,14 @@
-"""Run a node or the folder sync daemon as a systemd service."""
+"""Run a node or the folder sync daemon as a systemd service.
+
+If a package has brought the system's unit, it is adapted with a drop-in and never copied, so that an upgrade of the
+package improves it.
+"""
 
 from __future__ import annotations
 
 import os
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 
 from dfs_core.errors import NodeFailed
@@ -16,105 +21,206 @@ from dfs_core.local.service_host import (
     user_name,
     write_service_file,
 )
-from dfs_core.local.service_plan import SIGNALLED, FoldersPlan, ServicePlan, ServiceState
-from dfs_core.local.unit_file import DESCRIPTION, unit_text
+from dfs_core.local.service_plan import SIGNALLED, FoldersPlan, ServicePlan, ServiceState, is_this_program
+from dfs_core.local.unit_file import PACKAGE_PROGRAM, drop_in_text, plan_in, unit_text
+from dfs_core.node_record import DEFAULT_SERVICE, system_path
 
 _BY_SIGNAL = ("2", "3")  # CLD_KILLED, CLD_DUMPED: the status is the signal's number
+_RESTART_WAIT_S = 10.0  # after this time, the restart continues without systemctl
+_LINGER_MARK = ".dfs-enabled-lingering"  # in the directory of the user's units
 
 
 class SystemdUnit:
-    """A service managed by systemd. `path` is its unit file."""
+    """A service managed by systemd."""
 
     def __init__(self, name: str, *, system: bool, folder: Path | None = None, of_node: bool = True) -> None:
-        self.name, self._system, self._of_node = name, system, of_node
-        self.path = (folder or _unit_directory(system)) / f"{name}.service"
+        self.name, self.system, self._of_node = name, system, of_node
+        self._own = (folder or _unit_directory(system)) / f"{name}.service"
+        self._drop_in = self._own.with_name(f"{name}.service.d") / "10-options.conf"  # `systemctl edit` comes later
+        packaged = system_path("/usr/lib/systemd/system") / self._own.name
+        self._packaged = packaged if system and name == DEFAULT_SERVICE and not folder and packaged.exists() else None
+
+    @property
+    def path(self) -> Path:
+        """The unit file that systemd uses."""
+        return self._packaged if self._packaged and not os.path.lexists(self._own) else self._own
+
+    def is_installed(self) -> bool:
+        """Return whether the service was set up. A package's unit counts once it is enabled or adapted."""
+        return self._own.exists() or bool(self._packaged and (self._drop_in.exists() or self._links()))
+
+    def is_outdated(self) -> bool:
+        """Return whether a release before 0.10.0 wrote the unit file."""
+        return self._own.exists() and "\nType=notify\n" not in self._own.read_text(errors="replace")
 
     def text(self, plan: ServicePlan | FoldersPlan) -> str:
         """Return the content of the unit file for `plan`."""
-        return unit_text(plan, self.name, system=self._system)
+        return unit_text(plan, self.name, system=self.system)
 
     def installed_plan(self) -> ServicePlan | None:
         """Return the plan of the installed service, or None if there is none or it does not run a node."""
-        with suppress(OSError, ValueError, IndexError):
-            return ServicePlan(
-                Path(self.path.read_text().split(f"\n{DESCRIPTION}")[1].partition("\n")[0].replace("%%", "%"))
-            )
+        with suppress(OSError, UnicodeDecodeError):
+            if self.is_installed():
+                return plan_in("\n".join(path.read_text() for path in (self.path, self._drop_in) if path.exists()))
         return None
 
-    def install(self, plan: ServicePlan | FoldersPlan) -> None:
-        """Write the unit file, enable the service and (re)start it.
+    def prepare(self, plan: ServicePlan | FoldersPlan) -> None:
+        """Write the unit file, or the drop-in for a package's unit. The service is not started, also not at boot.
 
-        Raises NodeFailed if systemctl fails, ConfigError if writing the file needs root, and InvalidInput if an
-        existing file was not written by dfs.
+        Raises ConfigError if that needs root, and InvalidInput if an existing file was not written by dfs.
         """
-        write_service_file(self.path, self.text(plan).encode())
+        if self._packaged and isinstance(plan, ServicePlan):
+            text = drop_in_text(replace(plan, executable=PACKAGE_PROGRAM) if is_this_program(PACKAGE_PROGRAM) else plan)
+            _delete_ours(self._own)
+            if text:
+                write_service_file(self._drop_in, text.encode())
+                self._drop_in.parent.chmod(0o755)  # whatever root's umask is
+            else:
+                self._delete_drop_in()
+        else:
+            write_service_file(self._own, self.text(plan).encode())
+            self._delete_drop_in()
+        for link in self._links():  # `systemctl enable` would keep those of an earlier disk or unit file
+            delete_service_file(link)
+
+    def install(self, plan: ServicePlan | FoldersPlan) -> None:
+        """Write the unit, enable the service and (re)start it. Raises like `prepare` and `restart`."""
+        self.prepare(plan)
         self._control("daemon-reload")
-        self._control("enable", self.path.name)
-        self._control("restart", self.path.name)  # 'enable --now' would leave a running node with the old settings
+        self._control("enable", self._own.name)
+        self.restart()  # 'enable --now' would leave a running node with the old settings
+
+    def restart(self) -> None:
+        """Restart the service. It may still be stopping or starting afterwards, or have failed: see `state`.
+
+        Raises NodeFailed if systemd refuses the request.
+        """
+        command = self._command("restart", self._own.name)
+        done = run_program(command, _RESTART_WAIT_S)
+        if done is not None and done.returncode and "job for" not in done.stderr.lower():
+            raise self._failure(command, done.stderr)
 
     def remove(self) -> bool:
-        """Stop the service and delete its unit file. Returns False if it was not installed."""
-        if not self.path.exists():
+        """Stop the service and delete the files that dfs wrote for it. Returns False if it was not installed."""
+        if self._own.exists():
+            check_ours(self._own)
+        elif not self.state().installed:
             return False
-        check_ours(self.path)
-        self._control("disable", "--now", self.path.name)
-        delete_service_file(self.path)
+        self._control("disable", "--now", self._own.name)
+        run_program(self._command("reset-failed", self._own.name))  # or systemd would list it until the next boot
+        _delete_ours(self._own)
+        self._delete_drop_in()
         self._control("daemon-reload")
         return True
 
     def state(self) -> ServiceState:
         if not self.path.exists():
             return ServiceState(self.name, str(self.path), installed=False)
-        names = "ActiveState,UnitFileState,MainPID,ExecMainCode,ExecMainStatus"
-        shown = self._control("show", self.path.name, f"--property={names}")
+        names = "ActiveState,UnitFileState,MainPID,ExecMainCode,ExecMainStatus,StatusText"
+        shown = self._control("show", self._own.name, f"--property={names}")
         properties = dict(line.partition("=")[::2] for line in shown.splitlines())
-        enabled = properties.get("UnitFileState") == "enabled"
+        state = properties.get("ActiveState", "unknown")
+        if state == "inactive" and not self.is_installed():
+            return ServiceState(self.name, str(self.path), installed=False)
         exit_code = number(properties.get("ExecMainStatus"), -1)
         if properties.get("ExecMainCode") in _BY_SIGNAL:
             exit_code += SIGNALLED
+        ends_at_logout = self.ends_at_logout()
         return ServiceState(
             self.name,
             str(self.path),
             installed=True,
-            state=properties.get("ActiveState", "unknown"),
-            at_boot=enabled and (self._system or _lingers()),
+            state=state,
+            at_boot=properties.get("UnitFileState") == "enabled" and not ends_at_logout,
             pid=number(properties.get("MainPID"), 0),
             exit_code=exit_code,
+            detail=properties.get("StatusText", ""),
+            ends_at_logout=ends_at_logout,
         )
+
+    def ends_at_logout(self) -> bool:
+        """Return whether systemd stops the service when its user logs out."""
+        return not (self.system or _lingers())
 
     def logs(self) -> str:
         """Return the shell command that shows the service's log."""
-        return f"journalctl {'' if self._system else '--user '}-u {self.name}"
+        return f"{'sudo journalctl' if self.system else 'journalctl --user'} -u {self.name}"
 
     def start_at_boot(self) -> bool:
-        """Make the service start at boot, without a login.
+        """Make the service start at boot and run without a login.
 
         Returns False if only an administrator can do that; `by_hand` returns the command that they must run.
         """
-        if self._system or _lingers():
+        if not self.ends_at_logout():
             return True
         done = run_program(["loginctl", "enable-linger"])
-        return done is not None and done.returncode == 0
+        if done is None or done.returncode:
+            return False
+        with suppress(OSError):
+            self._own.with_name(_LINGER_MARK).touch()
+        return True
 
     def by_hand(self) -> str:
         """Return the shell command with which an administrator makes the service start at boot."""
-        return f"sudo loginctl enable-linger {user_name()}"
+        if self.ends_at_logout():
+            return f"sudo loginctl enable-linger {user_name()}"
+        return f"{'sudo systemctl' if self.system else 'systemctl --user'} enable {self.name}"
+
+    def end_lingering(self) -> str:
+        """Disable lingering if dfs enabled it and no service of the user is left.
+
+        Returns the command that disables it if it stays enabled although no service is left, and otherwise "".
+        """
+        if self.system or any(self._own.parent.glob("*.wants/*")) or not _lingers():
+            return ""
+        mark = self._own.with_name(_LINGER_MARK)
+        if mark.exists() and (done := run_program(["loginctl", "disable-linger"])) and not done.returncode:
+            mark.unlink()
+            return ""
+        return f"sudo loginctl disable-linger {user_name()}"
+
+    def _links(self) -> list[Path]:
+        """Return the symlinks with which `systemctl enable` makes the boot and the mounts start a system service."""
+        starters = ("multi-user.target", "*.mount") if self.system else ()
+        return [
+            link
+            for starter in starters
+            for directory in self._own.parent.glob(f"{starter}.wants")
+            if (link := directory / self._own.name).is_symlink()
+        ]
+
+    def _delete_drop_in(self) -> None:
+        _delete_ours(self._drop_in)
+        with suppress(OSError):  # it is missing, or has the administrator's own drop-ins
+            self._drop_in.parent.rmdir()
+
+    def _command(self, *words: str) -> list[str]:
+        return ["systemctl", *([] if self.system else ["--user"]), *words]
 
     def _control(self, *words: str) -> str:
-        command = ["systemctl", *([] if self._system else ["--user"]), *words]
+        command = self._command(*words)
         done = run_program(command)
         if done is None or done.returncode:
-            stderr = done.stderr.strip().splitlines()[-1:] if done else []
-            hint = "" if self._system else "; log in directly, not with su or sudo"
-            hint += ", or install the service with --system" if hint and self._of_node else ""
-            failed = f"'{' '.join(command)}' failed: {stderr[0] if stderr else 'no answer'}"
-            raise NodeFailed(self.path.name, failed + (hint if stderr and "bus" in stderr[0].lower() else ""))
+            raise self._failure(command, done.stderr if done else "")
         return done.stdout
+
+    def _failure(self, command: list[str], stderr: str) -> NodeFailed:
+        reason = stderr.strip().rpartition("\n")[2] or "no answer"
+        if not self.system and "bus" in reason.lower():
+            reason += "; log in directly, not with su or sudo"
+            reason += ", or install the service with --system" if self._of_node else ""
+        return NodeFailed(self._own.name, f"'{' '.join(command)}' failed: {reason}")
+
+
+def _delete_ours(path: Path) -> None:
+    if path.exists():
+        check_ours(path)
+        delete_service_file(path)
 
 
 def _unit_directory(system: bool) -> Path:
     if system:
-        return Path("/etc/systemd/system")
+        return system_path("/etc/systemd/system")
     chosen = os.environ.get("XDG_CONFIG_HOME", "")
     return (Path(chosen) if chosen.startswith("/") else user_home() / ".config") / "systemd/user"
 

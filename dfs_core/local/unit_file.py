@@ -1,29 +1,31 @@
-"""The text of the systemd units of a node and of the folder sync daemon."""
+"""The text of the systemd units of a node and of the folder sync daemon, and the plan in such a text."""
 
 from __future__ import annotations
 
 import re
+import shlex
+from collections.abc import Iterable
 from pathlib import Path
 
 from dfs_core.errors import InvalidInput
+from dfs_core.local.data_disk import mount_point_of, mount_unit
 from dfs_core.local.environment_file import check_for_systemd
-from dfs_core.local.service_host import (
-    owner_name,
-)
-from dfs_core.local.service_plan import (
-    FINAL_CODES,
-    MADE_BY,
-    SYSTEM_DATA_DIR,
-    SYSTEM_USER,
-    FoldersPlan,
-    ServicePlan,
-)
+from dfs_core.local.service_host import owner_name
+from dfs_core.local.service_plan import FINAL_CODES, MADE_BY, SYSTEM_DATA_DIR, SYSTEM_USER, FoldersPlan, ServicePlan
+from dfs_core.node_record import UNIT_DESCRIPTION
 
-PACKAGE_PLAN = ServicePlan(SYSTEM_DATA_DIR, user=SYSTEM_USER, executable=Path("/usr/bin/dfs-core"))
-
-DESCRIPTION = "Description=dfs node in "  # in a unit file, followed by the data directory
+PACKAGE_PROGRAM = Path("/usr/bin/dfs-core")
+PACKAGE_PLAN = ServicePlan(SYSTEM_DATA_DIR, user=SYSTEM_USER, executable=PACKAGE_PROGRAM)
 
 _PLAIN = re.compile(r"[A-Za-z0-9_@:./=+,-]+")
+
+_SUPERVISED = (
+    "Type=notify",
+    "TimeoutStartSec=infinity",  # a node may be waiting for disk space, or rebuilding a database
+    "Restart=always",  # to systemd, SIGHUP and SIGTERM are no failures
+    "RestartSec=10",
+    "SyslogLevel=err",  # log lines have a priority; other lines are tracebacks, or the error that ends the process
+)
 
 # Sandbox options that need no privileges, and so also work in user units.
 _CONFINED = (
@@ -65,11 +67,49 @@ def package_unit_text() -> str:
     return "\n".join([header, *_unit(PACKAGE_PLAN, "dfs", system=True), ""])
 
 
+def drop_in_text(plan: ServicePlan) -> str:
+    """Return the drop-in that adapts the package's unit to `plan`, or "" if it needs none.
+
+    The drop-in has only the differences, so that a newer package can improve everything else.
+    """
+    packaged, lines = _unit(PACKAGE_PLAN, "dfs", system=True), [f"# {MADE_BY}"]
+    for line in _unit(plan, "dfs", system=True):
+        name = line.partition("=")[0]
+        if line.startswith("["):
+            lines += ["", line]
+        elif line not in packaged:
+            lines += [f"{name}=", line] if name in ("ExecStart", "ReadWritePaths") else [line]  # these would add up
+    return "\n".join([*lines, ""]) if any("=" in line for line in lines) else ""
+
+
+def plan_in(text: str) -> ServicePlan | None:
+    """Return the plan in the text of a node's unit of any release, followed by that of its drop-in.
+
+    Returns None if the unit does not run a node.
+    """
+    settings = dict(line.replace("%%", "%").partition("=")[::2] for line in text.split("\n"))
+    try:
+        words = shlex.split(settings.get("ExecStart", "").replace("$$", "$"))
+        data_dir, *options = words[words.index("--data-dir", words.index("node")) + 1 :]
+    except ValueError:
+        return None
+    environment = settings.get("EnvironmentFile", "").removeprefix("-")
+    mounts = [mount_point_of(unit) for unit in settings.get("WantedBy", "").split() if unit.endswith(".mount")]
+    return ServicePlan(
+        Path(data_dir),
+        tuple(options),
+        settings.get("User", ""),
+        Path(environment) if environment else None,
+        mounts=tuple(mounts),
+    )
+
+
 def _unit(plan: ServicePlan, name: str, *, system: bool) -> list[str]:
-    writes = " ".join(_quoted(str(path)) for path in (plan.data_dir, *plan.writes))
-    lines = ["[Unit]", f"{DESCRIPTION}{str(plan.data_dir).replace('%', '%%')}"]
+    writes = _words(map(str, (plan.data_dir, *plan.writes)))
+    lines = ["[Unit]", f"{UNIT_DESCRIPTION}{str(plan.data_dir).replace('%', '%%')}", *_dependencies(system)]
     if system:
-        lines += ["Wants=network-online.target", "After=network-online.target", f"RequiresMountsFor={writes}"]
+        lines += ["Wants=network-online.target", "After=network-online.target"]
+        lines += [f"RequiresMountsFor={_words(map(str, dict.fromkeys((plan.data_dir, *plan.writes, *plan.mounts))))}"]
     lines += ["", "[Service]"]
     if system:
         # The control socket is created there if the data directory's path is too long (`transport/control_socket.py`).
@@ -83,9 +123,8 @@ def _unit(plan: ServicePlan, name: str, *, system: bool) -> list[str]:
         check_for_systemd(plan.environment)
         lines += [f"EnvironmentFile={str(plan.environment).replace('%', '%%')}"]
     lines += [
-        f"ExecStart={' '.join(_quoted(word).replace('$', '$$') for word in plan.command)}",
-        "Restart=on-failure",
-        "RestartSec=10",
+        f"ExecStart={_words(plan.command).replace('$', '$$')}",
+        *_SUPERVISED,
         f"RestartPreventExitStatus={' '.join(map(str, FINAL_CODES))}",
         "TimeoutStopSec=60",
         "KillMode=mixed",
@@ -93,9 +132,24 @@ def _unit(plan: ServicePlan, name: str, *, system: bool) -> list[str]:
         "UMask=0077",
         *_CONFINED,
     ]
-    if system:
-        lines += [*_CONFINED_SYSTEM, f"ReadWritePaths={writes}"]
-    return [*lines, "", "[Install]", f"WantedBy={'multi-user' if system else 'default'}.target"]
+    if not system:
+        return [*lines, "", "[Install]", "WantedBy=default.target"]
+    lines += [*_CONFINED_SYSTEM, f"ReadWritePaths={writes}", "", "[Install]", "WantedBy=multi-user.target"]
+    if plan.mounts:  # systemd does not retry a start that failed for lack of a disk, so the mount starts the node
+        lines += [f"WantedBy={' '.join(map(mount_unit, plan.mounts))}"]
+    return lines
+
+
+def _dependencies(system: bool) -> list[str]:
+    """Return the default dependencies of a service, except that the boot does not wait until it is ready."""
+    return [
+        "DefaultDependencies=no",
+        f"Requires={'sysinit' if system else 'basic'}.target",
+        f"After={'sysinit.target ' if system else ''}basic.target",
+        "Conflicts=shutdown.target",
+        "Before=shutdown.target",
+        "StartLimitIntervalSec=0",
+    ]
 
 
 def _folders_unit(plan: FoldersPlan) -> list[str]:
@@ -107,17 +161,21 @@ def _folders_unit(plan: FoldersPlan) -> list[str]:
     return [
         "[Unit]",
         "Description=dfs: keeps folders in sync",
+        *_dependencies(system=False),
         "",
         "[Service]",
         f"Environment={_quoted(f'DFS_HOME={plan.home}')}",
-        f"ExecStart={' '.join(_quoted(word).replace('$', '$$') for word in plan.command)}",
-        "Restart=on-failure",
-        "RestartSec=10",
+        f"ExecStart={_words(plan.command).replace('$', '$$')}",
+        *_SUPERVISED,
         f"RestartPreventExitStatus={FINAL_CODES[0]}",
         "",
         "[Install]",
         "WantedBy=default.target",
     ]
+
+
+def _words(words: Iterable[str]) -> str:
+    return " ".join(map(_quoted, words))
 
 
 def _quoted(word: str) -> str:

@@ -14,6 +14,7 @@ import sys
 import time
 from collections.abc import Callable
 
+from dfs_core import __version__
 from dfs_core.errors import DfsError, Expelled, StoreFull
 from dfs_core.limits import FULL_WAIT_S
 from dfs_core.rejection_mark import rejection_message
@@ -23,8 +24,9 @@ from dfs_core.server.db_repair import DatabaseRepairs, RestartRequired, restart_
 from dfs_core.server.node import Node
 from dfs_core.server.s3_process import s3_gateway
 from dfs_core.store.durable_io import DiskReserve, using_reserve
-from dfs_core.util.log_format import LogFormatter
+from dfs_core.util.log_format import stderr_formatter
 from dfs_core.util.malloc import trim_memory_when_idle, use_one_heap
+from dfs_core.util.service_manager import is_journal, notify_ready, notify_status, with_priority
 
 _log = logging.getLogger(__name__)
 LOG_FORMAT = "%(asctime)s %(levelname)s %(message)s"
@@ -32,7 +34,7 @@ REPEAT_S = 600.0
 REPEATS_MAX = 1000  # how many distinct warnings are remembered
 
 
-_formatter = LogFormatter(LOG_FORMAT)
+_formatter = stderr_formatter(LOG_FORMAT)
 
 
 class RepeatedWarningFilter:
@@ -70,6 +72,9 @@ def run_node(config: NodeConfig) -> int:
     handler.setFormatter(_formatter)
     handler.addFilter(RepeatedWarningFilter())
     logging.basicConfig(level=logging.INFO, handlers=[handler])
+    if is_journal(sys.stderr):
+        _log.info("dfs %s is starting the node in %s", __version__, config.data_dir)
+    notify_status("opening the data directory")
     try:
         import uvloop
     except ImportError:
@@ -91,8 +96,10 @@ async def _run(config: NodeConfig) -> int:
             _formatter.rewrite = node.in_text  # log the names of nodes instead of their ids
             try:
                 if not announced:
-                    print(json.dumps(node.ready_line), flush=True)
+                    line = json.dumps(node.ready_line)
+                    print(with_priority(line, logging.INFO) if is_journal(sys.stdout) else line, flush=True)
                     announced = True
+                notify_ready()
                 await _serve(config, node, stop_requested)
             finally:
                 await node.stop()
@@ -102,6 +109,7 @@ async def _run(config: NodeConfig) -> int:
             cause = restart_cause(error)
             if cause is None:
                 raise
+            notify_status("rebuilding a damaged database")
             await asyncio.to_thread(repairs.prepare, cause)
 
 
@@ -132,6 +140,7 @@ async def _start_node(config: NodeConfig, stop_requested: asyncio.Event) -> Node
         except StoreFull as error:
             if not warned:
                 _log.warning("the node will start as soon as there is free disk space: %s", error)
+                notify_status(f"waiting for free disk space: {error}")
             warned = True
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(FULL_WAIT_S):

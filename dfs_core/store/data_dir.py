@@ -109,12 +109,12 @@ class DataDir:
         """
         disk, path = disk or Disk(), path.absolute()
         with translate_os_errors(path):
-            _check_unused(path)
+            check_unused(path)
             before = _PriorState(_make_directories(path, disk), path.stat().st_mode, presence.exists(path / LOCK_NAME))
             lock = _lock(path)
             resumed = presence.exists(path / UNFINISHED_NAME)
             try:
-                _check_unused(path)  # again, now that the directory is locked
+                check_unused(path)  # again, now that the directory is locked
                 path.chmod(0o700)
                 if not presence.exists(path / UNFINISHED_NAME):
                     disk.write_new(str(path / UNFINISHED_NAME), b"")
@@ -442,7 +442,7 @@ def _restore_advice(path: Path) -> str:
     )
 
 
-def _check_unused(path: Path) -> None:
+def check_unused(path: Path) -> None:
     """Raise StoreError unless a node can be created at `path`. A data directory that lost its marker is rejected."""
     try:
         names = set(os.listdir(path))  # noqa: PTH208 - only the names are needed

@@ -7,10 +7,12 @@ that displays the log.
 from __future__ import annotations
 
 import logging
+import sys
 from collections.abc import Callable
 from typing import Any
 
 from dfs_core.util.format import escaped
+from dfs_core.util.service_manager import is_journal, with_priority
 
 
 class LogFormatter(logging.Formatter):
@@ -34,3 +36,16 @@ class LogFormatter(logging.Formatter):
 
     def _indented(self, text: str) -> str:
         return "\n".join(f"  {escaped(self.rewrite(line))}" for line in text.splitlines())
+
+
+class _JournalFormatter(LogFormatter):
+    def format(self, record: logging.LogRecord) -> str:
+        return with_priority(super().format(record), record.levelno)
+
+
+def stderr_formatter(pattern: str) -> LogFormatter:
+    """Return the formatter for a log on standard error.
+
+    The journal records the time and the priority itself, so it gets only the message instead of `pattern`.
+    """
+    return _JournalFormatter("%(message)s") if is_journal(sys.stderr) else LogFormatter(pattern)

@@ -6,6 +6,7 @@ import errno
 import os
 import shutil
 import statistics
+import sys
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from functools import partial
@@ -448,15 +449,22 @@ def _check_services(data_dir: Path) -> Iterator[Finding]:
     if not services:
         yield Finding("service", "note", "the node does not start at boot", INSTALL_SERVICE())
     for each in services:
-        yield _service_finding(each)
+        yield _service_finding(each, data_dir)
 
 
-def _service_finding(service: ServiceState) -> Finding:
-    if service.state not in ("active", "activating"):
-        return Finding("service", "wrong", f"{service.name} is {service.state}", SEE_SERVICE())
-    if not service.at_boot:
+def _service_finding(service: ServiceState, data_dir: Path) -> Finding:
+    from dfs_core.cli.service_report import state_text
+
+    if service.state != "active":
+        starts = service.state == "activating" and not service.keeps_failing
+        text = f"{service.name}: {state_text(service, data_dir)}"
+        return Finding("service", "note" if starts else "wrong", text, SEE_SERVICE())
+    if service.at_boot:
+        return Finding("service", "ok", f"{service.name} starts at boot")
+    if sys.platform == "darwin":
         return Finding("service", "note", "the service starts at login, not at boot", SEE_SERVICE())
-    return Finding("service", "ok", f"{service.name} starts at boot")
+    text = "stops when you log out, and does not" if service.ends_at_logout else "does not"
+    return Finding("service", "wrong", f"{service.name} {text} start at boot", SEE_SERVICE())
 
 
 def _wrong_if(bad: bool) -> State:

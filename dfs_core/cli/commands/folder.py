@@ -295,8 +295,10 @@ def run() -> int:
 
     The background service runs this command. You can also start it from another service manager.
     """
-    from dfs_core.client.sync_service.daemon import SyncDaemon
+    from dfs_core.client.sync_service.daemon import SyncDaemon, log_to_stderr
+    from dfs_core.util.service_manager import notify_ready
 
+    log = log_to_stderr()
     state_dir = default_config_dir()
     # Other processes may send this signal as soon as they see the pid, before its handler is installed.
     signal.signal(WAKE_SIGNAL, signal.SIG_IGN)
@@ -306,11 +308,12 @@ def run() -> int:
             return OK
 
         async def run_daemon() -> None:
-            daemon = SyncDaemon(state_dir, say)
+            daemon = SyncDaemon(state_dir, log.warning)
             loop, task = asyncio.get_running_loop(), asyncio.current_task()
             assert task is not None
             loop.add_signal_handler(WAKE_SIGNAL, daemon.reload)
             loop.add_signal_handler(signal.SIGTERM, task.cancel)
+            notify_ready()
             await daemon.run()
 
         with suppress(asyncio.CancelledError):

@@ -10,11 +10,11 @@ from pathlib import Path
 
 import click
 
-from dfs_core.cli.data_dir_access import enter_data_dir, new_data_dir
+from dfs_core.cli.data_dir_access import enter_data_dir
 from dfs_core.cli.options import CAPACITY, DURATION, PATH, json_option
 from dfs_core.cli.terminal import confirmed, out, say
 from dfs_core.disk import presence
-from dfs_core.errors import ConfigError, Expelled, InvalidInput
+from dfs_core.errors import ConfigError, DfsError, Expelled, InvalidInput
 from dfs_core.paths import default_node, operator_dir, service_restart
 from dfs_core.util.format import format_size, shell_word, short_id
 
@@ -58,6 +58,12 @@ away_option = click.option(
     help="Mark this machine as intermittent, like a laptop: it may be offline for this long, like 3d.",
 )
 start_option = click.option("--start", is_flag=True, help="Also run the node, as 'dfs-core node' does.")
+system_option = click.option(
+    "--system",
+    is_flag=True,
+    help="Run the node as a system service of the user dfs, by default in /var/lib/dfs; needs sudo. This is the default"
+    " for root if the package is installed or the service is prepared.",
+)
 
 
 @click.command()
@@ -71,6 +77,7 @@ start_option = click.option("--start", is_flag=True, help="Also run the node, as
     "--out-after", type=DURATION, help=("How long a node may be down before its copies are rebuilt. Default: 10m.")
 )
 @start_option
+@system_option
 @json_option
 def init(
     data_dir: Path | None,
@@ -81,39 +88,46 @@ def init(
     chunks: str | None,
     out_after: float | None,
     start: bool,
+    system: bool,
     as_json: bool,
 ) -> int:
     """Create a new cluster with this machine as its first node, and print its recovery sheet.
 
     Existing data is never overwritten. Afterwards, run the node with 'dfs-core node' (or add --start to run it
-    immediately), and invite the next machine with 'dfs-core invite'.
+    immediately), and invite the next machine with 'dfs-core invite'. With --system, a service runs the node at once.
     """
+    from dfs_core.cli.new_node import place_for_node
     from dfs_core.server.cluster_init import init as init_cluster
 
-    directory = new_data_dir(data_dir)
-    unusable = _listen_error(directory, listen)
-    if unusable is not None and start:
-        raise unusable
+    place = place_for_node(data_dir, system=system, chunks=chunks)
+    directory = place.directory
     settings = {} if out_after is None else {"out_ms": int(out_after * 1000)}
-    capacity = _checked_capacity(directory, capacity, chunks)
-    created = init_cluster(
-        directory, listen=listen, zone=zone, capacity=capacity, chunks=chunks, settings=settings, name=name
-    )
+    with place.creating():
+        unusable = _listen_error(directory, listen)
+        if unusable is not None and (start or place.is_system):
+            raise unusable
+        capacity = _checked_capacity(directory, capacity, chunks)
+        created = init_cluster(
+            directory, listen=listen, zone=zone, capacity=capacity, chunks=chunks, settings=settings, name=name
+        )
     if as_json:
         _out_json_fields(created, "node_id", "cluster_id", "data_dir", "recovery_sheet")
-        return run_here(data_dir) if start else 0
+        return place.start_service() if place.is_system else run_here(data_dir) if start else 0
     out(created.recovery_sheet)
     out("")
     for line in _SHEET_INSTRUCTIONS:
         out(line)
-    if start:
+    if start and not place.is_system:
         say(f"node {short_id(created.node_id)} was created in {created.data_dir} and is starting")
         return run_here(data_dir)
     say(
         f"node {short_id(created.node_id)} was created in {created.data_dir} and offers {format_size(created.capacity)}"
     )
-    say(how_to_start(data_dir))
+    if not place.is_system:
+        say(how_to_start(data_dir))
     say("if you have only two machines, run 'dfs-core settings copies 2', or files will stay under-replicated")
+    if place.is_system:
+        return place.start_service()
     if unusable is not None:
         say(f"the node cannot start yet: {unusable}")
     _print_how_to_select(data_dir)
@@ -130,6 +144,7 @@ def init(
 @chunks_option
 @away_option
 @start_option
+@system_option
 @json_option
 def join(
     invitation: str,
@@ -141,29 +156,36 @@ def join(
     chunks: str | None,
     away: float,
     start: bool,
+    system: bool,
     as_json: bool,
 ) -> int:
     """Join this machine to a cluster, using an INVITATION from 'dfs-core invite' ('-' reads it from standard input).
 
     The inviting node must be running. Afterwards, run the new node with 'dfs-core node', or add --start to run it
-    immediately.
+    immediately. With --system, a service runs the node at once.
 
     An operator invitation creates no node, but a directory with the credentials that --connect uses. That directory is
     --data-dir, else DFS_OPERATOR_DIR, else 'operator' below DFS_HOME.
     """
+    from dfs_core.cli.new_node import NodePlace, place_for_node
     from dfs_core.crypto.invitation import Invitation
     from dfs_core.server.cluster_join import join as join_cluster
 
     line = invitation_line(invitation)
     operator = Invitation.parse(line).role == "operator"
-    if operator and (start or away):
-        raise InvalidInput(f"an operator invitation creates no node: leave out {'--start' if start else '--away'}")
-    directory = operator_dir() if operator and data_dir is None else new_data_dir(data_dir)
-    if not operator:
-        capacity = _checked_capacity(directory, capacity, chunks)
-    joined = join_cluster(
-        line, directory, listen=listen, zone=zone, capacity=capacity, chunks=chunks, name=name, away_s=away
-    )
+    if operator and (start or away or system):
+        unfit = "--start" if start else "--away" if away else "--system"
+        raise InvalidInput(f"an operator invitation creates no node: leave out {unfit}")
+    if operator:
+        place = NodePlace((data_dir or operator_dir()).absolute())
+    else:
+        place = place_for_node(data_dir, system=system, chunks=chunks)
+    with place.creating():
+        if not operator:
+            capacity = _checked_capacity(place.directory, capacity, chunks)
+        joined = join_cluster(
+            line, place.directory, listen=listen, zone=zone, capacity=capacity, chunks=chunks, name=name, away_s=away
+        )
     if away and not joined.away_s:
         say(
             "--away had no effect, because a node runs an older release: upgrade all nodes, then use"
@@ -171,13 +193,15 @@ def join(
         )
     if as_json:
         _out_json_fields(joined, "node_id", "cluster_id", "role", "data_dir")
-        return run_here(data_dir) if start else 0
+        return place.start_service() if place.is_system else run_here(data_dir) if start else 0
     if operator:
         out(f"joined cluster {joined.cluster_id} as operator {short_id(joined.node_id)}")
         dir_argument = f" --operator-dir {data_dir}" if data_dir else ""
         say(f"try it with the address of a node: dfs-core status --connect HOST:PORT{dir_argument}")
         return 0
     out(f"joined cluster {joined.cluster_id} as {joined.role} node {short_id(joined.node_id)}")
+    if place.is_system:
+        return place.start_service()
     if start:
         return run_here(data_dir)
     say(how_to_start(data_dir))
@@ -304,6 +328,7 @@ def run_here(data_dir: Path | None, **overrides: object) -> int:
     from dfs_core.server.config import NodeConfig
     from dfs_core.server.process import run_node
     from dfs_core.util.process_setup import end_imports
+    from dfs_core.util.service_manager import notify_status
 
     end_imports()
     try:
@@ -312,7 +337,11 @@ def run_here(data_dir: Path | None, **overrides: object) -> int:
         pass
     except OSError as error:  # a system service, for example, may not write to the queue's directory
         say(f"queued uploads will not be sent until you run 'dfs-core queue': {error}")
-    return run_node(NodeConfig.load(enter_data_dir(data_dir), overrides))
+    try:
+        return run_node(NodeConfig.load(enter_data_dir(data_dir), overrides))
+    except DfsError as error:
+        notify_status(str(error))
+        raise
 
 
 def _out_json_fields(result: object, *names: str) -> None:

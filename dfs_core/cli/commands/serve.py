@@ -18,7 +18,7 @@ from dfs_core.cli.options import PATH, node_options
 from dfs_core.cli.run import NodeSelector, with_client
 from dfs_core.cli.terminal import out
 from dfs_core.errors import InvalidInput
-from dfs_core.util.log_format import LogFormatter
+from dfs_core.util.log_format import stderr_formatter
 from dfs_core.util.malloc import trim_memory_when_idle, use_one_heap
 
 if TYPE_CHECKING:
@@ -86,7 +86,7 @@ def s3(
     if events_for and not events:
         raise InvalidInput("--events-for needs --events")
     logs = logging.StreamHandler(sys.stderr)
-    logs.setFormatter(LogFormatter(_LOG_FORMAT))
+    logs.setFormatter(stderr_formatter(_LOG_FORMAT))
     logging.basicConfig(level=logging.INFO, handlers=[logs])
 
     def print_ready(url: str) -> None:

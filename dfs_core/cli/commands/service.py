@@ -3,35 +3,32 @@
 from __future__ import annotations
 
 import os
+import shlex
+import subprocess
+import sys
 import time
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from signal import strsignal
-from typing import TYPE_CHECKING
 
 import click
 
+from dfs_core.cli import service_setup
 from dfs_core.cli.commands.node import data_dir_option, node
 from dfs_core.cli.options import PATH, Command, json_option
 from dfs_core.cli.output import out_fields, out_json
-from dfs_core.cli.run import MEANINGS
-from dfs_core.cli.terminal import out, say
-from dfs_core.errors import DfsError, Expelled, InvalidInput
-from dfs_core.local.launchd_permissions import folders_warning, peers_warning, start_advice
-from dfs_core.local.service import SIGNALLED, ServicePlan, ServiceState, data_dir_of, service
-from dfs_core.local.state import is_listening
-from dfs_core.paths import local_cluster_of, node_data_dir, own_node
+from dfs_core.cli.service_report import NOT_RUNNING, state_text, wait_for_node
+from dfs_core.cli.terminal import confirmed, out, say
+from dfs_core.errors import ConfigError, InvalidInput
+from dfs_core.local.launchd_permissions import folders_warning
+from dfs_core.local.running_services import RunningService, running_services
+from dfs_core.local.service import Service, ServicePlan, SystemdUnit, service
+from dfs_core.node_record import DEFAULT_SERVICE
+from dfs_core.paths import forget_service, is_prepared, missing_node, own_node
 from dfs_core.rejection_mark import why_rejected
-from dfs_core.transport.control_socket import find_control_socket
 from dfs_core.util.format import counted, shell_word
 
-if TYPE_CHECKING:
-    from dfs_core.local.service import Service
-
-NOT_RUNNING = 13
-_START_S = 20.0
-_POLL_S = 0.2
+_RESTART_ALL_S = 30.0
 
 
 def _service_options(command: Command) -> Command:
@@ -59,9 +56,18 @@ def service_command() -> None:
 @service_command.command()
 @click.argument("node_options", metavar="[-- OPTION...]", nargs=-1, type=click.UNPROCESSED)
 @data_dir_option
-@click.option("--user", default="", help="User that runs a system service. Default: the data directory's owner.")
+@click.option(
+    "--user", default="", help="User that runs a system service. Default: the owner of an existing node, else dfs."
+)
 @click.option(
     "--environment", metavar="FILE", type=PATH, help="File with environment variables, such as bucket credentials."
+)
+@click.option(
+    "--without",
+    metavar="NAME",
+    type=click.Choice(["environment", "listen", "advertise", "map-port", "bootstrap", "metrics"]),
+    multiple=True,
+    help="Drop an option of the installed service, like metrics or environment.",
 )
 @click.option("--print", "only_print", is_flag=True, help="Only print the unit file.")
 @_service_options
@@ -70,6 +76,7 @@ def install(
     data_dir: Path | None,
     user: str,
     environment: Path | None,
+    without: tuple[str, ...],
     only_print: bool,
     system: bool,
     unit: str,
@@ -77,31 +84,84 @@ def install(
 ) -> int:
     """Install the node's service. It starts the node now, at each boot, and after a failure.
 
-    Create the node first ('dfs-core init' or 'dfs-core join'). Each OPTION after '--' is passed to 'dfs-core node'. Run
-    this command again to change an existing service.
+    Each OPTION after '--' is passed to 'dfs-core node'. Run this command again to change an existing service: it keeps
+    the data directory and the options that you do not give again.
 
-    A user service keeps running without a login only if systemd lingering is enabled, which this command requests. A
-    system service can write only to the node's data directory.
+    A user service needs a node ('dfs-core init' or 'dfs-core join'). It keeps running without a login only if systemd
+    lingering is enabled, which this command requests.
+
+    A system service can write only to the node's data directory, by default /var/lib/dfs. If there is no node yet, this
+    command creates the user dfs and the directory, and 'sudo dfs-core init' or 'sudo dfs-core join' starts the service.
 
     Synced folders ('dfs-core folder add') have a separate service, which this command also restarts.
     """
     managed = service(unit, system=system, folder=unit_dir)
-    has_folders = unit == "dfs" and not (system or unit_dir or only_print)
-    if has_folders and data_dir is None and own_node() is None and _restart_sync_service():
-        return 0
-    plan = _plan((data_dir or node_data_dir()).absolute(), node_options, user, environment)
+    has_folders = unit == DEFAULT_SERVICE and not (system or unit_dir or only_print)
+    if has_folders and data_dir is None and own_node() is None and not managed.is_installed():
+        changes_node = bool(node_options or environment or without)
+        if not changes_node and _restart_sync_service():
+            return 0
+        if service(unit, system=True).is_installed():
+            raise InvalidInput("this machine's node has a system service: use 'sudo dfs-core service install --system'")
+    if system and not (only_print or unit_dir):
+        service_setup.check_root()
+    directory = (data_dir or service_setup.default_data_dir(managed)).absolute()
+    plan = service_setup.plan_for(
+        managed, directory, options=node_options, user=user, environment=environment, without=without
+    )
+    node.make_context("dfs-core node", list(plan.options))  # a misspelt option is reported now, not in the log
+    if not (system or service_setup.has_node(directory)):
+        raise InvalidInput(
+            f"there is no node in {directory}: create one with 'dfs-core init' or 'dfs-core join', or give its "
+            "data directory with --data-dir"
+        )
+    service_setup.warn_about_variables(directory)
     if only_print:
         out(managed.text(plan), end="")
         return 0
-    if _is_running(plan.data_dir) and managed.state().state != "active":
-        raise InvalidInput("this node is already running outside the service: stop it first, then run this again")
-    managed.install(plan)
-    out(f"the service {unit} runs the node in {plan.data_dir}; its log: {managed.logs()}")
-    if not managed.start_at_boot():
-        say(f"the service starts when you log in. To start it at boot: {managed.by_hand()}")
+    if not service_setup.has_node(directory):
+        return _prepare(managed, plan)
+    code = _install(managed, plan)
     if has_folders:
         _restart_sync_service()
-    return _wait_for_node(managed, plan.data_dir)
+    return code
+
+
+def _prepare(managed: Service, plan: ServicePlan) -> int:
+    """Set up a system service for a node that does not exist yet."""
+    if managed.name != DEFAULT_SERVICE:
+        raise InvalidInput(f"there is no node in {plan.data_dir}: a service with another --unit needs an existing node")
+    if not is_prepared(plan.data_dir) and (problem := missing_node(plan.data_dir)):
+        raise ConfigError(problem)
+    service_setup.prepare_machine(managed, plan)
+    service_setup.prepare_service(managed, plan)
+    out(f"the service {managed.name} is prepared for a node of the user {plan.user} in {plan.data_dir}")
+    out("next, create a cluster with 'sudo dfs-core init', or join one with 'sudo dfs-core join INVITATION'")
+    return 0
+
+
+def _install(managed: Service, plan: ServicePlan) -> int:
+    is_new = not managed.is_installed()
+    service_setup.install_service(managed, plan)
+    out(f"the service {managed.name} runs the node in {plan.data_dir}; its log: {managed.logs()}")
+    if options := service_setup.options_text(plan):
+        out(f"its options: {options}")
+    if managed.system and is_new and isinstance(managed, SystemdUnit):
+        say(service_setup.how_to_admit())
+    code = wait_for_node(managed)
+    if not managed.start_at_boot():
+        _offer_lingering(managed)
+    return code
+
+
+def _offer_lingering(managed: Service) -> None:
+    """Warn that the service ends with the login. In a terminal, offer to run the command that prevents this."""
+    command = managed.by_hand()
+    say(f"the node stops when you log out, and does not start at boot. To keep it running: {command}")
+    if isinstance(managed, SystemdUnit) and sys.stdin.isatty() and confirmed("Run this command now?"):
+        with suppress(OSError):  # there is no sudo
+            subprocess.run(shlex.split(command), check=False)
+        say("that failed: ask an administrator to run it" if managed.ends_at_logout() else "the node keeps running")
 
 
 def _restart_sync_service() -> bool:
@@ -116,95 +176,122 @@ def _restart_sync_service() -> bool:
     return count > 0
 
 
-def _plan(data_dir: Path, options: tuple[str, ...], user: str, environment: Path | None) -> ServicePlan:
-    """Validate the node in `data_dir` and its `options`, and return the plan for its service.
+def _existing_service(unit: str, system: bool, unit_dir: Path | None) -> Service:
+    """Return the service that the options name, or the system service if only that exists."""
+    managed = service(unit, system=system, folder=unit_dir)
+    if not (system or unit_dir or managed.is_installed() or own_node()):
+        of_system = service(unit, system=True)
+        return of_system if of_system.is_installed() else managed
+    return managed
 
-    Raises InvalidInput if `data_dir` has no node or is part of a local cluster, Expelled if the cluster has rejected
-    the node, and ConfigError if the node's settings are invalid.
+
+def _no_service_text(managed: Service) -> str:
+    if managed.system:
+        return (
+            f"there is no service {managed.name} for the system; 'sudo dfs-core service install --system' creates one"
+        )
+    scope = "this user (add --system for system services)"
+    return f"there is no service {managed.name} for {scope}; 'dfs-core service install' creates one"
+
+
+@service_command.command()
+@click.option("--all", "everything", is_flag=True, hidden=True, help="Restart all running services, as root.")
+@_service_options
+def restart(everything: bool, system: bool, unit: str, unit_dir: Path | None) -> int:
+    """Restart the node's service and the sync service, for example after an upgrade, and wait until the node answers.
+
+    With sudo, this restarts the system service and the running sync services of all users. The exit code is 13 if the
+    node does not start.
     """
-    from dfs_core.server.config import NodeConfig
-    from dfs_core.store.data_dir import MARKER_NAME
-    from dfs_core.store.object_url import ObjectUrl
+    if everything:
+        return _restart_all()
+    managed = _existing_service(unit, system, unit_dir)
+    has_service = managed.state().installed
+    may_restart = not managed.system or os.geteuid() == 0
+    code = _restart_node(managed) if has_service and may_restart else NOT_RUNNING
+    syncs = False
+    if unit == DEFAULT_SERVICE and not unit_dir:
+        from dfs_core.local.folder_service import is_set_up
 
-    if not (data_dir / MARKER_NAME).exists():
-        raise InvalidInput(
-            f"there is no node in {data_dir}: create one with 'dfs-core init' or 'dfs-core join', or give its "
-            "data directory with --data-dir"
-        )
-    if why := why_rejected(data_dir):
-        raise Expelled(why)
-    if local_cluster_of(data_dir) is not None:
-        raise InvalidInput(
-            "this node belongs to a local cluster, so it cannot run as a service: start it with 'dfs-core local up'"
-        )
-    node.make_context("dfs-core node", list(options))  # a misspelt option is reported now, not in the log
-    config = NodeConfig.load(data_dir)
-    chunk_dir = ObjectUrl.parse(config.chunks).directory if config.chunks else None
-    set_here = sorted(name for name in os.environ if name.removeprefix("DFS_").lower() in NodeConfig.__slots__)
-    if ignored := [name for name in set_here if name.startswith("DFS_") and name != "DFS_DATA_DIR"]:
-        say(f"the service does not inherit {', '.join(ignored)}: put these settings in {data_dir / 'node.toml'}")
-    return ServicePlan(data_dir, options, user, environment, (chunk_dir,) if chunk_dir else ())
+        if managed.system and may_restart:
+            syncs = _restart_each([found for found in _running_services() if found.syncs_folders])
+        elif not system:
+            syncs = is_set_up() and _restart_sync_service()
+    if has_service and not may_restart:
+        raise ConfigError("the node has a system service, which was not restarted: run the same command with sudo")
+    if not (has_service or syncs):
+        say(_no_service_text(managed))
+    return 0 if syncs and not has_service else code
 
 
-def _is_running(data_dir: Path) -> bool:
-    """Return whether the node in `data_dir` responds on its control socket."""
-    with suppress(DfsError):
-        return is_listening(find_control_socket(data_dir))
-    return False
+def _restart_node(managed: Service) -> int:
+    managed.restart()
+    code = wait_for_node(managed)
+    if code == 0:
+        out(f"the service {managed.name} was restarted")
+    if isinstance(managed, SystemdUnit) and managed.is_outdated():
+        command = "sudo dfs-core service install --system" if managed.system else "dfs-core service install"
+        unit = "" if managed.name == DEFAULT_SERVICE else f" --unit {managed.name}"
+        say(f"an older release wrote {managed.path}: '{command}{unit}' updates it and keeps its options")
+    return code
 
 
-def _wait_for_node(managed: Service, data_dir: Path) -> int:
-    """Wait until the node responds, and return the exit code: 0, or 13 if it fails or does not start in time."""
-    give_up_at = time.monotonic() + _START_S
-    while not _is_running(data_dir):
-        state = managed.state()
-        ended = state.state in ("failed", "inactive") or (state.state == "activating" and state.exit_code > 0)
-        if ended or time.monotonic() >= give_up_at:
-            say(f"the node has not started{_exit_text(state)}; see {managed.logs()}")
-            if advice := start_advice():
-                say(advice)
-            return NOT_RUNNING
-        time.sleep(_POLL_S)
-    if warning := peers_warning(data_dir):
-        say(warning)
-    return 0
+def _running_services() -> list[RunningService]:
+    return running_services() if sys.platform == "linux" else []
 
 
-def _exit_text(state: ServiceState) -> str:
-    """Return a message suffix with the service's last exit code and its meaning, or "" if it did not fail."""
-    if state.exit_code <= 0:
-        return ""
-    if state.exit_code > SIGNALLED:
-        return f" (ended by {strsignal(state.exit_code - SIGNALLED) or 'a signal'})"
-    meaning = MEANINGS.get(state.exit_code, "")
-    return f" (exit code {state.exit_code}{f': {meaning}' if meaning else ''})"
+def _restart_each(services: list[RunningService]) -> bool:
+    """Restart the services without waiting for them, and return whether there are any."""
+    for found in services:
+        if found.control("try-restart", "--no-block"):
+            out(f"restarting {found}")
+        else:
+            say(f"{found} could not be restarted")
+    return bool(services)
+
+
+def _restart_all() -> int:
+    """Restart every running service of this installation, as a package does after an upgrade. Stopped ones stay so."""
+    service_setup.check_root()
+    pending = _running_services()
+    _restart_each(pending)
+    give_up_at = time.monotonic() + _RESTART_ALL_S
+    while (pending := [found for found in pending if not found.is_active()]) and time.monotonic() < give_up_at:
+        time.sleep(0.5)
+    for found in pending:
+        say(f"{found} has not started yet; see its journal")
+    return NOT_RUNNING if pending else 0
 
 
 @service_command.command()
 @json_option
 @_service_options
 def status(system: bool, unit: str, unit_dir: Path | None, as_json: bool) -> int:
-    """Show whether the service is running and starts at boot. The exit code is 13 if it is not running."""
-    managed = service(unit, system=system, folder=unit_dir)
-    state = managed.state()
+    """Show whether the service is running and starts at boot. The exit code is 13 if it is not running.
+
+    If you have no node of your own, this shows the system service.
+    """
+    managed = _existing_service(unit, system, unit_dir)
+    state, plan = managed.state(), managed.installed_plan()
     if as_json:
         out_json(state)
     elif not state.installed:
-        scope = "the system" if system else "this user (add --system for system services)"
-        say(f"there is no service {unit} for {scope}; 'dfs-core service install' creates one")
+        say(_no_service_text(managed))
     else:
+        stops = ", and it stops when you log out" if state.ends_at_logout else ""
+        at_boot = "it starts" if state.at_boot else f"it does not start{stops}; to change this: {managed.by_hand()}"
+        options = service_setup.options_text(plan) if plan else ""
         out_fields(
             [
-                ("service", f"{state.state}{f', process {state.pid}' if state.pid else _exit_text(state)}"),
-                (
-                    "at boot",
-                    "it starts" if state.at_boot else f"it does not start; to change this: {managed.by_hand()}",
-                ),
+                ("service", state_text(state, plan.data_dir, plan.mounts) if plan else state_text(state, None)),
+                ("at boot", at_boot),
+                *([("node", str(plan.data_dir))] if plan else []),
+                *([("options", options)] if options else []),
                 ("file", state.path),
                 ("log", managed.logs()),
             ]
         )
-        if state.state != "active" and (data_dir := data_dir_of(managed)) and (why := why_rejected(data_dir)):
+        if state.state != "active" and not state.detail and plan and (why := why_rejected(plan.data_dir)):
             say(why)
     return 0 if state.state == "active" else NOT_RUNNING
 
@@ -214,15 +301,40 @@ def status(system: bool, unit: str, unit_dir: Path | None, as_json: bool) -> int
 def remove(system: bool, unit: str, unit_dir: Path | None) -> int:
     """Stop the node and remove its service. The service of 'dfs-core folder' is also removed. No data is deleted."""
     managed = service(unit, system=system, folder=unit_dir)
-    if unit == "dfs" and not (system or unit_dir):
-        from dfs_core.client.sync_service.config import load_folders
-        from dfs_core.local.folder_service import end
-
-        if load_folders():
-            end()
-            out("folders are no longer synced; 'dfs-core folder resume' starts syncing again")
-    if managed.remove():
-        out(f"the service {unit} is removed; the node's data is kept")
+    if system and not unit_dir:
+        service_setup.check_root()
+    if unit == DEFAULT_SERVICE and not (system or unit_dir):
+        _end_own_sync_service()
+    if not system or os.geteuid() == 0:
+        forget_service(unit, system=system)
+    if not managed.remove():
+        other = not system and service(unit, system=True).is_installed()
+        why = "for the system service, add --system and use sudo" if other else f"{managed.path} does not exist"
+        out(f"there is no service {shell_word(unit)}{'' if managed.path.exists() else f': {why}'}")
     else:
-        out(f"there is no service {shell_word(unit)}: {managed.path} does not exist")
+        out(f"the service {unit} is removed; the node's data is kept")
+        if system and unit == DEFAULT_SERVICE and not unit_dir:
+            _end_sync_services_of_users()
+    if isinstance(managed, SystemdUnit) and not unit_dir and (command := managed.end_lingering()):
+        say(f"your services still run without a login; if you no longer need that: {command}")
     return 0
+
+
+def _end_own_sync_service() -> None:
+    from dfs_core.client.sync_service.config import load_folders
+    from dfs_core.local.folder_service import end
+
+    if load_folders():
+        end()
+        out("folders are no longer synced; 'dfs-core folder resume' starts syncing again")
+
+
+def _end_sync_services_of_users() -> None:
+    """End the sync service of the user who runs sudo, and name those of others, who may sync with another node."""
+    for found in _running_services():
+        if not (found.syncs_folders and found.account):
+            continue
+        if str(found.account.pw_uid) == os.environ.get("SUDO_UID", "0") and found.control("disable", "--now"):
+            out(f"the folders of {found.account.pw_name} are no longer synced; 'dfs-core folder resume' starts again")
+        else:
+            say(f"{found} is still running; that user can remove it with 'dfs-core service remove'")

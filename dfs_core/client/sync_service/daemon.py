@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import logging
+import sys
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -11,14 +13,30 @@ from typing import NoReturn
 
 import msgspec
 
+from dfs_core import __version__
 from dfs_core.client.sync_service.config import FolderRequest, SyncedFolder, load_folders, now_ms
 from dfs_core.client.sync_service.connections import Connections
 from dfs_core.client.sync_service.state import FolderState, delete_state, read_state, write_state
 from dfs_core.client.sync_service.worker import FolderWorker
 from dfs_core.errors import ConfigError
+from dfs_core.util.log_format import stderr_formatter
+from dfs_core.util.service_manager import is_journal
 
 STATE_WRITE_INTERVAL_S = 1.0  # usual minimum interval between two writes of a folder's state file
 RESTART_DELAY_S = 60.0  # delay before a worker is restarted after an unexpected error
+
+_log = logging.getLogger(__name__)
+
+
+def log_to_stderr() -> logging.Logger:
+    """Send the daemon's log to standard error, and return its logger."""
+    handler = logging.StreamHandler(sys.stderr)
+    handler.setFormatter(stderr_formatter("dfs-core: %(message)s"))
+    _log.addHandler(handler)
+    _log.setLevel(logging.INFO)
+    if is_journal(sys.stderr):
+        _log.info("dfs %s is starting to sync folders", __version__)
+    return _log
 
 
 class SyncDaemon:
@@ -34,6 +52,7 @@ class SyncDaemon:
         self._changed: set[str] = set()  # ids of folders whose states are not written yet
         self._written_as_synced: set[str] = set()  # ids of folders whose state file says that they are in sync
         self._write_now = asyncio.Event()  # set when one of those is no longer in sync, to write that immediately
+        self._logged_problems: dict[str, str] = {}  # by folder id, until the folder is in sync again
         self._connections = Connections()
         self._writing = asyncio.Lock()
 
@@ -145,11 +164,22 @@ class SyncDaemon:
             self._written_as_synced -= {state.id for state in states}
             self._written_as_synced |= {state.id for state in states if state.state == "same"}
             for state in states:
+                self._log_trouble(state)
                 try:
                     await asyncio.to_thread(write_state, state, self._config_dir)
                 except OSError:  # the disk may be full; try again, or the file would keep showing an old state
                     self._changed.add(state.id)
                     self._state_changed.set()
+
+    def _log_trouble(self, state: FolderState) -> None:
+        """Log why a folder cannot be synced, once for each reason, and that it is in sync again."""
+        if (folder := self._folders.get(state.id)) is None:
+            return
+        if state.problem and state.problem != self._logged_problems.get(state.id):
+            self._logged_problems[state.id] = state.problem
+            _log.warning("%s is not being synced: %s", folder.path, state.problem)
+        elif state.state == "same" and not state.problem and self._logged_problems.pop(state.id, ""):
+            _log.info("%s is in sync again", folder.path)
 
 
 def _without_request(folder: SyncedFolder) -> SyncedFolder:

@@ -1,0 +1,206 @@
+"""Plan a node's service from the command line and from the service that is already installed, and install it."""
+
+from __future__ import annotations
+
+import os
+import pwd
+import sys
+from collections.abc import Collection, Sequence
+from dataclasses import replace
+from pathlib import Path
+
+from dfs_core.cli.service_report import is_running
+from dfs_core.cli.terminal import say
+from dfs_core.disk import presence
+from dfs_core.errors import ConfigError, Expelled, InvalidInput
+from dfs_core.local import system_account
+from dfs_core.local.data_disk import check_may_create, check_mounted, mount_points
+from dfs_core.local.service import Service, ServicePlan, SystemdUnit, data_dir_of, program
+from dfs_core.local.service_host import owner_name
+from dfs_core.local.service_plan import SYSTEM_DATA_DIR, SYSTEM_USER
+from dfs_core.node_record import DEFAULT_SERVICE, system_path
+from dfs_core.paths import MARKER_NAME, local_cluster_of, node_data_dir, own_node, record_node, recorded_node
+from dfs_core.rejection_mark import why_rejected
+from dfs_core.util.format import shell_word
+
+
+def has_node(data_dir: Path) -> bool:
+    return presence.exists(data_dir / MARKER_NAME)
+
+
+def check_root() -> None:
+    """Raise ConfigError unless this process runs as root."""
+    if os.geteuid() != 0:
+        raise ConfigError("only an administrator can change a system service: run the same command with sudo")
+
+
+def default_data_dir(managed: Service) -> Path:
+    """Return the data directory for a service if no --data-dir was given."""
+    if os.environ.get("DFS_DATA_DIR"):
+        return node_data_dir()
+    if not managed.system:
+        return data_dir_of(managed) or node_data_dir()
+    directory = service_data_dir(managed)
+    if not (managed.is_installed() or has_node(directory)) and (own := own_node()) and has_node(own):
+        return own  # root has created a node without --system
+    return directory
+
+
+def service_data_dir(managed: Service) -> Path:
+    """Return the data directory that a system service has, had, or gets by default."""
+    record = recorded_node(system=True) if managed.name == DEFAULT_SERVICE else None
+    usual = system_path(str(SYSTEM_DATA_DIR.with_name(managed.name)))
+    return data_dir_of(managed) or (record.directory if record else usual)
+
+
+def plan_for(
+    managed: Service,
+    data_dir: Path,
+    *,
+    options: Sequence[str] = (),
+    user: str = "",
+    environment: Path | None = None,
+    without: Collection[str] = (),
+) -> ServicePlan:
+    """Return the plan for the service of the node in `data_dir`, which need not exist yet.
+
+    The options and the environment file of the installed service are kept, unless they are given again or named in
+    `without`. Raises InvalidInput if the environment file is missing or the node cannot run as a service, Expelled if
+    the cluster has rejected it, StoreError if its disk is not mounted, and ConfigError if its settings are invalid.
+    """
+    before = managed.installed_plan() or ServicePlan(data_dir)
+    is_same = os.path.realpath(before.data_dir) == os.path.realpath(data_dir)
+    if not has_node(data_dir):
+        check_mounted(data_dir, before.mounts)
+    if why := why_rejected(data_dir):
+        raise Expelled(why)
+    if local_cluster_of(data_dir) is not None:
+        raise InvalidInput(
+            "this node belongs to a local cluster, so it cannot run as a service: start it with 'dfs-core local up'"
+        )
+    options = _merged_options(before.options, options, set(without))
+    environment = environment.absolute() if environment else None if "environment" in without else before.environment
+    if environment:
+        _check_environment(environment)
+    if managed.system and not user:
+        user = (before.user if is_same else "") or (owner_name(data_dir) if has_node(data_dir) else SYSTEM_USER)
+    return with_directories(ServicePlan(data_dir, options, user, environment))
+
+
+def with_directories(plan: ServicePlan, chunks: str | None = None) -> ServicePlan:
+    """Add the directory of the node's chunks and the mount points to `plan`. `chunks` is the option of a new node."""
+    from dfs_core.server.config import NodeConfig
+    from dfs_core.store.object_url import ObjectUrl
+
+    chunks = NodeConfig.load(plan.data_dir, {"chunks": chunks}).chunks
+    chunk_dir = ObjectUrl.parse(chunks).directory if chunks else None
+    writes = (chunk_dir,) if chunk_dir else ()
+    mounts = dict.fromkeys(point for directory in (plan.data_dir, *writes) for point in mount_points(directory))
+    return replace(plan, writes=writes, mounts=tuple(mounts))
+
+
+def _merged_options(kept: Sequence[str], given: Sequence[str], dropped: set[str]) -> tuple[str, ...]:
+    """Return the options of 'dfs-core node' in `kept` that are neither in `given` nor `dropped`, and then `given`."""
+    replaced = dropped | {_option_name(word) for word in given}
+    merged, keeps = [], True
+    for word in kept:
+        if name := _option_name(word):
+            keeps = name not in replaced
+        if keeps:
+            merged.append(word)
+    return (*merged, *given)
+
+
+def _option_name(word: str) -> str:
+    return word[2:].partition("=")[0] if word.startswith("--") else ""
+
+
+def _check_environment(path: Path) -> None:
+    try:
+        exists = path.is_absolute() and presence.is_file(
+            path
+        )  # older releases wrote relative paths, which systemd ignores
+    except PermissionError:  # the service manager reads it as root
+        return
+    if not exists:
+        raise InvalidInput(
+            f"there is no file {path}: give the file of variables with --environment, or add '--without environment'"
+        )
+
+
+def options_text(plan: ServicePlan) -> str:
+    """Return the options of 'service install' that give `plan`, apart from its data directory and user."""
+    environment = ("--environment", str(plan.environment)) if plan.environment else ()
+    return " ".join(map(shell_word, (*environment, *(("--", *plan.options) if plan.options else ()))))
+
+
+def warn_about_variables(data_dir: Path) -> None:
+    """Name the settings in this process's environment, because the service will not have them."""
+    from dfs_core.server.config import NodeConfig
+
+    set_here = sorted(name for name in os.environ if name.removeprefix("DFS_").lower() in NodeConfig.__slots__)
+    if ignored := [name for name in set_here if name.startswith("DFS_") and name != "DFS_DATA_DIR"]:
+        say(f"the service does not inherit {', '.join(ignored)}: put these settings in {data_dir / 'node.toml'}")
+
+
+def prepare_machine(managed: Service, plan: ServicePlan) -> pwd.struct_passwd:
+    """Create the account and the directories for a system node that does not exist yet, and return the account.
+
+    Raises a DfsError if the service could not run the node, or already has another one.
+    """
+    if not isinstance(managed, SystemdUnit):
+        raise InvalidInput(
+            "on macOS, create the node with 'dfs-core init' or 'dfs-core join' first, then run"
+            " 'sudo dfs-core service install --system --data-dir DIR'"
+        )
+    check_root()
+    before = managed.installed_plan()
+    moves = before is not None and os.path.realpath(before.data_dir) != os.path.realpath(plan.data_dir)
+    if before and moves and (has_node(before.data_dir) or managed.state().at_boot):
+        raise InvalidInput(
+            f"there is no node in {plan.data_dir}, and the service {managed.name} already runs the one in"
+            f" {before.data_dir}: to replace that, run 'sudo dfs-core service remove --system' first"
+        )
+    directories = (plan.data_dir, *plan.writes)
+    for directory in directories:
+        check_mounted(directory)
+        check_may_create(directory)
+    account = _account_for(plan)
+    for directory in directories:
+        system_account.prepare_directory(directory, account)
+        system_account.check_can_write(account, directory)
+    return account
+
+
+def _account_for(plan: ServicePlan) -> pwd.struct_passwd:
+    account = system_account.ensure_account(plan.user)
+    system_account.check_can_run(account, program())
+    return account
+
+
+def prepare_service(managed: Service, plan: ServicePlan) -> None:
+    """Write a systemd unit without starting it, and record where the node is."""
+    if isinstance(managed, SystemdUnit):
+        managed.prepare(plan)
+    if not managed.system or os.geteuid() == 0:
+        record_node(
+            plan.data_dir, system=managed.system, service=managed.name, service_file=managed.path, user=plan.user
+        )
+
+
+def install_service(managed: Service, plan: ServicePlan) -> None:
+    """Install the service of an existing node, record where the node is, and start it. The start may still fail."""
+    state = managed.state()
+    if not state.pid and state.state != "active" and is_running(plan.data_dir):
+        raise InvalidInput("this node is already running outside the service: stop it first, then run this again")
+    if managed.system and os.geteuid() == 0 and sys.platform == "linux":
+        system_account.check_can_write(_account_for(plan), plan.data_dir)
+    prepare_service(managed, plan)
+    managed.install(plan)
+
+
+def how_to_admit() -> str:
+    """Return the hint on how users get access to the system node."""
+    user = os.environ.get("SUDO_USER", "root")
+    name = "NAME" if user == "root" else shell_word(user)
+    return f"root and members of the group {SYSTEM_USER} can use the node; to add a user: sudo usermod -aG dfs {name}"

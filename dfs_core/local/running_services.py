@@ -1,0 +1,84 @@
+"""Find and control the systemd services, of the system and of all users, that run this installation of dfs.
+
+After an upgrade they all need a restart, because a running process would import modules of the new release.
+"""
+
+from __future__ import annotations
+
+import os
+import pwd
+import re
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+from dfs_core.local.service_host import run_program
+from dfs_core.local.service_plan import is_this_program, program
+from dfs_core.local.system_account import run_as
+from dfs_core.node_record import system_path
+
+_COMMAND = re.compile(r"^ExecStart=\{ path=(.*?) ; argv\[\]=(.*?) ; ignore_errors=", re.MULTILINE)
+_DAEMONS = ("node", "folder run", "serve")  # other commands, such as a nightly `store`, must not be run again
+
+
+@dataclass(frozen=True, slots=True)
+class RunningService:
+    """A unit that runs or is starting. `account` is the user whose systemd runs it, or None for a system service."""
+
+    unit: str
+    account: pwd.struct_passwd | None
+    command: str  # one of _DAEMONS
+
+    def __str__(self) -> str:
+        return f"{self.unit} of {f'the user {self.account.pw_name}' if self.account else 'the system'}"
+
+    @property
+    def syncs_folders(self) -> bool:
+        return self.command == "folder run"
+
+    def control(self, *words: str) -> bool:
+        """Run systemctl with `words` for this unit, and return whether it succeeded."""
+        return _systemctl(self.account, *words, "--", self.unit) is not None
+
+    def is_active(self) -> bool:
+        """Return whether the unit is running and has no restart pending."""
+        shown = _systemctl(self.account, "show", "--property=ActiveState,Job", "--", self.unit) or ""
+        return set(shown.split()) - {"Job="} == {"ActiveState=active"}
+
+
+def running_services() -> list[RunningService]:
+    """Return the running nodes, sync services and gateways of this installation, those of the system first.
+
+    Needs root.
+    """
+    return [found for account in (None, *_users_with_systemd()) for found in _services_of(account)]
+
+
+def _users_with_systemd() -> Iterator[pwd.struct_passwd]:
+    for directory in sorted(system_path("/run/user").glob("*/systemd")):
+        with suppress(KeyError, ValueError):
+            yield pwd.getpwuid(int(directory.parent.name))
+
+
+def _services_of(account: pwd.struct_passwd | None) -> Iterator[RunningService]:
+    shown = _systemctl(account, "show", "--property=Id,ActiveState,ExecStart", "*.service") or ""
+    for block in shown.split("\n\n"):
+        properties = dict(line.partition("=")[::2] for line in block.splitlines())
+        started = _COMMAND.search(block)
+        if started and properties.get("ActiveState") in ("active", "activating"):
+            arguments = _arguments(Path(started[1]), started[2])
+            for command in _DAEMONS:
+                if f"{arguments} ".startswith(f"{command} "):
+                    yield RunningService(properties["Id"], account, command)
+
+
+def _arguments(executable: Path, command_line: str) -> str:
+    """Return the arguments that a command line passes to this installation, or "" if it runs another program."""
+    prefix = os.fspath(executable) if is_this_program(executable) else " ".join(program())
+    return command_line.removeprefix(prefix).strip() if command_line.startswith(f"{prefix} ") else ""
+
+
+def _systemctl(account: pwd.struct_passwd | None, *words: str) -> str | None:
+    done = run_as(account, ["systemctl", "--user", *words]) if account else run_program(["systemctl", *words])
+    return done.stdout if done is not None and done.returncode == 0 else None
