@@ -6,6 +6,7 @@ import os
 import plistlib
 import pwd
 import re
+import shlex
 import time
 from collections.abc import Mapping
 from contextlib import suppress
@@ -26,6 +27,7 @@ from dfs_core.local.service_host import (
     write_service_file,
 )
 from dfs_core.local.service_plan import MADE_BY, SIGNALLED, FoldersPlan, ServicePlan, ServiceState
+from dfs_core.node_record import DEFAULT_SERVICE
 
 SYSTEM_LOGS = Path("/Library/Logs")
 
@@ -178,7 +180,16 @@ class LaunchdJob:
         return self._system
 
     def by_hand(self) -> str:
-        return "sudo dfs-core service install --system --data-dir DIR"
+        """Return the shell commands that replace a user's job with a system job, which starts at boot."""
+        plan = self.installed_plan()
+        unit = () if self.name == DEFAULT_SERVICE else ("--unit", self.name)
+        install = ["sudo", "dfs-core", "service", "install", "--system", *unit]
+        install += ["--data-dir", str(plan.data_dir) if plan else "DIR"]
+        if plan and plan.environment:
+            install += ["--environment", str(plan.environment)]
+        if plan and plan.options:
+            install += ["--", *plan.options]
+        return f"{shlex.join(('dfs-core', 'service', 'remove', *unit))} && {shlex.join(install)}"
 
     def _control(self, *words: str) -> None:
         done = run_program(["launchctl", *words])

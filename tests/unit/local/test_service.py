@@ -64,6 +64,8 @@ def test_on_macos_a_job_is_loaded_and_ends_with_0_where_it_must_not_start_again(
     ]  # fmt: skip
     assert (job["KeepAlive"], job["EnvironmentVariables"]["AWS_REGION"]) == ({"SuccessfulExit": False}, "eu")
     assert found.installed_plan() == ServicePlan(machine / "data", ("--metrics", "7421"), "", machine / "variables")
+    options = f"--data-dir {machine}/data --environment {machine}/variables -- --metrics 7421"
+    assert found.by_hand() == f"dfs-core service remove && sudo dfs-core service install --system {options}"
     assert MADE_BY in found.path.read_text()
     assert "launchctl bootstrap gui/" in (machine / "calls").read_text()
     assert found.remove() and not found.path.exists()
