@@ -35,9 +35,9 @@ _SYSTEMD_MEANINGS = {
 
 def state_text(state: ServiceState, data_dir: Path | None, mounts: Iterable[Path] = ()) -> str:
     """Return the state of a service in words, with the reason if it does not run. `mounts` are those of its plan."""
-    if state.pid:
-        waits = f" ({state.detail})" if state.detail else ""
-        return f"{'starting' if state.state == 'activating' else state.state}, process {state.pid}{waits}"
+    if state.pid or (state.state == "activating" and not state.keeps_failing):
+        process, waits = f", process {state.pid}" if state.pid else "", f" ({state.detail})" if state.detail else ""
+        return f"{'starting' if state.state == 'activating' else state.state}{process}{waits}"
     word = "failing, and restarted every 10 s" if state.keeps_failing else state.state
     if state.state != "active" and data_dir and (point := missing_disk(data_dir, mounts)):
         return f"{word} (no disk is mounted at {point}; the node starts when it is)"
@@ -75,7 +75,7 @@ def wait_for_node(managed: Service) -> int:
             stopped_at = now
         if state.state in ("failed", "inactive") or state.keeps_failing or now >= stopped_at + _START_S:
             text = state_text(state, data_dir, plan.mounts if plan else ())
-            say(f"the node has not started{' yet' if state.pid else ''}: {text}; see {managed.logs()}")
+            say(f"the node has not started: {text}; see {managed.logs()}")
             if advice := start_advice():
                 say(advice)
             return NOT_RUNNING

@@ -21,7 +21,7 @@ from dfs_core.local.service_host import (
     user_name,
     write_service_file,
 )
-from dfs_core.local.service_plan import SIGNALLED, FoldersPlan, ServicePlan, ServiceState, is_this_program
+from dfs_core.local.service_plan import MADE_BY, SIGNALLED, FoldersPlan, ServicePlan, ServiceState, is_this_program
 from dfs_core.local.unit_file import PACKAGE_PROGRAM, drop_in_text, plan_in, unit_text
 from dfs_core.node_record import DEFAULT_SERVICE, system_path
 
@@ -51,7 +51,8 @@ class SystemdUnit:
 
     def is_outdated(self) -> bool:
         """Return whether a release before 0.10.0 wrote the unit file."""
-        return self._own.exists() and "\nType=notify\n" not in self._own.read_text(errors="replace")
+        text = self._own.read_text(errors="replace") if self._own.exists() else ""
+        return MADE_BY in text and "\nType=notify\n" not in text
 
     def text(self, plan: ServicePlan | FoldersPlan) -> str:
         """Return the content of the unit file for `plan`."""
@@ -116,7 +117,7 @@ class SystemdUnit:
     def state(self) -> ServiceState:
         if not self.path.exists():
             return ServiceState(self.name, str(self.path), installed=False)
-        names = "ActiveState,UnitFileState,MainPID,ExecMainCode,ExecMainStatus,StatusText"
+        names = "ActiveState,UnitFileState,MainPID,ExecMainCode,ExecMainStatus,StatusText,Job"
         shown = self._control("show", self._own.name, f"--property={names}")
         properties = dict(line.partition("=")[::2] for line in shown.splitlines())
         state = properties.get("ActiveState", "unknown")
@@ -125,6 +126,9 @@ class SystemdUnit:
         exit_code = number(properties.get("ExecMainStatus"), -1)
         if properties.get("ExecMainCode") in _BY_SIGNAL:
             exit_code += SIGNALLED
+        detail = properties.get("StatusText", "")
+        if state in ("inactive", "failed") and properties.get("Job"):
+            state, exit_code, detail = "activating", -1, "waiting for its disk or for the network"
         ends_at_logout = self.ends_at_logout()
         return ServiceState(
             self.name,
@@ -134,7 +138,7 @@ class SystemdUnit:
             at_boot=properties.get("UnitFileState") == "enabled" and not ends_at_logout,
             pid=number(properties.get("MainPID"), 0),
             exit_code=exit_code,
-            detail=properties.get("StatusText", ""),
+            detail=detail,
             ends_at_logout=ends_at_logout,
         )
 

@@ -99,7 +99,6 @@ async def _run(config: NodeConfig) -> int:
                     line = json.dumps(node.ready_line)
                     print(with_priority(line, logging.INFO) if is_journal(sys.stdout) else line, flush=True)
                     announced = True
-                notify_ready()
                 await _serve(config, node, stop_requested)
             finally:
                 await node.stop()
@@ -162,6 +161,7 @@ async def _run_until_stopped(node: Node, stop_requested: asyncio.Event) -> None:
 
     Raises the node's error if it fails, and Expelled if the cluster has permanently rejected it.
     """
+    notify_ready()  # only now are all ports open
     working = asyncio.create_task(node.run(), name="node")
     waiting = asyncio.create_task(stop_requested.wait(), name="signals")
     expelled = asyncio.create_task(node.expelled(), name="expelled")

@@ -383,6 +383,9 @@ class ControlListener:
                 if self._passed_files is not None:
                     await self._passed_files.receive(accepted)
                 return None
+            with contextlib.suppress(OSError):
+                if not accepted.recv(1, socket.MSG_PEEK):  # a program has only checked whether the node is running
+                    return None
             closing.pop_all()
         wire = Wire()
         transport, _ = await asyncio.get_running_loop().connect_accepted_socket(lambda: wire, accepted)

@@ -186,12 +186,13 @@ def _existing_service(unit: str, system: bool, unit_dir: Path | None) -> Service
 
 
 def _no_service_text(managed: Service) -> str:
-    if managed.system:
-        return (
-            f"there is no service {managed.name} for the system; 'sudo dfs-core service install --system' creates one"
-        )
-    scope = "this user (add --system for system services)"
-    return f"there is no service {managed.name} for {scope}; 'dfs-core service install' creates one"
+    scope = "the system" if managed.system else "this user (add --system for system services)"
+    return f"there is no service {managed.name} for {scope}; '{_install_command(managed)}' creates one"
+
+
+def _install_command(managed: Service) -> str:
+    command = "sudo dfs-core service install --system" if managed.system else "dfs-core service install"
+    return command if managed.name == DEFAULT_SERVICE else f"{command} --unit {managed.name}"
 
 
 @service_command.command()
@@ -230,9 +231,7 @@ def _restart_node(managed: Service) -> int:
     if code == 0:
         out(f"the service {managed.name} was restarted")
     if isinstance(managed, SystemdUnit) and managed.is_outdated():
-        command = "sudo dfs-core service install --system" if managed.system else "dfs-core service install"
-        unit = "" if managed.name == DEFAULT_SERVICE else f" --unit {managed.name}"
-        say(f"an older release wrote {managed.path}: '{command}{unit}' updates it and keeps its options")
+        say(f"an older release wrote {managed.path}: '{_install_command(managed)}' updates it and keeps its options")
     return code
 
 
@@ -277,6 +276,8 @@ def status(system: bool, unit: str, unit_dir: Path | None, as_json: bool) -> int
         out_json(state)
     elif not state.installed:
         say(_no_service_text(managed))
+    elif plan and is_prepared(plan.data_dir) and state.state == "inactive":
+        say(missing_node(plan.data_dir) or f"the service is not enabled: run '{_install_command(managed)}'")
     else:
         stops = ", and it stops when you log out" if state.ends_at_logout else ""
         at_boot = "it starts" if state.at_boot else f"it does not start{stops}; to change this: {managed.by_hand()}"
