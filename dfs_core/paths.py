@@ -130,8 +130,8 @@ def record_node(
             return
     record = RecordedNode(str(data_dir), service, str(service_file))
     if system:
-        record = msgspec.structs.replace(record, user=user or str(data_dir.stat().st_uid), cluster=cluster)
-        record = msgspec.structs.replace(record, prepared=not _exists(data_dir / MARKER_NAME))
+        user, prepared = user or str(data_dir.stat().st_uid), not _exists(data_dir / MARKER_NAME)
+        record = msgspec.structs.replace(record, user=user, cluster=cluster, prepared=prepared)
     write_record(_record_path(system), record)
 
 

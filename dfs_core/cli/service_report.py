@@ -18,7 +18,7 @@ from dfs_core.local.state import is_listening
 from dfs_core.transport.control_socket import find_control_socket
 
 NOT_RUNNING = EXIT_CODES["not_running"]
-_START_S = 30.0
+START_S = 30.0
 _STOP_S = 70.0  # the service manager kills a node after a minute
 _POLL_S = 0.2
 
@@ -73,7 +73,7 @@ def wait_for_node(managed: Service) -> int:
         now = time.monotonic()
         if state.state == "deactivating" and now < began + _STOP_S:
             stopped_at = now
-        if state.state in ("failed", "inactive") or state.keeps_failing or now >= stopped_at + _START_S:
+        if state.state in ("failed", "inactive") or state.keeps_failing or now >= stopped_at + START_S:
             text = state_text(state, data_dir, plan.mounts if plan else ())
             say(f"the node has not started: {text}; see {managed.logs()}")
             if advice := start_advice():

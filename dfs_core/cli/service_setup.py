@@ -21,6 +21,7 @@ from dfs_core.local.service_plan import SYSTEM_DATA_DIR, SYSTEM_USER
 from dfs_core.node_record import DEFAULT_SERVICE, system_path
 from dfs_core.paths import MARKER_NAME, local_cluster_of, node_data_dir, own_node, record_node, recorded_node
 from dfs_core.rejection_mark import why_rejected
+from dfs_core.store.data_dir import marker_of
 from dfs_core.util.format import shell_word
 
 
@@ -183,8 +184,14 @@ def prepare_service(managed: Service, plan: ServicePlan) -> None:
     if isinstance(managed, SystemdUnit):
         managed.prepare(plan)
     if not managed.system or os.geteuid() == 0:
+        cluster = str(marker_of(plan.data_dir).cluster) if managed.system and has_node(plan.data_dir) else ""
         record_node(
-            plan.data_dir, system=managed.system, service=managed.name, service_file=managed.path, user=plan.user
+            plan.data_dir,
+            system=managed.system,
+            service=managed.name,
+            service_file=managed.path,
+            user=plan.user,
+            cluster=cluster,
         )
 
 

@@ -183,6 +183,8 @@ def test_the_commands_of_the_operations_manual_work_in_order(shell, tmp_path):
         for command in commands(block):
             if command.endswith(" $OLD"):  # no terminal to answer the question
                 command += " --yes"
+            if command.startswith("dfs-core service"):  # a local cluster has none; test_service.py runs it
+                continue
             waits = command.startswith(("dfs-core health", "dfs-core recovery drill"))  # until copies are made
             script += f"until {command}; do sleep 0.5; done\n" if waits else f"{command}\n"
     done = run(script, shell, tmp_path / "work")

@@ -2,12 +2,16 @@
 
 import json
 import os
+import socket
 import subprocess
+import sys
 import time
 from pathlib import Path
 
 import pytest
 
+from dfs_core import __version__
+from dfs_core.cli.service_report import is_running
 from tests.support.cli import Cli
 from tests.support.systemd import install_systemd
 
@@ -17,7 +21,7 @@ def systemd(tmp_path: Path) -> Cli:
     """The command line on a machine whose systemd is a script that starts the node."""
     install_systemd(tmp_path)
     path = f"{tmp_path}:{os.environ['PATH']}"
-    return Cli(tmp_path / "home", {"PATH": path, "XDG_CONFIG_HOME": str(tmp_path)})
+    return Cli(tmp_path / "home", {"PATH": path, "XDG_CONFIG_HOME": str(tmp_path), "DFS_SYSTEM_ROOT": str(tmp_path)})
 
 
 @pytest.mark.slow
@@ -52,6 +56,11 @@ def test_a_service_runs_the_node_and_syncs_folders_until_it_is_removed(systemd, 
         assert f"--user enable {unit.name}" in (tmp_path / "calls").read_text()
         assert b"syncs 1 folder" in systemd.ok("service", "install"), "the node and the sync daemon are restarted"
         store("second")
+        before = [path.read_text() for path in sorted(tmp_path.glob("pid.*"))]
+        assert b"was restarted" in systemd.ok("service", "restart")
+        systemd.ok("status")
+        after = [path.read_text() for path in sorted(tmp_path.glob("pid.*"))]
+        assert len(before) == len(after) == 2 and not {*before} & {*after}
     finally:
         removed = systemd.ok("service", "remove")
     assert b"are no longer synced" in removed and b"the node's data is kept" in removed
@@ -69,3 +78,51 @@ def test_systemd_finds_nothing_wrong_with_the_units(systemd, tmp_path):
         unit.write_bytes(text)
         found = subprocess.run(["systemd-analyze", "verify", str(unit)], capture_output=True, text=True, check=False)
         assert (found.returncode, [line for line in found.stderr.splitlines() if unit.name in line]) == (0, [])
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(os.geteuid() != 0, reason="a system service needs root")
+def test_a_prepared_system_service_starts_when_its_node_is_created(systemd, tmp_path):
+    """The service runs as root here, because tests create no users. tests/systemd has the user dfs."""
+    assert b"sudo dfs-core init" in systemd.ok(
+        "service", "install", "--system", "--user", "root", "--", "--metrics", "0"
+    )
+    init = ("init", "--data-dir", tmp_path / "var/lib/dfs", "--capacity", "1G", "--listen")
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        assert b"uses that port" in systemd.run(*init, f"127.0.0.1:{taken.getsockname()[1]}").stderr
+    try:
+        created = systemd.run(*init, "127.0.0.1:0")
+        assert created.returncode == 0 and b"sudo usermod -aG dfs" in created.stderr
+        status = json.loads(systemd.ok("status", "--json", "--data-dir", tmp_path / "var/lib/dfs"))
+        assert json.loads((tmp_path / "etc/dfs/node.json").read_text())["cluster"] == status["cluster"]
+        assert "serving metrics" in (tmp_path / "log.dfs.service").read_text()
+        assert b"already a node" in systemd.run("init", "--system").stderr
+        assert b"already runs" in systemd.run("init", "--system", "--data-dir", tmp_path / "other").stderr
+    finally:
+        systemd.ok("service", "remove", "--system")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("command", [("node",), ("folder", "run")], ids=["node", "sync"])
+def test_a_service_reports_that_it_is_ready_and_logs_with_priorities(systemd, tmp_path, command):
+    systemd.ok("init", "--listen", "127.0.0.1:0", "--capacity", "1G")
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager, (tmp_path / "journal").open("w") as journal:
+        address = f"dfs-test-{os.getpid()}"
+        manager.bind(f"\0{address}")
+        manager.settimeout(60)
+        stream = os.fstat(journal.fileno())
+        variables = {"NOTIFY_SOCKET": f"@{address}", "JOURNAL_STREAM": f"{stream.st_dev}:{stream.st_ino}"}
+        environment = {**os.environ, **variables, "DFS_HOME": str(tmp_path / "home"), "DFS_MDNS": "off"}
+        words = [sys.executable, "-m", "dfs_core", *command]
+        with subprocess.Popen(words, env=environment, stdout=journal, stderr=journal) as process:
+            try:
+                while b"READY=1" not in manager.recv(4096):
+                    pass
+                if command == ("node",):
+                    assert is_running(tmp_path / "home/node")
+                    systemd.ok("status")
+            finally:
+                process.terminate()
+    lines = (tmp_path / "journal").read_text().splitlines()
+    assert lines[0].startswith(f"<6>dfs {__version__} is starting")
+    assert all(line.startswith("<6>") for line in lines), lines

@@ -1,4 +1,4 @@
-"""Fake `systemctl` and `loginctl` programs that run a node from a user unit, without the real systemd."""
+"""Fake `systemctl` and `loginctl` programs that run a node from its unit, without the real systemd."""
 
 from pathlib import Path
 
@@ -6,7 +6,8 @@ _SYSTEMCTL = """#!/bin/sh
 # XDG_CONFIG_HOME records the arguments (`calls`), and each unit's process ID (`pid`) and output (`ready`, `log`).
 cd "$XDG_CONFIG_HOME"
 echo "$*" >> calls
-[ "$1" = --user ] && shift
+units=$DFS_SYSTEM_ROOT/etc/systemd/system
+[ "$1" = --user ] && shift && units=systemd/user
 end() {
     [ -e pid.$1 ] && kill $(cat pid.$1) && while kill -0 $(cat pid.$1) 2> /dev/null; do sleep 0.1; done
     rm -f pid.$1
@@ -14,7 +15,7 @@ end() {
 case $1 in
 restart)
     end $2
-    $(sed -n 's/^ExecStart=//p' systemd/user/$2) > ready.$2 2> log.$2 < /dev/null &
+    $(sed -n 's/^ExecStart=//p' $units/$2) > ready.$2 2> log.$2 < /dev/null &
     echo $! > pid.$2 ;;
 start)  # as if `service install` had been run with no options
     : > ready.$2.service  # now, or a test could read the line of the last start

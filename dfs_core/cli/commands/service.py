@@ -143,12 +143,13 @@ def _prepare(managed: Service, plan: ServicePlan) -> int:
 def _install(managed: Service, plan: ServicePlan) -> int:
     is_new = not managed.is_installed()
     service_setup.install_service(managed, plan)
-    out(f"the service {managed.name} runs the node in {plan.data_dir}; its log: {managed.logs()}")
+    code = wait_for_node(managed)
+    does = "is installed for" if code else "runs"
+    out(f"the service {managed.name} {does} the node in {plan.data_dir}; its log: {managed.logs()}")
     if options := service_setup.options_text(plan):
         out(f"its options: {options}")
     if managed.system and is_new and isinstance(managed, SystemdUnit):
         say(service_setup.how_to_admit())
-    code = wait_for_node(managed)
     if not managed.start_at_boot():
         _offer_lingering(managed)
     return code

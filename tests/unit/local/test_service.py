@@ -26,6 +26,7 @@ def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
         (tmp_path / name).chmod(0o755)
     monkeypatch.setenv("PATH", f"{tmp_path}:/bin:/usr/bin")
     monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.setenv("DFS_SYSTEM_ROOT", str(tmp_path))
     return tmp_path
 
 
@@ -73,7 +74,14 @@ def test_on_macos_a_job_is_loaded_and_ends_with_0_where_it_must_not_start_again(
 
 @pytest.mark.parametrize(
     ("code", "status", "said"),
-    [(2, 15, "ended by Terminated"), (2, 9, "ended by Killed"), (1, 15, "this node was removed"), (1, 0, "")],
+    [
+        (2, 15, "ended by Terminated"),
+        (2, 9, "ended by Killed"),
+        (1, 15, "this node was removed"),
+        (1, 0, ""),
+        (1, 203, "cannot run the program"),
+        (1, 243, "cannot set up"),
+    ],
 )
 def test_a_signal_is_not_taken_for_an_exit_code(machine, code, status, said):
     found = service("dfs", system=False, folder=machine)

@@ -1,0 +1,119 @@
+"""What `dfs-core service` and `doctor` write and report, on a machine whose systemctl only prints a given state."""
+
+import os
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner, Result
+
+from dfs_core.cli import service_report
+from dfs_core.cli.main import dfs_core_command
+from dfs_core.local.data_disk import mount_point_of, mount_unit
+from dfs_core.local.service import MADE_BY, ServicePlan, program, service, services_of
+from dfs_core.local.unit_file import package_unit_text
+from dfs_core.server.cluster_init import init
+
+
+@pytest.fixture
+def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """A machine without lingering and with a stopped node. Its systemctl prints the file `state`."""
+    (tmp_path / "state").write_text("ActiveState=failed\nUnitFileState=enabled\n")
+    for name, script in (("systemctl", f"cat {tmp_path}/state"), ("loginctl", "exit 1")):
+        (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
+        (tmp_path / name).chmod(0o755)
+    monkeypatch.setenv("PATH", f"{tmp_path}:/bin:/usr/bin")
+    for name in ("HOME", "DFS_HOME", "XDG_CONFIG_HOME", "DFS_SYSTEM_ROOT"):
+        monkeypatch.setenv(name, str(tmp_path))
+    monkeypatch.chdir(tmp_path)
+    init(tmp_path / "node", listen="127.0.0.1:0", capacity=1 << 30)
+    return tmp_path
+
+
+def run(*words: str | Path) -> Result:
+    return CliRunner().invoke(dfs_core_command, [*map(str, words)], standalone_mode=False)
+
+
+def installed(*words: str | Path) -> ServicePlan:
+    assert run("service", "install", *words).exception is None
+    plan = service("dfs", system=False).installed_plan()
+    assert plan is not None
+    return plan
+
+
+def test_installing_again_keeps_each_option_until_it_is_replaced_or_dropped(machine):
+    keys = machine / '100% of "$KEYS"'
+    keys.write_text("A=b\n")
+    installed("--environment", keys.name, "--", "--advertise", "a:1", "--advertise=b:1", "--map-port", "--metrics", "1")
+    plan = installed("--", "--advertise", "c:1")
+    assert (plan.options, plan.environment) == (("--map-port", "--metrics", "1", "--advertise", "c:1"), keys)
+    keys.unlink()
+    assert "there is no file" in str(run("service", "install").exception)
+    plan = installed("--without", "environment", "--without", "metrics")
+    assert (plan.options, plan.environment) == (("--map-port", "--advertise", "c:1"), None)
+
+
+def test_the_unit_of_an_older_release_is_updated_with_its_directory_and_options(machine):
+    directory = (machine / "node").rename(machine / "a 100% $disk")
+    unit = service("dfs", system=False).path
+    unit.parent.mkdir(parents=True)
+    command = f'/old/dfs-core node --data-dir "{machine}/a 100%% $$disk" --metrics 7421'
+    unit.write_text(f"# {MADE_BY}\n[Unit]\n\n[Service]\nExecStart={command}\nRestart=on-failure\n")
+    assert "an older release wrote" in run("service", "restart").output
+    plan = installed()
+    assert (plan.data_dir, plan.options) == (directory, ("--metrics", "7421"))
+    assert "an older release wrote" not in run("service", "restart").output
+    assert services_of(directory) and not services_of(machine / "a 100")
+
+
+def test_the_unit_of_a_package_gets_a_drop_in_and_no_copy(machine):
+    older = service("dfs", system=True)
+    older.install(ServicePlan(machine / "node", user="nobody"))
+    packaged = machine / "usr/lib/systemd/system/dfs.service"
+    packaged.parent.mkdir(parents=True)
+    packaged.write_text(package_unit_text())
+    found = service("dfs", system=True)
+    plan = ServicePlan(Path("/mnt/a-b/dfs"), ("--metrics", "1"), "dfs", mounts=(Path("/mnt/a-b"),))
+    found.install(plan)
+    (drop_in,) = (path for path in (machine / "etc").rglob("*") if path.is_file())
+    lines = drop_in.read_text().splitlines()
+    assert {"ExecStart=", "ReadWritePaths=", r"WantedBy=mnt-a\x2db.mount"} <= set(lines)
+    assert f"ExecStart={' '.join(program())} node --data-dir /mnt/a-b/dfs --metrics 1" in lines
+    assert not any(line.startswith(("Protect", "Type=", "User=")) for line in lines)
+    assert (found.path, found.installed_plan()) == (packaged, plan)
+    assert found.remove() and not drop_in.exists() and packaged.exists()
+    (machine / "state").write_text("ActiveState=inactive\nUnitFileState=disabled\n")
+    assert not found.state().installed and not found.remove()
+
+
+@pytest.mark.parametrize(("point", "unit"), [("/mnt/data", "mnt-data"), ("/.a/b é", r"\x2ea-b\x20\xc3\xa9")])
+def test_mount_units_are_named_as_systemd_names_them(point, unit):
+    assert (mount_unit(Path(point)), mount_point_of(f"{unit}.mount")) == (f"{unit}.mount", Path(point))
+
+
+@pytest.mark.parametrize("words", [("init",), ("init", "--system"), ("service", "install", "--system")], ids=" ".join)
+def test_no_node_is_created_below_the_mount_point_of_a_missing_disk(machine, words):
+    if "--system" in words and os.geteuid() != 0:
+        pytest.skip("a system service needs root")
+    (machine / "my disk").mkdir()
+    (machine / "etc").mkdir()
+    (machine / "etc/fstab").write_text(f"# disks\nLABEL=data {machine}/my\\040disk ext4 nofail\n")
+    assert "no disk is mounted" in str(run(*words, "--data-dir", machine / "my disk/dfs").exception)
+    assert not [*(machine / "my disk").iterdir()]
+
+
+@pytest.mark.parametrize(
+    ("state", "finding", "text"),
+    [
+        ("active\nMainPID=7", "WRONG", "stops when you log out"),
+        ("activating\nExecMainStatus=11\nStatusText=cannot listen", "WRONG", "exit code 11: cannot listen"),
+        ("activating\nMainPID=7\nStatusText=waiting for space", "note", "starting, process 7 (waiting for space)"),
+        ("inactive\nJob=12\nExecMainStatus=11", "note", "waiting for its disk"),
+    ],
+)
+def test_a_service_that_does_not_keep_the_node_running_is_reported(machine, monkeypatch, state, finding, text):
+    monkeypatch.setattr(service_report, "START_S", 0)
+    (machine / "state").write_text(f"UnitFileState=enabled\nActiveState={state}\n")
+    assert text in run("service", "install").output
+    assert text in run("service", "status").output
+    (line,) = (line for line in run("doctor").output.splitlines() if line.split()[1] == "service")
+    assert line.startswith(finding) and text in line
