@@ -12,6 +12,7 @@ import json
 import re
 import time
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
+from contextlib import asynccontextmanager
 from datetime import datetime
 from typing import TYPE_CHECKING, Literal, NamedTuple
 from urllib.parse import quote, unquote_plus, urlsplit
@@ -95,6 +96,15 @@ class Content(NamedTuple):
     headers: Mapping[str, str]
     blocks: AsyncIterator[bytes]
     close: Callable[[], None]
+
+
+@asynccontextmanager
+async def open_source(endpoint: str, credentials: Credentials, region: str = "") -> AsyncIterator[SourceService]:
+    """Open a client for the service at `endpoint`, which is empty for Amazon S3."""
+    from aiohttp import ClientSession
+
+    async with ClientSession(trust_env=True) as http:
+        yield SourceService(http, endpoint, credentials, region)
 
 
 class SourceService:

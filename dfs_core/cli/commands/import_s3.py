@@ -49,10 +49,8 @@ def import_command(
     Repeating the command copies only objects that are new or changed at the source, so an interrupted import can be
     resumed. Files that were changed or deleted in the cluster are left alone.
     """
-    import aiohttp
-
     from dfs_core.s3_import.bucket import BucketImport
-    from dfs_core.s3_import.source import Credentials, SourceBucket, SourceService
+    from dfs_core.s3_import.source import Credentials, SourceBucket, open_source
     from dfs_core.store.object_url import ObjectUrl, service_options
 
     if not source.startswith("s3://") or "?" in source:
@@ -86,8 +84,7 @@ def import_command(
     async def run(client: Client) -> int:
         code = OK
         await client.gather()
-        async with aiohttp.ClientSession(trust_env=True) as http:
-            service = SourceService(http, endpoint, credentials, region)
+        async with open_source(endpoint, credentials, region) as service:
             await service.find_region("" if all_buckets else location.bucket)
             for name in await service.buckets() if all_buckets else [location.bucket]:
                 source_bucket = SourceBucket(service, name, f"{location.prefix}/" if location.prefix else "")
