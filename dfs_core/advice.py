@@ -31,7 +31,7 @@ START_NODE = Advice("start it with 'dfs-core {command}'")
 START_SERVICE = Advice(
     "'dfs-core service status{options}' shows why, and '{sudo}dfs-core service restart{options}' starts it"
 )
-MOUNT_NODE_DISK = Advice("mount its disk; if the node is gone for good, run '{sudo}dfs-core service remove{options}'")
+MOUNT_NODE_DISK = Advice("mount its disk; if the node no longer exists, run '{sudo}dfs-core service remove{options}'")
 
 # a node is unreachable, or too few voters are reachable
 START = Advice("start {it}, or check the network between the machines")

@@ -31,6 +31,7 @@ MAY_SKIP = {
     "tests/moving/test_documents.py",  # if the other S3 servers are not installed
     "tests/quick.py",  # only when time runs out
     "tests/unit/server/test_receivers.py",  # if the mail programs are not installed
+    "tests/unit/test_node_record.py",  # one test needs root
 }
 
 

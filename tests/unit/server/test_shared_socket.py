@@ -3,7 +3,6 @@
 import grp
 import os
 import pwd
-import sys
 
 import pytest
 
@@ -11,8 +10,6 @@ from dfs_core.client import Client
 from dfs_core.errors import NotAllowed, PeerUnreachable
 from dfs_core.node_record import RecordedNode, system_record_path, write_record
 from dfs_core.system_node import shared_socket
-
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only systemd provides the shared socket's directory")
 
 STRANGER = 54321  # a user id that is in no group
 
