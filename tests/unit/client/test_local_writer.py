@@ -8,7 +8,7 @@ import stat
 import tempfile
 import threading
 from pathlib import Path
-from unittest.mock import MagicMock
+from unittest.mock import MagicMock, patch
 
 import pytest
 from blake3 import blake3
@@ -257,8 +257,8 @@ def test_a_claimed_name_that_another_program_wrote_to_is_kept(tmp_path, monkeypa
         return descriptor
 
     monkeypatch.setattr(os, "link", refusing(errno.ENOTSUP))
-    monkeypatch.setattr(os, "open", open_and_be_late)
-    assert not rename_no_replace(tmp_path / "source", target)
+    with patch.object(os, "open", open_and_be_late):  # pytest needs the real one to delete tmp_path
+        assert not rename_no_replace(tmp_path / "source", target)
     assert target.read_bytes() == b"mine"
 
 
@@ -336,7 +336,7 @@ def test_a_replacement_name_is_valid_and_unused(name):
 
 
 @pytest.mark.parametrize("name", ODD)
-def test_a_name_is_changed_only_if_necessary(tmp_path, monkeypatch, name):
+def test_a_name_is_changed_only_if_necessary(tmp_path, name):
     names = SupportedNames()
     if len(os.fsencode(name)) < 256:
         assert names.of(tmp_path / name) == tmp_path / name
@@ -349,8 +349,8 @@ def test_a_name_is_changed_only_if_necessary(tmp_path, monkeypatch, name):
             raise OSError(code, os.strerror(code))
         return opened(path, flags, mode)
 
-    monkeypatch.setattr(os, "open", refuse)
-    assert SupportedNames().of(tmp_path / name) == tmp_path / name, "a full disk does not make it invalid"
-    code = errno.EINVAL
-    assert names.of(tmp_path / name) == tmp_path / substitute_name(name)
+    with patch.object(os, "open", refuse):  # pytest needs the real one to delete tmp_path
+        assert SupportedNames().of(tmp_path / name) == tmp_path / name, "a full disk does not make it invalid"
+        code = errno.EINVAL
+        assert names.of(tmp_path / name) == tmp_path / substitute_name(name)
     assert os.listdir(tmp_path) == []  # noqa: PTH208
