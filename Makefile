@@ -13,7 +13,7 @@ PYTEST = $(BIN)/python -m pytest -n $(PYTEST_WORKERS) --dist loadgroup --max-wor
 # Without .pyc files, every node and command recompiles the whole program, which doubles a node's startup time.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help build packages run test slow quick check lint docs process moving emergencies simulate recoveries months dashboards space ablation mutants thrash bench screenshots wheel clean
+.PHONY: help build packages run test slow quick check newest lowest lint docs process moving emergencies simulate recoveries months dashboards space ablation mutants thrash bench screenshots wheel clean
 
 help:
 	@echo "make run          start three local nodes and open the dashboard"
@@ -21,6 +21,8 @@ help:
 	@echo "make slow         run the slow tests: random searches, recovery scenarios and real S3 programs"
 	@echo "make quick        run the tests closest to the changes since the last commit, or since BASE=main (30 s)"
 	@echo "make check        check format, lint, types and import layers, and run the fast test suites (three minutes)"
+	@echo "make newest       run a selection of tests on the newest Python; WITH=3.13 picks one, and TESTS=tests runs all"
+	@echo "make lowest       run the same tests with the oldest Python and dependencies that pyproject.toml allows"
 	@echo "make docs         regenerate the generated parts of docs/, and add test vectors for new messages"
 	@echo "make moving       test importing and verifying buckets from real MinIO, Garage and SeaweedFS servers"
 	@echo "make emergencies  follow every procedure of docs/emergencies.md on four real nodes (some minutes)"
@@ -129,6 +131,9 @@ check: $(INSTALLED_TEST)
 	@{ $(BIN)/mypy && $(BIN)/lint-imports; } >$(TYPES_LOG) 2>&1 & types=$$!; \
 	$(PYTEST) -m 'not slow' tests/architecture tests/unit tests/contract tests/support tests/vectors tests/tui; tests=$$?; \
 	wait $$types || { cat $(TYPES_LOG); exit 1; }; exit $$tests
+
+newest lowest: | $(VENV)/bin/python
+	$(BIN)/python -m tests.environments $@ --workers $(PYTEST_WORKERS) $(if $(WITH),--python $(WITH)) $(TESTS)
 
 process: $(INSTALLED_TEST)
 	$(PYTEST) tests/process

@@ -71,7 +71,6 @@ CALLS: list[Callable[[Any, str], Any]] = [  # calls on a directory with the file
     lambda fs, at: [(path, sorted(folders), sorted(files)) for path, folders, files in fs.walk(at, topdown=False)],
     lambda fs, at: list(fs.walk(f"{at}/none", on_error="raise")),
     lambda fs, at: [fs.rm([f"{at}/a", f"{at}/d/b"]), fs.find(at)],
-    lambda fs, at: fs.rm(f"{at}/none"),
     lambda fs, at: fs.modified(f"{at}/a").tzinfo is not None,
 ]
 
@@ -130,6 +129,8 @@ class TestMore(Fixtures):
         memory = MemoryFileSystem()
         for number, ask in enumerate(CALLS):
             assert answer(fs, f"{fs_path}/{number}", ask) == answer(memory, f"/{fs_path}/{number}", ask)
+        with pytest.raises(FileNotFoundError):  # the memory file system of older releases ignores this
+            fs.rm(f"{fs_path}/none")
         memory.rm(f"/{fs_path}", recursive=True)
 
     def test_a_large_file_is_written_and_read_in_blocks(self, fs, fs_path):

@@ -1,0 +1,74 @@
+"""Run a selection of tests with another Python or other versions of the dependencies: `make newest`, `make lowest`.
+
+The environment is temporary and outside the checkout. Python comes from conda-forge, through micromamba. This module
+needs only the standard library, since it runs before anything is installed.
+"""
+
+import argparse
+import shutil
+import subprocess
+import sys
+import tempfile
+import tomllib
+from pathlib import Path
+
+ROOT = Path(__file__).parents[1]
+
+# Each dependency and each part of the standard library that dfs relies on is used by at least one of these. They take
+# about a minute and a half on two cores; keep it so, since CI runs them twice.
+TESTS = """
+contract vectors unit/crypto unit/encoding unit/transport
+unit/test_child_python.py unit/test_db_connection.py unit/test_mounts.py unit/test_paths.py unit/test_presence.py
+unit/test_process_setup.py
+unit/cli/test_main.py unit/cli/test_output.py unit/cli/test_transcripts.py
+unit/client/test_inotify.py unit/client/test_local_writer.py unit/client/test_synced_links.py unit/client/test_tree.py
+unit/gateway/test_body.py unit/gateway/test_server.py
+unit/server/test_compression.py unit/server/test_machine_load.py unit/server/test_metrics.py
+unit/server/test_addresses.py unit/server/test_port_mapping.py unit/store/test_object_storage_client.py
+tui/cluster/test_local_fs.py tui/files/test_preview.py tui/gateways tui/test_screens.py tui/web
+process/test_trust.py process/test_filesystem.py process/gateways/test_s3.py process/gateways/test_with_node.py
+process/test_terminal_dashboard.py
+"""
+
+
+def oldest_python() -> str:
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    return project["requires-python"].removeprefix(">=")
+
+
+def run(*command: str | Path) -> None:
+    """Run `command` in the checkout, and exit with its exit code if it fails."""
+    if code := subprocess.run(command, cwd=ROOT, check=False).returncode:
+        sys.exit(code)
+
+
+def create_environment(directory: Path, version: str, resolution: str) -> Path:
+    """Install Python `version` (the newest if empty) and dfs in `directory`, and return the interpreter."""
+    base, environment = directory / "base", directory / "venv"
+    wanted = f"python={version}" if version else "python"
+    run("micromamba", "create", "--yes", "--quiet", "--prefix", base, "--channel", "conda-forge", wanted, "uv")
+    uv, python = base / "bin/uv", environment / "bin/python"
+    run(uv, "venv", "--quiet", "--seed", "--python", base / "bin/python", environment)
+    run(uv, "pip", "install", "--quiet", "--python", python, "--resolution", resolution, "--editable", ".[test]")
+    return python
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("kind", choices=("newest", "lowest"))
+    parser.add_argument("--python", default="", metavar="VERSION", help="default: the newest or the oldest one")
+    parser.add_argument("--workers", default="2")
+    parser.add_argument("tests", nargs="*", default=[f"tests/{name}" for name in TESTS.split()])
+    options = parser.parse_intermixed_args()
+    if not shutil.which("micromamba"):
+        sys.exit("micromamba is not installed; it is needed to download Python from conda-forge")
+    version, resolution = (oldest_python(), "lowest-direct") if options.kind == "lowest" else ("", "highest")
+    with tempfile.TemporaryDirectory(prefix="dfs-environment-") as directory:
+        python = create_environment(Path(directory), options.python or version, resolution)
+        run(python, "--version")
+        parallel = ("-n", options.workers, "--dist", "loadgroup", "--max-worker-restart", "0")
+        run(python, "-m", "pytest", *parallel, "-m", "not slow", *options.tests)
+
+
+if __name__ == "__main__":
+    main()
