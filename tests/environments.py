@@ -22,6 +22,7 @@ unit/test_child_python.py unit/test_db_connection.py unit/test_mounts.py unit/te
 unit/test_process_setup.py
 unit/cli/test_main.py unit/cli/test_output.py unit/cli/test_transcripts.py
 unit/client/test_inotify.py unit/client/test_local_writer.py unit/client/test_synced_links.py unit/client/test_tree.py
+unit/client/test_watch.py::test_watchfiles_follows_a_folder_that_is_replaced
 unit/gateway/test_body.py unit/gateway/test_server.py
 unit/server/test_compression.py unit/server/test_machine_load.py unit/server/test_metrics.py
 unit/server/test_addresses.py unit/server/test_port_mapping.py unit/store/test_object_storage_client.py

@@ -52,9 +52,10 @@ def test_a_process_runs_until_its_last_thread_has_ended():
 def test_only_the_identified_process_is_signalled(child, monkeypatch, refusal):
     """Also with a kernel older than this Python, in a sandbox, and on macOS, where process descriptors are missing."""
     if refusal == "missing":
-        monkeypatch.delattr(os, "pidfd_open")
+        monkeypatch.delattr(os, "pidfd_open", raising=False)  # some builds of Python lack it
     elif refusal:
-        monkeypatch.setattr(os, "pidfd_open", MagicMock(side_effect=OSError(refusal, os.strerror(refusal))))
+        refuse = MagicMock(side_effect=OSError(refusal, os.strerror(refusal)))
+        monkeypatch.setattr(os, "pidfd_open", refuse, raising=False)
     assert process.send_signal(child.pid, "the mark of another process", signal.SIGKILL) is False
     assert process.send_signal(0, "", signal.SIGKILL) is False
     assert process.send_signal(child.pid, mark(child), signal.SIGTERM) is True

@@ -108,6 +108,7 @@ class Files:
         """Wait for the copies that uploads leave to the background."""
         while self.writer.background:
             await asyncio.gather(*self.writer.background)
+            await asyncio.sleep(0)  # `gather` may not yield for tasks that are done, and their callbacks remove them
 
     async def retrieve(self, key: str, start: int = 0, end: int | None = None, version: int = 0) -> bytes:
         opened = await self.reader.find(key, version, stale=False)
