@@ -383,7 +383,7 @@ def _probabilities(weights: Sequence[float], draws: int) -> list[float]:
     as the rate. The result is the integral over time t of the probability that the node arrives at t and fewer than
     `draws` others have arrived before.
     """
-    scale = draws / sum(weights)
+    scale = draws / _add_in_order(weights)
     chances = [0.0] * len(weights)
     for point in range(_POINTS):
         u = (point + 0.5) / _POINTS
@@ -395,10 +395,18 @@ def _probabilities(weights: Sequence[float], draws: int) -> list[float]:
         for place, weight in enumerate(weights):
             few = 0.0  # probability that fewer than `draws` others have arrived by t
             for count, chance in enumerate(before[place]):
-                few = few + chance * sum(after[place][: draws - count])
+                few = few + chance * _add_in_order(after[place][: draws - count])
             chances[place] = chances[place] + weight * waits[place] * few * width
-    total = sum(chances)
+    total = _add_in_order(chances)
     return [chance * draws / total for chance in chances]
+
+
+def _add_in_order(numbers: Sequence[float]) -> float:
+    """Add from left to right. From Python 3.12 on, `sum` compensates for rounding, and so gives other bits."""
+    total = 0.0
+    for number in numbers:
+        total = total + number
+    return total
 
 
 def _arrivals_before(waits: Sequence[float], draws: int) -> list[list[float]]:
