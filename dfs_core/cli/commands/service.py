@@ -26,6 +26,7 @@ from dfs_core.local.service import Service, ServicePlan, SystemdUnit, service
 from dfs_core.node_record import DEFAULT_SERVICE
 from dfs_core.paths import forget_service, is_prepared, missing_node, own_node
 from dfs_core.rejection_mark import why_rejected
+from dfs_core.system_node import system_node
 from dfs_core.util.format import counted, shell_word
 
 _RESTART_ALL_S = 30.0
@@ -186,6 +187,12 @@ def _existing_service(unit: str, system: bool, unit_dir: Path | None) -> Service
     return managed
 
 
+def _prepared_dir(managed: Service) -> Path | None:
+    """Return the data directory of a system service that was prepared for a node, and otherwise None."""
+    record = system_node() if managed.system else None
+    return record.directory if record and record.prepared and record.service == managed.name else None
+
+
 def _no_service_text(managed: Service) -> str:
     scope = "the system" if managed.system else "this user (add --system for system services)"
     return f"there is no service {managed.name} for {scope}; '{_install_command(managed)}' creates one"
@@ -275,10 +282,10 @@ def status(system: bool, unit: str, unit_dir: Path | None, as_json: bool) -> int
     state, plan = managed.state(), managed.installed_plan()
     if as_json:
         out_json(state)
+    elif state.state != "active" and (prepared := _prepared_dir(managed)):
+        say(missing_node(prepared) or f"the service is not enabled: run '{_install_command(managed)}'")
     elif not state.installed:
         say(_no_service_text(managed))
-    elif plan and is_prepared(plan.data_dir) and state.state == "inactive":
-        say(missing_node(plan.data_dir) or f"the service is not enabled: run '{_install_command(managed)}'")
     else:
         stops = ", and it stops when you log out" if state.ends_at_logout else ""
         at_boot = "it starts" if state.at_boot else f"it does not start{stops}; to change this: {managed.by_hand()}"
