@@ -157,7 +157,7 @@ class SystemdUnit:
         """
         if not self.ends_at_logout():
             return True
-        done = run_program(["loginctl", "enable-linger"])
+        done = run_program(["loginctl", "enable-linger", "--no-ask-password"])
         if done is None or done.returncode:
             return False
         with suppress(OSError):
