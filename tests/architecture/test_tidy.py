@@ -29,6 +29,7 @@ def test_no_file_has_a_todo_marker():
 MAY_SKIP = {
     "tests/architecture/test_tidy.py",
     "tests/moving/test_documents.py",  # if the other S3 servers are not installed
+    "tests/process/test_service.py",  # one test needs root
     "tests/quick.py",  # only when time runs out
     "tests/unit/server/test_receivers.py",  # if the mail programs are not installed
     "tests/unit/test_node_record.py",  # one test needs root

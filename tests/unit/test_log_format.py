@@ -56,5 +56,5 @@ def test_every_log_uses_the_escaping_formatter():
     for source in sources():
         if source.path != "dfs_core/util/log_format.py":
             counts = [source.text.count(f"{each}(") for each in ("StreamHandler", "FileHandler", "basicConfig")]
-            made = source.text.count("LogFormatter(")
+            made = source.text.count("stderr_formatter(")
             assert counts in ([made, 0, made], [0, 0, 0]) and "logging.Formatter" not in source.text, source.path

@@ -32,7 +32,7 @@ def log_to_stderr() -> logging.Logger:
     """Send the daemon's log to standard error, and return its logger."""
     handler = logging.StreamHandler(sys.stderr)
     handler.setFormatter(stderr_formatter("dfs-core: %(message)s"))
-    _log.addHandler(handler)
+    logging.basicConfig(handlers=[handler])
     _log.setLevel(logging.INFO)
     if is_journal(sys.stderr):
         _log.info("dfs %s is starting to sync folders", __version__)

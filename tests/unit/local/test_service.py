@@ -15,7 +15,8 @@ from dfs_core.cli.main import dfs_core_command
 from dfs_core.cli.run import EXIT_CODES
 from dfs_core.errors import ConfigError, InvalidInput, NodeFailed
 from dfs_core.local import folder_service, launchd
-from dfs_core.local.service import FINAL_CODES, MADE_BY, ServicePlan, service
+from dfs_core.local.running_services import running_services
+from dfs_core.local.service import FINAL_CODES, MADE_BY, ServicePlan, program, service
 
 
 @pytest.fixture
@@ -157,3 +158,23 @@ def test_folders_are_synced_even_if_no_service_can_be_installed(machine, monkeyp
     assert started == ["/"], "in the user's folder, Python would import files such as click.py"
     assert not [*(machine / "config").rglob("*.service")]
     assert folder_service.ensure_running() == "", "it runs already"
+
+
+def test_an_upgrade_finds_only_the_daemons_of_this_installation(machine):
+    ours = " ".join(program())
+    units = {
+        "dfs": (f"{ours} node --data-dir /var/lib/dfs", "active"),
+        "failing": (f"{ours} folder run", "activating"),
+        "stopped": (f"{ours} node", "inactive"),
+        "backup": (f"{ours} store -r /srv", "activating"),
+        "other": ("/opt/other/bin/dfs-core node", "active"),
+    }
+    (machine / "shown").write_text(
+        "\n".join(
+            f"ExecStart={{ path={line.split()[0]} ; argv[]={line} ; ignore_errors=no }}\n"
+            f"Id={name}\nActiveState={state}\n"
+            for name, (line, state) in units.items()
+        )
+    )
+    (machine / "systemctl").write_text(f"#!/bin/sh\ncat {machine}/shown\n")
+    assert [(found.unit, found.syncs_folders) for found in running_services()] == [("dfs", False), ("failing", True)]

@@ -91,9 +91,8 @@ def test_mount_units_are_named_as_systemd_names_them(point, unit):
 
 
 @pytest.mark.parametrize("words", [("init",), ("init", "--system"), ("service", "install", "--system")], ids=" ".join)
-def test_no_node_is_created_below_the_mount_point_of_a_missing_disk(machine, words):
-    if "--system" in words and os.geteuid() != 0:
-        pytest.skip("a system service needs root")
+def test_no_node_is_created_below_the_mount_point_of_a_missing_disk(machine, monkeypatch, words):
+    monkeypatch.setattr(os, "geteuid", lambda: 0)
     (machine / "my disk").mkdir()
     (machine / "etc").mkdir()
     (machine / "etc/fstab").write_text(f"# disks\nLABEL=data {machine}/my\\040disk ext4 nofail\n")
