@@ -13,7 +13,7 @@ PYTEST = $(BIN)/python -m pytest -n $(PYTEST_WORKERS) --dist loadgroup --max-wor
 # Without .pyc files, every node and command recompiles the whole program, which doubles a node's startup time.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help build packages run test slow quick check newest lowest lint docs process moving emergencies simulate recoveries months dashboards space ablation mutants thrash bench screenshots wheel clean
+.PHONY: help build packages test-packages run test slow quick check newest lowest lint docs process moving emergencies simulate recoveries months dashboards space ablation mutants thrash bench screenshots wheel clean
 
 help:
 	@echo "make run          start three local nodes and open the dashboard"
@@ -38,6 +38,7 @@ help:
 	@echo "make build        install dfs-core and dfs-tui into .venv, and build a wheel in dist/"
 	@echo "make packages     build a .deb and an archive with their own Python in dist/; ARCH='amd64 arm64' builds both,"
 	@echo "                  FORMATS=archive only one format, and FAST=1 compresses less"
+	@echo "make test-packages  build the archive, install it outside the checkout and run nodes from it"
 	@echo "make bench        run the benchmarks; results are printed and saved in bench/results/"
 	@echo "make screenshots  take screenshots of the dashboard on a real cluster"
 	@echo "make clean        remove what the other targets created (never your data)"
@@ -93,6 +94,10 @@ build: $(INSTALLED_TEST)
 
 packages: $(INSTALLED)
 	@$(BIN)/python -m tools.packages $(if $(ARCH),--arch $(ARCH)) $(if $(FORMATS),--formats $(FORMATS)) $(if $(FAST),--fast)
+
+test-packages: $(INSTALLED_TEST)
+	$(BIN)/python -m tools.packages --formats archive --fast
+	$(BIN)/python -m pytest tests/packages
 
 run: $(INSTALLED)
 	@echo "Starting the dashboard"

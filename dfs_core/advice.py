@@ -150,7 +150,7 @@ WRITABLE = Advice("free up space there, or give your user write access, then try
 RUN_AS = Advice("run this command as {user}")
 STOP_AS = Advice("as {user}, run 'dfs-core local down --root {root}', then as root 'chown -R {me} {root}'")
 FASTER_DISK = Advice("a slow disk delays every upload: use an SSD, and check for other programs that write a lot")
-INSTALL_APSW = Advice("install apsw from a wheel ('pip install --only-binary :all: apsw')")
+INSTALL_APSW = Advice("install apsw from a wheel: {how}")
 USE_NEWER_PYTHON = Advice("install dfs with Python 3.13 or newer, then run 'dfs-core service install' again")
 REMOVE_PASSWORD = Advice("use a copy without the password; create it with 'openssl pkey -in {key} -out NEW.pem'")
 

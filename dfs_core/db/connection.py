@@ -30,6 +30,7 @@ from dfs_core.disk import fsync, presence
 from dfs_core.disk.io_error_classification import NO_ROOM, translate_os_errors
 from dfs_core.errors import FileDamaged, StoreError, StoreFull
 from dfs_core.limits import MIB
+from dfs_core.util.installation import how_to_install
 
 _log = logging.getLogger(__name__)
 
@@ -222,9 +223,10 @@ def _check_apsw() -> None:
     """Raise StoreError if the installed apsw is too old. Its own errors would look like those of a failing disk."""
     version = apsw.apsw_version()
     if tuple(map(int, version.split(".")[:2])) < APSW_OLDEST:
+        wanted = ".".join(map(str, APSW_OLDEST))
         raise StoreError(
             f"the Python package apsw {version} in {Path(apsw.__file__).parent} is too old: dfs needs "
-            f"{'.'.join(map(str, APSW_OLDEST))} or newer; install dfs again, which upgrades it"
+            f"{wanted} or newer: {how_to_install(f'apsw>={wanted}')}"
         )
 
 

@@ -25,6 +25,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import parse_qsl, unquote, urlsplit
 
 from dfs_core.errors import ConfigError, InvalidInput
+from dfs_core.util.installation import how_to_install
 from dfs_core.util.typed_text import TypingMistake, check_plain_text, decode
 
 if TYPE_CHECKING:
@@ -111,15 +112,17 @@ class ObjectUrl:
         """Raise ConfigError if this URL needs the obstore package and it is missing or too old."""
         if self.directory is not None:
             return
+        wanted = ".".join(map(str, LIBRARY_MIN))
         try:
             installed = version("obstore")
         except PackageNotFoundError:
-            raise ConfigError("object storage needs the Python package obstore: pip install obstore") from None
+            how = how_to_install(f"obstore>={wanted}")
+            raise ConfigError(f"object storage needs the Python package obstore: {how}") from None
         if tuple(int(part) for part in re.findall(r"\d+", installed)[:2]) < LIBRARY_MIN:
-            wanted = ".".join(map(str, LIBRARY_MIN))
+            how = how_to_install(f"obstore>={wanted}")
             raise ConfigError(
                 f"object storage needs the Python package obstore {wanted} or newer, but {installed} is installed:"
-                " pip install --upgrade obstore"
+                f" {how}"
             )
 
     def connect(self, *, silent_s: float | None = None) -> ObjectStore:

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import argparse
 import os
-import platform
 import sys
 from pathlib import Path
 
 from tools.packages import formats
-from tools.packages.project import ARCHITECTURES, ROOT, Architecture, BuildError, require_program
+from tools.packages.project import ARCHITECTURES, ROOT, Architecture, BuildError, native_architecture, require_program
 from tools.packages.runtime import build_python, runtime
 from tools.packages.tree import assemble
 
@@ -20,18 +19,16 @@ _CACHE = ROOT / "build/packages"
 def main() -> None:
     """Build the packages that the command line names, and print their paths and sizes."""
     known = {each.debian: each for each in ARCHITECTURES}
-    native = [each.debian for each in ARCHITECTURES if each.machine == platform.machine()]
     parser = argparse.ArgumentParser(prog="python -m tools.packages", description="Build the packages of dfs.")
-    parser.add_argument("--arch", nargs="+", choices=known, default=native, help="default: that of this machine")
+    parser.add_argument("--arch", nargs="+", choices=known, help="default: that of this machine")
     parser.add_argument("--formats", nargs="+", choices=_FORMATS, default=list(_FORMATS))
     parser.add_argument("--fast", action="store_true", help="compress less, for tests")
     parser.add_argument("--output", type=Path, default=ROOT / "dist", metavar="DIR")
     options = parser.parse_args()
-    if sys.platform != "linux" or not native:
-        parser.error("the packages can only be built on Linux, on amd64 or arm64")
     os.umask(0o022)  # every user must be able to read the installed files
     try:
-        for name in options.arch:
+        native = native_architecture()
+        for name in options.arch or [native.debian]:
             _build(known[name], options.formats, options.output.absolute(), fast=options.fast)
     except BuildError as error:
         sys.exit(f"The packages were not built: {error}")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import platform
 import shutil
 import subprocess
 import tomllib
@@ -34,6 +35,14 @@ class Architecture:
 
 
 ARCHITECTURES = (Architecture("amd64", "x86_64", "linux-64"), Architecture("arm64", "aarch64", "linux-aarch64"))
+
+
+def native_architecture() -> Architecture:
+    """Return the architecture of this machine. Raises BuildError if the packages cannot be built on it."""
+    for architecture in ARCHITECTURES:
+        if (platform.system(), platform.machine()) == ("Linux", architecture.machine):
+            return architecture
+    raise BuildError("the build needs Linux on amd64 or arm64")
 
 
 def requirements() -> list[str]:

@@ -13,6 +13,7 @@ import shutil
 from collections.abc import Callable
 from pathlib import Path
 
+from dfs_core.util.installation import BUNDLED_PYTHON
 from tools.packages import licences
 from tools.packages.project import (
     DEBIAN_PREFIX,
@@ -104,11 +105,11 @@ def _copy_python(prefix: Path, tree: Path) -> set[str]:
         for path in list((tree / STANDARD_LIBRARY).glob(pattern)):
             remove(path)
     # With its own name, the interpreter never replaces the user's `python` when bin/ is in PATH.
-    write(tree / "bin/dfs-python", (prefix / f"bin/python{PYTHON}").read_bytes(), 0o755)
+    write(tree / "bin" / BUNDLED_PYTHON, (prefix / f"bin/python{PYTHON}").read_bytes(), 0o755)
     # This file fixes the module path. The interpreter then ignores PYTHONPATH, PYTHONHOME, the working directory and
     # the user's site-packages, also in child processes, and no environment variable has to be changed for that.
     module_path = (STANDARD_LIBRARY, f"{STANDARD_LIBRARY}/lib-dynload", SITE_PACKAGES)
-    write(tree / "bin/dfs-python._pth", "".join(f"../{directory}\n" for directory in module_path))
+    write(tree / f"bin/{BUNDLED_PYTHON}._pth", "".join(f"../{directory}\n" for directory in module_path))
     write(tree / "lib/cacert.pem", (prefix / "ssl/cacert.pem").read_bytes())  # for systems and images without any
     copied = {f"bin/python{PYTHON}", "ssl/cacert.pem"}
     while missing := _missing_libraries(tree):
@@ -120,7 +121,7 @@ def _copy_python(prefix: Path, tree: Path) -> set[str]:
 
 def _binaries(tree: Path) -> list[Path]:
     libraries = (path for path in tree.rglob("*.so*") if re.search(r"\.so(\.\d+)*$", path.name))
-    return [tree / "bin/dfs-python", *libraries]
+    return [tree / "bin" / BUNDLED_PYTHON, *libraries]
 
 
 def _missing_libraries(tree: Path) -> set[str]:
@@ -158,7 +159,4 @@ def _install_wheels(python: Path, tree: Path, architecture: Architecture) -> Non
     run(python, "-I", "-m", "pip", "install", *options, *platforms, *requirements())
     remove(site / "bin")  # scripts whose first line names the Python of the build
     for path in tree.rglob("*"):
-        if path.is_file() and path.name != "dfs-python":
-            path.chmod(0o644)
-        else:
-            path.chmod(0o755)
+        path.chmod(0o755 if path.is_dir() or path.name == BUNDLED_PYTHON else 0o644)

@@ -11,6 +11,7 @@ import zipfile
 from pathlib import Path
 
 from dfs_core.cli.completion import SCRIPTS
+from dfs_core.util.installation import BUNDLED_PYTHON
 from tools.packages import licences, manual
 from tools.packages.project import PYPROJECT, ROOT, SITE_PACKAGES, remove, run, write
 from tools.packages.runtime import compile_modules
@@ -25,7 +26,7 @@ _COMPLETIONS = {
 
 _LAUNCHER = """#!/bin/sh
 dfs_launcher=$(command -p readlink -f -- "$0") || exit
-exec "${{dfs_launcher%/*}}/dfs-python" -I -m {module} "$@"
+exec "${{dfs_launcher%/*}}/{python}" -I -m {module} "$@"
 """
 
 _COPYRIGHT = """dfs
@@ -45,7 +46,7 @@ def assemble(tree: Path, runtime: Path, python: Path) -> None:
     shutil.copytree(runtime, tree, copy_function=os.link)
     _install_dfs(tree, python)
     for name, module in PROGRAMS.items():
-        write(tree / "bin" / name, _LAUNCHER.format(module=module), 0o755)
+        write(tree / "bin" / name, _LAUNCHER.format(python=BUNDLED_PYTHON, module=module), 0o755)
     for shell, path in _COMPLETIONS.items():
         write(tree / path, SCRIPTS[shell])
     for name, page in manual.pages(time.strftime("%Y-%m-%d")).items():

@@ -61,6 +61,7 @@ from dfs_core.paths import local_cluster_of, meant_node
 from dfs_core.rejection_mark import why_rejected
 from dfs_core.system_node import system_node_in
 from dfs_core.util.format import counted, format_duration, format_size
+from dfs_core.util.installation import how_to_install
 
 if TYPE_CHECKING:
     from dfs_core.client import Client, MemberExamined, NodeStatus
@@ -431,7 +432,7 @@ def _check_checksums(_: Path) -> Iterator[Finding]:
             "databases",
             "note",
             f"corruption of the log or the catalog would be detected late: {MISSING}",
-            INSTALL_APSW(),
+            INSTALL_APSW(how=how_to_install("apsw", from_wheel=True)),
         )
     else:
         yield Finding("databases", "ok", "the log and the catalog have page checksums")

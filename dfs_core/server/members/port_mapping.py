@@ -18,6 +18,7 @@ from urllib.parse import urlsplit
 
 from dfs_core.clock import Clock
 from dfs_core.errors import ConfigError
+from dfs_core.util.installation import how_to_install
 from dfs_core.util.machine_addresses import source_address
 
 if TYPE_CHECKING:
@@ -139,7 +140,8 @@ def check_mapping(host: str) -> None:
                 f"the setting map_port needs a node that listens on IPv4, such as 0.0.0.0, and not on {host}"
             )
     if find_spec("async_upnp_client") is None:
-        raise ConfigError("the setting map_port needs the package async-upnp-client: pip install async-upnp-client")
+        how = how_to_install("async-upnp-client")
+        raise ConfigError(f"the setting map_port needs the Python package async-upnp-client: {how}")
 
 
 async def find_router() -> UpnpRouter:
