@@ -49,6 +49,7 @@ def _lay_out(tree: Path, root: Path) -> None:
     for name in PROGRAMS:
         (root / "usr/bin" / name).symlink_to(os.path.relpath(prefix / "bin" / name, root / "usr/bin"))
     write(root / "usr/lib/systemd/system/dfs.service", package_unit_text())
+    write(prefix / "lib/services.py", (_DEBIAN / "services.py").read_text())
 
 
 def _add_control_files(root: Path, architecture: Architecture) -> None:
@@ -59,5 +60,4 @@ def _add_control_files(root: Path, architecture: Architecture) -> None:
     fields = {"version": __version__, "architecture": architecture.debian, "size": size, "glibc": f"2.{GLIBC_MINOR}"}
     write(root / "DEBIAN/control", (_DEBIAN / "control").read_text().format(**fields))
     for name in _SCRIPTS:
-        script = (_DEBIAN / name).read_text().replace("#FUNCTIONS#\n", (_DEBIAN / "functions.sh").read_text())
-        write(root / "DEBIAN" / name, script, 0o755)
+        write(root / "DEBIAN" / name, (_DEBIAN / name).read_text(), 0o755)

@@ -1,0 +1,1 @@
+"""The control files and maintainer scripts of the Debian package."""
