@@ -34,6 +34,8 @@ def start() -> None:
     is_enabled = subprocess.run(["systemctl", "--quiet", "is-enabled", "dfs.service"], check=False).returncode == 0
     services = [RunningService("dfs.service", None, "node")] if is_enabled and not has_other_unit else []
     for unit, uid, command in json.loads(_STOPPED.read_text()) if _STOPPED.exists() else ():
+        if (unit, uid) == ("dfs.service", None) and not is_enabled:  # the package was purged
+            continue
         with suppress(KeyError):  # the user was deleted
             services.append(RunningService(unit, None if uid is None else pwd.getpwuid(uid), command))
     _STOPPED.unlink(missing_ok=True)
