@@ -205,27 +205,40 @@ def _credentials(environment: Mapping[str, str]) -> dict[str, str]:
     names = ("access_key_id", "secret_access_key", "session_token")
     found = {name: environment.get(f"AWS_{name.upper()}", "") for name in names}
     if not (found["access_key_id"] and found["secret_access_key"]):
-        usual = Path(environment.get("HOME") or "/nonexistent", ".aws/credentials")
-        path = environment.get("AWS_SHARED_CREDENTIALS_FILE") or str(usual)
-        profile = environment.get("AWS_PROFILE") or "default"
-        file = configparser.RawConfigParser()
-        try:
-            with suppress(OSError):
-                text = decode(Path(path).read_bytes())
-                check_plain_text(text)
-                file.read_string(text)
-        except TypingMistake as mistake:
-            raise ConfigError(f"{path} is not a valid AWS credentials file: {mistake}") from None
-        except configparser.Error as error:  # the error would quote the line, which may hold a secret
-            line = getattr(error, "lineno", None) or getattr(error, "errors", [(1,)])[0][0]
-            raise ConfigError(
-                f"{path} is not a valid AWS credentials file: line {line}: write each [profile] once, and below it"
-                " each setting once as name = value"
-            ) from None
+        file, profile = _aws_file("credentials", environment), environment.get("AWS_PROFILE") or "default"
         found = {name: file.get(profile, f"aws_{name}", fallback="") for name in names}
         if not (found["access_key_id"] and found["secret_access_key"]):
             return {}
     return {name: value for name, value in found.items() if value}
+
+
+def profile_setting(name: str, environment: Mapping[str, str]) -> str:
+    """Return a setting of the selected AWS profile, from the credentials or config file, or "" if it is unset."""
+    profile = environment.get("AWS_PROFILE") or "default"
+    credentials, config = _aws_file("credentials", environment), _aws_file("config", environment)
+    places = [(credentials, profile), (config, f"profile {profile}"), (config, profile)]
+    return next((file.get(section, name) for file, section in places if file.has_option(section, name)), "")
+
+
+def _aws_file(kind: str, environment: Mapping[str, str]) -> configparser.RawConfigParser:
+    """Read AWS's "credentials" or "config" file, which may be missing. Raises ConfigError if it is malformed."""
+    variable = "AWS_CONFIG_FILE" if kind == "config" else "AWS_SHARED_CREDENTIALS_FILE"
+    path = environment.get(variable) or str(Path(environment.get("HOME") or "/nonexistent", ".aws", kind))
+    file = configparser.RawConfigParser()
+    try:
+        with suppress(OSError):
+            text = decode(Path(path).read_bytes())
+            check_plain_text(text)
+            file.read_string(text)
+    except TypingMistake as mistake:
+        raise ConfigError(f"{path} is not a valid AWS {kind} file: {mistake}") from None
+    except configparser.Error as error:  # the error would quote the line, which may hold a secret
+        line = getattr(error, "lineno", None) or getattr(error, "errors", [(1,)])[0][0]
+        raise ConfigError(
+            f"{path} is not a valid AWS {kind} file: line {line}: write each [profile] once, and below it"
+            " each setting once as name = value"
+        ) from None
+    return file
 
 
 def _check_options(service: str, options: Mapping[str, str]) -> None:

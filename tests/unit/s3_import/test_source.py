@@ -13,9 +13,14 @@ from aiohttp.test_utils import RawTestServer
 from dfs_core.client import KeyNotFound
 from dfs_core.gateway.metadata import CONTENT_HEADERS
 from dfs_core.gateway.tags import tags_of
-from dfs_core.s3_import import source
+from dfs_core.s3_import import source_connection
 from dfs_core.s3_import.bucket import BucketImport
 from dfs_core.s3_import.source import Credentials, SourceBucket, SourceService
+
+
+def error(status: int) -> web.Response:
+    code = {403: "AccessDenied", 404: "NoSuchKey", 400: "NotImplemented", 501: "NotImplemented"}.get(status, "Other")
+    return web.Response(status=status, text=f"<Error><Code>{code}</Code></Error>", headers={"location": "/elsewhere"})
 
 
 class Tagged:
@@ -33,15 +38,15 @@ class Tagged:
     async def answer(self, request: web.BaseRequest) -> web.StreamResponse:
         if "list-type" in request.query:
             return web.Response(text=self.listing())
-        if request.path == "/bucket" or request.method == "OPTIONS":
-            return web.Response(status=404)
+        if request.path in ("/", "/bucket") or request.method == "OPTIONS":
+            return error(404)
         if request.method == "HEAD":
             return web.Response(headers={"x-amz-tagging-count": str(len(self.tags))} if self.counts else {})
         if "tagging" not in request.query:
             return await self.object(request)
         self.asked.append(request.path)
         if self.status != 200:
-            return web.Response(status=self.status, headers={"location": "/elsewhere"})
+            return error(self.status)
         tags = "".join(f"<Tag><Key>{key}</Key><Value>{value}</Value></Tag>" for key, value in self.tags.items())
         text = f"<Tagging><TagSet>{tags}</TagSet></Tagging>".encode() + self.padding
         if self.packs:  # although it was asked not to
@@ -64,6 +69,8 @@ class Tagged:
         assert not start or request.headers["if-match"] == '"tag"'
         count = {"x-amz-tagging-count": str(len(self.tags))} if self.counts else {}
         answer = web.StreamResponse(status=206 if start else 200, headers={"etag": '"tag"', **count, **self.headers})
+        if start:
+            answer.headers["content-range"] = f"bytes {start}-{len(self.content) - 1}/{len(self.content)}"
         answer.content_length = len(self.content) - start
         await answer.prepare(request)
         await answer.write(self.content[start : start + self.carried])
@@ -87,7 +94,7 @@ def said() -> list[str]:
 @pytest_asyncio.fixture(loop_scope="module")
 async def copy(service, said, monkeypatch):
     """Return a function that imports the service's objects through the given client."""
-    monkeypatch.setattr(source, "RETRY_DELAYS_S", (0.01,))
+    monkeypatch.setattr(source_connection, "RETRY_DELAYS_S", (0.01,))
     async with RawTestServer(service.answer) as server, aiohttp.ClientSession() as http:
         foreign_service = SourceService(http, str(server.make_url("")).rstrip("/"), Credentials("key", "secret"))
         there = SourceBucket(foreign_service, "bucket")
