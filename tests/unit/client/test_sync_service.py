@@ -42,7 +42,7 @@ def is_same(state):
     return state.state == "same"
 
 
-async def test_a_listed_folder_stays_in_sync_through_restarts_and_a_lost_node(machine, world, folder):
+async def test_a_listed_folder_stays_in_sync_through_restarts_and_a_lost_node(machine, world, folder, caplog):
     machine.add(folder, excludes=("*.tmp",))
     (folder / "a").write_text("a")
     (folder / "b.tmp").write_text("b")
@@ -59,6 +59,7 @@ async def test_a_listed_folder_stays_in_sync_through_restarts_and_a_lost_node(ma
             (folder / "d").write_text("d")
         await machine.until(lambda state: is_same(state) and state.recent[0].name == "d")
     assert await world.names() == ["k/c", "k/d"]
+    assert f"{folder} is not being synced: {state.problem}" in caplog.messages
 
 
 async def test_what_looks_like_a_missing_disk_waits_for_an_answer_while_all_else_goes_on(machine, world, folder):
