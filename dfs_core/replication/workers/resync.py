@@ -154,8 +154,12 @@ class PendingCopies:
         async with self._flushing:
             while self._returned:
                 returned = next(iter(self._returned))
-                await asyncio.to_thread(self._queue.retry_now, returned, self._clock.wall())
-                self._returned.pop(returned, None)
+                del self._returned[returned]  # before the write, since the same peer can return again during it
+                try:
+                    await asyncio.to_thread(self._queue.retry_now, returned, self._clock.wall())
+                except BaseException:
+                    self._returned[returned] = None
+                    raise
             for copies in sorted(set(self._buffered.values())):
                 items = [item for item, known in self._buffered.items() if known == copies]
                 await asyncio.to_thread(self._queue.add_all, items, self._clock.wall(), copies)
