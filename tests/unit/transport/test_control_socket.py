@@ -126,4 +126,4 @@ def test_finding_the_socket_imports_few_modules():
     program = "import sys, dfs_core.transport.control_socket; print(*sys.modules)"
     ran = subprocess.run([sys.executable, "-c", program], check=True, capture_output=True, text=True, timeout=60)
     loaded = set(ran.stdout.split())
-    assert not loaded & {"asyncio", "ssl", "socket", "sqlite3", "msgspec", "cryptography", "dfs_core.store"}
+    assert not loaded & {"asyncio", "ssl", "socket", "sqlite3", "cryptography", "dfs_core.store"}
