@@ -35,7 +35,7 @@ def deb(tree: Path, architecture: Architecture, output: Path, *, fast: bool) -> 
     _lay_out(tree, root)
     _add_control_files(root, architecture)
     path = output / f"dfs_{__version__}_{architecture.debian}.deb"
-    run("dpkg-deb", "--root-owner-group", *(("-Zgzip", "-z1") if fast else ("-Zxz", "-z6")), "--build", root, path)
+    run("dpkg-deb", "--root-owner-group", "-Zzstd", f"-z{1 if fast else 9}", "--build", root, path)
     return path
 
 

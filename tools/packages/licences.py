@@ -16,6 +16,7 @@ DIRECTORY = "share/doc/dfs/licenses"
 
 _LICENCE_FILE = re.compile(r"licen[cs]e|copying|notice|authors|sboms", re.IGNORECASE)
 _APACHE_2 = re.compile(r".*apache.*2(\.0)?", re.IGNORECASE)
+_GCC_RUNTIME = "GPL-3.0-only WITH GCC-exception-3.1"
 _PUBLIC_DOMAIN = "blessing"  # the SPDX name of SQLite's terms, which need no text
 
 
@@ -45,11 +46,16 @@ def collect(tree: Path, prefix: Path, copied: set[str]) -> None:
 
 
 def _conda_packages(prefix: Path, copied: set[str]) -> Iterator[Component]:
-    for path in (prefix / "conda-meta").glob("*.json"):
-        record = json.loads(path.read_text(encoding="utf-8"))
+    records = [json.loads(path.read_text(encoding="utf-8")) for path in (prefix / "conda-meta").glob("*.json")]
+    directories = {record["name"]: Path(record["extracted_package_dir"], "info/licenses") for record in records}
+    for record in records:
         if copied.intersection(record["files"]):
-            directory = Path(record["extracted_package_dir"], "info/licenses")
+            directory = directories[record["name"]]
             texts = {text.relative_to(directory): text for text in directory.rglob("*") if text.is_file()}
+            if record["license"] == _GCC_RUNTIME:  # it comes with the text of the exception, but not that of the GPL
+                exceptions = (Path(name) for name in record["files"] if name.startswith("share/licenses/"))
+                texts |= {Path(name.name): prefix / name for name in exceptions}
+                texts[Path("COPYING")] = directories["readline"] / "COPYING"
             yield Component(record["name"], record["version"], record["license"], texts)
 
 

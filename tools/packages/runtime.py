@@ -30,15 +30,15 @@ from tools.packages.project import (
     write,
 )
 
-# Parts of the standard library that dfs does not use. Without `readline`, the packages contain nothing under the GPL.
+# Parts of the standard library that dfs does not use. `readline` would also put the packages under the GPL.
 _UNUSED = (
     "__phello__ _pyrepl _sysconfigdata_*conda* *.orig config-* curses ensurepip idlelib pydoc_data site-packages test"
     " tkinter turtle.py turtledemo venv lib-dynload/_ctypes_test* lib-dynload/_curses* lib-dynload/_test*"
     " lib-dynload/_tkinter* lib-dynload/_xxtest* lib-dynload/readline* lib-dynload/xx*"
 )
 
-# Libraries that the target system provides: glibc and the runtime of GCC.
-_SYSTEM_LIBRARY = re.compile(r"ld-linux.*|lib(c|m|dl|rt|util|pthread|resolv|gcc_s|stdc\+\+)\.so\.\d")
+# Libraries that the target system provides: glibc and libgcc.
+_SYSTEM_LIBRARY = re.compile(r"ld-linux.*|lib(c|m|dl|rt|util|pthread|resolv|gcc_s)\.so\.\d")
 
 
 def build_python(cache: Path) -> Path:
@@ -132,7 +132,8 @@ def _missing_libraries(tree: Path) -> set[str]:
 
 
 def _check_libraries(tree: Path) -> None:
-    if missing := _missing_libraries(tree):
+    # Wheels work with the system's libstdc++. The libraries of conda-forge may need a newer one, so they bring theirs.
+    if missing := _missing_libraries(tree) - {"libstdc++.so.6"}:
         raise BuildError(f"a wheel needs libraries that the packages do not contain: {', '.join(sorted(missing))}")
 
 
