@@ -13,7 +13,7 @@ PYTEST = $(BIN)/python -m pytest -n $(PYTEST_WORKERS) --dist loadgroup --max-wor
 # Without .pyc files, every node and command recompiles the whole program, which doubles a node's startup time.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help build packages test-packages run test slow quick check newest lowest lint docs process moving emergencies simulate recoveries months dashboards space ablation mutants thrash bench screenshots wheel clean
+.PHONY: help build packages test-packages run test slow quick check newest lowest lint docs process moving emergencies systemd simulate recoveries months dashboards space ablation mutants thrash bench screenshots wheel clean
 
 help:
 	@echo "make run          start three local nodes and open the dashboard"
@@ -26,6 +26,8 @@ help:
 	@echo "make docs         regenerate the generated parts of docs/, and add test vectors for new messages"
 	@echo "make moving       test importing and verifying buckets from real MinIO, Garage and SeaweedFS servers"
 	@echo "make emergencies  follow every procedure of docs/emergencies.md on four real nodes (some minutes)"
+	@echo "make systemd      install, upgrade and remove the .deb as the manual says, on Debian machines with a real systemd;"
+	@echo "                  needs root and debootstrap; DEB=FILE tests that package instead of building one"
 	@echo "make simulate     simulate SEEDS=1000 clusters in virtual time: crashes, network cuts, data loss, bad disks;"
 	@echo "                  with LOG=seeds.txt, an interrupted run resumes where it stopped"
 	@echo "make recoveries   simulate emergencies and their documented recovery on SEEDS=1000 clusters; also takes LOG"
@@ -148,6 +150,11 @@ moving: $(INSTALLED_TEST)
 
 emergencies: $(INSTALLED_TEST)
 	$(PYTEST) --timeout 300 tests/process/test_emergencies.py tests/emergencies
+
+systemd: $(INSTALLED_TEST)
+	@$(BIN)/python -m tests.systemd.machines
+	$(if $(DEB),,@$(BIN)/python -m tools.packages --formats deb --fast)
+	DFS_DEB='$(DEB)' $(BIN)/python -m pytest -n 2 --dist loadfile --timeout 1800 tests/systemd
 
 SEEDS ?= 1000
 simulate: $(INSTALLED_TEST)

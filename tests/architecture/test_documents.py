@@ -1,5 +1,6 @@
 """The documentation matches the code: generated pages, safeguards, file paths and links."""
 
+import importlib
 import re
 
 import pytest
@@ -22,6 +23,11 @@ def test_generated_pages_on_settings_permissions_and_commands_are_up_to_date(wha
 
 def test_generated_page_on_json_fields_is_up_to_date():
     assert text_of("docs/json.md") == maker("cli").json_document(), "run `python docs/make_cli.py`"
+
+
+def test_the_manual_has_the_commands_that_make_systemd_runs():
+    manual = importlib.import_module("tests.systemd.manual")
+    assert manual.INVITATION in manual.OTHER_MACHINE
 
 
 def test_every_safeguard_names_the_test_that_removes_it():

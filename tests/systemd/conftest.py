@@ -1,0 +1,48 @@
+"""Fixtures for the tests of `make systemd`, which follow the manual on Debian machines with a real systemd."""
+
+import os
+import platform
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from dfs_core import __version__
+
+from . import machines
+from .machines import Network
+from .manual import ROOT
+
+
+def package() -> Path:
+    """Return the Debian package under test: `DFS_DEB`, or the one that `make packages` builds."""
+    architecture = {"x86_64": "amd64", "aarch64": "arm64"}.get(platform.machine())
+    return Path(os.environ.get("DFS_DEB") or ROOT / "dist" / f"dfs_{__version__}_{architecture}.deb")
+
+
+@pytest.fixture(scope="module")
+def network() -> Iterator[Network]:
+    """A network without machines. Its share holds the package."""
+    if problem := machines.missing():
+        pytest.exit(problem, 1)
+    if not package().exists():
+        pytest.exit(f"there is no package {package()}: 'make packages' builds it", 1)
+    network = Network()
+    try:
+        shutil.copy(package(), network.share)
+        yield network
+    finally:
+        network.close()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(item: pytest.Item) -> Iterator[None]:
+    """Add the journals to the report of a failure, because the machines are deleted afterwards."""
+    report = yield
+    if report.failed and (network := getattr(item, "funcargs", {}).get("network")):
+        for machine in network.machines:
+            if machine.is_on:
+                journal = machine.attempt("journalctl --no-hostname | grep -v -e sshd -e ession | tail -n 50")
+                report.sections.append((f"journal of {machine.name}", journal.stdout))
+    return report

@@ -1,0 +1,80 @@
+"""The downloads that test machines are made of: Debian's root file systems, systemd-nspawn and Python wheels.
+
+Each is fetched once and kept in the directory `DFS_SYSTEMD_CACHE`. An entry NAME is complete when NAME.done exists, and
+is never changed afterwards.
+"""
+
+import fcntl
+import hashlib
+import os
+import shutil
+import subprocess
+import sys
+import tomllib
+from collections.abc import Callable
+from pathlib import Path
+
+CACHE = Path(os.environ.get("DFS_SYSTEMD_CACHE") or "/var/cache/dfs-systemd-tests").absolute()
+
+DEBIAN_12, DEBIAN_13 = "bookworm", "trixie"
+SERVER = "systemd,systemd-sysv,dbus,libpam-systemd,dbus-user-session,openssh-server,sudo,iproute2,procps,python3-venv"
+# Without polkitd, which a small server lacks, users cannot let their services outlive a login.
+PACKAGES = {DEBIAN_12: SERVER, DEBIAN_13: f"{SERVER},polkitd"}
+
+
+def output_of(*command: str | Path, cwd: Path | None = None) -> str:
+    """Run a command on the host and return its output. Raises AssertionError with the output if it fails."""
+    done = subprocess.run(command, cwd=cwd, stdin=subprocess.DEVNULL, capture_output=True, text=True)
+    assert done.returncode == 0, f"{command}:\n{done.stdout[-2000:]}{done.stderr[-2000:]}"
+    return done.stdout
+
+
+def cached(name: str, fill: Callable[[Path], object]) -> Path:
+    """Return the directory `name` of the cache, which `fill` writes the first time."""
+    directory, done = CACHE / name, CACHE / f"{name}.done"
+    if not done.exists():
+        CACHE.mkdir(parents=True, exist_ok=True)
+        with (CACHE / f"{name}.lock").open("w") as lock:
+            fcntl.flock(lock, fcntl.LOCK_EX)  # another worker may need the same entry
+            if not done.exists():
+                shutil.rmtree(directory, ignore_errors=True)
+                directory.mkdir()
+                fill(directory)
+                done.touch()
+    return directory.resolve()
+
+
+def debian(suite: str) -> Path:
+    """Return the root file system of a small Debian server."""
+
+    def bootstrap(root: Path) -> None:
+        # debootstrap mounts /proc in the new root. The namespace removes that mount even if debootstrap is killed.
+        output_of("unshare", "--mount", "debootstrap", "--variant=minbase", f"--include={PACKAGES[suite]}", suite, root)
+        for package in root.glob("var/cache/apt/archives/*.deb"):
+            package.unlink()
+
+    return cached(f"base-{suite}", bootstrap)
+
+
+def nspawn() -> list[str]:
+    """Return the command for systemd-nspawn. If the host lacks it, unpack it: installing could upgrade its systemd."""
+    if installed := shutil.which("systemd-nspawn"):
+        return [installed]
+
+    def unpack(tools: Path) -> None:
+        output_of("apt-get", "download", "systemd-container", "libsystemd-shared", cwd=tools)
+        for package in tools.glob("*.deb"):
+            output_of("dpkg-deb", "--extract", package, tools)
+
+    tools = cached("nspawn", unpack)
+    libraries = ":".join(map(str, tools.glob("usr/lib/*/systemd")))
+    return ["env", f"LD_LIBRARY_PATH={libraries}", str(tools / "usr/bin/systemd-nspawn")]
+
+
+def wheels(source: Path) -> Path:
+    """Return a directory with the wheels that pip needs to install the project in `source` on Debian 12."""
+    project = tomllib.loads((source / "pyproject.toml").read_text(encoding="utf-8"))
+    needs = [*project["build-system"]["requires"], *project["project"]["dependencies"]]
+    download = [sys.executable, "-m", "pip", "download", "--only-binary=:all:", "--python-version=3.11"]
+    name = hashlib.sha256(" ".join(needs).encode()).hexdigest()[:12]
+    return cached(f"wheels-{name}", lambda directory: output_of(*download, "--dest", directory, *needs))

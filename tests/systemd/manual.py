@@ -1,0 +1,48 @@
+"""The commands that the manual gives for installing, upgrading and removing dfs, read from its pages.
+
+Importing this module fails if a page has lost one of them. `make test` imports it, so that an edit of the manual cannot
+break `make systemd` unnoticed.
+"""
+
+import re
+from pathlib import Path
+
+ROOT = Path(__file__).parents[2]
+INVITATION = "dfs1-…"  # the only placeholder in the commands
+
+
+def section(page: Path, heading: str) -> str:
+    """Return the text from `heading` to the next heading."""
+    found = re.search(rf"^#+ {re.escape(heading)}\n(.*?)(?=^#+ |\Z)", page.read_text(encoding="utf-8"), re.M | re.S)
+    assert found, f"{page} has no section {heading!r}"
+    return found[1]
+
+
+def scripts(text: str) -> list[str]:
+    """Return the commands of each console block in `text`."""
+    blocks = re.findall(r"```console\n(.*?)```", text, re.S)
+    return ["\n".join(re.findall(r"^\$ (.*)", block, re.M)) for block in blocks]
+
+
+def command_after(words: str, text: str) -> str:
+    """Return the first command in backticks after `words`, which may be spread over several lines."""
+    found = re.search(rf"{re.escape(words)}[^`]*`([^`]+)`", " ".join(text.split()))
+    assert found, f"no command follows {words!r} in:\n{text}"
+    return found[1]
+
+
+INSTALL, FIRST_MACHINE, OTHER_MACHINE, ADMIT_USER, ADD_FOLDER = scripts(section(ROOT / "README.md", "Three machines"))
+
+_INSTALLING = ROOT / "docs/installing.md"
+_PACKAGE = section(_INSTALLING, "The Debian package")
+UPGRADE = command_after("| upgrade |", _PACKAGE)
+REMOVE = command_after("| remove |", _PACKAGE)
+PURGE = command_after("| remove, and disable the node's service |", _PACKAGE)
+START_AFTER_PURGE = command_after("after a new installation,", _PACKAGE)
+
+_ENVIRONMENT = section(_INSTALLING, "A virtual environment")
+ACTIVATE = scripts(_ENVIRONMENT)[0].splitlines()[1]
+UPGRADE_ENVIRONMENT = command_after("To upgrade, run", _ENVIRONMENT)
+RESTART = command_after("in a copy of the new release, and then", _ENVIRONMENT)
+(MOVE_TO_PACKAGE,) = scripts(section(_INSTALLING, "Moving to the Debian package"))
+RENEW_UNIT = command_after("installed the service, run", section(ROOT / "docs/upgrading.md", "Upgrading"))

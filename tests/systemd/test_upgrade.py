@@ -1,0 +1,107 @@
+"""Upgrade machines on which dfs 0.8.0 was installed as its own README said: in a virtual environment, with a service
+of the user and a synced folder. Installing with pip takes about a minute for each machine.
+"""
+
+import json
+import re
+import shutil
+from pathlib import Path
+
+import pytest
+
+from dfs_core import __version__
+from tests.released.program import RELEASES
+
+from . import images, manual
+from .checks import PICTURES, assert_synced, checksums, invitations, process_of
+from .machines import ADMIN, SHARE, Machine, Network, on_each
+
+OLD = "0.8.0"
+SERVICES = ("dfs", "dfs-folders")
+GIT = ("git", "-c", f"safe.directory={manual.ROOT}", "-C", manual.ROOT)
+
+
+def share_sources(share: Path) -> None:
+    """Put the source of the old release and of this checkout into `share`, with the wheels that they need."""
+    (share / "old").mkdir()
+    images.output_of(*GIT, "archive", "--output", share / "old.tar", RELEASES[OLD])
+    images.output_of("tar", "--extract", "--file", share / "old.tar", "--directory", share / "old")
+    for name in images.output_of(*GIT, "ls-files", "--cached", "--others", "--exclude-standard").splitlines():
+        if (manual.ROOT / name).is_file():
+            (share / "new" / name).parent.mkdir(parents=True, exist_ok=True)
+            shutil.copy(manual.ROOT / name, share / "new" / name)
+    for source in ("old", "new"):
+        shutil.copytree(images.wheels(share / source), share / "wheels", dirs_exist_ok=True)
+
+
+def set_up_service(machine: Machine, script: str) -> str:
+    """Run a script that installs the service, follow its advice for starting at boot, and return its output."""
+    output = machine.login(f"exec 2>&1\n{manual.ACTIVATE}\n{script}")
+    (advice,) = re.findall(r"sudo loginctl .*", output)
+    machine.login(advice)
+    return output
+
+
+@pytest.fixture(scope="module")
+def machines(network: Network) -> tuple[Machine, Machine]:
+    """Two machines of the old release, which sync their pictures."""
+    share_sources(network.share)
+    readme = manual.section(network.share / "old/README.md", "Three machines")
+    install, first_machine, other_machine, add_folder = manual.scripts(readme)
+    first, second = (network.boot(name, images.DEBIAN_12, has_python=True) for name in ("first", "second"))
+    on_each((first, second), lambda machine: machine.login(f"cp -r {SHARE}/old dfs; cd dfs\n{install}\ncd; rm -r dfs"))
+    invitation = invitations(set_up_service(first, first_machine))[0]
+    set_up_service(second, other_machine.replace(manual.INVITATION, invitation))
+    first.soon(f"{manual.ACTIVATE}; dfs-core settings copies 2", ADMIN)  # so that two machines are healthy
+    first.run(f"mkdir {PICTURES}; head -c 9000000 /dev/urandom >{PICTURES}/first.jpg", ADMIN)
+    for machine in (first, second):
+        machine.login(f"{manual.ACTIVATE}\n{add_folder}")
+    assert_synced(first, second)
+    assert versions(first) == {"first": OLD, "second": OLD}
+    return first, second
+
+
+def dfs(machine: Machine, words: str) -> str:
+    """Repeat a command of the installed dfs-core until it succeeds, and return its output."""
+    return machine.soon(f"PATH=~/dfs-env/bin:$PATH dfs-core {words}", ADMIN)
+
+
+def versions(machine: Machine) -> dict[str, str]:
+    dfs(machine, "health")
+    return {peer["name"]: peer["version"] for peer in map(json.loads, dfs(machine, "peers --json").splitlines())}
+
+
+def upgrade(machine: Machine, other: Machine, script: str) -> None:
+    """Run `script`, and check that both services run the new release with the same files."""
+    pictures = checksums(machine)
+    before = [process_of(machine, unit, ADMIN) for unit in SERVICES]
+    machine.login(script)
+    for unit, old in zip(SERVICES, before, strict=True):
+        assert old != 0 and process_of(machine, unit, ADMIN) not in (0, old), unit
+    assert __version__ in dfs(machine, "--version")
+    assert versions(machine)[machine.name] == __version__
+    dfs(machine, "retrieve -r Pictures -o copy")
+    assert checksums(machine, f"/home/{ADMIN}/copy") == checksums(machine) == pictures
+    assert_synced(machine, other)
+
+
+def assert_survives_a_reboot(machine: Machine, other: Machine) -> None:
+    machine.reboot()
+    assert_synced(other, machine)
+
+
+def test_an_upgrade_with_pip_keeps_the_files_and_restarts_both_services(machines):
+    first, second = machines
+    commands = (manual.ACTIVATE, manual.UPGRADE_ENVIRONMENT, manual.RESTART, "dfs-core status")
+    upgrade(first, second, "\n".join((f"cp -r {SHARE}/new dfs; cd dfs", *commands)))
+    first.login(f"{manual.ACTIVATE}\n{manual.RENEW_UNIT}")
+    assert first.login("systemctl --user show dfs --property=Type") == "Type=notify"
+    assert_survives_a_reboot(first, second)
+
+
+def test_a_move_to_the_package_keeps_the_files_and_replaces_both_services(machines):
+    first, second = machines
+    upgrade(second, first, f"cd {SHARE}\n{manual.MOVE_TO_PACKAGE}")
+    for unit in SERVICES:
+        assert second.run(f"readlink /proc/{process_of(second, unit, ADMIN)}/exe").startswith("/usr/lib/dfs/")
+    assert_survives_a_reboot(second, first)
