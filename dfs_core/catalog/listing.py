@@ -13,9 +13,10 @@ from typing import Any
 
 from dfs_core.catalog.schema import VERSION
 from dfs_core.db.connection import Connection
-from dfs_core.model.ids import HIDDEN_STATE, UPLOADS
+from dfs_core.model.ids import HIDDEN_STATE, IMPORT_RECORDS, UPLOADS
 
 _COLUMNS = ", ".join(f"version.{name}" for name in VERSION.names)
+_IMPORT_RECORDS_KEPT_MS = 365 * 86_400_000  # months can pass between the first and the final import of a bucket
 _SURROGATES = range(0xD800, 0xE000)
 
 
@@ -100,7 +101,7 @@ def stale_multipart_parts(connection: Connection, latest_ms: int, limit: int, *,
         (newest_ms,) = connection.execute(
             "SELECT max(log_ms) FROM version WHERE key >= ? AND key < ?", below
         ).fetchone()
-        if newest_ms <= latest_ms:
+        if newest_ms <= latest_ms - (_IMPORT_RECORDS_KEPT_MS if first.startswith(IMPORT_RECORDS) else 0):
             rows = connection.execute("SELECT key FROM current WHERE key >= ? AND key < ? LIMIT ?", (*below, limit))
             found += (key for (key,) in rows)
         if len(found) >= limit:

@@ -129,6 +129,12 @@ class PublicAccess:
             found = [each for each in found if each.kind != "WRITES"]
         return [each for each in found if not kinds or each.kind in kinds]
 
+    async def permission_kinds(self, bucket: str) -> frozenset[str]:
+        """Return the kinds of a bucket's public permissions, blocked ones included, without using the cache."""
+        if _MARKER in (await self._buckets.get(bucket)).documents:
+            await self._all_permissions(refresh=True)
+        return frozenset(each.kind for each in await self._permissions_of(bucket))
+
     async def policy_grants_active(self, bucket: str) -> bool:
         """Return whether the bucket policy's grants to everyone are in force, that is, neither revoked nor blocked."""
         found = await self._permissions_of(bucket, "RULES", "CHANGES")
@@ -268,10 +274,7 @@ class PublicAccess:
         data, bucket = await request.body.read_all(_POLICY_BYTES_MAX), request.bucket
         policy = read_policy(data, bucket)
         simple, allowed = _simple_permissions(policy), policy.public_actions()
-        if refused := {each for each in allowed - _WRITES if not each.startswith(("get", "list"))}:
-            raise not_implemented(
-                f"A policy that allows s3:{min(refused)} to everyone, rather than to named access keys,"
-            )
+        check_public_actions(policy)
         wanted = simple or []
         if simple is None and allowed:
             wanted = [Permission("CHANGES" if allowed & _WRITES else "RULES", bucket, "")]
@@ -422,6 +425,12 @@ class PublicAccess:
         if not _ID.fullmatch(created.access_key_id):
             await self._client.revoke_access(created.access_key_id)
             raise not_implemented("Public access while a node runs an older release of dfs")
+
+
+def check_public_actions(policy: Policy) -> None:
+    """Raise S3Error if `policy` allows everyone more than reading, listing, and writing or deleting current objects."""
+    if refused := {each for each in policy.public_actions() - _WRITES if not each.startswith(("get", "list"))}:
+        raise not_implemented(f"A policy that allows s3:{min(refused)} to everyone, rather than to named access keys,")
 
 
 async def public_note(client: Client, entry: KeyEntry) -> str:

@@ -1,26 +1,28 @@
-"""Import one bucket: first report what cannot be imported, then copy the bucket's settings, then its objects."""
+"""Import one bucket: compare both sides, name what cannot be imported, then apply, print or check the difference."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from contextlib import AsyncExitStack, suppress
-from typing import TypeVar
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import asynccontextmanager, closing
 
-from dfs_core.client import Client
+from dfs_core.client import Client, DfsError, VersionChanged
 from dfs_core.client.read_scope import confirmed_reads
-from dfs_core.gateway.buckets import Buckets
+from dfs_core.gateway.acls import PUBLIC_READ
 from dfs_core.gateway.errors import S3Error
-from dfs_core.gateway.listing import Listings
-from dfs_core.gateway.objects import Objects as Kept
-from dfs_core.gateway.public_access import PublicAccess
-from dfs_core.s3_import.bucket_config import VERSIONING, BucketConfigImporter
-from dfs_core.s3_import.objects import ImportStats, ObjectImporter
-from dfs_core.s3_import.source import SourceBucket
-from dfs_core.s3_import.verify import ImportVerifier
-from dfs_core.s3_import.versions import VersionImporter
-from dfs_core.util.format import counted, format_size
+from dfs_core.s3_import.comparison import Comparison, Options, for_each
+from dfs_core.s3_import.key_diff import IN_CLUSTER, KeyDiff, diff_key
+from dfs_core.s3_import.key_writer import KeyWriter
+from dfs_core.s3_import.local_bucket import digest, settle
+from dfs_core.s3_import.provenance import FolderRecord, Records
+from dfs_core.s3_import.settings_diff import Question, SettingChange
+from dfs_core.s3_import.source import ObjectGone, SourceBucket
+from dfs_core.s3_import.source_settings import ACL, BLOCK, CORS_ANY_ORIGIN, LABELS, LIFECYCLE, POLICY, VERSIONING
+from dfs_core.s3_import.summary import ImportStats
+from dfs_core.util.format import counted
 
-Importer = TypeVar("Importer", bound=ObjectImporter)
+_PUBLIC_OBJECTS = "public objects"
+_PERMISSIONS = {"tags": "s3:GetObjectTagging", "ACL": "s3:GetObjectAcl and may read the bucket's settings"}
+_PAUSES = {BLOCK: "public access is blocked", LIFECYCLE: "lifecycle rules are off", VERSIONING: "versioning is enabled"}
 
 
 class BucketImport:
@@ -35,146 +37,266 @@ class BucketImport:
         replace: bool = False,
         delete: bool = False,
         versions: bool = False,
+        aliases: set[str] | None = None,
     ) -> None:
         """Prepare the import of the bucket `source` into `folder`.
 
         `report` receives each message for the user, and `progress` frequent status lines. With `versions`, all versions
-        are copied instead of only the newest. See `ObjectImporter` for `replace` and `delete`.
+        are copied instead of only the newest. With `replace`, local changes are overwritten. With `delete`, imported
+        objects that no longer exist at the source are removed. See `Origin` for `aliases`.
         """
-        self._client, self._source, self._folder, self._report = client, source, folder, report
-        self._progress = progress
-        self._replace, self._delete, self._versions = replace, delete, versions
-        self._buckets = Buckets(client)
-        # Settings apply to a whole bucket, so import them only from a whole bucket into a top-level folder.
-        self._settings = (
-            BucketConfigImporter(client, source, folder) if not source.prefix and "/" not in folder else None
-        )
+        self._client, self._source, self._folder = client, source, folder
+        self._report, self._progress = report, progress
+        self._options, self._aliases = Options(versions, delete, replace), set() if aliases is None else aliases
+        self._records = Records(client, folder)
 
-    async def run(self) -> tuple[ImportStats, str]:
-        """Run the import, and return its statistics and a one-line summary."""
-        with confirmed_reads():
-            return await self._import()
+    def _note(self, text: str) -> None:
+        self._report(f"{self._folder}: {text}")
 
-    async def _import(self) -> tuple[ImportStats, str]:
-        self._versions = self._versions and await self._source.has_versions()
-        objects = self._new_importer(VersionImporter if self._versions else ObjectImporter)
-        await self._survey(objects)
-        async with AsyncExitStack() as stack:
-            if (settings := self._settings) is not None:
-                for note in await settings.apply(replace=self._replace):
-                    self._report_note(note)
-                if self._versions:
-                    await stack.enter_async_context(settings.versioning_enabled())
-                objects.locked = settings.has_object_lock()
-            await self._find_bucket(objects)
-            await objects.copy()
-        await objects.find_deleted()
-        self._report_differences(objects.stats)
-        return objects.stats, f"{self._folder}: {_summary(objects.stats)}"
+    @asynccontextmanager
+    async def _compared(self, options: Options) -> AsyncIterator[Comparison]:
+        """Compare both sides, and name what cannot be imported or read."""
+        found = Comparison(self._client, self._source, self._folder, options, self._report, self._progress)
+        with confirmed_reads(), closing(found.spool):
+            await found.run(self._aliases)
+            self._name_limitations(found)
+            yield found
+
+    def _name_limitations(self, found: Comparison) -> None:
+        for note in found.notes:
+            self._note(f"cannot be imported: {note}")
+        for loss, count, example in found.losses:
+            self._note(f"cannot be imported for {counted(count, 'object')}, such as {example}: {loss}")
+        for why, count, example in found.stats.refused:
+            self._note(f"{counted(count, 'object')} cannot be imported, such as {example}: {why}")
+        for what in found.source_settings.denied if found.source_settings else ():
+            self._note(f"{LABELS[what]}: the source's access key is not allowed to read this setting")
+            found.stats.incomplete += 1
+        for what, count, example in found.unread:
+            self._note(
+                f"the source denied access to the {what} of {counted(count, 'object')}, such as {example}: repeat the"
+                f" command once the access key has the permission {_PERMISSIONS[what]}"
+            )
+            found.stats.incomplete += count
+
+    def _name_remaining(self, found: Comparison) -> None:
+        """Name the differences that an import with these options leaves."""
+        for what in found.settings.kept:
+            self._note(f"{LABELS[what]}: changed in the cluster, so not imported; --replace overwrites the change")
+        for what in found.settings.own:
+            self._note(f"{LABELS[what]}: set only in the cluster, and kept")
+        for what in found.settings.withheld:
+            self._note(f"{LABELS[what]}: not imported, because another setting cannot be read")
+        for origin, count, example in found.only_here:
+            what = "with a delete marker from the cluster or an older release, which --delete --replace removes"
+            if origin:
+                what = "with data that is only in the cluster"
+                what += "" if origin == IN_CLUSTER else f", imported from {origin}, which may be another source"
+            self._note(f"kept {counted(count, 'object')}, such as {example}, {what}")
+        if count := found.stats.deleted_at_source:
+            what = counted(count, "version" if found.rules.every_version else "object")
+            self._note(f"{what} deleted at the source are still here: --delete removes them")
+
+    def _name_kept(self, found: Comparison, diff: KeyDiff) -> None:
+        if diff.kept:
+            found.stats.kept_local += 1
+            self._report(f"{found.name_of(diff)}: was {diff.kept} in the cluster, so it is skipped")
+        if diff.kept_lock:
+            self._report(f"{found.name_of(diff)}: keeps a retention or legal hold that was set in the cluster")
+
+    # -- checking and printing
 
     async def compare(self) -> tuple[ImportStats, str]:
-        """Report how the source differs from its imported copy, changing nothing. Return statistics and a summary."""
-        with confirmed_reads():
-            return await self._compare()
+        """Report each difference, changing nothing. Return statistics and a one-line summary."""
+        async with self._compared(self._options._replace(hashes=True)) as found:
+            texts = [f"{LABELS[what]}: differs from the source" for what in found.settings.different]
+            texts += [f"{_PAUSES[what]} until an import finishes" for what in found.local_settings.paused]
+            if found.has_settings and not found.local_settings.exists:
+                texts = ["the bucket does not exist in this cluster"]
+            for text in texts:
+                self._note(text)
+            found.stats.different += len(texts)
+            for diff in found.spool.diffs():
+                if diff.differences:
+                    self._report(f"{found.name_of(diff)}: {'; '.join(diff.differences)}")
+            return found.stats, f"{self._folder}: {found.stats.verify_summary()}"
 
-    async def _compare(self) -> tuple[ImportStats, str]:
-        objects = self._new_importer(ImportVerifier)
-        objects.every_version = self._versions and await self._source.has_versions()
-        if (settings := self._settings) is not None:
-            await settings.survey()
-            for note in await settings.compare():
-                self._report_note(note)
-                objects.stats.different += 1
-            objects.locked = settings.has_object_lock()
-        await self._find_bucket(objects)
-        await objects.copy()
-        await objects.find_deleted()
-        done = objects.stats
-        failed = f", {done.failed} could not be compared" if done.failed else ""
-        return (
-            done,
-            f"{self._folder}: {counted(done.already_imported, 'object')} equal, {done.different} different{failed}",
-        )
+    async def preview(self, show: Callable[[str], None]) -> tuple[ImportStats, str]:
+        """Pass each change that `run` would make to `show`, changing nothing. Return statistics and a summary."""
+        async with self._compared(self._options) as found:
+            for question in self._open_questions(found, await self._confirmed_before(found)):
+                self._note(f"needs confirmation: {question.text}")
+            if found.has_settings and not found.local_settings.exists:
+                show(f"{self._folder}: create the bucket")
+            for change in found.settings.changes:
+                show(f"{self._folder}: {'set' if change.wanted else 'remove'} {LABELS[change.what]}")
+            for what in found.local_settings.paused:
+                show(f"{self._folder}: restore {LABELS[what]} after an unfinished import")
+            for diff in found.spool.diffs():
+                self._name_kept(found, diff)
+                if diff.has_steps:
+                    show(f"{found.name_of(diff)}: {found.stats.add_planned(diff)}")
+            self._name_remaining(found)
+            return found.stats, f"{self._folder}: {found.stats.import_summary(dry_run=True)}"
 
-    def _new_importer(self, kind: type[Importer]) -> Importer:
-        client, buckets = self._client, self._buckets
-        locks = Kept(client, buckets, Listings(client, buckets), PublicAccess(client, buckets)).locks
-        return kind(
-            self._client,
-            locks,
-            self._source,
-            self._folder,
-            self._report,
-            lambda done: self._progress(f"{self._folder}: {_summary(done)}"),
-            replace=self._replace,
-            delete=self._delete,
-        )
+    # -- confirmations
 
-    async def _find_bucket(self, objects: ObjectImporter) -> None:
-        with suppress(S3Error):  # the folder is not a bucket: it is nested, or the S3 gateway does not expose it
-            objects.bucket = await self._buckets.get(self._folder)
+    async def _confirmed_before(self, found: Comparison) -> set[str]:
+        record = await self._records.read(FolderRecord)
+        is_valid = found.local_settings.exists and found.origin.is_at(record.url)
+        return record.confirmed if is_valid else set()
 
-    def _report_note(self, note: str) -> None:
-        self._report(f"{self._folder}: {note}")
-
-    async def _survey(self, objects: ObjectImporter) -> None:
-        """Report the settings, objects and versions that will not be imported."""
-        if self._settings is not None:
-            await self._settings.survey()
-            for note in self._settings.notes:
-                self._report_note(f"cannot be imported: {note}")
-        await objects.survey()
-        for why, count in objects.stats.refused.items():
-            self._report_note(
-                f"{counted(count, 'object')} cannot be imported, such as {objects.stats.examples[why]}: {why}"
+    def _open_questions(self, found: Comparison, confirmed: set[str]) -> list[Question]:
+        """Return the effects of this run that need a confirmation which the user has not given yet."""
+        questions = [change.question for change in found.settings.changes if change.question]
+        questions += found.settings.exposures if found.stores_objects else []
+        if count := found.to_publish.total():
+            text = (
+                f"{counted(count, 'object')}, such as {found.to_publish.example()}, get an ACL that lets everyone read"
             )
-        if not self._versions and self._settings is not None and self._settings.source_settings[VERSIONING].document:
-            older = 0
-            async for versions in self._source.versions():
-                older += len(versions) - (not versions[-1].removed)
-            if older:
-                self._report_note(
-                    f"{counted(older, 'older version')} and delete markers are skipped: --versions copies them"
-                )
+            questions.append(Question(_PUBLIC_OBJECTS, text))
+        return [question for question in questions if question.key not in confirmed]
 
-    def _report_differences(self, stats: ImportStats) -> None:
-        """Report how the imported objects differ from those at the source."""
-        if stats.tags_denied:
-            self._report_note(
-                f"the source denied access to the tags of {counted(stats.tags_denied, 'object')}: repeat the command"
-                " once the access key has the permission s3:GetObjectTagging"
+    async def _ask(self, found: Comparison, confirm: Callable[[], bool]) -> Sequence[Question]:
+        """Ask the user about the open questions, remember the answer, and return those that were not confirmed."""
+        standing = [*(change.question for change in found.settings.changes), *found.settings.exposures]
+        keys = {question.key for question in standing if question}
+        if found.local_settings.public & {"OBJECTS", "ACL"}:
+            keys.add(digest(_PUBLIC_OBJECTS))
+        confirmed = await self._confirmed_before(found) & keys  # a confirmation ends with its cause
+        questions = self._open_questions(found, confirmed)
+        for question in questions:
+            self._note(f"needs confirmation: {question.text}")
+        if questions and confirm():
+            confirmed |= {question.key for question in questions}
+            questions = []
+        await self._records.write(FolderRecord(found.origin.url, confirmed))
+        found.stats.unconfirmed = len(questions)
+        return questions
+
+    # -- applying
+
+    async def run(self, confirm: Callable[[], bool] = lambda: False) -> tuple[ImportStats, str]:
+        """Run the import, and return its statistics and a one-line summary.
+
+        `confirm` is called at most once, before any change, if the effects that were just reported need a confirmation.
+        """
+        async with self._compared(self._options) as found:
+            declined = await self._ask(found, confirm)
+            if found.has_settings and not found.local_settings.exists:
+                await found.bucket.create(found.origin.created_ms)
+            changes = [_unconfirmed(each) if each.question in declined else each for each in found.settings.changes]
+            is_safe = await self._set_first(found, changes) and not any(each.stops_copying for each in declined)
+            # Without versioning, each imported version would replace the one before.
+            no_versioning = any(
+                each.what == VERSIONING and each.question in declined for each in found.settings.changes
             )
-        if stats.etag_changed:
-            self._report_note(
-                f"{counted(stats.etag_changed, 'object')} got a new ETag: the ETag at the source is not the MD5 of the"
-                " content"
-            )
-        if stats.deleted_at_source:
-            what = "version" if self._versions else "object"
-            self._report_note(
-                f"{counted(stats.deleted_at_source, what)} deleted at the source are still here: --delete removes them"
-            )
-        if not stats.copied:
+            if is_safe and not (no_versioning and found.rules.every_version):
+                await self._copy(found, declined)
+                await self._set_final(found, changes)
+            else:
+                self._note("no objects were copied, because that is not safe with the present settings")
+            self._name_remaining(found)
+            if declined:
+                self._note("not confirmed, so left out: repeat the command with --yes, or in a terminal")
+            return found.stats, f"{self._folder}: {found.stats.import_summary()}"
+
+    async def _set_first(self, found: Comparison, changes: Sequence[SettingChange]) -> bool:
+        """Apply the settings that must precede the objects. Returns whether it is safe to copy objects."""
+        essential = {POLICY, ACL, LIFECYCLE, *([VERSIONING] if found.rules.every_version else [])}
+        changes = [change for change in changes if change.first != change.here]
+        for change in changes:
+            if not await self._set(found, change, change.first) and change.what in essential:
+                return False
+        if found.local_settings.public and any(change.what in (POLICY, ACL, BLOCK) for change in changes):
+            await settle()
+        local = found.local_settings
+        if adopted := {what: value for what, value in found.settings.equal.items() if local.is_changed(what)}:
+            await found.bucket.record(adopted)
+        return True
+
+    async def _set_final(self, found: Comparison, changes: Sequence[SettingChange]) -> None:
+        """Apply the settings that grant access or delete data, and restore those that were paused."""
+        if not found.has_settings:
             return
-        if self._versions:
-            self._report_note(
-                "imported versions have new ids, but their old ids still work; delete markers have today's date"
-            )
-        if self._settings is not None and self._settings.source_settings["lifecycle"].document:
-            self._report_note("lifecycle rules count the age of the imported objects from today")
-        ownership = self._settings.source_settings["ownershipControls"].document if self._settings else ""
-        if ownership and "BucketOwnerEnforced" not in ownership:
-            self._report_note("ACLs of individual objects are not copied")
+        changes = [change for change in changes if change.wanted != change.first]
+        if found.stats.failed or found.unread.total():
+            for change in changes:
+                self._note(f"{LABELS[change.what]}: not imported until all objects are")
+            for what in (await found.bucket.read()).paused:
+                self._note(f"{_PAUSES[what]} until an import finishes without errors")
+            return
+        await found.bucket.resume()
+        for change in changes:
+            if change.what == ACL and found.stats.incomplete:  # the policy that limits it may be missing
+                self._note(f"{LABELS[ACL]}: not imported until all other settings are")
+            else:
+                await self._set(found, change, change.wanted)
+
+    async def _set(self, found: Comparison, change: SettingChange, value: str) -> bool:
+        """Give a setting the value `value`. Returns False, and reports why, if that fails."""
+        try:
+            await found.bucket.set(change.what, value, final=value == change.wanted and not change.is_partial)
+        except (S3Error, DfsError) as error:
+            self._note(f"{LABELS[change.what]}: cannot be set: {error}")
+            found.stats.incomplete += 1
+            return False
+        if value == CORS_ANY_ORIGIN:
+            self._note("CORS allows all origins, as at the source; 'mc cors' can restrict this")
+        if value and change.what == LIFECYCLE:
+            self._note("lifecycle rules count the age of the imported objects from today")
+        return True
+
+    async def _copy(self, found: Comparison, declined: Sequence[Question]) -> None:
+        stats, rules = found.stats, found.rules
+        publishes = bool(found.to_publish.total()) and all(each.subject != _PUBLIC_OBJECTS for each in declined)
+        writer = KeyWriter(
+            self._client,
+            self._source,
+            found.describer,
+            found.origin,
+            found.bucket,
+            self._records,
+            rules,
+            stats,
+            publishes=publishes,
+        )
+
+        async def apply(diff: KeyDiff) -> None:
+            try:
+                if diff.has_steps or diff.adopted:
+                    await writer.apply(diff if publishes else _unpublished(diff, found))
+            except VersionChanged:
+                if rules.every_version:  # the history may be half written
+                    raise DfsError("it changed in the cluster during the import") from None
+                diff.kept = "changed"
+            except ObjectGone:
+                if rules.every_version or diff.local.shown:
+                    raise
+                self._report(f"{found.name_of(diff)}: was deleted at the source during the import")
+            self._name_kept(found, diff)
+            self._progress(f"{self._folder}: {stats.import_summary()}")
+
+        await for_each(found.spool.diffs(), lambda diff: found.guarded(found.name_of(diff), apply(diff)))
+        if stats.etag_changed:
+            what = counted(stats.etag_changed, "object")
+            self._note(f"{what} got a new ETag: the ETag at the source is not the MD5 of the content")
+        if stats.copied and rules.every_version:
+            self._note("imported versions have new ids, but their old ids still work; delete markers have today's date")
 
 
-def _summary(stats: ImportStats) -> str:
-    parts = [f"{stats.copied} copied ({format_size(stats.bytes)})", f"{stats.already_imported} already imported"]
-    if stats.metadata_updated:
-        parts.append(f"{stats.metadata_updated} of them got new tags, metadata or locks")
-    if stats.removed:
-        parts.append(f"{stats.removed} removed")
-    if stats.kept_local:
-        parts.append(f"{stats.kept_local} skipped because they were changed in the cluster: --replace overwrites them")
-    if stats.failed:
-        parts.append(f"{stats.failed} failed: repeat the command")
-    return ", ".join(parts)
+def _unconfirmed(change: SettingChange) -> SettingChange:
+    return change._replace(wanted=change.safe, first=change.safe, is_partial=True)
+
+
+def _unpublished(diff: KeyDiff, found: Comparison) -> KeyDiff:
+    """Return the steps for a key whose public ACLs were not confirmed, so that nothing is rewritten in vain."""
+    if all(step.version.described.acl != PUBLIC_READ for step in diff.appends):
+        return diff
+    source = [
+        each._replace(described=each.described._replace(acl=found.describer.not_public))
+        if each.described.acl == PUBLIC_READ
+        else each
+        for each in diff.source
+    ]
+    return diff_key(diff.key, source, diff.local, found.rules)

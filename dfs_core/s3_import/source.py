@@ -15,7 +15,7 @@ from dfs_core.gateway.tags import read_tags, written_tags
 from dfs_core.s3_import.source_connection import Credentials, SourceConnection, new_session
 from dfs_core.s3_import.source_downloads import Content, ObjectReader
 from dfs_core.s3_import.source_listings import BucketsNotListed, SourceObject, list_buckets, list_objects, list_versions
-from dfs_core.s3_import.source_responses import ObjectGone, Response, SourceUnusable
+from dfs_core.s3_import.source_responses import BucketGone, ObjectGone, Response, SourceUnusable
 
 __all__ = [
     "Content",
@@ -103,6 +103,21 @@ class SourceBucket:
         """Yield the versions of each key as one list, oldest first. Raises DfsError if the listing fails."""
         return list_versions(self.service, self.name, self.prefix)
 
+    async def is_present(self) -> bool:
+        """Return False if the service says that the bucket does not exist."""
+        try:
+            await self.service.request("GET", f"/{self.name}", [("max-keys", "1")])
+        except BucketGone:
+            return False
+        return True
+
+    async def unfinished_uploads(self) -> list[str] | None:
+        """Return the keys of the first unfinished multipart uploads, or None if the access key may not list them."""
+        response = await self.service.request("GET", f"/{self.name}", [("uploads", ""), ("prefix", self.prefix)])
+        if (response := _definite(response, "uploads")).status != 200:
+            return None if response.status == 403 else []
+        return [each.get("Key").removeprefix(self.prefix) for each in response.document(response.root).all("Upload")]
+
     # -- objects
 
     async def head(self, found: SourceObject) -> Response:
@@ -123,6 +138,18 @@ class SourceBucket:
         Iterating over its blocks can raise these too.
         """
         return await ObjectReader(self.service, self._path(found), found).content()
+
+    async def acl(self, found: SourceObject) -> Response:
+        """Request the ACL of an object. The result has one of the statuses of `setting`."""
+        query = [("acl", ""), *([("versionId", found.version_id)] if found.version_id else [])]
+        return _definite(await self.service.request("GET", self._path(found), query, _TAGS_BYTES_MAX), "acl")
+
+    async def is_public(self, key: str) -> bool:
+        """Return whether the object can be read without an access key. Raises DfsError if the service does not say."""
+        response = await self.service.anonymous().request("HEAD", f"/{self.name}/{self.prefix}{key}")
+        if response.status not in (200, 401, 403, 404):
+            raise DfsError(response.error_message)
+        return response.status == 200
 
     def _path(self, found: SourceObject) -> str:
         return f"/{self.name}/{self.prefix}{found.key}"

@@ -8,6 +8,7 @@ botocore.
 from __future__ import annotations
 
 import asyncio
+import copy
 import os
 import random
 import re
@@ -25,7 +26,7 @@ from yarl import URL
 
 from dfs_core.errors import ConfigError, DfsError
 from dfs_core.gateway.signing import SignedRequest, canonical_query, signed_headers
-from dfs_core.s3_import.source_responses import Response, SourceUnusable
+from dfs_core.s3_import.source_responses import BucketGone, Response, SourceUnusable
 from dfs_core.store.object_url import profile_setting
 
 AMAZON = "https://s3.{region}.amazonaws.com"
@@ -91,13 +92,19 @@ class SourceConnection:
 
     def __init__(self, http: aiohttp.ClientSession, endpoint: str, credentials: Credentials, region: str = "") -> None:
         self._http, self._endpoint, self._credentials = http, endpoint.rstrip("/"), credentials
-        self.key_id = credentials.key
+        self.key_id, self._is_anonymous = credentials.key, False
         self.is_amazon = not endpoint or _AMAZON_ENDPOINT.fullmatch(self._endpoint) is not None
         self._regions = {"": region or "us-east-1"}  # by bucket; "" stands for the service
         self._elsewhere: set[str] = set()  # the buckets that Amazon does not serve at the given endpoint
         self._proxy_for = cache(_proxy_for)
         # A wrong address, or a service that stays down, must not cost every request the full series of retries.
         self._has_responded, self._gave_up = False, False
+
+    def anonymous(self) -> SourceConnection:
+        """Return a connection to the same service that does not sign its requests."""
+        other = copy.copy(self)
+        other._is_anonymous = True
+        return other
 
     def endpoint_of(self, bucket: str) -> str:
         if self._endpoint and bucket not in self._elsewhere:
@@ -189,7 +196,7 @@ class SourceConnection:
         given, pairs, (key, secret, token) = urlsplit(endpoint), list(query), self._credentials
         sent = {**headers, "host": given.netloc}
         encoding = sent.pop("accept-encoding", "identity")  # proxies rewrite this header, so it is not signed
-        if method != "OPTIONS":  # browsers do not sign a preflight request
+        if method != "OPTIONS" and not self._is_anonymous:  # browsers do not sign a preflight request
             sent |= {"x-amz-security-token": token} if token else {}
             request = SignedRequest(method, f"{given.path}{raw}", pairs, sent)
             sent = signed_headers(request, key, secret, now_s=time.time(), region=self._region_of(bucket))
@@ -224,7 +231,7 @@ def _check(response: Response, bucket: str) -> None:
     if response.rejection:
         raise SourceUnusable(response.rejection)
     if response.code == "NoSuchBucket":
-        raise DfsError(f"the source has no bucket {bucket!r}")
+        raise BucketGone(f"the source has no bucket {bucket!r}")
     if 300 <= response.status < 400:
         target = response.error_field("Endpoint") or "/".join(response.headers.get("location", "").split("/")[:3])
         where = f" to {target[:200]!r}" if target else ""

@@ -46,6 +46,10 @@ class SourceUnusable(DfsError):
     """The error for a fault that affects every request, such as a wrong secret or an untrusted certificate."""
 
 
+class BucketGone(DfsError):
+    """The error for a bucket that the source does not have."""
+
+
 class ObjectGone(DfsError):
     """The error for an object that the source listed but does not have.
 

@@ -85,7 +85,7 @@ def test_buckets_of_minio_are_the_same_after_the_move(minio, here):
             assert versions(now, bucket) == versions(there, bucket)
         assert urllib3.request("GET", f"{here.url}/public/page.html").data == b"hello"
 
-    code, output = here.import_from(minio, "s3://", "--versions")
+    code, output = here.import_from(minio, "s3://", "--versions", "--yes")
     assert code == 0, output
     compare()
     there.put_object(Bucket="photos", Key="new", Body=b"new")

@@ -5,18 +5,19 @@ from __future__ import annotations
 import os
 import sys
 import time
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import urlencode
 
 import click
 
-from dfs_core.cli.options import KEY, node_options
+from dfs_core.cli.options import KEY, node_options, yes_option
 from dfs_core.cli.run import OK, PARTIAL, NodeSelector, with_client
-from dfs_core.cli.terminal import StatusLine, out, printable, say
+from dfs_core.cli.terminal import StatusLine, confirmed, out, printable, say
 from dfs_core.errors import DfsError, InvalidInput
 
 if TYPE_CHECKING:
     from dfs_core.client import Client
+    from dfs_core.s3_import.source import SourceBucket, SourceService
 
 _PROGRESS_S = 0.2  # minimum interval between progress updates
 
@@ -29,6 +30,8 @@ _PROGRESS_S = 0.2  # minimum interval between progress updates
 @click.option("--delete", is_flag=True, help="Remove previously imported objects that the source no longer has.")
 @click.option("--replace", is_flag=True, help="Also copy objects that were changed or deleted in the cluster.")
 @click.option("--verify", is_flag=True, help="Only compare both sides; the exit code is 0 if they are equal.")
+@click.option("--dry-run", is_flag=True, help="Only list what would be done.")
+@yes_option
 @node_options
 def import_command(
     source: str,
@@ -38,18 +41,20 @@ def import_command(
     delete: bool,
     replace: bool,
     verify: bool,
+    dry_run: bool,
+    yes: bool,
     where: NodeSelector,
 ) -> int:
     """Copy the objects of another S3 service into FOLDER (default: a folder named after the bucket).
 
     's3://' without a bucket copies all buckets. The credentials for the source come from AWS_ACCESS_KEY_ID and
     AWS_SECRET_ACCESS_KEY, or from ~/.aws/credentials. Objects keep their content, metadata, timestamps, tags and locks,
-    and buckets keep their settings. Anything that cannot be imported is listed before copying starts.
+    and buckets keep their settings. Anything that cannot be imported is listed before copying starts. Anything that
+    would become public, or would apply to other files in FOLDER, needs a confirmation.
 
     Repeating the command copies only objects that are new or changed at the source, so an interrupted import can be
     resumed. Files that were changed or deleted in the cluster are left alone.
     """
-    from dfs_core.s3_import.bucket import BucketImport
     from dfs_core.s3_import.source import Credentials, SourceBucket, open_source
     from dfs_core.store.object_url import ObjectUrl, service_options
 
@@ -58,8 +63,8 @@ def import_command(
             f"the source must be s3://BUCKET or s3://BUCKET/PREFIX, not {source!r}; give the URL with --endpoint"
         )
     all_buckets = source == "s3://"
-    if verify and (delete or replace):
-        raise click.UsageError("--verify changes nothing: leave out --delete and --replace")
+    if verify and (delete or replace or dry_run):
+        raise click.UsageError("--verify changes nothing: leave out --delete, --replace and --dry-run")
     if all_buckets and folder:
         raise InvalidInput("'s3://' imports each bucket into a folder of the same name: leave out FOLDER")
     endpoint = endpoint or os.environ.get("AWS_ENDPOINT_URL_S3", "") or os.environ.get("AWS_ENDPOINT_URL", "")
@@ -70,38 +75,93 @@ def import_command(
     credentials = Credentials(*(keys.get(name, "") for name in names))
     region = os.environ.get("AWS_REGION", "") or os.environ.get("AWS_DEFAULT_REGION", "")
 
-    line, shown_at = StatusLine(), [0.0]
-
-    def report(text: str) -> None:
-        line.remove()
-        say(text)
-
-    def progress(text: str) -> None:
-        if sys.stderr.isatty() and time.monotonic() - shown_at[0] > _PROGRESS_S:
-            shown_at[0] = time.monotonic()
-            line.show(text)
+    flags = _Flags(versions, delete, replace, verify, dry_run, yes)
 
     async def run(client: Client) -> int:
-        code = OK
         await client.gather()
         async with open_source(endpoint, credentials, region) as service:
             await service.find_region("" if all_buckets else location.bucket)
-            for name in await service.buckets() if all_buckets else [location.bucket]:
-                source_bucket = SourceBucket(service, name, f"{location.prefix}/" if location.prefix else "")
-                options = {"versions": versions, "delete": delete, "replace": replace}
-                importer = BucketImport(client, source_bucket, folder or name, report, progress, **options)
-                try:
-                    done, result = await (importer.compare() if verify else importer.run())
-                except DfsError as error:
-                    if not all_buckets:
-                        raise
-                    report(f"{name}: {error}")  # continue with the other buckets
-                    code = PARTIAL
-                    continue
-                finally:
-                    line.remove()
-                out(printable(result))
-                code = PARTIAL if done.failed or done.refused or done.different else code
-        return code
+            command = _Import(client, service, flags)
+            if all_buckets:
+                return await command.all_buckets()
+            prefix = f"{location.prefix}/" if location.prefix else ""
+            return await command.bucket(SourceBucket(service, location.bucket, prefix), folder or location.bucket)
 
     return with_client(where, run)
+
+
+class _Flags(NamedTuple):
+    versions: bool
+    delete: bool
+    replace: bool
+    verify: bool
+    dry_run: bool
+    yes: bool
+
+
+class _Import:
+    """One run of the command, with its output. Its methods return exit codes."""
+
+    def __init__(self, client: Client, service: SourceService, flags: _Flags) -> None:
+        self._client, self._service, self._flags = client, service, flags
+        self._line, self._shown_at = StatusLine(), 0.0
+        self._aliases: set[str] = set()
+
+    async def all_buckets(self) -> int:
+        from dfs_core.s3_import.deleted_buckets import DeletedBuckets
+        from dfs_core.s3_import.source import SourceBucket, SourceUnusable
+
+        flags, code, names = self._flags, OK, await self._service.buckets()
+        for name in names:
+            try:
+                code = max(code, await self.bucket(SourceBucket(self._service, name), name))
+            except SourceUnusable:
+                raise
+            except DfsError as error:
+                self._report(f"{name}: {error}")  # continue with the other buckets
+                code = PARTIAL
+        deleted = DeletedBuckets(self._client, self._service, self._aliases, self._report)
+        different = await deleted.run(names, withdraw=flags.delete and not flags.dry_run, replace=flags.replace)
+        return PARTIAL if different and flags.verify else code
+
+    async def bucket(self, source: SourceBucket, folder: str) -> int:
+        from dfs_core.s3_import.bucket import BucketImport
+
+        flags = self._flags
+        importer = BucketImport(
+            self._client,
+            source,
+            folder,
+            self._report,
+            self._progress,
+            versions=flags.versions,
+            delete=flags.delete,
+            replace=flags.replace,
+            aliases=self._aliases,
+        )
+        try:
+            if flags.verify:
+                stats, summary = await importer.compare()
+            else:
+                stats, summary = await (importer.preview(self._show) if flags.dry_run else importer.run(self._confirm))
+        finally:
+            self._line.remove()
+        self._show(summary)
+        is_short = stats.different if flags.verify else stats.unconfirmed or stats.refused.total()
+        return PARTIAL if stats.has_errors or is_short else OK
+
+    def _confirm(self) -> bool:
+        return self._flags.yes or (sys.stdin.isatty() and sys.stderr.isatty() and confirmed("Import it that way?"))
+
+    def _show(self, text: str) -> None:
+        self._line.remove()
+        out(printable(text))
+
+    def _report(self, text: str) -> None:
+        self._line.remove()
+        say(text)
+
+    def _progress(self, text: str) -> None:
+        if sys.stderr.isatty() and time.monotonic() - self._shown_at > _PROGRESS_S:
+            self._shown_at = time.monotonic()
+            self._line.show(text)

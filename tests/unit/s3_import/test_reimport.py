@@ -89,7 +89,8 @@ async def test_versions_are_imported_in_order_and_only_once(moving):
     await moving.ask("put_object_tagging", Bucket="old", Key="held", Tagging=tags)
     await moving.ask("put_bucket_lifecycle_configuration", Bucket="old", LifecycleConfiguration={"Rules": RULES})
     assert not await moving.is_equal()
-    assert (await moving.move()).copied == 3, "other tags make a version here"
+    done = await moving.move()
+    assert (done.copied, done.metadata_updated) == (2, 1), "other tags make a version here, without a download"
     assert (await moving.move()).copied == 0
     assert await moving.differences() == 0
 

@@ -164,7 +164,8 @@ async def test_tags_changed_at_the_source_are_copied_with_replace(service, copy,
         assert await tags(here) == changed
     after = await here.stat("f/k")
     assert len(after.history) == 3
-    assert {name for name, _ in before.items() - after.entry.attributes.items()} == {"x-amz-tagging"}
+    changed_names = {name for name, _ in before.items() - after.entry.attributes.items()}
+    assert changed_names == {"x-amz-tagging", "dfs-imported-after"}
 
 
 async def test_all_metadata_that_the_gateway_supports_is_imported(service, copy, world):

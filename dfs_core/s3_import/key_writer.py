@@ -1,0 +1,255 @@
+"""Carry out the steps that make one local key equal to its source (`key_diff.py`)."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+from collections.abc import AsyncIterator
+from datetime import UTC, datetime
+
+from dfs_core.client import Client, DfsError, FileStored, FileVersion, VersionChanged
+from dfs_core.gateway import checksums
+from dfs_core.gateway.acls import PUBLIC_READ
+from dfs_core.gateway.metadata import imported_attributes, mtime_of
+from dfs_core.gateway.object_lock import RequestedLock
+from dfs_core.gateway.tags import TAGGING, written_tags
+from dfs_core.model.object_acl import ACL, ACL_PERMISSION
+from dfs_core.s3_import.description import CONTENT_ATTRIBUTES, PRIVATE, LocalVersion, Lock, SourceVersion
+from dfs_core.s3_import.key_diff import Append, KeyDiff, LockChange, Rules
+from dfs_core.s3_import.local_bucket import LocalBucket
+from dfs_core.s3_import.local_description import read_lock
+from dfs_core.s3_import.provenance import KeyRecord, Origin, Records
+from dfs_core.s3_import.source import Content, ObjectGone, SourceBucket, SourceUnusable
+from dfs_core.s3_import.source_description import SourceDescriber, lock_of
+from dfs_core.s3_import.summary import ImportStats
+
+_SHORT_BYTES = 64 * 1024
+_FOLDER_MODE = 0o755
+
+
+class KeyWriter:
+    def __init__(
+        self,
+        client: Client,
+        source: SourceBucket,
+        describer: SourceDescriber,
+        origin: Origin,
+        bucket: LocalBucket,
+        records: Records,
+        rules: Rules,
+        stats: ImportStats,
+        *,
+        publishes: bool,
+    ) -> None:
+        """Prepare to write keys. Unless `publishes` is set, an object with a public ACL is stored as private."""
+        self._client, self._source, self._describer, self._origin = client, source, describer, origin
+        self._bucket, self._records, self._rules, self._stats = bucket, records, rules, stats
+        self._publishes = publishes
+
+    async def apply(self, diff: KeyDiff) -> None:
+        """Carry out the steps of `diff`. Raises VersionChanged if the local key has changed since the comparison."""
+        newest = diff.local.newest
+        if newest is not None and await self._newest_number(diff.key) != newest.number:
+            raise VersionChanged("the key has changed since it was compared")
+        has_marker = any(step.version.described.removed for step in diff.appends)
+        uses_record = has_marker or diff.locks or diff.adopted
+        record = await self._records.read(KeyRecord, diff.key) if uses_record else KeyRecord()
+        for each in diff.adopted:
+            if each.removed:
+                record.markers.add(each.number)
+            else:
+                record.locks[each.number] = [each.described.lock]
+        try:
+            await self._change_locks(diff, record)
+            await self._append_all(diff, record)
+        finally:
+            if uses_record:
+                await self._records.write(record, diff.key)
+        for each in diff.removals:
+            await self._remove(each)
+        self._stats.removed += diff.removed
+
+    async def _newest_number(self, key: str) -> int:
+        return (await self._client.page_history(key, limit=1)).entries[0].version
+
+    # -- locks and removals
+
+    async def _change_locks(self, diff: KeyDiff, record: KeyRecord) -> None:
+        if not diff.locks:
+            return
+        for change in diff.locks:  # after an interruption, either lock must be known as imported
+            record.locks[change.version.number] = [_imported_part(change.version), change.imported]
+        await self._records.write(record, diff.key)
+        for change in diff.locks:
+            await self._change_lock(change)
+            record.locks[change.version.number] = [change.imported]
+            self._stats.metadata_updated += 1
+
+    async def _change_lock(self, change: LockChange) -> None:
+        version, lock = change.version, change.lock
+        await self._check_lock(version)
+        same_retention = lock[:2] == version.described.lock[:2]
+        mode, until = ("-", None) if same_retention else (lock.mode, _until(lock))
+        await self._client.lock(version.entry.key, version.number, mode, until, hold=int(lock.hold), bypass=True)
+
+    async def _check_lock(self, version: LocalVersion) -> None:
+        if await read_lock(self._client, version.number) not in (version.described.lock, Lock()):
+            raise VersionChanged("the lock has changed since it was compared")
+
+    async def _remove(self, version: LocalVersion) -> None:
+        """Delete a version. If it has a lock, either the source has lifted it, or a newer copy has taken it over."""
+        key, lock = version.entry.key, version.described.lock
+        if lock != Lock():
+            await self._check_lock(version)
+        for number in version.hidden:  # or one of them would become visible
+            await self._client.forget(key, number)
+        if lock.hold:
+            await self._client.lock(key, version.number, hold=0)
+        await self._client.forget(key, version.number, bypass=bool(lock.mode))
+
+    # -- appends
+
+    async def _append_all(self, diff: KeyDiff, record: KeyRecord) -> None:
+        if not diff.appends:
+            return
+        described = [step.version.described for step in diff.appends]
+        await self._bucket.pause(
+            versioning=self._rules.every_version,
+            # A noncurrent version is current for a moment. Policies and lifecycle rules may depend on unread tags.
+            public=any(not each.removed for each in described[:-1]) or any(each.tags is None for each in described),
+            lifecycle=self._rules.every_version or any(each.lock != Lock() or each.tags is None for each in described),
+        )
+        newest = diff.local.newest
+        follows = newest.number if newest else 0
+        current = follows if newest and not newest.removed else 0
+        for step in diff.appends:
+            if step.version.described.removed:
+                await self._client.mark_removed(diff.key, current)
+                follows, current = await self._newest_number(diff.key), 0
+                record.markers.add(follows)
+                self._stats.copied += bool(step.version.listed.key)
+            else:
+                store = self._download if step.content is None else self._rewrite
+                follows = current = (await store(diff.key, step, follows, current)).version
+
+    async def _attributes(self, step: Append, follows: int) -> dict[str, str]:
+        wanted = step.version.described
+        imported = wanted.lock._replace(hold=wanted.lock.hold and not step.own_lock.hold)
+        attributes = {**wanted.metadata, **self._origin.attributes(step.version.listed, follows, imported)}
+        if wanted.tags:
+            attributes[TAGGING] = written_tags(wanted.tags)
+        if wanted.acl == PUBLIC_READ and self._publishes:
+            attributes |= {ACL: PUBLIC_READ, ACL_PERMISSION: await self._bucket.allow_public_objects()}
+        elif wanted.acl != "":
+            attributes[ACL] = PRIVATE
+        return attributes
+
+    async def _rewrite(self, key: str, step: Append, follows: int, expects: int) -> FileStored:
+        """Add a version whose content is already in the cluster."""
+        assert step.content is not None
+        entry = step.content.entry
+        attributes = {name: text for name, text in entry.attributes.items() if name in CONTENT_ATTRIBUTES}
+        attributes |= await self._attributes(step, follows)
+        stored = await self._client.compose(
+            key,
+            FileVersion(key, entry.version),
+            mode=entry.mode,
+            mtime_ns=mtime_of(attributes, step.version.listed.modified_ms * 1_000_000),
+            attributes=attributes,
+            expects=expects,
+        )
+        await self._lock_new(stored, step)
+        self._stats.already_imported += 1
+        self._stats.metadata_updated += 1
+        return stored
+
+    async def _download(self, key: str, step: Append, follows: int, expects: int) -> FileStored:
+        """Add a version with its content from the source."""
+        version, content = await self._open(step.version)
+        try:
+            fresh = {"metadata": imported_attributes(content.headers), "lock": lock_of(content.headers)}
+            step = step._replace(version=version._replace(described=version.described._replace(**fresh)))  # type: ignore[arg-type]
+            attributes, found = await self._attributes(step, follows), version.listed
+            blocks = self._verified_blocks(content, attributes)
+            mode = _FOLDER_MODE if found.key.endswith("/") else 0
+            mtime_ns = mtime_of(attributes, found.modified_ms * 1_000_000)
+            if found.size <= _SHORT_BYTES:
+                data = b"".join([block async for block in blocks])
+                stored = await self._client.store(
+                    key, data, mode=mode, mtime_ns=mtime_ns, attributes=attributes, expects=expects
+                )
+            else:
+                stored = await self._client.store_stream(
+                    blocks, key, size=found.size, mode=mode, mtime_ns=mtime_ns, attributes=attributes, expects=expects
+                )
+        finally:
+            content.close()
+        await self._lock_new(stored, step)
+        self._stats.copied += 1
+        self._stats.bytes += found.size
+        return stored
+
+    async def _open(self, version: SourceVersion) -> tuple[SourceVersion, Content]:
+        """Start a download. If the object was overwritten after the comparison, describe and download the new one."""
+        try:
+            content = await self._source.content(version.listed)
+            if version.served_etag in ("", content.headers.get("etag", "")):
+                return version, content
+            content.close()
+            failure = DfsError("it changed at the source during the import")
+        except (ObjectGone, SourceUnusable):
+            raise
+        except DfsError as error:
+            failure = error
+        newer = await self._describer.overwritten(version)
+        if newer is None or newer.obstacle or None in (newer.described.tags, newer.described.acl):
+            raise failure
+        return newer, await self._source.content(newer.listed)
+
+    async def _lock_new(self, stored: FileStored, step: Append) -> None:
+        lock = step.own_lock.raised_to(step.version.described.lock)
+        wanted = RequestedLock(lock.mode or "-", _until(lock), 1 if lock.hold else -1)
+        if not lock.mode and not self._rules.has_locks:
+            wanted = (await self._bucket.default_lock())._replace(hold=wanted.hold)
+        await self._bucket.locks.apply(stored, wanted)
+
+    async def _verified_blocks(self, content: Content, attributes: dict[str, str]) -> AsyncIterator[bytes]:
+        """Yield the object's blocks while hashing them, and at the end add its ETag and checksum to `attributes`.
+
+        Raises DfsError if the data does not match the source's checksum.
+        """
+        headers = content.headers
+        md5, tag = hashlib.md5(usedforsecurity=False), headers.get("etag", "").strip('"')
+        header = next((name for name in checksums.HEADERS if name in headers), "")
+        multipart = "-" in headers.get(header, "")
+        hasher = checksums.hasher(checksums.HEADERS[header]) if header and not multipart else None
+
+        def take(block: bytes) -> None:
+            md5.update(block)
+            if hasher:
+                hasher.update(block)
+
+        async for block in content.blocks:
+            if len(block) > _SHORT_BYTES:
+                await asyncio.to_thread(take, block)
+            else:
+                take(block)
+            yield block
+        if hasher and checksums.encoded(hasher.digest()) != headers[header]:
+            raise DfsError("the downloaded data does not match the source's checksum")
+        if header:
+            attributes[header] = headers[header]
+            attributes["x-amz-checksum-type"] = "COMPOSITE" if multipart else "FULL_OBJECT"
+        if "-" in tag or md5.hexdigest() == tag:  # keep multipart and true MD5 ETags; others may be of encrypted data
+            attributes["etag"] = tag
+        else:
+            self._stats.etag_changed += 1
+
+
+def _until(lock: Lock) -> datetime | None:
+    return datetime.fromtimestamp(lock.until_ms / 1000, UTC) if lock.mode else None
+
+
+def _imported_part(version: LocalVersion) -> Lock:
+    lock, own = version.described.lock, version.own_lock
+    return (Lock() if own.mode else lock)._replace(hold=lock.hold and not own.hold)

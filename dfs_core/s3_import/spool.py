@@ -1,0 +1,45 @@
+"""Keep the keys and differences of a comparison in a temporary database, so that memory does not grow with a bucket.
+
+Two listings cannot simply be merged: dfs escapes some keys, which changes their order, and not every service sorts.
+"""
+
+from __future__ import annotations
+
+import pickle
+import zlib
+from collections.abc import Iterator
+
+import apsw
+
+from dfs_core.errors import DfsError
+from dfs_core.s3_import.key_diff import KeyDiff
+
+
+class Spool:
+    def __init__(self) -> None:
+        self._database = apsw.Connection("")  # SQLite creates a private file, and unlinks it at once
+        self._database.execute(
+            "PRAGMA journal_mode = OFF; CREATE TABLE seen (key TEXT PRIMARY KEY) WITHOUT ROWID;"
+            " CREATE TABLE diff (data BLOB); BEGIN"
+        ).fetchall()
+
+    def close(self) -> None:
+        self._database.close()
+
+    def add_key(self, key: str) -> bool:
+        """Note that `key` is being compared. Returns False if it was noted before."""
+        self._write("INSERT OR IGNORE INTO seen VALUES (?)", key)
+        return self._database.changes() > 0
+
+    def add_diff(self, diff: KeyDiff) -> None:
+        self._write("INSERT INTO diff VALUES (?)", zlib.compress(pickle.dumps(diff), 1))
+
+    def diffs(self) -> Iterator[KeyDiff]:
+        for (data,) in self._database.execute("SELECT data FROM diff ORDER BY rowid"):
+            yield pickle.loads(zlib.decompress(data))
+
+    def _write(self, statement: str, value: str | bytes) -> None:
+        try:
+            self._database.execute(statement, (value,))
+        except (apsw.FullError, apsw.IOError, apsw.CantOpenError) as error:
+            raise DfsError(f"the comparison cannot write its temporary file: {error}; set TMPDIR") from None
