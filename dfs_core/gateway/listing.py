@@ -27,7 +27,8 @@ from dfs_core.model.s3_versioning import visible
 _ITEMS_MAX = 1000
 _HISTORY_CONCURRENCY = 16
 _ESCAPE_CHARS = set(f"/.{FOLDER_PART}")  # the characters that escaping can add to an S3 key
-_OWNER = f"<Owner><ID>{text(str(OWNER['ID']))}</ID></Owner>"  # as in S3, without the display name
+# Amazon no longer sends the display name, but clients that were written for it or for other services expect one.
+_OWNER = f"<Owner>{''.join(f'<{name}>{text(str(value))}</{name}>' for name, value in OWNER.items())}</Owner>"
 
 
 class ListingPage(NamedTuple):

@@ -76,9 +76,8 @@ class Objects:
         """Return the version with this id, which may be a delete marker. Raises S3Error if there is none."""
         stored = dfs_key(bucket.name, key)
         if version_id == NULL:
-            for entry in await self._listings.visible_versions(bucket, key):
-                if not bucket.has_id(entry.version):
-                    return entry
+            if entries := await self._null_versions(bucket, key):
+                return entries[0]
         elif not version_id.isascii() or not version_id.isdigit() or len(version_id) > 18:
             for entry in await self._listings.visible_versions(bucket, key):  # an imported version keeps its old id too
                 if entry.attributes.get(SOURCE_VERSION_ID) == version_id:
@@ -92,6 +91,16 @@ class Objects:
             if entries and entries[0].version == int(version_id):
                 return entries[0]
         raise S3Error("NoSuchVersion", "The specified version does not exist", {"Key": key, "VersionId": version_id})
+
+    async def _null_versions(self, bucket: Bucket, key: str) -> list[KeyEntry]:
+        """Return the version that the id `null` names, followed by the older null versions that it has replaced.
+
+        An import gives the source's null version an id. It also keeps the id `null`, until another version has that id.
+        """
+        versions = await self._listings.visible_versions(bucket, key)
+        own = [entry for entry in versions if not bucket.has_id(entry.version)]
+        imported = [entry for entry in versions if entry.attributes.get(SOURCE_VERSION_ID) == NULL]
+        return own + [entry for entry in imported if not own or entry.version < own[0].version]
 
     # -- reading
 
@@ -492,7 +501,10 @@ class Objects:
                 if error.code != "NoSuchVersion":
                     raise
                 return False, version_id
-            await delete_version(self._client, bucket, entry, bypass=bypass)
+            # The null versions that `entry` has replaced go first, so that none of them takes its place.
+            replaced = await self._null_versions(bucket, key) if version_id == NULL else []
+            for each in [*(old for old in reversed(replaced) if old.version < entry.version), entry]:
+                await delete_version(self._client, bucket, each, bypass=bypass)
             return entry.removed, version_id
         if version_id not in ("", NULL):
             raise S3Error(
