@@ -26,6 +26,7 @@ from yarl import URL
 
 from dfs_core.errors import ConfigError, DfsError
 from dfs_core.gateway.signing import SignedRequest, canonical_query, signed_headers
+from dfs_core.paths import expand_path
 from dfs_core.s3_import.source_responses import BucketGone, Response, SourceUnusable
 from dfs_core.store.object_url import profile_setting
 
@@ -77,7 +78,7 @@ def new_session() -> aiohttp.ClientSession:
     """
     bundle = os.environ.get("AWS_CA_BUNDLE") or profile_setting("ca_bundle", os.environ)
     try:
-        trust = ssl.create_default_context(cafile=os.path.expanduser(bundle)) if bundle else True
+        trust = ssl.create_default_context(cafile=expand_path(bundle)) if bundle else True
     except OSError as error:
         why = "it has no certificate in PEM format" if isinstance(error, ssl.SSLError) else error.strerror
         raise ConfigError(f"the CA bundle {bundle} cannot be used: {why}") from None

@@ -135,7 +135,8 @@ async def list_versions(connection: SourceConnection, bucket: str, prefix: str) 
             guard.add("markers", key_marker, id_marker)
             unfinished = (marked, max(waiting, default=""))
         for key in [key for key in waiting if key not in unfinished]:
-            yield sorted(reversed(waiting.pop(key)), key=lambda found: found.is_latest)
+            oldest_first = waiting.pop(key)[::-1]
+            yield sorted(oldest_first, key=lambda found: found.is_latest)  # moves only the latest
         if not unfinished:
             return
 
