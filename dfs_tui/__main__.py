@@ -76,6 +76,20 @@ def main(arguments: Sequence[str] | None = None) -> int:
     return _run(options)
 
 
+class _StoreOnce(argparse.Action):
+    """Stores an option's value. Unlike argparse's default action, it refuses a second, different value."""
+
+    _given = False
+
+    def __call__(
+        self, parser: argparse.ArgumentParser, options: argparse.Namespace, value: object, name: str | None = None
+    ) -> None:
+        if self._given and getattr(options, self.dest) != value:
+            parser.error(f"{name} was given twice with different values, but takes only one")
+        self._given = True
+        setattr(options, self.dest, value)
+
+
 def options_of(arguments: Sequence[str] | None) -> argparse.Namespace:
     """Parse the command line. Exits with a usage message if it is invalid."""
     parser = argparse.ArgumentParser(
@@ -84,6 +98,7 @@ def options_of(arguments: Sequence[str] | None) -> argparse.Namespace:
         epilog=EPILOG,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
+    parser.register("action", None, _StoreOnce)  # for every option that names no action
     where = parser.add_argument_group(
         "which cluster", "options can be repeated; press w in the dashboard to list the clusters"
     )

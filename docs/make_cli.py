@@ -820,7 +820,8 @@ def _rows(command: click.Command) -> list[tuple[str, str]]:
 def _options() -> Iterator[str]:
     commands = [(name, command, _rows(command)) for name, command in _commands(dfs_core_command) if name not in ALIASES]
     usual = {row for row, count in Counter(row for *_, rows in commands for row in rows).items() if count >= USUAL}
-    yield "\n## Options\n\nMost commands accept these options:\n\n| Option | |\n|---|---|\n"
+    yield "\n## Options\n\nOnly a repeatable option can be given twice with different values. "
+    yield "Most commands accept these options:\n\n| Option | |\n|---|---|\n"
     yield from (f"| `{_cell(option)}` | {_cell(text)} |\n" for option, text in sorted(usual))
     for name, command, rows in commands:
         if own := [row for row in rows if row not in usual]:

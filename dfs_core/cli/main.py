@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import click
 
 import dfs_core
+from dfs_core.cli.repeated_options import refuse_repeated_options
 from dfs_core.cli.run import QUEUED_ARGUMENTS, RETRYABLE_CODES, run_command
 
 if TYPE_CHECKING:
@@ -156,6 +157,11 @@ class LazyCommandGroup(click.Group):
         command = getattr(importlib.import_module(f"dfs_core.cli.{entry.module}"), entry.name)
         assert isinstance(command, click.Command)
         return command
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        if not ctx.resilient_parsing:  # Tab completion accepts any line
+            refuse_repeated_options(ctx, args)
+        return super().parse_args(ctx, args)
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem[str]]:
         """Complete command names from the command table, without importing the module of every command."""

@@ -301,6 +301,9 @@ def layout(ctx: click.Context, as_json: bool, where: NodeSelector) -> None:
     """Show how much each node stores, or change a node's zone or capacity."""
     if ctx.invoked_subcommand is None:
         ctx.exit(_show(as_json, where))
+    # Options before the subcommand apply to it: it must not act on another node than the one that was named.
+    given = {name: value for name, value in {**vars(where), "as_json": as_json}.items() if value}
+    ctx.default_map = {ctx.invoked_subcommand: given}
 
 
 @layout.command()

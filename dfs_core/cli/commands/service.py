@@ -17,6 +17,7 @@ from dfs_core.cli import service_setup
 from dfs_core.cli.commands.node import data_dir_option, node
 from dfs_core.cli.options import PATH, Command, json_option
 from dfs_core.cli.output import out_fields, out_json
+from dfs_core.cli.repeated_options import refuse_repeated_options
 from dfs_core.cli.service_report import NOT_RUNNING, state_text, wait_for_node
 from dfs_core.cli.terminal import confirmed, out, say
 from dfs_core.errors import ConfigError, InvalidInput
@@ -110,7 +111,9 @@ def install(
     plan = service_setup.plan_for(
         managed, directory, options=node_options, user=user, environment=environment, without=without
     )
-    node.make_context("dfs-core node", list(plan.options))  # a misspelt option is reported now, not in the log
+    # A misspelt or repeated option is reported now, not in the log.
+    context = node.make_context("dfs-core node", list(plan.options))
+    refuse_repeated_options(context, ["--data-dir", str(plan.data_dir), *plan.options])
     if not (system or service_setup.has_node(directory)):
         raise InvalidInput(
             f"there is no node in {directory}: create one with 'dfs-core init' or 'dfs-core join', or give its "
