@@ -204,7 +204,8 @@ class Comparison:
         await for_each(range(len(listed)), describe)
         diff = diff_key(key, [described[at] for at in sorted(described)], local, self.rules)
         if not listed and (diff.removed or diff.left) and await self._source.exists(name):
-            raise DfsError("the source has it, but did not list it")
+            self.losses.add("changes, because the source has the object but does not list it", name)
+            return
         self._count(name, diff)
         if diff.differences or diff.has_steps or diff.adopted:
             self.spool.add_diff(diff)
@@ -225,14 +226,16 @@ class Comparison:
     def _needs_hash(self, version: SourceVersion, local: LocalHistory) -> bool:
         """Return whether only a download can show that the local copy of a version has the same content."""
         found = version.listed
+        has_vague_mtime = not found.modified_ms % 1000 and not found.has_md5_etag
+        if not (self._options.hashes or has_vague_mtime):
+            return False
         copy = next((each for each in reversed(local.shown) if each.described.is_same(version.described)), None)
         if copy is None or copy.author is Author.LOCAL:
             return False
         if "-" not in found.etag and copy.entry.attributes.get("etag") == found.etag.strip('"'):
             return False
         # If mtimes have whole seconds, an object that was imported right after its upload may have changed unnoticed.
-        is_racy = not found.modified_ms % 1000 and copy.entry.stored_ms - found.modified_ms < 2000
-        return self._options.hashes or (is_racy and not found.has_md5_etag)
+        return self._options.hashes or copy.entry.stored_ms - found.modified_ms < 2000
 
     def _count(self, name: str, diff: KeyDiff) -> None:
         stats = self.stats

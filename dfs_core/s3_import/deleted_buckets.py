@@ -48,11 +48,13 @@ class DeletedBuckets:
     async def _handle(self, name: str, withdraw: bool, replace: bool) -> bool:
         records, source = Records(self._client, name), SourceBucket(self._service, name)
         record, bucket = await records.read(FolderRecord), LocalBucket(self._client, name, managed=True)
-        url = record.url or await self._url_in_objects(name)
+        sample = (await self._client.page_keys(f"{name}/", limit=_SAMPLE, hashes=True)).entries
+        stored_from = next((entry.attributes[FROM] for entry in sample if FROM in entry.attributes), "")
+        if not (stored_from or await bucket.was_imported() or (record.url and not sample)):
+            return False  # a record alone may be left over from an earlier folder of this name
+        url = record.url or stored_from  # releases before 0.10.0 wrote no record
         if url and not url.endswith(f"/{name}/"):
             return False  # imported under another name, by another command
-        if not url and not await bucket.was_imported():
-            return False
         here = await bucket.read()
         public = ", and is public" if here.public else ""
         if not Origin(source, 0, self._aliases).is_at(url):
@@ -70,11 +72,6 @@ class DeletedBuckets:
             public += f" (--delete{' --replace' * _is_public_by_choice(here)} ends that)"
         self._report(f"{name}: was deleted at the source{public}; its objects stay until you remove the folder")
         return not record.withdrawn
-
-    async def _url_in_objects(self, name: str) -> str:
-        """Return the source of a folder that a release before 0.10.0 imported, or "" if its first objects name none."""
-        page = await self._client.page_keys(f"{name}/", limit=_SAMPLE, folders=True, hashes=True)
-        return next((entry.attributes[FROM] for entry in page.entries if FROM in entry.attributes), "")
 
 
 def _is_public_by_choice(here: LocalSettings) -> bool:

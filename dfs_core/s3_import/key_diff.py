@@ -214,6 +214,8 @@ class _HistoryComparison:
             if not diff.kept:
                 self._remove_superseded(local)
             return
+        if local.removed and local is self._shown[-1] and not self._source and any(map(_unremovable, self._shown)):
+            return  # it hides a version that cannot be removed
         if not local.removed and local.author is not Author.THIS_SOURCE:
             _note_foreign(diff, [local])
         elif local.removed and not self._is_imported(local):
@@ -255,7 +257,8 @@ class _HistoryComparison:
         """Append the source's current version again if a version that must stay would be current in its place."""
         top = self._remaining()[-1]
         awaits_delete = top is self._shown[-1] and top.author is Author.THIS_SOURCE and top.number not in self._position
-        if top is not self._matched[-1] and not (awaits_delete and not self._rules.delete):
+        is_right = top is self._matched[-1] or (top.removed and self._matched[-1].removed)
+        if not is_right and not (awaits_delete and not self._rules.delete):
             self._diff.differs("has another current version")
             self._diff.appends.append(self._append(len(self._source) - 1))
             self._remove_superseded(self._matched.pop())

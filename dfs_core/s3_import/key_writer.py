@@ -5,9 +5,10 @@ from __future__ import annotations
 import asyncio
 import hashlib
 from collections.abc import AsyncIterator
+from contextlib import suppress
 from datetime import UTC, datetime
 
-from dfs_core.client import Client, DfsError, FileStored, FileVersion, VersionChanged
+from dfs_core.client import Client, DfsError, FileStored, FileVersion, NotFound, VersionChanged
 from dfs_core.gateway import checksums
 from dfs_core.gateway.acls import PUBLIC_READ
 from dfs_core.gateway.metadata import imported_attributes, mtime_of
@@ -102,7 +103,8 @@ class KeyWriter:
         if lock != Lock():
             await self._check_lock(version)
         for number in version.hidden:  # or one of them would become visible
-            await self._client.forget(key, number)
+            with suppress(NotFound):  # it has expired
+                await self._client.forget(key, number)
         if lock.hold:
             await self._client.lock(key, version.number, hold=0)
         await self._client.forget(key, version.number, bypass=bool(lock.mode))
@@ -167,8 +169,9 @@ class KeyWriter:
         """Add a version with its content from the source."""
         version, content = await self._open(step.version)
         try:
-            fresh = {"metadata": imported_attributes(content.headers), "lock": lock_of(content.headers)}
-            step = step._replace(version=version._replace(described=version.described._replace(**fresh)))  # type: ignore[arg-type]
+            # The comparison may be hours old.
+            fresh = version.described._replace(metadata=imported_attributes(content.headers), lock=lock_of(content.headers))
+            step = step._replace(version=version._replace(described=fresh))
             attributes, found = await self._attributes(step, follows), version.listed
             blocks = self._verified_blocks(content, attributes)
             mode = _FOLDER_MODE if found.key.endswith("/") else 0
