@@ -204,6 +204,8 @@ def parse_command(text: str) -> Command:
     if words and words[-1] in _NEEDS_MORE.get(spec.name, ()):
         raise InvalidCommand(f"'{words[-1]}' needs a value after it: {spec.usage}")
     if spec.name == "retrieve" and IF_EXISTS in words:
+        if words.count(IF_EXISTS) > 1:
+            raise InvalidCommand(f"{IF_EXISTS} was given twice, but takes only one value.")
         choice = words[words.index(IF_EXISTS) + 1 :][:1]
         if not choice or choice[0] not in FILE_EXISTS_CHOICES:
             raise InvalidCommand(f"{IF_EXISTS} must be one of number, skip, replace.")

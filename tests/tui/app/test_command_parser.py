@@ -81,6 +81,7 @@ def test_a_command_line_is_parsed_as(typed, verb, words):
         ("node add --join dfs1-abc", "secret"),
         ("node add --invitation dfs1-abc", "secret"),
         ("node add tea cup", "Unexpected 'cup'"),
+        ("retrieve a --if-exists skip --if-exists replace", "given twice"),
         ("node add --colour red", "Unexpected '--colour'"),
         ("node add --port x", "The port must be a number"),
         ("quit now", "takes no arguments"),
