@@ -170,7 +170,9 @@ class KeyWriter:
         version, content = await self._open(step.version)
         try:
             # The comparison may be hours old.
-            fresh = version.described._replace(metadata=imported_attributes(content.headers), lock=lock_of(content.headers))
+            fresh = version.described._replace(
+                metadata=imported_attributes(content.headers), lock=lock_of(content.headers)
+            )
             step = step._replace(version=version._replace(described=fresh))
             attributes, found = await self._attributes(step, follows), version.listed
             blocks = self._verified_blocks(content, attributes)

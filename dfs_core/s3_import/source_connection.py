@@ -66,7 +66,7 @@ class Backoff:
         self._since_s = self._since_s or time.monotonic()
         if self._retries >= len(delays) or time.monotonic() + at_least_s - self._since_s > limit_s:
             return False
-        await asyncio.sleep(max(at_least_s, delays[self._retries] * random.uniform(0.5, 1.5)))
+        await asyncio.sleep(max(at_least_s, delays[self._retries] * random.SystemRandom().uniform(0.5, 1.5)))
         self._retries += 1
         return True
 
