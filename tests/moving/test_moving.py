@@ -114,6 +114,28 @@ def test_buckets_of_minio_are_the_same_after_the_move(minio, here):
     assert code == 1 and "3 different" in output, output
 
 
+def test_a_bucket_that_was_deleted_in_minio_is_named_and_made_private(minio, here):
+    there = client(minio.url, minio)
+    there.create_bucket(Bucket="site")
+    there.put_object(Bucket="site", Key="page", Body=b"x")
+    statement = {**EVERYONE, "Action": ["s3:GetObject"], "Resource": ["arn:aws:s3:::site/*"]}
+    there.put_bucket_policy(Bucket="site", Policy=json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
+    code, output = here.import_from(minio, "s3://")
+    assert code == 1 and "needs confirmation" in output and "1 copied" in output, output
+    assert here.import_from(minio, "s3://", "--yes")[0] == 0
+    there.delete_object(Bucket="site", Key="page")
+    there.delete_bucket(Bucket="site")
+    code, output = here.import_from(minio, "s3://", "--verify")
+    assert code == 1 and "site: was deleted at the source, and is public" in output, output
+    assert urllib3.request("GET", f"{here.url}/site/page").status == 200
+    assert here.import_from(minio, "s3://", "--delete")[0] == 0
+    code, output = here.import_from(minio, "s3://", "--verify")
+    assert code == 0 and "site: was deleted at the source;" in output, output
+    time.sleep(1.1)  # the gateway caches permissions
+    assert urllib3.request("GET", f"{here.url}/site/page").status == 403
+    assert here.take_key(minio).get_object(Bucket="site", Key="page")["Body"].read() == b"x"
+
+
 def test_buckets_of_garage_are_the_same_after_the_move(garage, here):
     there, now = client(garage.url, garage), here.take_key(garage)
     there.create_bucket(Bucket="photos")

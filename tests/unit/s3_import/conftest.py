@@ -3,5 +3,6 @@
 from tests.world import own_world, world_of_file
 
 from ..cli.conftest import any_world, world
+from .moving import moving
 
-__all__ = ("any_world", "own_world", "world", "world_of_file")
+__all__ = ("any_world", "moving", "own_world", "world", "world_of_file")

@@ -2,81 +2,17 @@
 
 from __future__ import annotations
 
-import asyncio
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 
-import aiohttp
-import boto3
 import pytest
-import pytest_asyncio
-from aiohttp.test_utils import RawTestServer
-from botocore.config import Config
 from msgspec.structs import replace
 
 from dfs_core.client import KeyPage, NoMajority
 from dfs_core.gateway.key_mapping import IMPORTED, SOURCE_VERSION_ID
-from dfs_core.gateway.server import S3Gateway
-from dfs_core.s3_import.bucket import BucketImport
-from dfs_core.s3_import.source import Credentials, SourceBucket, SourceService
-from tests.support.buckets import settings, versions
 
-RULES = [{"ID": "a", "Status": "Enabled", "Filter": {"Prefix": "logs/"}, "Expiration": {"Days": 3}}]
+from .moving import RULES
 
-
-class Moving:
-    """An import whose source is an S3 gateway of the same cluster."""
-
-    def __init__(self, world, service, s3):
-        self.world, self._service, self._s3 = world, service, s3
-        self.said: list[str] = []
-
-    async def ask(self, name, **arguments):
-        return await asyncio.to_thread(getattr(self._s3, name), **arguments)
-
-    async def put(self, key, body, bucket="old", **more):
-        await self.ask("put_object", Bucket=bucket, Key=key, Body=body, **more)
-
-    def _move(self, **options: bool) -> BucketImport:
-        there = SourceBucket(self._service, "old")
-        return BucketImport(self.world.client, there, "new", self.said.append, versions=True, **options)
-
-    async def move(self, **options):
-        return (await self._move(**options).run())[0]
-
-    async def differences(self) -> int:
-        return (await self._move().compare())[0].different
-
-    async def is_equal(self) -> bool:
-        """Return whether both buckets look equal to S3 clients, and check that `--verify` agrees."""
-        found = [
-            (await asyncio.to_thread(versions, self._s3, name), await asyncio.to_thread(settings, self._s3, name))
-            for name in ("old", "new")
-        ]
-        assert (found[0] == found[1]) == (await self.differences() == 0)
-        return found[0] == found[1]
-
-
-@pytest_asyncio.fixture(loop_scope="module")
-async def moving(own_world):
-    key = await own_world.client.create_access("tests", key_id="program", secret="secret")
-    async with RawTestServer(S3Gateway(own_world.client, []).handle) as server, aiohttp.ClientSession() as http:
-        url = str(server.make_url("")).rstrip("/")
-        s3 = boto3.client(
-            "s3",
-            endpoint_url=url,
-            aws_access_key_id=key.access_key_id,
-            aws_secret_access_key=key.secret_access_key,
-            region_name="us-east-1",
-            config=Config(retries={"total_max_attempts": 1}, s3={"addressing_style": "path"}),
-        )
-        made = Moving(own_world, SourceService(http, url, Credentials("program", "secret")), s3)
-        await made.ask("create_bucket", Bucket="old", ObjectLockEnabledForBucket=True)
-        for body in (b"1", b"2", b"3"):
-            await made.put("versions", body)
-        await made.put("deleted", b"x")
-        await made.ask("delete_object", Bucket="old", Key="deleted")
-        await made.put("held", b"x", ObjectLockLegalHoldStatus="ON", Tagging="a=1")
-        yield made
+LATER = datetime.now(UTC).replace(microsecond=0) + timedelta(days=3)
 
 
 @pytest.mark.slow
@@ -148,3 +84,72 @@ async def test_neither_an_import_nor_a_comparison_succeeds_on_a_stale_listing(mo
     for work in (moving.move, moving.differences):
         with pytest.raises(NoMajority):
             await work()
+
+
+async def test_an_undeleted_object_returns_but_not_one_that_was_deleted_in_the_cluster(moving):
+    await moving.move()
+    await moving.ask("delete_object", Bucket="new", Key="versions")
+    await moving.ask("delete_object", Bucket="old", Key="deleted", VersionId=(await moving.ids("deleted"))[-1])
+    assert (await moving.move()).kept_local == 1
+    assert await moving.world.client.retrieve("new/deleted") == b"x"
+    assert not await moving.is_equal()
+    await moving.move(replace=True)
+    assert await moving.is_equal()
+
+
+@pytest.mark.slow
+async def test_locks_of_older_versions_follow_the_source_but_those_of_the_cluster_stay(moving):
+    await moving.move()
+    older = [{"Key": key, "VersionId": (await moving.ids(key))[0]} for key in ("versions", "deleted")]
+    for status in ("ON", "OFF"):
+        for version in older:
+            await moving.ask("put_object_legal_hold", Bucket="old", **version, LegalHold={"Status": status})
+        assert not await moving.is_equal()
+        await moving.move()
+        assert await moving.is_equal()
+    own = {"Key": "versions", "VersionId": (await moving.ids("versions", "new"))[0]}
+    await moving.ask("put_object_legal_hold", Bucket="new", **own, LegalHold={"Status": "ON"})
+    await moving.ask("delete_object", Bucket="old", **older[0])
+    assert (await moving.move(delete=True, replace=True)).removed == 0
+    assert (await moving.ask("get_object_legal_hold", Bucket="new", **own))["LegalHold"]["Status"] == "ON"
+    assert "new/versions: keeps a retention or legal hold that was set in the cluster" in moving.said
+
+
+@pytest.mark.slow
+async def test_older_versions_are_inserted_without_copying_the_current_one_again(moving):
+    """The copy of a version that is locked in compliance mode has to stay, which does not make `--verify` fail."""
+    await moving.put("versions", b"4", ObjectLockMode="COMPLIANCE", ObjectLockRetainUntilDate=LATER)
+    await moving.move(versions=False)
+    assert (await moving.move()).copied == 5
+    assert await moving.world.client.retrieve("new/versions") == b"4"
+    assert len(await moving.ids("versions", "new")) == 5 and len(await moving.ids("held", "new")) == 1
+    assert await moving.differences() == 0
+    assert "versions that are locked in compliance mode" in moving.said[-1]
+
+
+async def test_a_version_that_was_restored_in_the_cluster_is_a_local_change(moving):
+    await moving.move()
+    await moving.world.client.restore("new/versions", int((await moving.ids("versions", "new"))[0]))
+    for versions in (True, False):
+        assert (await moving.move(delete=True, versions=versions)).kept_local == 1
+        assert await moving.world.client.retrieve("new/versions") == b"1"
+
+
+@pytest.mark.slow
+async def test_delete_removes_only_what_this_source_stored_under_any_address(moving):
+    await moving.ask("create_bucket", Bucket="other")
+    await moving.put("of another bucket", b"x", "other")
+    await moving.move(source="other")
+    await moving.move(confirm=True)
+    await moving.ask("delete_object", Bucket="old", Key="versions", VersionId=(await moving.ids("versions"))[0])
+    moving.use_another_address()
+    assert (await moving.move(delete=True, replace=True)).removed == 1
+    assert await moving.world.client.retrieve("new/of another bucket") == b"x"
+
+
+async def test_an_object_that_delete_removed_is_imported_when_it_returns(moving):
+    await moving.move(versions=False)
+    await moving.ask("delete_object", Bucket="old", Key="versions")
+    assert (await moving.move(versions=False, delete=True)).removed == 1
+    await moving.put("versions", b"is back")
+    assert (await moving.move(versions=False)).copied == 1
