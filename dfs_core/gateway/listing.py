@@ -214,12 +214,11 @@ class Listings:
             key, entry, _ = listed[limit - 1]
             value["NextKeyMarker"] = encode(key)
             value["NextVersionIdMarker"] = str(entry.version) if entry else ""  # of a version "null", too
-        versions: list[Value] = []
-        markers: list[Value] = []
-        for key, entry, newest in listed[:limit]:
-            if entry is not None:
-                (markers if entry.removed else versions).append(_version(bucket, encode(key), entry, newest=newest))
-        value["Version"], value["DeleteMarker"] = versions, markers
+        value[""] = [  # in one sequence, as in S3: the dates of imported versions do not tell their order
+            {"DeleteMarker" if entry.removed else "Version": _version(bucket, encode(key), entry, newest=newest)}
+            for key, entry, newest in listed[:limit]
+            if entry is not None
+        ]
         value["CommonPrefixes"] = [{"Prefix": encode(key)} for key, entry, _ in listed[:limit] if entry is None]
         return S3Response.document("ListVersionsResult", value)
 

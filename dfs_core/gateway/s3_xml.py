@@ -21,7 +21,8 @@ Value: TypeAlias = "str | int | bool | dict[str, Value] | list[Value]"
 def to_xml(name: str, value: dict[str, Value], namespace: str = NAMESPACE) -> bytes:
     """Serialise `value` as an XML document with the root element `name`.
 
-    A list repeats its element once for each item. Empty elements are written too.
+    A list repeats its element once for each item. Empty elements are written too. The items of a list named "" are
+    written without an element around them, so that elements with different names can alternate.
     """
     space = f' xmlns="{namespace}"' if namespace else ""
     text = f'<?xml version="1.0" encoding="UTF-8"?>\n<{name}{space}>{_content(value)}</{name}>'
@@ -48,7 +49,8 @@ def _content(value: Value) -> str:
     if isinstance(value, dict):
         parts: list[str] = []
         for name, inner in value.items():
-            parts += [f"<{name}>{_content(one)}</{name}>" for one in (inner if isinstance(inner, list) else (inner,))]
+            items = inner if isinstance(inner, list) else (inner,)
+            parts += [f"<{name}>{_content(one)}</{name}>" for one in items] if name else map(_content, items)
         return "".join(parts)
     if isinstance(value, str):
         return value if isinstance(value, RawXml) else text(value)
