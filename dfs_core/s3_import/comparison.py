@@ -277,8 +277,8 @@ def _object_acls(there: SourceSettings) -> ObjectAcls:
         return ObjectAcls.IGNORED
     if {ACL, BLOCK, OWNERSHIP, POLICY} & set(there.denied):
         return ObjectAcls.UNKNOWN
-    # With a policy, an anonymous request could succeed for this machine only.
-    return ObjectAcls.PROBED if there.values[ACL] and not there.has_policy else ObjectAcls.READ
+    # With such a policy, an anonymous request could succeed for this machine only.
+    return ObjectAcls.PROBED if there.values[ACL] and not there.policy_opens_objects else ObjectAcls.READ
 
 
 async def for_each(items: Iterable[T], work: Callable[[T], Awaitable[None]]) -> None:

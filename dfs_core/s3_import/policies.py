@@ -8,10 +8,18 @@ from collections.abc import Collection, Iterable
 from typing import Any, NamedTuple
 
 from dfs_core.gateway.errors import S3Error
-from dfs_core.gateway.policy import ARN, as_list, read_policy
+from dfs_core.gateway.policy import ARN, as_list, read_policy, wildcard_match
 from dfs_core.gateway.public_access import check_public_actions
 
 Statement = dict[str, Any]
+# MinIO applies the first action of each pair to the requests of the second, too. Amazon and dfs do not.
+_MINIO_IMPLIES = (
+    ("s3:GetObject", "s3:GetObjectVersion"),
+    ("s3:GetObjectVersion", "s3:GetObject"),
+    ("s3:GetObjectTagging", "s3:GetObjectVersionTagging"),
+    ("s3:DeleteObject", "s3:DeleteObjectVersion"),
+    ("s3:ListBucket", "s3:ListBucketVersions"),
+)
 
 
 class ConvertedPolicy(NamedTuple):
@@ -41,6 +49,35 @@ def convert(data: bytes, source: str, bucket: str, key_names: Collection[str], *
         notes.append("the Allow statements of the policy: without the Deny, they would allow more than at the source")
         kept = [each for each in kept if not _is_allow(each)]
     return ConvertedPolicy(renamed if kept and kept == given else policy_of(kept), tuple(notes), lost_deny)
+
+
+def from_minio(policy: ConvertedPolicy) -> ConvertedPolicy:
+    """Make a policy of MinIO deny what it denies there, and name what it allows only there."""
+    allowing, notes, statements = allows(policy.text), list(policy.notes), _statements(policy.text)
+    for statement in statements:
+        implied = {more for action, more in _MINIO_IMPLIES if _covers(statement, action) > _covers(statement, more)}
+        if _is_allow(statement):
+            if implied:
+                notes.append(f"{_listed(implied)} in the policy: only MinIO grants that without naming it")
+        elif opened := {action for action in implied if any(_covers(each, action) for each in allowing)}:
+            statement["Action"] = [*as_list(statement["Action"]), *opened]
+            notes.append(f"the exact text of the policy: a Deny also gets {_listed(opened)}, which MinIO implies")
+    text = policy.text if statements == _statements(policy.text) else policy_of(statements)
+    return policy._replace(text=text, notes=tuple(dict.fromkeys(notes)))
+
+
+def _covers(statement: Statement, action: str) -> bool:
+    return any(wildcard_match(pattern.lower(), action.lower()) for pattern in as_list(statement["Action"]))
+
+
+def _listed(actions: Iterable[str]) -> str:
+    return " and ".join(sorted(actions))
+
+
+def may_open_objects(data: bytes) -> bool:
+    """Return whether a policy of the source may allow reading objects, to anybody and under any condition."""
+    allowing = filter(_is_allow, as_list(json.loads(data).get("Statement", [])))
+    return any("Action" not in each or _covers(each, "s3:GetObject") for each in allowing)
 
 
 def _objection(statement: Any, bucket: str, key_names: Collection[str], *, blocked: bool) -> str:

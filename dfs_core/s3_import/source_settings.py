@@ -66,7 +66,7 @@ class SourceSettings:
     values: dict[str, str] = field(default_factory=dict)
     denied: list[str] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
-    has_policy: bool = False
+    policy_opens_objects: bool = False
     lost_deny: bool = False  # the policy denies something in a way that dfs cannot express
     object_acls: bool = False
 
@@ -88,18 +88,17 @@ async def read_settings(client: Client, source: SourceBucket, bucket: str) -> So
             found.values[what], notes = await _convert(source, what, responses[what])
             found.notes += notes
     controls = Bucket(bucket, 0, documents=found.values)
+    is_minio = any(each.headers.get("server", "").lower() == "minio" for each in responses.values())
     if responses[POLICY].status == 200:
         body = responses[POLICY].body
         names = [key.name for key in await client.list_access() if not key.public] if b"user/" in body else []
         blocked = controls.blocks("BlockPublicPolicy") or controls.blocks("RestrictPublicBuckets")
-        found.values[POLICY], notes, found.lost_deny = policies.convert(
-            body, source.name, bucket, names, blocked=blocked
-        )
-        found.has_policy = True
+        policy = policies.convert(body, source.name, bucket, names, blocked=blocked)
+        found.values[POLICY], notes, found.lost_deny = policies.from_minio(policy) if is_minio else policy
+        found.policy_opens_objects = policies.may_open_objects(body)
         found.notes += notes
     elif POLICY not in found.denied:
         found.values[POLICY] = ""
-    is_minio = any(each.headers.get("server", "").lower() == "minio" for each in responses.values())
     _limit_acls(found, controls, supported=responses[ACL].status in (200, 403) and not is_minio)
     found.notes += await _unsupported(source, is_minio=is_minio)
     return found
@@ -131,6 +130,8 @@ def _limit_acls(found: SourceSettings, controls: Bucket, *, supported: bool) -> 
         found.notes.append(f"public ACLs of the bucket and its objects: {why}")
     if why and ACL in found.values:
         found.values[ACL] = ""
+    if found.values.get(ACL) and found.policy_opens_objects:
+        found.notes.append("read access to objects through the bucket ACL, if any: the policy hides what it opens")
 
 
 async def _unsupported(source: SourceBucket, *, is_minio: bool) -> list[str]:
