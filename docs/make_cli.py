@@ -57,6 +57,7 @@ from dfs_core.encoding.space_messages import FolderCopies, FreeableFound
 from dfs_core.encoding.trash_messages import DeletedEntry
 from dfs_core.local import LocalNode
 from dfs_core.model.space_account import CATEGORIES, SpaceAccount
+from dfs_core.s3_import.minio_users import AccountOutcome
 
 PLACE = Path(__file__).with_name("cli.md")
 JSON_PLACE = PLACE.with_name("json.md")
@@ -194,10 +195,12 @@ COMMON: dict[str, str] = {  # fields that have the same meaning in several objec
     "vaults": VAULTS,
     "zone": "failure zone",
     "invited_by": "id of the node or operator that invited it; empty if unknown",
-    "can": "`add` if the access key may not delete anything; otherwise empty",
+    "can": "`add` if the access key may not delete anything, `write-only`, `policy` if `policies` decide, or empty",
     "access_key_id": "id of the access key",
     "read_only": "whether the access key is read-only",
-    "bucket": "the only bucket that it may use; empty for all buckets",
+    "bucket": "the only bucket that it may use; empty for all buckets; otherwise a description that contains a `/`",
+    "buckets": "`bucket` and `prefix` of each of its buckets if it has several; otherwise empty",
+    "policies": "for an imported MinIO user: lists of statements, each of which must allow a request; otherwise empty",
     "prefix": "it may only use objects whose keys begin with this prefix",
     "kind": "mail, webhook or ntfy",
     "shown": "the receiver's address without secrets",
@@ -612,6 +615,12 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "id": "id of the receiver",
         "error": "why the delivery failed; empty if the alert was sent",
     },
+    AccountOutcome: {
+        "id": "id of the user or service account",
+        "result": "created, would be created, unchanged, exists, differs, skipped, left out, or only here",
+        "notes": "the reasons, and the parts of its policies that dfs cannot express",
+        "complete": "false if something was left out, or if the existing access key differs",
+    },
     AccessEntry: {
         "created_ms": "when it was created, in milliseconds since 1970",
         "made_by": "id of the operator who created it; empty if it was created on a node's machine, or unknown",
@@ -698,6 +707,7 @@ PRINTED: list[tuple[str, type[msgspec.Struct], dict[str, str]]] = [
     ("`invite --json`: one object", Invited, {}),
     ("`settings --json`: one object per setting", SettingEntry, {}),
     ("`access create --json`: one object", AccessKey, {}),
+    ("`access import --json`: one object per account", AccountOutcome, {}),
     ("`access list --json`: one object per access key", AccessEntry, {}),
     ("`layout --json`: one object", LayoutFound, {}),
     ("`nodes` of `layout --json`", LayoutNode, {}),

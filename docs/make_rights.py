@@ -21,14 +21,18 @@ INTRODUCTION = """# Permissions
 
 This table lists all operations of the S3 gateway. "Action" is the name with which a [policy](gateways.md#policies)
 allows or denies the operation. The other columns show whether an access key may use it if the key was created with
-`--read-only`, `--prefix` (only for objects and listings within the prefix) or `--no-delete`.
+`--read-only`, `--prefix` (only for objects and listings within the prefix), `--no-delete` or `--write-only`. A key
+with several buckets has the same permissions in each of them.
 
 An unrestricted access key may do everything that no policy denies. A copy also needs `getobject` for its source. Each
 object in a `?delete` request is authorized separately: a `--no-delete` key can delete only the lock files of restic.
-A `--prefix` or `--no-delete` key may send `PUT /BUCKET` for its bucket if that exists, which changes nothing.
+A `--prefix`, `--no-delete` or `--write-only` key may send `PUT /BUCKET` for its bucket if that exists, which changes
+nothing. A `--write-only` key cannot copy, and its uploads cannot have `If-Match`, `If-None-Match`, a public ACL or a
+lock of their own. `GET /` lists only the buckets of the key; it is denied to a `--write-only` key for all buckets.
+A key from `access import` may do only what [its own policies](gateways.md#users-of-minio) allow.
 
-| operation | action | read-only | prefix | no-delete |
-|---|---|---|---|---|
+| operation | action | read-only | prefix | no-delete | write-only |
+|---|---|---|---|---|---|
 """
 MESSAGES = """
 ## Nodes, operators and programs
@@ -46,7 +50,7 @@ and `add_alert` for a mail receiver, which can run a command.
 | sender | messages |
 |---|---|
 """
-LIMITS = ({"read_only": True}, {"prefix": "a/"}, {"can": "add"})
+LIMITS = ({"read_only": True}, {"prefix": "a/"}, {"can": "add"}, {"can": "write-only"})
 
 
 def row_of(kind: str, method: str, what: str) -> str:

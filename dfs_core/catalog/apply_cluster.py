@@ -83,9 +83,11 @@ from dfs_core.limits import (
     SNAPSHOTS_KEPT,
     ZONE_BYTES_MAX,
 )
+from dfs_core.model.access_rules import RULES, RULES_BYTES_MAX
 from dfs_core.model.ids import ClusterId, NodeId, VersionId, check_key
 from dfs_core.model.layout import (
     FEATURE_LEVEL,
+    LEVEL_ACCESS_RULES,
     LEVEL_IMPORTED_SECRETS,
     LEVEL_INTERMITTENT_NODES,
     LEVEL_PERMISSIONS,
@@ -366,7 +368,9 @@ def grant_access(context: ApplyContext, command: GrantAccess) -> Outcome:
     if taken is not None:
         raise Refused("taken", f"an access key with the name '{command.name}' or the same id already exists")
     limits_rights = context.rows.counter("level") >= LEVEL_PERMISSIONS
-    if limits_rights:
+    if command.can == RULES and context.rows.counter("level") >= LEVEL_ACCESS_RULES:
+        require(len(command.prefix.encode()) <= RULES_BYTES_MAX, "malformed command: the permissions are too long")
+    elif limits_rights:
         require(command.can in ("", "add"), "an access key's permission must be 'add' or empty (unrestricted)")
         require(len(command.prefix.encode()) <= KEY_BYTES_MAX, f"a prefix can have at most {KEY_BYTES_MAX} bytes")
     row = (command.access_key_id, command.name, int(command.read_only), command.bucket, command.epoch, command.wall_ms)

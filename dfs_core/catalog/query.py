@@ -214,7 +214,7 @@ class CatalogReader:
                 return []
             where = "WHERE access_key_id = ?" if key_id else "WHERE ? = ''"
             rows = connection.execute(f"SELECT * FROM access {where} ORDER BY name", (key_id,)).fetchall()
-            granted = _granted(connection)
+            granted = _granted(connection, key_id.encode())
             has_given = counter(connection, "level") >= LEVEL_IMPORTED_SECRETS
             given = dict(connection.execute("SELECT * FROM given_secret").fetchall()) if has_given else {}
         return [
@@ -924,10 +924,11 @@ def _as_version(row: tuple[Any, ...]) -> Version:
     return Version(*values)
 
 
-def _granted(connection: Connection) -> dict[bytes, GrantRecord]:
+def _granted(connection: Connection, only: bytes = b"") -> dict[bytes, GrantRecord]:
     if counter(connection, "level") < LEVEL_PERMISSIONS:
         return {}
-    return {subject: GrantRecord(*rest) for subject, *rest in connection.execute("SELECT * FROM granted")}
+    query, values = ("SELECT * FROM granted WHERE subject = ?", (only,)) if only else ("SELECT * FROM granted", ())
+    return {subject: GrantRecord(*rest) for subject, *rest in connection.execute(query, values)}
 
 
 def _presence(connection: Connection) -> dict[bytes, tuple[int, bool]]:
@@ -1093,7 +1094,7 @@ class AccessKeyRecord:
     bucket: str  # empty for all buckets
     epoch: int  # the secret epoch from which the key's secret is derived
     stored_ms: int
-    can: str = ""  # "add" if the key may not delete
+    can: str = ""  # "add" if the key may not delete; "rules" if `prefix` holds its permissions (see `stored_rules`)
     prefix: str = ""  # the key is limited to objects with this prefix
     made_by: bytes = b""  # the operator who created it
     sealed: bytes = b""  # its encrypted secret, if that was imported from another service

@@ -44,6 +44,11 @@ if TYPE_CHECKING:  # `as` exports a name for type checkers
         walk as walk,
     )
     from dfs_core.client.upload import Progress as Progress, Source as Source, hash_file as hash_file
+    from dfs_core.model.access_rules import (
+        BucketScope as BucketScope,
+        KeyPolicy as KeyPolicy,
+        KeyStatement as KeyStatement,
+    )
     from dfs_core.encoding.admin_messages import (
         AccessEntry as AccessEntry,
         AccessKey as AccessKey,
@@ -172,6 +177,7 @@ _EXPORTS = {  # module → the public names that it defines
     "dfs_core.client.timespec": "parse_moment",
     "dfs_core.client.tree": "Found Problem Root Walked check_distinct is_unchanged path_below root_of walk",
     "dfs_core.client.upload": "Progress Source hash_file",
+    "dfs_core.model.access_rules": "BucketScope KeyPolicy KeyStatement",
     "dfs_core.encoding.admin_messages": (
         "AccessEntry AccessKey ChangesListed FileMended FolderTotal FoldersSummed HealthChanged HealthFound "
         "HealthItem HealthReport HeldFound KeyChange KeyVerified LayoutFound LayoutNode LayoutPreviewed LockFound "

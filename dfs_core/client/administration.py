@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
 from dfs_core.client import upload
 from dfs_core.client.connection import (
     Calls,
     label_link_errors,
 )
+from dfs_core.client.read_scope import confirmed_reads
 from dfs_core.client.version_history import wall_ms
 from dfs_core.encoding import admin_messages as messages
 from dfs_core.encoding import alert_messages
@@ -28,6 +29,8 @@ from dfs_core.encoding.space_messages import (
 )
 from dfs_core.errors import PeerTooOld, Refused
 from dfs_core.limits import BAN_S_DEFAULT, CLIENT_REPLY_TIMEOUT_S, REQUEST_TIMEOUT_S
+from dfs_core.model.access_key_names import key_to_revoke
+from dfs_core.model.access_rules import BucketScope, KeyPolicy, KeyStatement, parse_bucket
 from dfs_core.model.ids import as_list
 
 if TYPE_CHECKING:
@@ -180,6 +183,9 @@ class AdministrationCalls(Calls):
         public: str = "",
         key_id: str = "",
         secret: str = "",
+        buckets: str | Sequence[str] = (),
+        write_only: bool = False,
+        policies: KeyPolicy | Sequence[KeyPolicy] = (),
     ) -> AccessKey:
         """Create an S3 access key, optionally restricted to one `bucket`. The result includes its secret.
 
@@ -187,10 +193,23 @@ class AdministrationCalls(Calls):
         bucket's objects with that prefix. `public` is used by S3 gateways to record a grant of anonymous access.
         `key_id` and `secret` import existing credentials from another service.
 
+        `buckets` names further buckets, each as BUCKET or BUCKET/PREFIX; `prefix` applies to all of them. A key that is
+        `write_only` can upload, and nothing else. `policies` are those of an imported MinIO user.
+
         Raises Refused if the name or id is already in use, or if a node runs an older release.
         """
         can = "" if deletes else "add"
-        request = messages.CreateAccess(name, read_only, bucket, can, prefix, public, key_id, secret)
+        named = [parse_bucket(each, prefix) for each in as_list(buckets, str)]
+        scopes = tuple(dict.fromkeys([BucketScope(bucket, prefix)] * bool(bucket) + named))
+        if len(scopes) == 1:  # older nodes understand this form
+            bucket, prefix, scopes = scopes[0].bucket, scopes[0].prefix, ()
+        elif scopes:
+            bucket = prefix = ""
+        is_one = any(isinstance(each, KeyStatement) for each in policies)
+        all_policies = cast("tuple[KeyPolicy, ...]", (policies,) if is_one else tuple(policies))
+        request = messages.CreateAccess(
+            name, read_only, bucket, can, prefix, public, key_id, secret, scopes, write_only, all_policies
+        )
         return await self._call(request, messages.AccessKey)
 
     async def list_access(self) -> list[AccessEntry]:
@@ -198,19 +217,23 @@ class AdministrationCalls(Calls):
         listed = await self._call(messages.ListAccess(), messages.AccessListed)
         return listed.keys
 
-    async def revoke_access(self, key: str) -> None:
+    async def revoke_access(self, key: str, *, by: str = "") -> None:
         """Delete an access key by its name or id. Every node rejects the key within a second.
 
-        Raises NotFound if there is no such key.
+        If `by` is "name" or "id", only that counts. Raises NotFound if there is no such key, and InvalidInput if `key`
+        is the name of one access key and the id of another.
         """
-        await self._call(messages.DeleteAccess(key), Done)
+        if by != "id":  # decided here, because an older node would take the id without a word
+            with confirmed_reads():
+                key = key_to_revoke(await self.list_access(), key, by).access_key_id
+        await self._call(messages.DeleteAccess(key, by_id=True), Done)
 
     async def find_access(self, access_key_id: str) -> AccessKey:
         """Return the secret and permissions of an access key. Only programs on the node's machine may call this.
 
         Raises KeyNotFound if there is no such key.
         """
-        request = messages.FindAccess(access_key_id, limits=True)
+        request = messages.FindAccess(access_key_id, limits=True, rules=True)
         return await self._call(request, messages.AccessKey, timeout_s=REQUEST_TIMEOUT_S)
 
     # -- alerts

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
+from dfs_core.model.access_rules import ADD, POLICY, WRITE_ONLY, BucketScope
 from dfs_core.util.format import counted, escaped, format_size
 
 if TYPE_CHECKING:
@@ -108,12 +109,13 @@ def verification_summary(found: KeyVerified) -> tuple[str, Severity]:
 
 def describe_access(key: AccessEntry) -> tuple[str, str]:
     """Return what an S3 access key or a public permission allows, and the bucket and prefix to which it applies."""
-    scope = f"{key.bucket}/{key.prefix}" if key.prefix else key.bucket or "all"
-    if key.prefix and not key.prefix.endswith("/"):  # otherwise it would look like one folder
-        scope += "*"
+    if key.can == POLICY:
+        resources = (one for each in key.policies[-1] if each.allows for one in each.resources)
+        return "imported policy", "within " + (", ".join(dict.fromkeys(resources)) or "nothing")
+    scope = ", ".join(map(str, key.buckets or [BucketScope(key.bucket or "all", key.prefix)]))
     if key.public:
         return f"EVERYONE MAY {'READ' if key.read_only else 'WRITE'}", scope
-    return "read" if key.read_only else "read, add" if key.can == "add" else "read, write", scope
+    return "read" if key.read_only else {ADD: "read, add", WRITE_ONLY: "write only"}.get(key.can, "read, write"), scope
 
 
 def drain_targets(found: LayoutFound) -> int:

@@ -11,6 +11,7 @@ from dfs_core.encoding.control_messages import Drilled, KeyEntry, Repair, VaultC
 from dfs_core.encoding.message_base import CLIENTS, FULL, LOCAL, ClientRequest, Done, Message
 from dfs_core.encoding.space_messages import Room
 from dfs_core.limits import BAN_S_DEFAULT
+from dfs_core.model.access_rules import BucketScope, KeyPolicy
 
 # -- folders
 
@@ -782,10 +783,13 @@ class FindHeld(Message, frozen=True, tag="find_held"):
 class AccessEntry(msgspec.Struct, frozen=True):
     """An S3 access key and its permissions, without its secret.
 
-    - `bucket` restricts the access key to one bucket, or is empty for all.
+    - `bucket` restricts the access key to one bucket, or is empty for all. If neither is true, it is a description
+      that contains a slash, and so is not the name of any bucket.
     - `prefix` restricts it to objects whose names begin with this text.
-    - `can` is "add" if it may not delete anything.
+    - `can` is "add" if it may not delete, "write-only" if it may only upload, and "policy" if `policies` decide.
     - `made_by` is the operator who created it. It is empty if the creator is unknown or worked on a node's machine.
+    - `buckets` lists its buckets and their prefixes if there are several.
+    - `policies` are those of an imported MinIO user. Each of them must allow a request.
     """
 
     name: str
@@ -796,6 +800,8 @@ class AccessEntry(msgspec.Struct, frozen=True):
     can: str = ""
     prefix: str = ""
     made_by: str = ""
+    buckets: tuple[BucketScope, ...] = ()
+    policies: tuple[KeyPolicy, ...] = ()
 
     @property
     def public(self) -> bool:
@@ -829,6 +835,8 @@ class AccessKey(Message, frozen=True, tag="access_key"):
     bucket: str
     can: str = ""
     prefix: str = ""
+    buckets: tuple[BucketScope, ...] = ()
+    policies: tuple[KeyPolicy, ...] = ()
     protocol = 2
 
     def __repr__(self) -> str:  # keeps the secret out of logs
@@ -843,6 +851,8 @@ class CreateAccess(ClientRequest, frozen=True, tag="create_access"):
 
     `access_key_id` and `secret_access_key` import existing credentials. Older nodes ignore these two fields and respond
     with new credentials instead.
+
+    `buckets` replaces `bucket` and `prefix` if there are several. `write_only` and `policies` replace `can`.
     """
 
     name: str
@@ -853,18 +863,34 @@ class CreateAccess(ClientRequest, frozen=True, tag="create_access"):
     public: str = ""
     access_key_id: str = ""
     secret_access_key: str = ""
+    buckets: tuple[BucketScope, ...] = ()
+    write_only: bool = False
+    policies: tuple[KeyPolicy, ...] = ()
     reply = AccessKey
     protocol = 2
-    field_protocols = {"can": 5, "prefix": 5, "public": 6, "access_key_id": 9, "secret_access_key": 9}
+    field_protocols = {
+        "can": 5,
+        "prefix": 5,
+        "public": 6,
+        "access_key_id": 9,
+        "secret_access_key": 9,
+        "buckets": 13,
+        "write_only": 13,
+        "policies": 13,
+    }
 
     def __repr__(self) -> str:  # keeps the secret out of logs
         return f"CreateAccess({self.name!r})"
 
 
 class DeleteAccess(ClientRequest, frozen=True, tag="delete_access"):
-    """A request to revoke an S3 access key, given by name or id."""
+    """A request to revoke an S3 access key, given by name or id. It is refused if `key` matches two access keys.
+
+    With `by_id`, only ids count. Older nodes ignore this field, and always prefer an id to a name.
+    """
 
     key: str
+    by_id: bool = False
     reply = Done
     protocol = 2
 
@@ -872,11 +898,13 @@ class DeleteAccess(ClientRequest, frozen=True, tag="delete_access"):
 class FindAccess(Message, frozen=True, tag="find_access"):
     """The S3 gateway's request for the secret and permissions of an access key, to check a request's signature.
 
-    `limits` is true if the gateway enforces the restrictions `can` and `prefix`.
+    `limits` is true if the gateway enforces the restrictions `can` and `prefix`. `rules` is true if it also enforces
+    write-only keys, `buckets` and `policies`.
     """
 
     access_key_id: str
     limits: bool = False
+    rules: bool = False
     reply = AccessKey
     senders = LOCAL
     protocol = 2

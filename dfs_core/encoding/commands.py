@@ -304,7 +304,8 @@ class GrantAccess(Command, frozen=True, tag="grant_access"):
     Its secret is derived from its id and the cluster secret of `epoch`. From feature level 3 on, `can` is "add" for a
     key that may not delete anything, `prefix` restricts it to objects with that prefix, and `made_by` is the operator
     who created it. From feature level 7 on, `sealed` is an encrypted secret imported from another service, which
-    replaces the derived secret.
+    replaces the derived secret. From feature level 9 on, `can` may be "rules"; `prefix` then holds all permissions
+    (`model/access_rules.py`).
     """
 
     access_key_id: str

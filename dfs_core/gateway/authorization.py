@@ -1,7 +1,8 @@
 """Authorize each S3 request before it is executed.
 
 A request is allowed if the permissions of its access key, the bucket policy or the bucket's public access allow it. An
-explicit Deny in the bucket policy overrides all three.
+explicit Deny in the bucket policy overrides all three. An access key with policies of its own (`key_policy.py`) never
+gets more than these allow.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ from datetime import UTC, datetime
 from functools import partial
 
 from dfs_core.client import KeyEntry
+from dfs_core.gateway import key_policy
 from dfs_core.gateway.buckets import Bucket, Buckets
 from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.key_mapping import CopySource, copy_source
@@ -19,7 +21,7 @@ from dfs_core.gateway.object_lock import enables_locks
 from dfs_core.gateway.operation_table import ACTIONS, BUCKET, OBJECT
 from dfs_core.gateway.policy import EXISTING_TAG, REQUEST_TAG, VERSIONED, Policy
 from dfs_core.gateway.public_access import PublicAccess, bucket_policy
-from dfs_core.gateway.request import GrantedAccess, S3Request, access_denied
+from dfs_core.gateway.request import GrantedAccess, S3Request, access_denied, prefixes_in
 from dfs_core.gateway.tags import tags_of
 
 _HEADER_ACTIONS = {  # (action, request header) -> the additional action that the header requires
@@ -41,6 +43,18 @@ def actions_of(request: S3Request, subresource: str, version_id: str = "") -> li
     if request.headers.get("x-amz-bypass-governance-retention", "").lower() == "true":
         more.append("bypassgovernanceretention")
     return [VERSIONED.get(action, action) if version_id else action, *more]
+
+
+def visible_buckets(request: S3Request) -> Callable[[str], bool]:
+    """Return the test for the buckets that ListBuckets shows. Raises S3Error if the access key may not list any."""
+    access = request.access
+    if access.can == "policy":
+        if not key_policy.may_list_buckets(request):
+            raise access_denied()
+        return partial(key_policy.shows_bucket, request)
+    if access.can == "write-only" and not access.bucket:
+        raise access_denied()
+    return lambda bucket: bool(prefixes_in(access, bucket))
 
 
 class Authorizer:
@@ -70,6 +84,8 @@ class Authorizer:
 
         Raises S3Error if access is denied.
         """
+        if request.access.can == "policy":
+            return await self._authorize_with_key_policy(request, subresource)
         key_allows = request.key_allows(subresource) or _is_plain_create_bucket(request, subresource)
         if subresource == "policy" and dataclasses.replace(request, method="PUT").key_allows(subresource):
             return request  # ignore the policy, or a faulty policy could never be removed
@@ -81,6 +97,25 @@ class Authorizer:
         if source := request.source:  # a copy reads only the source, so the version restriction is the source's
             allowed = dataclasses.replace(allowed, allowed_versions=await self._check_source(request, source))
         return allowed
+
+    async def _authorize_with_key_policy(self, request: S3Request, subresource: str) -> S3Request:
+        """Apply the access key's own policies, and then the bucket policy, which can only deny more."""
+        deletes_many = subresource == "delete" and not request.key
+        if not deletes_many and not key_policy.allows_request(request, subresource):
+            raise access_denied()
+        if (source := request.source) and not key_policy.allows_request(_reading(request, source), ""):
+            raise access_denied()
+        allowed = await self.authorize(
+            dataclasses.replace(request, access=GrantedAccess(request.access.name)), subresource
+        )
+        if not deletes_many:
+            return allowed
+        by_bucket = allowed.delete_check or allowed.may_delete
+
+        def may_delete(key: str, version_id: str) -> bool:
+            return key_policy.allows_request(_deleting(request, key, version_id), "") and by_bucket(key, version_id)
+
+        return dataclasses.replace(allowed, delete_check=may_delete)
 
     async def _policy(self, name: str) -> Policy | None:
         """Return the bucket's policy, or None if there is no policy to evaluate.
@@ -158,7 +193,7 @@ class Authorizer:
             as_anyone = None
 
         def may_delete(key: str, version_id: str) -> bool:
-            one = dataclasses.replace(request, method="DELETE", key=key, query={"versionId": version_id})
+            one = _deleting(request, key, version_id)
             actions = actions_of(one, "", version_id)
             allowed = _combine(policy.evaluate(request.user, each, key, value_of, public=public) for each in actions)
             if allowed is None:
@@ -174,8 +209,7 @@ class Authorizer:
         Otherwise returns an empty set.
         """
         bucket, key, version_id = source
-        query = {"versionId": version_id} if version_id else {}
-        reading = dataclasses.replace(request, method="GET", bucket=bucket, key=key, query=query)
+        reading = _reading(request, source)
         key_allows, policy = reading.key_allows(""), await self._policy(bucket)
         versions: frozenset[int] = frozenset()
         allowed = None
@@ -193,6 +227,17 @@ class Authorizer:
         ):
             raise access_denied()
         return versions
+
+
+def _reading(request: S3Request, source: CopySource) -> S3Request:
+    """Return the GetObject request that a copy implies."""
+    query = {"versionId": source.version_id} if source.version_id else {}
+    return dataclasses.replace(request, method="GET", bucket=source.bucket, key=source.key, query=query)
+
+
+def _deleting(request: S3Request, key: str, version_id: str) -> S3Request:
+    """Return the DeleteObject request for one entry of a DeleteObjects request."""
+    return dataclasses.replace(request, method="DELETE", key=key, query={"versionId": version_id})
 
 
 def _is_plain_create_bucket(request: S3Request, subresource: str) -> bool:
@@ -236,8 +281,7 @@ def _condition_value(request: S3Request, headers: Mapping[str, str], tags: Mappi
     if name == "aws:securetransport":
         return str(request.peer.secure).lower()
     if name == "aws:sourceip":
-        # A dual-stack socket reports IPv4 addresses with this prefix.
-        return request.peer.address.removeprefix("::ffff:") or None
+        return request.peer.ip
     return headers.get({"aws:referer": "referer", "aws:useragent": "user-agent"}[name])
 
 

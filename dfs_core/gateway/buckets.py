@@ -171,8 +171,8 @@ class Buckets:
                     return _read_bucket(name, older)._replace(entry=entry.version)
         return _read_bucket(name, entry)
 
-    async def list_all(self, request: S3Request) -> S3Response:
-        """Handle ListBuckets (GET /)."""
+    async def list_all(self, request: S3Request, is_shown: Callable[[str], bool]) -> S3Response:
+        """Handle ListBuckets (GET /), with the buckets for which `is_shown` returns true."""
         prefix, limit = request.query.get("prefix", ""), request.number("max-buckets", 1000, 1000)
         if "/" in prefix:  # only top-level folders are buckets
             return S3Response.document("ListAllMyBucketsResult", {"Owner": OWNER, "Buckets": "", "Prefix": prefix})
@@ -180,7 +180,7 @@ class Buckets:
         names: list[str] = []
         while len(names) <= limit:
             page = await page_of(self._client, prefix, "/", after=after, limit=limit + 1)
-            names += [folder[:-1] for folder in page.folders if request.access.bucket in ("", folder[:-1])]
+            names += [folder[:-1] for folder in page.folders if is_shown(folder[:-1])]
             after = page.after
             if not after:
                 break

@@ -10,7 +10,7 @@ from functools import partial
 
 from dfs_core.client import Client
 from dfs_core.gateway.acls import PUBLIC_READ, PUBLIC_WRITE, with_acl
-from dfs_core.gateway.authorization import Authorizer
+from dfs_core.gateway.authorization import Authorizer, visible_buckets
 from dfs_core.gateway.bucket_stubs import BucketStubs
 from dfs_core.gateway.buckets import READABLE, Buckets
 from dfs_core.gateway.errors import S3Error, not_implemented
@@ -117,7 +117,7 @@ class S3Dispatcher:
                 raise access_denied()
             if method != "GET" or subresource:
                 raise not_implemented(f"{method} /{subresource and '?' + subresource}")
-            return await self.buckets.list_all(request)
+            return await self.buckets.list_all(request, visible_buckets(request))
         if request.bucket == TOP_LEVEL:
             return await self._get_top_level(request)
         kind = OBJECT if request.key else BUCKET

@@ -299,7 +299,7 @@ def read_policy(data: bytes, bucket: str) -> Policy:
 
 
 def as_list(value: Any) -> list[Any]:
-    return value if isinstance(value, list) else [value]
+    return list(value) if isinstance(value, list | tuple) else [value]
 
 
 def _statement(statement: dict[str, Any], bucket: str) -> Statement:
@@ -325,7 +325,7 @@ def _statement(statement: dict[str, Any], bucket: str) -> Statement:
         known |= {one for one in found if any(_applies(one, resource, bucket) for resource in resources)}
     if not actions:
         raise KeyError("Action")
-    conditions = tuple(_conditions(statement.get("Condition") or {}, known))
+    conditions = tuple(read_conditions(statement.get("Condition") or {}, known))
     return Statement(statement["Effect"] == "Allow", everyone, names, tuple(actions), resources, conditions)
 
 
@@ -354,7 +354,7 @@ def _resource(text: str, bucket: str) -> str:
     return pattern
 
 
-def _conditions(conditions: Mapping[str, Mapping[str, Any]], actions: set[str]) -> Iterator[Condition]:
+def read_conditions(conditions: Mapping[str, Mapping[str, Any]], actions: set[str]) -> Iterator[Condition]:
     """Parse the Condition block of a statement whose actions are `actions`.
 
     Raises S3Error if a condition is not supported, or if its condition key has no meaning for one of the actions.

@@ -218,9 +218,9 @@ class PublicAccess:
 
         Returns the request with the permission's id in the header ACL_PERMISSION, to be stored with the object.
 
-        Raises S3Error if the access key is add-only or limited to a prefix, or if the bucket blocks public ACLs.
+        Raises S3Error if the access key is restricted within the bucket, or if the bucket blocks public ACLs.
         """
-        if request.access.can or request.access.prefix:
+        if request.is_restricted:
             raise access_denied()
         bucket = request.bucket
         await self._check_block(bucket, "BlockPublicAcls")
@@ -399,7 +399,7 @@ class PublicAccess:
     async def _revoke(self, permissions: Iterable[Permission]) -> None:
         for each in permissions:
             try:
-                await self._client.revoke_access(each.id)
+                await self._client.revoke_access(each.id, by="id")
             except NotFound:
                 continue  # another request has already revoked it
 
@@ -423,7 +423,7 @@ class PublicAccess:
                 return  # another request has already created it
             raise S3Error("InvalidRequest", f"{error}; revoke or rename that access key") from None
         if not _ID.fullmatch(created.access_key_id):
-            await self._client.revoke_access(created.access_key_id)
+            await self._client.revoke_access(created.access_key_id, by="id")
             raise not_implemented("Public access while a node runs an older release of dfs")
 
 

@@ -8,11 +8,13 @@ from dataclasses import dataclass, field
 from typing import NamedTuple, Protocol, TypeVar
 
 from dfs_core.client import (
+    BucketScope,
     ChunksCondemned,
     Client,
     DfsError,
     InvalidInput,
     KeyNotFound,
+    KeyPolicy,
     LevelPage,
     NoMajority,
     NotEnoughCopies,
@@ -32,6 +34,14 @@ from dfs_core.gateway.s3_xml import BYTES_MAX, Element, Value, read, to_xml
 T = TypeVar("T")
 _RESTIC_LOCK = re.compile(r"(.*/)?locks/[0-9a-f]{64}", re.DOTALL)
 _OPERATION = re.compile(r"(?!x-|content-|versionId)[a-z-]+", re.IGNORECASE)
+_WRITE_ONLY_OBJECT = {
+    ("PUT", ""),
+    ("POST", "uploads"),
+    ("PUT", "uploadId"),
+    ("POST", "uploadId"),
+    ("DELETE", "uploadId"),
+}
+_WRITE_ONLY_BUCKET = {("HEAD", ""), ("GET", "location")}  # clients send these before an upload
 _SUBRESOURCES = frozenset(
     (
         "accelerate",
@@ -86,6 +96,10 @@ class Access(Protocol):
     def can(self) -> str: ...
     @property
     def prefix(self) -> str: ...
+    @property
+    def buckets(self) -> tuple[BucketScope, ...]: ...
+    @property
+    def policies(self) -> tuple[KeyPolicy, ...]: ...
 
 
 class GrantedAccess(NamedTuple):
@@ -101,6 +115,15 @@ class GrantedAccess(NamedTuple):
     bucket: str = ""
     can: str = ""
     prefix: str = ""
+    buckets: tuple[BucketScope, ...] = ()
+    policies: tuple[KeyPolicy, ...] = ()
+
+
+def prefixes_in(access: Access, bucket: str) -> list[str]:
+    """Return the prefixes that an access key may use in `bucket`: [""] for the whole bucket, and [] for nothing."""
+    if access.buckets:
+        return [each.prefix for each in access.buckets if each.bucket == bucket]
+    return [access.prefix] if access.bucket in ("", bucket) else []
 
 
 class Peer(NamedTuple):
@@ -108,6 +131,11 @@ class Peer(NamedTuple):
 
     address: str = ""
     secure: bool = False
+
+    @property
+    def ip(self) -> str | None:
+        """The address for a policy's condition, without the prefix that a dual-stack socket gives IPv4 addresses."""
+        return self.address.removeprefix("::ffff:") or None
 
 
 _UNKNOWN = Peer()
@@ -181,6 +209,16 @@ class S3Request:
         copies = text is not None and self.key and self.method == "PUT" and self.subresource in ("", "uploadId")
         return copy_source(text) if text is not None and copies else None
 
+    @property
+    def tests_object(self) -> bool:
+        """Whether this is a conditional write, whose outcome reveals the object's ETag or that the object exists."""
+        return self.method not in ("GET", "HEAD") and ("if-match" in self.headers or "if-none-match" in self.headers)
+
+    @property
+    def is_restricted(self) -> bool:
+        """Whether the access key lacks some rights in this bucket, and so may neither configure nor publish it."""
+        return bool(self.access.can) or "" not in prefixes_in(self.access, self.bucket)
+
     def number(self, name: str, default: int, maximum: int) -> int:
         """Return the query parameter `name` as an integer capped at `maximum`, or `default` if it is missing.
 
@@ -199,7 +237,7 @@ class S3Request:
 
     def key_allows(self, subresource: str) -> bool:
         """Return whether the access key's own permissions allow the request, ignoring policies and public access."""
-        if self.public_kinds is not None:
+        if self.public_kinds is not None or self.access.can == "policy":  # see `key_policy.py`
             return False
         try:
             self.check_bucket(self.bucket, write=self.method not in ("GET", "HEAD"))
@@ -210,15 +248,17 @@ class S3Request:
 
     def check_bucket(self, bucket: str, *, write: bool) -> None:
         """Raise S3Error if the access key is limited to another bucket, or is read-only and `write` is set."""
-        if (write and self.access.read_only) or (self.access.bucket and self.access.bucket != bucket):
+        if (write and self.access.read_only) or not prefixes_in(self.access, bucket):
             raise access_denied()
 
     def check_operation(self, subresource: str) -> None:
-        """Raise S3Error if the access key's prefix or add-only restriction forbids this operation.
+        """Raise S3Error if the access key's prefix, add-only or write-only restriction forbids this operation.
 
         The keys in the body of a DeleteObjects request are checked separately, with `may_delete`.
         """
         reads = self.method in ("GET", "HEAD")
+        if self.access.can == "write-only" and not self._only_uploads(subresource):
+            raise access_denied()
         if self.key:
             self.check_prefix(self.key)
             ends_object = self.method == "DELETE" and subresource != "uploadId"
@@ -226,8 +266,16 @@ class S3Request:
                 raise access_denied()
         elif self.method == "GET" and subresource in ("", "versions", "uploads"):  # listings
             self.check_prefix(self.query.get("prefix", ""))
-        elif (self.access.prefix or self.access.can) and not reads and subresource != "delete":  # changes the bucket
+        elif self.is_restricted and not reads and subresource != "delete":  # changes the bucket
             raise access_denied()
+
+    def _only_uploads(self, subresource: str) -> bool:
+        allowed = _WRITE_ONLY_OBJECT if self.key else _WRITE_ONLY_BUCKET
+        locks = any(name.startswith("x-amz-object-lock-") for name in self.headers)
+        return (self.method, subresource) in allowed and not locks and not self.tests_object
+
+    def _covers(self, key: str) -> bool:
+        return any(has_prefix(key, prefix) for prefix in prefixes_in(self.access, self.bucket))
 
     def check_version(self, version: int) -> None:
         """Raise a retryable S3Error if `version` is not the version for which the request was authorized.
@@ -246,7 +294,7 @@ class S3Request:
 
     def check_prefix(self, key: str) -> None:
         """Raise S3Error if `key` is outside the prefix to which the access key is limited."""
-        if not has_prefix(key, self.access.prefix):
+        if not self._covers(key):
             raise access_denied()
 
     def may_delete(self, key: str, version_id: str = "") -> bool:
@@ -254,9 +302,11 @@ class S3Request:
 
         An add-only key may still delete restic's lock files, which would otherwise block the next backup.
         """
-        if not has_prefix(key, self.access.prefix):
+        if not self._covers(key):
             return False
-        return self.access.can != "add" or (not version_id and _RESTIC_LOCK.fullmatch(key) is not None)
+        if self.access.can == "add":
+            return not version_id and _RESTIC_LOCK.fullmatch(key) is not None
+        return not self.access.can
 
 
 def allows_reading(kinds: frozenset[str], acl: str) -> bool:

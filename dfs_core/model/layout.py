@@ -147,6 +147,7 @@ LEVEL_SKIPPED_NUMBERS = 8  # `SkipNumbers`, which raises the level itself
 LEVEL_FOLDER_MOVES = 8  # the record of unfinished folder moves; raised on first use
 LEVEL_QUORUM_AFTER_PURGE = 8  # a stricter `had_smaller_quorum`; raised, if possible, when a folder's copies are set
 LEVEL_COMPRESSION = 9  # the setting `compress`, and manifest pages with compressed chunks; raised on first use
+LEVEL_ACCESS_RULES = 9  # access keys with several buckets, write-only keys, and key policies; raised on first use
 FEATURE_LEVEL = LEVEL_COMPRESSION
 
 

@@ -53,6 +53,8 @@ async def open_source(endpoint: str, credentials: Credentials, region: str = "")
 class SourceService(SourceConnection):
     """An S3 service from which buckets are imported."""
 
+    is_minio = False  # known after `find_region`
+
     @property
     def endpoint(self) -> str:
         return self.endpoint_of("")
@@ -62,7 +64,8 @@ class SourceService(SourceConnection):
 
         Any request does that. Raises DfsError if the credentials are rejected or the bucket does not exist.
         """
-        await self.request("GET", f"/{bucket}", [("max-keys", "1")] if bucket else [])
+        response = await self.request("GET", f"/{bucket}", [("max-keys", "1")] if bucket else [])
+        self.is_minio = response.headers.get("server", "").lower() == "minio"
 
     async def buckets(self) -> dict[str, int]:
         """Return the buckets that the access key may list, with their creation times in Unix milliseconds."""

@@ -8,13 +8,14 @@ from functools import partial
 
 from dfs_core.replication.chunks.inventory_checksums import InventoryReports
 from dfs_core.replication.files.version_operations import FileRepairer, KeyRemover
+from dfs_core.server.api.access_keys import AccessApi
 from dfs_core.server.api.delta_uploads import BasesApi
 from dfs_core.server.api.dispatch import Dispatcher
 from dfs_core.server.api.file_transfers import FilesApi
 from dfs_core.server.api.folder_moves import FolderMovesApi
 from dfs_core.server.api.key_operations import KeysApi
 from dfs_core.server.api.node_names import NamesApi
-from dfs_core.server.api.s3 import AccessApi, S3Api
+from dfs_core.server.api.s3 import S3Api
 from dfs_core.server.api.settings import SettingsApi
 from dfs_core.server.api.status import StatusApi, redirect_to_full_node
 from dfs_core.server.api.sync_checkpoints import SyncCheckpointsApi

@@ -53,7 +53,10 @@ def _texts_of(row: Copyable, local_path: str) -> list[tuple[str, str, str]]:
         case Gateway():
             return [("a", "Address", row.address)]
         case AccessEntry(access_key_id=name):
-            return [("i", "Key id", name), ("r", "Revoke", f"dfs-core access revoke {name}")]
+            return [
+                ("i", "Key id", name),
+                ("r", "Revoke", f"dfs-core access revoke {operands(name, options='--by id')}"),
+            ]
         case NodeRow():
             about = ("a", "Address", row.address), ("p", "Process", str(row.pid or ""))
             return [("n", "Name", row.name), ("i", "Id", row.node), *about]

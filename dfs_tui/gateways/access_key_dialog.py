@@ -27,7 +27,7 @@ class AccessKeyDialog(FormDialog[Permission, AccessKey]):
         super().__init__(tuple(Permission), Permission.WRITE, glyphs)
         self._create = create
         self._key_name = Field(id="name", compact=True, placeholder="the program or machine that will use it")
-        self._bucket = Field(id="bucket", compact=True, placeholder="all, or one top-level folder")
+        self._bucket = Field(id="bucket", compact=True, placeholder="all, or top-level folders with commas")
         self._rows = self.field("name", self._key_name), self.field("bucket", self._bucket)
         self._text = Lines("access-key-text")
         self._hidden, self._copied = False, ""
@@ -45,7 +45,7 @@ class AccessKeyDialog(FormDialog[Permission, AccessKey]):
     def submit(self) -> Coroutine[Any, Any, AccessKey | str] | None:
         name = self._key_name.value.strip()
         if name and name != SIGNER:
-            return self._create(NewAccessKey(name, self.choice, self._bucket.value.strip().strip("/")))
+            return self._create(NewAccessKey(name, self.choice, self._bucket.value.strip()))
         self.error = f"The name {SIGNER} is reserved for the access key that signs links." if name else "Type a name."
         return None
 

@@ -87,14 +87,16 @@ def _effect_of_revoking(key: AccessEntry) -> str:
 async def create_access(bridge: Bridge, new: NewAccessKey) -> AccessKey | str:
     """Create an access key, and return it or an error message. No event carries the secret: events can be recorded."""
     read_only, deletes = new.permission is Permission.READ, new.permission is not Permission.ADD
-    options = (
-        ["--read-only"] * read_only + ["--no-delete"] * (not deletes) + ["--bucket", new.bucket] * bool(new.bucket)
-    )
+    write_only = new.permission is Permission.WRITE_ONLY
+    options = ["--read-only"] * read_only + ["--no-delete"] * (not deletes) + ["--write-only"] * write_only
+    options += [word for bucket in new.buckets for word in ("--bucket", bucket)]
     line, failure = f"dfs-core access create {operands(new.name, options=shell_line(options))}", ""
     with bridge.track_action(line, f"The access key {new.name} was not created") as action:
         try:
             key = await bridge.source.call(
-                lambda client: client.create_access(new.name, read_only, new.bucket, deletes=deletes)
+                lambda client: client.create_access(
+                    new.name, read_only, deletes=deletes, buckets=new.buckets, write_only=write_only
+                )
             )
         except SourceError as error:
             failure = str(error)
@@ -106,9 +108,9 @@ async def create_access(bridge: Bridge, new: NewAccessKey) -> AccessKey | str:
 
 async def revoke_access(bridge: Bridge, key: AccessEntry) -> None:
     """Revoke an access key, and list the remaining ones."""
-    line = f"dfs-core access revoke {operands(key.access_key_id)}"
+    line = f"dfs-core access revoke {operands(key.access_key_id, options='--by id')}"
     with bridge.track_action(line, f"The access key {key.name} was not revoked") as action:
-        await bridge.source.call(lambda client: client.revoke_access(key.access_key_id))
+        await bridge.source.call(lambda client: client.revoke_access(key.access_key_id, by="id"))
         action.message = f"Revoked the access key {key.name}"
     await list_access(bridge)
 

@@ -67,11 +67,19 @@ class Permission(StrEnum):
     WRITE = "read, write"
     ADD = "read, add (for backups: nothing can be deleted)"
     READ = "read"
+    WRITE_ONLY = "write only (uploads, but reads and lists nothing)"
 
 
 class NewAccessKey(msgspec.Struct, frozen=True):
-    """An access key to create. An empty `bucket` means all buckets."""
+    """An access key to create. `bucket` has BUCKET or BUCKET/PREFIX, several with commas, or nothing for all."""
 
     name: str
     permission: Permission
     bucket: str
+
+    @property
+    def buckets(self) -> list[str]:
+        """The entries of `bucket`. An empty one stays, so that a lone comma is refused and does not mean all."""
+        entries = [each.strip().lstrip("/") for each in self.bucket.split(",")] if self.bucket else []
+        entries = [each.rstrip("/") if each.find("/") == len(each) - 1 else each for each in entries]
+        return [each for each in entries if each] or entries

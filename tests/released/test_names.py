@@ -204,7 +204,7 @@ def parameter_changed(released: dict[str, Any], today: dict[str, Any]) -> Iterat
     if released.get("default") and today.get("default") not in (None, released["default"]):  # None: set at run time
         yield f"its default was {released['default']!r}, is {today['default']!r}"
     for attribute in ("variable", "nargs", "multiple"):
-        if released.get(attribute) != today.get(attribute) and (released.get(attribute) or attribute != "variable"):
+        if released.get(attribute) != today.get(attribute) and (released.get(attribute) or attribute == "nargs"):
             yield f"{attribute} was {released.get(attribute)!r}, is {today.get(attribute)!r}"
 
 

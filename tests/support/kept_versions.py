@@ -9,6 +9,7 @@ import msgspec
 
 from dfs_core.client import KeyDetail, KeyEntry, KeyNotFound, LevelPage, Refused, VersionChanged, VersionPage
 from dfs_core.encoding.admin_messages import AccessEntry, LockFound
+from dfs_core.gateway.request import GrantedAccess
 
 
 class KeptVersions:
@@ -109,8 +110,7 @@ class KeptVersions:
 
     async def find_access(self, id_: str) -> Any:
         """Return an access key for any ID. It has all permissions unless `limits` restricts it."""
-        known = {"read_only": False, "bucket": "", "can": "", "prefix": "", **self.limits.get(id_, {})}
-        return SimpleNamespace(name=id_, secret_access_key="secret", **known)
+        return GrantedAccess(id_, "secret", **self.limits.get(id_, {}))
 
     async def list_access(self) -> list[AccessEntry]:
         return list(self.access.values())
@@ -122,5 +122,5 @@ class KeptVersions:
         self.access[name] = AccessEntry(name, id_, read_only, bucket, 0, prefix=prefix)
         return self.access[name]
 
-    async def revoke_access(self, key: str) -> None:
+    async def revoke_access(self, key: str, *, by: str = "") -> None:
         self.access = {name: each for name, each in self.access.items() if each.access_key_id != key}

@@ -31,7 +31,7 @@ def value_of(kind: Any, numbers) -> Any:
     }
     if kind in plain:
         return plain[kind]
-    if get_origin(kind) is list:
+    if get_origin(kind) in (list, tuple):
         return [value_of(get_args(kind)[0], numbers)]
     if get_origin(kind) is UnionType:
         return value_of(get_args(kind)[0], numbers)

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from datetime import UTC, datetime
+from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
 
 import click
@@ -15,6 +17,7 @@ from dfs_core.cli.secret_input import read_secret
 from dfs_core.cli.terminal import out, printable, say
 from dfs_core.client.change_preview_text import describe_access
 from dfs_core.errors import DfsError, KeyNotFound
+from dfs_core.model.access_rules import BucketScope, parse_bucket
 from dfs_core.model.ids import FOLDER_PART
 from dfs_core.util.format import format_wall, shell_word
 
@@ -32,9 +35,28 @@ async def _bucket_exists(client: Client, bucket: str) -> bool:
     return bool((await client.page_names(f"{bucket}/", limit=1)).names)
 
 
+async def _warn_about(client: Client, scope: BucketScope, *, restricted: bool, as_option: bool) -> None:
+    """Warn if a new access key cannot create its bucket, or if its prefix covers more than one folder."""
+    bucket, prefix = scope.bucket, scope.prefix
+    with suppress(DfsError):  # the secret must be printed even if this lookup fails
+        if (restricted or prefix) and not await _bucket_exists(client, bucket):
+            say(
+                f"the bucket {bucket} does not exist, and this access key cannot create it: create it with an"
+                f" unrestricted access key, or store a file in {bucket}/"
+            )
+    if prefix and not prefix.endswith("/"):
+        option = (
+            f"--prefix {shell_word(f'{prefix}/')}" if as_option else f"--bucket {shell_word(f'{bucket}/{prefix}/')}"
+        )
+        say(
+            f"this access key covers every name that begins with {prefix!r}, such as '{bucket}/{prefix}-private';"
+            f" to allow only one folder, revoke it and use {option}"
+        )
+
+
 @click.group()
 def access() -> None:
-    """Create, list and revoke access keys for S3 clients.
+    """Create, import, list and revoke S3 access keys.
 
     An access key is valid on every node of the cluster.
     """
@@ -44,12 +66,19 @@ def access() -> None:
 @click.argument("name")
 @click.option("--read-only", is_flag=True, help="Do not allow changes.")
 @click.option("--no-delete", is_flag=True, help="Allow new objects and versions, but no deletions (for backups).")
-@click.option("--bucket", default="", help="Restrict access to this bucket (a top-level folder).")
+@click.option("--write-only", is_flag=True, help="Allow uploads, but no reading, listing or deleting.")
+@click.option(
+    "--bucket",
+    "buckets",
+    multiple=True,
+    metavar="BUCKET[/PREFIX]",
+    help="Restrict access to this bucket (a top-level folder), or to a prefix in it. Can be repeated.",
+)
 @click.option(
     "--prefix",
     default="",
-    help="Restrict access to the names in --bucket that begin with this text. 'laptop/' is one folder; 'laptop' also"
-    " covers 'laptop-old/'.",
+    help="Restrict access to the names in each --bucket that begin with this text. 'laptop/' is one folder;"
+    " 'laptop' also covers 'laptop-old/'.",
 )
 @click.option("--key-id", default="", help="Import the access key with this id from another S3 service.")
 @click.option("--secret-file", type=click.File("rb"), help="File with the secret of --key-id; '-' for standard input.")
@@ -59,7 +88,8 @@ def create(
     name: str,
     read_only: bool,
     no_delete: bool,
-    bucket: str,
+    write_only: bool,
+    buckets: tuple[str, ...],
     prefix: str,
     key_id: str,
     secret_file: BinaryIO | None,
@@ -71,28 +101,31 @@ def create(
     To migrate from another S3 service, import its access key with --key-id and --secret-file. Clients then keep their
     credentials and only need the new address.
     """
-    if prefix and not bucket:
+    if buckets == ("",):  # as in earlier releases, where this was the default
+        buckets = ()
+    if prefix and not buckets:
         raise click.UsageError("--prefix needs --bucket")
+    if read_only and write_only:
+        raise click.UsageError("--read-only and --write-only cannot be used together")
     if bool(key_id) != bool(secret_file):
         raise click.UsageError("--key-id and --secret-file must be used together")
+    scopes = [parse_bucket(each, prefix) for each in buckets]
     secret = read_secret(secret_file) if secret_file else ""
 
     async def run(client: Client) -> int:
         request = client.create_access(
-            name, read_only, bucket, deletes=not no_delete, prefix=prefix, key_id=key_id, secret=secret
+            name,
+            read_only,
+            deletes=not no_delete,
+            prefix=prefix,
+            key_id=key_id,
+            secret=secret,
+            buckets=buckets,
+            write_only=write_only,
         )
         created = await with_wait_notice(client, request)
-        with suppress(DfsError):  # the secret must be printed even if this lookup fails
-            if bucket and (read_only or no_delete or prefix) and not await _bucket_exists(client, bucket):
-                say(
-                    f"the bucket {bucket} does not exist, and this access key cannot create it: create it with an"
-                    f" unrestricted access key, or store a file in {bucket}/"
-                )
-        if prefix and not prefix.endswith("/"):
-            say(
-                f"this access key covers every name that begins with {prefix!r}, such as '{bucket}/{prefix}-private';"
-                f" to allow only one folder, revoke it and use --prefix {shell_word(f'{prefix}/')}"
-            )
+        for scope in scopes:
+            await _warn_about(client, scope, restricted=read_only or no_delete or write_only, as_option=bool(prefix))
         if as_json:
             out_json(created)
             return 0
@@ -104,6 +137,43 @@ def create(
         out_fields([("access key id", created.access_key_id), ("secret access key", created.secret_access_key)])
         say("the secret will not be shown again; 'dfs-core access revoke' revokes the access key")
         return 0
+
+    return with_client(where, run)
+
+
+@access.command("import")
+@click.argument("export", type=click.Path(path_type=Path))
+@click.option("--root-user", default="", help="MinIO's root user, whose service accounts are otherwise left out.")
+@click.option("--dry-run", is_flag=True, help="Only show what would be created.")
+@json_option
+@node_options
+def import_(export: Path, root_user: str, dry_run: bool, as_json: bool, where: NodeSelector) -> int:
+    """Create an access key for each user and service account of MinIO.
+
+    EXPORT is the zip file of 'mc admin cluster iam export'. Each key gets the id, the secret and the permissions that
+    it had, and never more. Existing keys are only compared. The exit code is 1 if an account or a part of a policy is
+    left out, or if an existing key differs.
+    """
+    from dfs_core.s3_import.minio_export import read_export  # imported here for a faster start
+    from dfs_core.s3_import.minio_users import accounts_of, import_accounts
+
+    accounts = list(accounts_of(read_export(export), root_user, datetime.now(UTC)))
+
+    async def run(client: Client) -> int:
+        incomplete = 0
+        async for outcome in import_accounts(client, accounts, dry_run=dry_run):
+            incomplete += not outcome.complete
+            if as_json:
+                out_json(outcome)
+                continue
+            out(printable(f"{outcome.id}: {outcome.result}"))
+            for note in outcome.notes:
+                out(f"  {printable(note)}")
+        if incomplete:
+            say(f"accounts that are left out, have fewer permissions here, or differ: {incomplete} of {len(accounts)}")
+        elif not accounts:
+            say("the export contains no users or service accounts")
+        return int(incomplete > 0)
 
     return with_client(where, run)
 
@@ -126,8 +196,9 @@ async def list_(client: Client, as_json: bool) -> None:
 
 @access.command()
 @click.argument("key")
+@click.option("--by", type=click.Choice(["name", "id"]), help="What KEY is, if it is one key's name and another's id.")
 @with_node
-async def revoke(client: Client, key: str) -> None:
+async def revoke(client: Client, key: str, by: str | None) -> None:
     """Revoke an access key, given by its name or id. All nodes reject it within a second."""
-    await with_wait_notice(client, client.revoke_access(key))
+    await with_wait_notice(client, client.revoke_access(key, by=by or ""))
     out(f"{key} is revoked")

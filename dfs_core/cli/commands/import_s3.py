@@ -81,6 +81,8 @@ def import_command(
         await client.gather()
         async with open_source(endpoint, credentials, region) as service:
             await service.find_region("" if all_buckets else location.bucket)
+            if service.is_minio and not verify:
+                say("this does not import MinIO's users and service accounts; 'dfs-core access import' does")
             command = _Import(client, service, flags)
             if all_buckets:
                 return await command.all_buckets()

@@ -5,7 +5,8 @@ reservations and the write quorum therefore apply as usual, and storing a file a
 base cannot be read, the upload is refused with BASE_UNUSABLE, and the client sends the whole file.
 
 Bases are looked up in the whole cluster. That reveals nothing, because every client that may store may also read all
-keys. If clients ever get narrower rights, these handlers must apply them.
+keys. If clients ever get narrower rights, these handlers must apply them. S3 access keys, which can be write-only, do
+not get here: they are not clients of a node, and a gateway is a local client, which sends whole files.
 """
 
 from __future__ import annotations

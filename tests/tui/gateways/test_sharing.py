@@ -113,6 +113,16 @@ async def test_an_access_key_is_created_and_revoked_and_its_secret_is_only_in_th
         assert "access create nas --no-delete --bucket backups" in repr(events)
         assert secret not in repr(events)
 
+        await drive.press("A")
+        await drive.type("drop")
+        await drive.press("down", "down", "down", "tab")
+        await drive.enter("scans, backups/new/")
+        await drive.sees("it will not be shown again")
+        await drive.press("escape")
+        await drive.sees("write only")
+        listed = (await client.list_access())[0]
+        assert (listed.can, list(map(str, listed.buckets))) == ("write-only", ["scans", "backups/new/"])
+
 
 @pytest.mark.parametrize(
     ("route", "said", "unsaid"),

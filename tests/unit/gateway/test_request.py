@@ -1,17 +1,15 @@
 """Restricted access keys (add-only, or limited to a prefix), as used for backups."""
 
-from types import SimpleNamespace
-
 import pytest
 
 from dfs_core.gateway.errors import S3Error
-from dfs_core.gateway.request import S3Request
+from dfs_core.gateway.request import GrantedAccess, S3Request
 
 LOCK = "laptop/locks/" + "0a" * 32
 
 
 def allowed(method: str, key: str, what: str, query: dict[str, str], *, can: str = "", prefix: str = "") -> bool:
-    access = SimpleNamespace(name="", secret_access_key="", read_only=False, bucket="backups", can=can, prefix=prefix)
+    access = GrantedAccess(bucket="backups", can=can, prefix=prefix)
     asked = {**({what: ""} if what else {}), **query}
     request = S3Request(method, "backups", key, asked, {}, access, None)
     try:
@@ -53,6 +51,6 @@ def test_a_prefix_is_for_both_unicode_forms_of_its_keys():
 
 
 def test_each_key_of_delete_objects_is_checked():
-    access = SimpleNamespace(can="add", prefix="laptop/")
+    access = GrantedAccess(can="add", prefix="laptop/")
     request = S3Request("POST", "backups", "", {"delete": ""}, {}, access, None)
     assert [key for key in (LOCK, "laptop/data", "other/" + LOCK) if request.may_delete(key)] == [LOCK]

@@ -1,0 +1,100 @@
+"""The permissions of S3 access keys that need feature level 9: several buckets, write-only keys, and key policies.
+
+The catalog stores them as JSON in the column for a key's prefix, and `RULES` in the column `can`. Releases without
+feature level 9 can neither apply such a command nor open such a catalog, so they never misread these permissions.
+"""
+
+from __future__ import annotations
+
+import msgspec
+
+from dfs_core.errors import InvalidInput, NotAllowed
+from dfs_core.model.ids import check_key
+
+ADD, WRITE_ONLY, POLICY = "add", "write-only", "policy"  # the values of `can`, apart from "" for no restriction
+RULES = "rules"  # `can` in the log and the catalog, if `prefix` holds encoded `AccessRules`
+RULES_BYTES_MAX = 32 * 1024  # of one access key
+ALL_RULES_BYTES_MAX = 4 * 1024 * 1024  # of all access keys, because one message lists them
+
+
+class BucketScope(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The objects of `bucket` whose names begin with `prefix`."""
+
+    bucket: str
+    prefix: str = ""
+
+    def __str__(self) -> str:
+        if not self.prefix:
+            return self.bucket
+        return f"{self.bucket}/{self.prefix}" + "*" * (not self.prefix.endswith("/"))  # or it would look like a folder
+
+
+class KeyStatement(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """One statement of an access key's own policy.
+
+    `actions` are wildcard patterns in lower case and without "s3:". `resources` are wildcard patterns for BUCKET/KEY.
+    `conditions` has the form of the Condition block of a bucket policy.
+    """
+
+    allows: bool
+    actions: tuple[str, ...]
+    resources: tuple[str, ...]
+    conditions: dict[str, dict[str, tuple[str, ...]]] = {}
+
+
+KeyPolicy = tuple[KeyStatement, ...]
+
+
+class AccessRules(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The permissions of an access key. Without `buckets` it may use all buckets. Each of `policies` must allow."""
+
+    can: str = ""
+    buckets: tuple[BucketScope, ...] = ()
+    policies: tuple[KeyPolicy, ...] = ()
+
+    @property
+    def needs_encoding(self) -> bool:
+        """Whether one bucket, one prefix and "add" are not enough to express these permissions."""
+        return self.can in (WRITE_ONLY, POLICY) or len(self.buckets) > 1
+
+    @property
+    def summary(self) -> BucketScope:
+        """The values for the fields `bucket` and `prefix`, which can describe only one bucket or all.
+
+        In any other case the bucket is a text with a slash, which no program can take for the name of a bucket.
+        """
+        if self.can == POLICY:
+            return BucketScope("n/a (policy)")
+        if len(self.buckets) > 1:
+            return BucketScope(", ".join(str(each) if each.prefix else f"{each}/" for each in self.buckets))
+        return self.buckets[0] if self.buckets else BucketScope("")
+
+    def encode(self) -> str:
+        """Return the text for the catalog. Raises InvalidInput if a bucket is invalid or the text is too long."""
+        for each in self.buckets:
+            if not each.bucket or "/" in check_key(each.bucket):
+                raise InvalidInput("a bucket name must not be empty or contain '/'")
+        data = msgspec.json.encode(self)
+        if len(data) > RULES_BYTES_MAX:
+            raise InvalidInput(f"the permissions of an access key can have at most {RULES_BYTES_MAX} bytes")
+        return data.decode()
+
+
+def stored_rules(can: str, bucket: str, prefix: str) -> AccessRules:
+    """Return the permissions in a key's columns of the catalog. Raises NotAllowed if they cannot be decoded."""
+    if can != RULES:
+        return AccessRules(can, (BucketScope(bucket, prefix),) if bucket else ())
+    try:
+        return msgspec.json.decode(prefix, type=AccessRules)
+    except msgspec.DecodeError:
+        raise NotAllowed("this node cannot read the permissions of an access key: upgrade dfs") from None
+
+
+def parse_bucket(text: str, prefix: str = "") -> BucketScope:
+    """Parse BUCKET or BUCKET/PREFIX. Raises InvalidInput if the latter is combined with another `prefix`."""
+    bucket, _, own = text.partition("/")
+    if not bucket:
+        raise InvalidInput(f"{text!r} does not begin with the name of a bucket")
+    if own and prefix:
+        raise InvalidInput(f"{text!r} already has a prefix, so --prefix cannot be used with it")
+    return BucketScope(bucket, own or prefix)

@@ -1,0 +1,194 @@
+"""Turn the users and service accounts of a MinIO export into access keys that never have more rights than they had."""
+
+from __future__ import annotations
+
+import hmac
+from collections.abc import AsyncIterator, Iterator
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+
+import msgspec
+
+from dfs_core.client import AccessEntry, Client, InvalidInput, KeyPolicy, KeyStatement, NotAllowed, confirmed_reads
+from dfs_core.crypto.access_keys import check_imported
+from dfs_core.model.access_rules import POLICY, AccessRules
+from dfs_core.s3_import.minio_export import Export, PolicyNames, ServiceAccount
+from dfs_core.s3_import.minio_policies import DENY_ALL, translate
+from dfs_core.util.format import shell_word
+
+_ALLOW_ALL = KeyStatement(True, ("*",), ("*",))
+_LOCAL_CLAIMS = {"accessKey", "exp", "parent", "sa-policy", "sessionPolicy", "sessionPolicy-extracted"}
+_EXTERNAL = "dfs has no LDAP, OpenID or temporary credentials (STS)"
+
+
+@dataclass
+class Account:
+    """A user or service account. It gets no access key if it is `inactive` or `unsupported`, which say why."""
+
+    id: str
+    secret: str = field(default="", repr=False)
+    policies: tuple[KeyPolicy, ...] = ()
+    losses: list[str] = field(default_factory=list)
+    inactive: str = ""
+    unsupported: str = ""
+
+
+class AccountOutcome(msgspec.Struct, frozen=True):
+    """What happened to an account. `complete` is false if something was left out, or differs here."""
+
+    id: str
+    result: str
+    notes: list[str]
+    complete: bool
+
+
+def accounts_of(export: Export, root_user: str, now: datetime) -> Iterator[Account]:
+    """Yield all accounts of an export. `root_user` is MinIO's root user, whom an export does not name, or ""."""
+    for name in sorted(export.users):
+        yield _user(export, name)
+    for name, entry in sorted(export.svcaccts.items()):
+        yield _service_account(export, name, entry, root_user, now)
+    for name in sorted((export.stsuser_mappings.keys() | export.user_mappings.keys()) - export.users.keys()):
+        yield Account(name, unsupported=_EXTERNAL)
+    for name in sorted(export.group_mappings.keys() - export.groups.keys()):
+        yield Account(name, unsupported=f"MinIO does not know the members of this group, and {_EXTERNAL}")
+
+
+def _user(export: Export, name: str) -> Account:
+    user = export.users[name]
+    account = Account(name, user.secret_key)
+    if user.status != "enabled":
+        account.inactive = "it is disabled"
+        return account
+    groups = {group: entry for group, entry in export.groups.items() if name in (entry.members or ())}
+    if closed := sorted(group for group, entry in groups.items() if entry.status != "enabled"):
+        account.inactive = f"it is in the disabled group {closed[0]}"
+        account.losses = ["MinIO may deny such a user everything: take the user out of that group, and export again"]
+        return account
+    attached = [export.user_mappings.get(name)]
+    attached += [export.group_mappings.get(group) for group in groups]
+    statements: list[KeyStatement] = []
+    for policy in _names(attached):
+        if policy in export.policies:
+            found, lost = translate(export.policies[policy], name)
+        else:
+            found, lost = [], ["the export does not contain it"]
+        statements += found
+        account.losses += [f"policy {policy}: {text}" for text in lost]
+    account.policies = (_in_order(statements),)
+    return account
+
+
+def _names(mappings: list[PolicyNames | None]) -> list[str]:
+    return sorted({name.strip() for each in mappings if each for name in each.policy.split(",")} - {""})
+
+
+def _in_order(statements: list[KeyStatement]) -> KeyPolicy:
+    """Return statements in a fixed order, so that two exports of the same policies give equal keys."""
+    return tuple(each for _, each in sorted({msgspec.json.encode(each): each for each in statements}.items()))
+
+
+def _service_account(export: Export, name: str, entry: ServiceAccount, root_user: str, now: datetime) -> Account:
+    ends = entry.expiration and entry.expiration.replace(tzinfo=entry.expiration.tzinfo or UTC)
+    if ends and ends.year <= 1970:  # MinIO's way to say "never"
+        ends = None
+    if entry.status not in ("on", "enabled"):
+        return Account(name, inactive="it is disabled")
+    if ends and ends <= now:
+        return Account(name, inactive="it has expired")
+    parent = _parent(export, entry, root_user)
+    if parent.inactive or parent.unsupported:
+        inactive = parent.inactive and f"its user {entry.parent} has no access, because {parent.inactive}"
+        return Account(name, losses=parent.losses, inactive=inactive, unsupported=parent.unsupported)
+    account = Account(name, entry.secret_key, parent.policies, parent.losses)
+    if _has_own_policy(entry):
+        statements, lost = translate(entry.session_policy, entry.parent)
+        account.policies += (_in_order(statements),)
+        account.losses += [f"its own policy: {text}" for text in lost]
+    if ends:
+        expiry = {"DateGreaterThanEquals": {"aws:CurrentTime": (ends.isoformat(),)}}
+        first, *others = account.policies
+        account.policies = ((*first, msgspec.structs.replace(DENY_ALL, conditions=expiry)), *others)
+    return account
+
+
+def _parent(export: Export, entry: ServiceAccount, root_user: str) -> Account:
+    if entry.groups or (entry.claims or {}).keys() - _LOCAL_CLAIMS:
+        return Account(entry.parent, unsupported=f"its user {entry.parent} is external, and {_EXTERNAL}")
+    if entry.parent in export.users:
+        return _user(export, entry.parent)
+    if root_user and entry.parent == root_user:
+        return Account(entry.parent, policies=((_ALLOW_ALL,),))
+    advice = f"if that is MinIO's root user, add --root-user {shell_word(entry.parent)}"
+    return Account(entry.parent, unsupported=f"its user {entry.parent} is not in the export; {advice}")
+
+
+def _has_own_policy(entry: ServiceAccount) -> bool:
+    text = b"".join(bytes(entry.session_policy).split())
+    if text == b'{"Version":"","Statement":null}':  # a policy that was removed again
+        return False
+    return text != b"null" or bytes((entry.claims or {}).get("sa-policy", b"")) != b'"inherited-policy"'
+
+
+async def import_accounts(client: Client, accounts: list[Account], *, dry_run: bool) -> AsyncIterator[AccountOutcome]:
+    """Create the missing access keys, and yield an outcome for each account. Never changes an existing key."""
+    with confirmed_reads():
+        keys = {key.access_key_id: key for key in await client.list_access()}
+    names = {key.name for key in keys.values()}
+    for account in accounts:
+        if account.id in keys and not account.unsupported:
+            yield await _compare(client, account, keys[account.id])
+        elif account.inactive:
+            yield AccountOutcome(account.id, "skipped", [account.inactive, *account.losses], not account.losses)
+        elif why := account.unsupported or _obstacle(account, names):
+            yield AccountOutcome(account.id, "left out", [why], False)
+        else:
+            if not dry_run:
+                await client.create_access(
+                    account.id, key_id=account.id, secret=account.secret, policies=account.policies
+                )
+            yield _imported(account, "would be created" if dry_run else "created")
+    for key_id in sorted({key.access_key_id for key in keys.values() if key.can == POLICY} - {a.id for a in accounts}):
+        yield AccountOutcome(
+            key_id, "only here", [f"it is not in this export; if it was deleted, {_revoke(key_id)}"], True
+        )
+
+
+def _obstacle(account: Account, names: set[str]) -> str:
+    """Return why no access key can be created for an account, or ""."""
+    if account.id in names:
+        return "another access key has this name"
+    try:
+        check_imported(account.id, account.secret)
+        AccessRules(POLICY, (), account.policies).encode()
+    except InvalidInput as error:
+        return str(error)
+    return ""
+
+
+def _imported(account: Account, result: str) -> AccountOutcome:
+    is_useless = not all(any(each.allows for each in policy) for policy in account.policies)
+    return AccountOutcome(
+        account.id, result, account.losses + ["it is allowed nothing"] * is_useless, not account.losses
+    )
+
+
+async def _compare(client: Client, account: Account, key: AccessEntry) -> AccountOutcome:
+    if account.inactive:
+        note = f"in MinIO, {account.inactive}, but it has an access key here: {_revoke(account.id)}"
+        return AccountOutcome(account.id, "differs", [note], False)
+    differing = ["other permissions"] * (key.policies != account.policies)
+    try:
+        secret = (await client.find_access(account.id)).secret_access_key
+        differing += ["another secret"] * (not hmac.compare_digest(secret.encode(), account.secret.encode()))
+    except NotAllowed:
+        if not differing:
+            return AccountOutcome(account.id, "exists", ["its secret can be compared only on a node's machine"], False)
+    if not differing:
+        return _imported(account, "unchanged")
+    note = f"the access key here has {' and '.join(differing)}: {_revoke(account.id)}, and repeat this command"
+    return AccountOutcome(account.id, "differs", [note], False)
+
+
+def _revoke(key_id: str) -> str:
+    return f"run 'dfs-core access revoke --by id {'-- ' * key_id.startswith('-')}{shell_word(key_id)}'"

@@ -1,0 +1,202 @@
+"""Handlers for the requests that create, list, revoke and look up S3 access keys."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+
+from dfs_core.catalog.query import AccessKeyRecord
+from dfs_core.crypto.access_keys import (
+    ID_RANDOM_BYTES,
+    access_key_id,
+    check_imported,
+    open_secret,
+    seal_secret,
+    secret_access_key,
+)
+from dfs_core.crypto.secrets import ClusterSecrets
+from dfs_core.encoding.admin_messages import (
+    AccessEntry,
+    AccessKey,
+    AccessListed,
+    CreateAccess,
+    DeleteAccess,
+    FindAccess,
+    ListAccess,
+)
+from dfs_core.encoding.commands import GrantAccess, RevokeAccess
+from dfs_core.errors import InvalidInput, KeyNotFound, NotAllowed
+from dfs_core.model.access_key_names import ADVICE, key_to_revoke
+from dfs_core.model.access_rules import (
+    ADD,
+    ALL_RULES_BYTES_MAX,
+    POLICY,
+    RULES,
+    WRITE_ONLY,
+    AccessRules,
+    BucketScope,
+    stored_rules,
+)
+from dfs_core.model.layout import (
+    LEVEL_ACCESS_RULES,
+    LEVEL_IMPORTED_SECRETS,
+    LEVEL_PERMISSIONS,
+    LEVEL_S3,
+)
+from dfs_core.replication.files.writer import FileWriter
+from dfs_core.replication.log.feature_level import FeatureLevels
+from dfs_core.replication.log.node_context import FullContext
+from dfs_core.server.api.dispatch import answers
+from dfs_core.server.api.key_operations import catch_up_or_fail
+from dfs_core.transport.exchange import Exchange
+
+
+class AccessApi:
+    """Handles requests to create, list, revoke and look up S3 access keys."""
+
+    def __init__(
+        self, context: FullContext, *, writer: FileWriter, secrets: Callable[[], ClusterSecrets], levels: FeatureLevels
+    ) -> None:
+        self._consensus, self._catalog, self._cluster = context.consensus, context.catalog, context.cluster
+        self._clock, self._events = context.clock, context.events
+        self._writer, self._secrets, self._levels = writer, secrets, levels
+
+    @answers(CreateAccess)
+    async def _create(self, exchange: Exchange, request: CreateAccess) -> None:
+        rules = _requested_rules(request)
+        secrets, given, sealed = self._secrets(), request.access_key_id, b""
+        if given or request.secret_access_key:
+            check_imported(given, request.secret_access_key)
+            sealed = seal_secret(
+                request.secret_access_key,
+                key_id=given,
+                secrets=secrets,
+                epoch=secrets.current,
+                cluster_id=self._cluster,
+            )
+        can, bucket, prefix = await self._columns(rules)
+        await self._levels.require(
+            LEVEL_IMPORTED_SECRETS if given else LEVEL_PERMISSIONS if can or prefix else LEVEL_S3
+        )
+        command = GrantAccess(
+            id=self._writer.command_id(),
+            access_key_id=given or access_key_id(self._writer.command_id()[:ID_RANDOM_BYTES], request.public),
+            name=request.name,
+            read_only=request.read_only,
+            bucket=bucket,
+            epoch=secrets.current,
+            wall_ms=int(self._clock.wall() * 1000),
+            can=can,
+            prefix=prefix,
+            made_by=exchange.link.peer.digest if exchange.link.peer else b"",
+            sealed=sealed,
+        )
+        await self._writer.propose(command)
+        self._events.record("info", f"access key {command.access_key_id} was created for {command.name!r}")
+        derived = secret_access_key(command.access_key_id, secrets=secrets, epoch=command.epoch)
+        secret = request.secret_access_key or derived
+        await exchange.respond(_with_secret(command.name, command.access_key_id, secret, command.read_only, rules))
+
+    async def _columns(self, rules: AccessRules) -> tuple[str, str, str]:
+        """Return `can`, `bucket` and `prefix` for the log, and raise the feature level if `rules` need that."""
+        if not rules.needs_encoding:
+            return rules.can, rules.summary.bucket, rules.summary.prefix
+        text = rules.encode()
+        keys = await asyncio.to_thread(self._catalog.access_keys)
+        if len(text.encode()) + sum(len(key.prefix.encode()) for key in keys) > ALL_RULES_BYTES_MAX:
+            raise InvalidInput("the permissions of all access keys together are too large: revoke unused keys")
+        await self._levels.require(LEVEL_ACCESS_RULES)
+        return RULES, "", text
+
+    @answers(ListAccess)
+    async def _list(self, exchange: Exchange, request: ListAccess) -> None:
+        stale = not await self._consensus.catch_up()
+        keys = await asyncio.to_thread(self._catalog.access_keys)
+        knows_rules = exchange.link.supports(CreateAccess, "write_only")
+        await exchange.respond(AccessListed([_entry(key, knows_rules=knows_rules) for key in keys], stale))
+
+    @answers(DeleteAccess)
+    async def _delete(self, exchange: Exchange, request: DeleteAccess) -> None:
+        await catch_up_or_fail(self._consensus)
+        keys = await asyncio.to_thread(self._catalog.access_keys)
+        key = key_to_revoke(keys, request.key, "id" if request.by_id else "")
+        await self._writer.propose(RevokeAccess(self._writer.command_id(), key.access_key_id))
+        self._events.record("info", f"access key {key.access_key_id} of {key.name!r} was revoked")
+
+    @answers(FindAccess)
+    async def _find(self, exchange: Exchange, request: FindAccess) -> None:
+        """Respond with an access key's secret and permissions, so that the S3 gateway can verify signatures.
+
+        Every S3 request needs this, so it must be fast. It reads the local catalog, and catches up with the log only if
+        the access key is not found there.
+        """
+        found = await asyncio.to_thread(self._catalog.access_keys, request.access_key_id or "-")
+        if not found:
+            await self._consensus.catch_up()
+            found = await asyncio.to_thread(self._catalog.access_keys, request.access_key_id or "-")
+        if not found:
+            raise KeyNotFound(request.access_key_id, ADVICE, noun="access key")
+        (key,) = found
+        if ((key.can or key.prefix) and not request.limits) or (key.can == RULES and not request.rules):
+            raise NotAllowed(
+                "this S3 gateway is too old to enforce the access key's permissions: restart 'dfs-core serve'"
+            )
+        if key.sealed:
+            secret = open_secret(
+                key.sealed, key_id=key.access_key_id, secrets=self._secrets(), cluster_id=self._cluster
+            )
+        else:
+            secret = secret_access_key(key.access_key_id, secrets=self._secrets(), epoch=key.epoch)
+        rules = stored_rules(key.can, key.bucket, key.prefix)
+        await exchange.respond(_with_secret(key.name, key.access_key_id, secret, key.read_only, rules))
+
+
+def _requested_rules(request: CreateAccess) -> AccessRules:
+    """Return the permissions that a request asks for. Raises InvalidInput if they contradict each other."""
+    if request.prefix and not request.bucket:
+        raise InvalidInput("an access key with a prefix also needs a bucket: add --bucket")
+    if request.can not in ("", ADD):
+        raise InvalidInput("an access key's permission must be 'add' or empty (unrestricted)")
+    if request.write_only and request.read_only:
+        raise InvalidInput("an access key cannot be both read-only and write-only")
+    one = (BucketScope(request.bucket, request.prefix),) if request.bucket else ()
+    buckets = tuple(dict.fromkeys((*one, *request.buckets)))
+    if request.policies and (buckets or request.can or request.read_only or request.write_only):
+        raise InvalidInput("an access key with policies cannot have other restrictions")
+    can = POLICY if request.policies else WRITE_ONLY if request.write_only else request.can
+    rules = AccessRules(can, buckets, request.policies)
+    if rules.needs_encoding and request.public:
+        raise InvalidInput("public access cannot be write-only, or have policies or several buckets")
+    if not all(each.bucket for each in buckets):
+        raise InvalidInput("a bucket name must not be empty")
+    return rules
+
+
+def _with_secret(name: str, key_id: str, secret: str, read_only: bool, rules: AccessRules) -> AccessKey:
+    one = rules.summary
+    return AccessKey(
+        name, key_id, secret, read_only, one.bucket, rules.can, one.prefix, _several(rules), rules.policies
+    )
+
+
+def _entry(key: AccessKeyRecord, *, knows_rules: bool) -> AccessEntry:
+    rules = stored_rules(key.can, key.bucket, key.prefix)
+    one = rules.summary
+    if rules.can == WRITE_ONLY and not knows_rules:  # an older client would show only "read, write"
+        one = BucketScope(f"n/a (write-only: {one if one.bucket else 'all'})")
+    return AccessEntry(
+        key.name,
+        key.access_key_id,
+        key.read_only,
+        one.bucket,
+        key.stored_ms,
+        rules.can,
+        one.prefix,
+        key.made_by.hex(),
+        _several(rules),
+        rules.policies,
+    )
+
+
+def _several(rules: AccessRules) -> tuple[BucketScope, ...]:
+    return rules.buckets if len(rules.buckets) > 1 else ()

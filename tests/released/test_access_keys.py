@@ -1,0 +1,73 @@
+"""Releases without feature level 9 never give a write-only key, or one with several buckets, more than it has."""
+
+import asyncio
+import json
+
+import pytest
+from botocore.exceptions import ClientError
+
+from dfs_core.client import DfsError, InvalidInput, KeyStatement
+from dfs_core.local import LocalCluster
+from tests.support.cli import Cli, draw_base_port
+
+from ..process.gateways.conftest import Endpoint, start_endpoint, stop_endpoint
+from ..process.helpers import clients_of, eventually
+from .test_compression import environment_of
+
+KINDS = {
+    "drop": {"write_only": True, "bucket": "other"},
+    "several": {"buckets": ["other", "third"]},
+    "imported": {"policies": [(KeyStatement(True, ("putobject",), ("*",)),)]},
+}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("release", ["0.8.0", "0.9.0"])
+async def test_older_nodes_prevent_such_keys_and_older_gateways_refuse_them(tmp_path, release):
+    """Starts a node of each version, and then the release's command line and S3 gateway."""
+    old, new = LocalCluster(tmp_path / "local", environment=environment_of(release)), LocalCluster(tmp_path / "local")
+    try:
+        await old.up(1, base_port=draw_base_port())
+        await new.add()
+        async with clients_of(new) as (of_old, of_new):
+            await of_old.store("bucket/a", b"private")
+            for client in (of_old, of_new):
+                for name, permissions in KINDS.items():
+                    with pytest.raises(DfsError, match=r"older|upgrade"):
+                        await client.create_access(name, **permissions)
+            await of_old.create_access("backup")
+            await of_old.create_access("plain", key_id="backup", secret="secret")
+            with pytest.raises(InvalidInput, match="matches two"):
+                await of_old.revoke_access("backup")
+            await of_old.revoke_access("backup", by="name")
+            assert [key.name for key in await of_old.list_access()] == ["plain"]
+
+        await new.stop("n1")
+        await new.start("n1")
+        await new.wait_ready()
+        cli = Cli(tmp_path)
+        await eventually(
+            lambda: asyncio.to_thread(cli.run, "access", "create", "first", "--write-only"),
+            lambda done: not done.returncode,
+        )
+        async with clients_of(new, "n1") as (client,):
+            for name, permissions in KINDS.items():
+                await client.create_access(name, key_id=name, secret="secret", **permissions)
+            await client.create_access("backup")
+        await asyncio.to_thread(_use_with, Cli(tmp_path, environment_of(release)))
+    finally:
+        await new.down()
+
+
+def _use_with(cli: Cli) -> None:
+    assert b"matches two" in cli.run("access", "revoke", "backup").stderr
+    listed = {key["name"]: key for key in map(json.loads, cli.ok("access", "list", "--json").splitlines())}
+    assert [listed[name]["bucket"] for name in KINDS] == ["n/a (write-only: other)", "other/, third/", "n/a (policy)"]
+    process, url = start_endpoint(cli)
+    try:
+        assert Endpoint(url, "backup", "secret").client().get_object(Bucket="bucket", Key="a")["Body"].read()
+        for name in KINDS:
+            with pytest.raises(ClientError, match="too old to enforce"):
+                Endpoint(url, name, "secret").client().get_object(Bucket="bucket", Key="a")
+    finally:
+        stop_endpoint(process)

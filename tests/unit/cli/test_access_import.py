@@ -1,0 +1,95 @@
+"""`dfs-core access import`, with exports that tests/moving cannot get from a MinIO without LDAP or a wait."""
+
+import json
+import zipfile
+from datetime import UTC, datetime
+
+import pytest
+
+from dfs_core.gateway.key_policy import allows
+from dfs_core.gateway.request import GrantedAccess, S3Request
+from dfs_core.s3_import.minio_export import read_export
+from dfs_core.s3_import.minio_users import accounts_of
+
+EVERYTHING = {"Effect": "Allow", "Action": ["s3:*"], "Resource": ["arn:aws:s3:::*"]}
+PARTS = ("policies", "users", "groups", "svcaccts", "user_mappings", "group_mappings", "stsuser_mappings")
+ANNA = {"anna": {"secretKey": "hidden one", "status": "enabled"}}
+
+
+def export(folder, *statements, **parts):
+    usual = {"users": ANNA, "policies": {"p": {"Statement": statements}}, "user_mappings": {"anna": {"policy": "p"}}}
+    with zipfile.ZipFile(folder / "iam.zip", "w", zipfile.ZIP_DEFLATED) as archive:
+        for name, content in (dict.fromkeys(PARTS, "{}") | usual | parts).items():
+            if content is not None:
+                archive.writestr(
+                    f"iam-assets/{name}.json", content if isinstance(content, str) else json.dumps(content)
+                )
+    return folder / "iam.zip"
+
+
+def service(parent, expiration=None, **claims):
+    claims = {"sa-policy": "inherited-policy", **claims}
+    return {"parent": parent, "secretKey": "hidden two", "status": "on", "claims": claims, "expiration": expiration}
+
+
+def may_read(account):
+    request = S3Request("GET", "b", "k", {}, {}, GrantedAccess(policies=account.policies), None)
+    return allows(request, "getobject", "b", "k")
+
+
+@pytest.mark.parametrize(
+    "part",
+    [
+        {"NotAction": ["s3:PutObject"], "Action": None},
+        {"NotResource": ["arn:aws:s3:::other/*"], "Resource": None},
+        {"Resource": ["arn:aws:s3:::b/${jwt:sub}"]},
+        {"Condition": {"ForAnyValue:StringEquals": {"jwt:groups": ["a"]}}},
+        {"Condition": {"StringEquals": {"s3:prefix": ["${ldap:user}"]}}},
+        {"Action": {"not": "a list"}},
+    ],
+)
+def test_what_cannot_be_expressed_is_named_and_never_allows_more(tmp_path, part):
+    for statements in ([EVERYTHING | part], [EVERYTHING, EVERYTHING | part | {"Effect": "Deny"}]):
+        (anna,) = accounts_of(read_export(export(tmp_path, *statements)), "", datetime.now(UTC))
+        assert not may_read(anna) and anna.losses[0].startswith("policy p: ")
+
+
+def test_a_service_account_still_expires_after_its_import(tmp_path):
+    accounts = {"past": service("anna", "2021-01-01T00:00:00Z"), "future": service("anna", "2999-01-01T00:00:00Z")}
+    found = accounts_of(
+        read_export(export(tmp_path, EVERYTHING, svcaccts=accounts)), "", datetime(2020, 1, 1, tzinfo=UTC)
+    )
+    assert {each.id: may_read(each) for each in found} == {"anna": True, "future": True, "past": False}
+
+
+async def test_an_import_names_what_it_leaves_out_and_a_repetition_names_what_has_changed(own_at, own_world, tmp_path):
+    async def results(*options, **parts):
+        ended = await own_at("access", "import", str(export(tmp_path, EVERYTHING, **parts)), "--json", *options)
+        assert "hidden" not in ended.out + ended.err
+        return ended.code, {each["id"]: each["result"] for each in map(json.loads, ended.out.splitlines())}
+
+    assert await results("--dry-run") == (0, {"anna": "would be created"})
+    assert await results() == (0, {"anna": "created"})
+    before = await own_world.client.list_access()
+    assert await results() == (0, {"anna": "unchanged"})
+    for change in ({"secretKey": "hidden three"}, {"status": "disabled"}):
+        assert await results(users={"anna": ANNA["anna"] | change}) == (1, {"anna": "differs"})
+    assert await results(user_mappings={}) == (1, {"anna": "differs"})
+    assert await results(users={}, user_mappings={}) == (0, {"anna": "only here"})
+    external = {"orphan": service("root"), "ldap": service("anna", ldapUser="uid=anna")}
+    code, found = await results(svcaccts=external, stsuser_mappings={"uid=bob": {"policy": "p"}})
+    assert (code, found) == (1, {"anna": "unchanged"} | dict.fromkeys(("ldap", "orphan", "uid=bob"), "left out"))
+    assert await own_world.client.list_access() == before
+
+
+async def test_a_bad_export_gets_one_message(own_at, tmp_path):
+    for parts, why in (
+        ({"groups": None}, "it lacks iam-assets/groups.json"),
+        ({"users": '{"anna": {"secretKey": ["hidden"]}}'}, "users.json is malformed"),
+        ({"policies": '{"p":' + "[" * 100_000}, "policies.json is malformed"),
+        ({"users": " " * (17 << 20)}, "larger than 16 MiB"),
+    ):
+        ended = await own_at("access", "import", str(export(tmp_path, **parts)))
+        assert ended.code and why in ended.err and ended.err.count("\n") == 1 and "hidden" not in ended.err
+    (tmp_path / "iam.zip").write_text("text")
+    assert "not an intact" in (await own_at("access", "import", str(tmp_path / "iam.zip"))).err
