@@ -213,10 +213,11 @@ class PublicAccess:
         kinds = {each.kind for each in await self._permissions_of(request.bucket, "ACL", "WRITES")}
         return acl_document([name for kind, name in (("ACL", "READ"), ("WRITES", "WRITE")) if kind in kinds])
 
-    async def allow_object(self, request: S3Request) -> S3Request:
+    async def allow_object(self, request: S3Request, *, outlasts_acl: bool = False) -> S3Request:
         """Prepare the bucket for an object that is about to get a public ACL, by granting the OBJECTS permission.
 
-        Returns the request with the permission's id in the header ACL_PERMISSION, to be stored with the object.
+        Returns the request with the permission's id in the header ACL_PERMISSION, to be stored with the object. If
+        the bucket has a public ACL, that serves as the permission, unless `outlasts_acl` is set.
 
         Raises S3Error if the access key is restricted within the bucket, or if the bucket blocks public ACLs.
         """
@@ -229,6 +230,8 @@ class PublicAccess:
             documents = (await self._buckets.get(bucket)).documents
             if _MARKER in documents and _OLD_ACLS_ENDED not in documents:  # something was public before
                 await self._write_marker(bucket, _OLD_ACLS_ENDED)
+            await self._replace(bucket, (), [Permission("OBJECTS", bucket, "")])
+        elif outlasts_acl:
             await self._replace(bucket, (), [Permission("OBJECTS", bucket, "")])
         found = await self._permissions_of(bucket, "OBJECTS") or await self._permissions_of(bucket, "ACL")
         if not found:

@@ -186,12 +186,7 @@ class BucketImport:
             if found.has_settings and not found.local_settings.exists:
                 await found.bucket.create(found.origin.created_ms)
             changes = [_unconfirmed(each) if each.question in declined else each for each in found.settings.changes]
-            is_safe = await self._set_first(found, changes) and not any(each.stops_copying for each in declined)
-            # Without versioning, each imported version would replace the one before.
-            no_versioning = any(
-                each.what == VERSIONING and each.question in declined for each in found.settings.changes
-            )
-            if is_safe and not (no_versioning and found.rules.every_version):
+            if await self._set_first(found, changes) and not _stops_copying(found, declined):
                 await self._copy(found, declined)
                 await self._set_final(found, changes)
             else:
@@ -247,9 +242,20 @@ class BucketImport:
             self._note("lifecycle rules count the age of the imported objects from today")
         return True
 
+    async def _allow_public_objects(self, found: Comparison, declined: Sequence[Question]) -> str:
+        """Return the permission for the public ACLs of objects, or "" if none is needed, confirmed or possible."""
+        if not found.to_publish.total() or any(each.subject == _PUBLIC_OBJECTS for each in declined):
+            return ""
+        try:
+            return await found.bucket.allow_public_objects()
+        except (S3Error, DfsError) as error:
+            self._note(f"public ACLs of objects: cannot be set: {error}")
+            found.stats.incomplete += 1
+            return ""
+
     async def _copy(self, found: Comparison, declined: Sequence[Question]) -> None:
         stats, rules = found.stats, found.rules
-        publishes = bool(found.to_publish.total()) and all(each.subject != _PUBLIC_OBJECTS for each in declined)
+        permission = await self._allow_public_objects(found, declined)
         writer = KeyWriter(
             self._client,
             self._source,
@@ -259,13 +265,13 @@ class BucketImport:
             self._records,
             rules,
             stats,
-            publishes=publishes,
+            permission=permission,
         )
 
         async def apply(diff: KeyDiff) -> None:
             try:
                 if diff.has_steps or diff.adopted:
-                    await writer.apply(diff if publishes else _unpublished(diff, found))
+                    await writer.apply(diff if permission else _unpublished(diff, found))
             except VersionChanged:
                 if rules.every_version:  # the history may be half written
                     raise DfsError("it changed in the cluster during the import") from None
@@ -283,6 +289,12 @@ class BucketImport:
             self._note(f"{what} got a new ETag: the ETag at the source is not the MD5 of the content")
         if stats.copied and rules.every_version:
             self._note("imported versions have new ids, but their old ids still work; delete markers have today's date")
+
+
+def _stops_copying(found: Comparison, declined: Sequence[Question]) -> bool:
+    """Return whether objects must wait for a confirmation. Without versioning, each version would replace the last."""
+    no_versioning = any(each.what == VERSIONING and each.question in declined for each in found.settings.changes)
+    return any(each.stops_copying for each in declined) or (no_versioning and found.rules.every_version)
 
 
 def _unconfirmed(change: SettingChange) -> SettingChange:

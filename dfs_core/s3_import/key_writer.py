@@ -40,12 +40,12 @@ class KeyWriter:
         rules: Rules,
         stats: ImportStats,
         *,
-        publishes: bool,
+        permission: str,
     ) -> None:
-        """Prepare to write keys. Unless `publishes` is set, an object with a public ACL is stored as private."""
+        """`permission` is the id of the permission for public ACLs. Without one, such objects are stored as private."""
         self._client, self._source, self._describer, self._origin = client, source, describer, origin
         self._bucket, self._records, self._rules, self._stats = bucket, records, rules, stats
-        self._publishes = publishes
+        self._permission = permission
 
     async def apply(self, diff: KeyDiff) -> None:
         """Carry out the steps of `diff`. Raises VersionChanged if the local key has changed since the comparison."""
@@ -134,14 +134,14 @@ class KeyWriter:
                 store = self._download if step.content is None else self._rewrite
                 follows = current = (await store(diff.key, step, follows, current)).version
 
-    async def _attributes(self, step: Append, follows: int) -> dict[str, str]:
+    def _attributes(self, step: Append, follows: int) -> dict[str, str]:
         wanted = step.version.described
         imported = wanted.lock._replace(hold=wanted.lock.hold and not step.own_lock.hold)
         attributes = {**wanted.metadata, **self._origin.attributes(step.version.listed, follows, imported)}
         if wanted.tags:
             attributes[TAGGING] = written_tags(wanted.tags)
-        if wanted.acl == PUBLIC_READ and self._publishes:
-            attributes |= {ACL: PUBLIC_READ, ACL_PERMISSION: await self._bucket.allow_public_objects()}
+        if wanted.acl == PUBLIC_READ and self._permission:
+            attributes |= {ACL: PUBLIC_READ, ACL_PERMISSION: self._permission}
         elif wanted.acl != "":
             attributes[ACL] = PRIVATE
         return attributes
@@ -151,7 +151,7 @@ class KeyWriter:
         assert step.content is not None
         entry = step.content.entry
         attributes = {name: text for name, text in entry.attributes.items() if name in CONTENT_ATTRIBUTES}
-        attributes |= await self._attributes(step, follows)
+        attributes |= self._attributes(step, follows)
         stored = await self._client.compose(
             key,
             FileVersion(key, entry.version),
@@ -174,7 +174,7 @@ class KeyWriter:
                 metadata=imported_attributes(content.headers), lock=lock_of(content.headers)
             )
             step = step._replace(version=version._replace(described=fresh))
-            attributes, found = await self._attributes(step, follows), version.listed
+            attributes, found = self._attributes(step, follows), version.listed
             blocks = self._verified_blocks(content, attributes)
             mode = _FOLDER_MODE if found.key.endswith("/") else 0
             mtime_ns = mtime_of(attributes, found.modified_ms * 1_000_000)

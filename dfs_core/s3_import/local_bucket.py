@@ -75,9 +75,8 @@ class LocalBucket:
         self._buckets = self._gateway.buckets
         self._public = PublicAccess(client, self._buckets)
         self.locks = Objects(client, self._buckets, Listings(client, self._buckets), self._public).locks
-        self._changing = asyncio.Lock()
+        self._pausing = asyncio.Lock()
         self._considered: set[str] = set()  # the settings that `pause` has handled
-        self._permission = ""
 
     # -- reading
 
@@ -160,10 +159,7 @@ class LocalBucket:
 
     async def allow_public_objects(self) -> str:
         """Let objects of the bucket have public ACLs, and return the id of that permission."""
-        async with self._changing:
-            if not self._permission:
-                self._permission = (await self._public.allow_object(self._request("PUT"))).headers[ACL_PERMISSION]
-        return self._permission
+        return (await self._public.allow_object(self._request("PUT"), outlasts_acl=True)).headers[ACL_PERMISSION]
 
     async def revoke_public_access(self) -> None:
         await self._public.revoke_all(self.name)
@@ -175,7 +171,7 @@ class LocalBucket:
         asked = {what for what, wanted in ((VERSIONING, versioning), (BLOCK, public), (LIFECYCLE, lifecycle)) if wanted}
         if not self._managed or asked <= self._considered:
             return
-        async with self._changing:
+        async with self._pausing:
             if not (asked := asked - self._considered):
                 return
             here = await self.read()

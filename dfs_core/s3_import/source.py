@@ -115,9 +115,18 @@ class SourceBucket:
         return True
 
     async def unfinished_uploads(self) -> list[str] | None:
-        """Return the keys of the first unfinished multipart uploads, or None if the access key may not list them."""
-        response = await self.service.request("GET", f"/{self.name}", [("uploads", ""), ("prefix", self.prefix)])
-        if (response := _definite(response, "uploads")).status != 200:
+        """Return the keys of some unfinished multipart uploads, or None if the access key may not list them."""
+        if not (keys := await self._uploads("")):
+            return keys
+        for key in dict.fromkeys(keys):  # without a prefix, MinIO lists the uploads into all its buckets
+            if found := await self._uploads(key):
+                return found
+        return []
+
+    async def _uploads(self, prefix: str) -> list[str] | None:
+        query = [("uploads", ""), ("prefix", self.prefix + prefix)]
+        response = _definite(await self.service.request("GET", f"/{self.name}", query), "uploads")
+        if response.status != 200:
             return None if response.status == 403 else []
         return [each.get("Key").removeprefix(self.prefix) for each in response.document(response.root).all("Upload")]
 

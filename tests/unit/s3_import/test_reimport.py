@@ -7,8 +7,9 @@ from datetime import UTC, datetime, timedelta
 import pytest
 from msgspec.structs import replace
 
-from dfs_core.client import KeyPage, NoMajority
+from dfs_core.client import KeyNotFound, KeyPage, NoMajority
 from dfs_core.gateway.key_mapping import IMPORTED, SOURCE_VERSION_ID
+from dfs_core.s3_import.source import Response, SourceBucket
 
 from .moving import RULES
 
@@ -86,6 +87,7 @@ async def test_neither_an_import_nor_a_comparison_succeeds_on_a_stale_listing(mo
             await work()
 
 
+@pytest.mark.slow
 async def test_an_undeleted_object_returns_but_not_one_that_was_deleted_in_the_cluster(moving):
     await moving.move()
     await moving.ask("delete_object", Bucket="new", Key="versions")
@@ -147,9 +149,27 @@ async def test_delete_removes_only_what_this_source_stored_under_any_address(mov
     assert await moving.world.client.retrieve("new/of another bucket") == b"x"
 
 
+@pytest.mark.slow
 async def test_an_object_that_delete_removed_is_imported_when_it_returns(moving):
     await moving.move(versions=False)
     await moving.ask("delete_object", Bucket="old", Key="versions")
     assert (await moving.move(versions=False, delete=True)).removed == 1
     await moving.put("versions", b"is back")
     assert (await moving.move(versions=False)).copied == 1
+
+
+async def test_an_object_with_a_customer_key_is_named_and_does_not_make_verify_fail(moving, monkeypatch):
+    """The message is that of MinIO and Amazon. The version before the unreadable one must not become current."""
+    error = "<Error><Code>InvalidRequest</Code><Message>The object was stored using a form of Server Side Encryption."
+    head = SourceBucket.head
+
+    async def refuse(self, found):
+        encrypted = found.key == "versions" and found.is_latest
+        return Response(400, {}, f"{error}</Message></Error>".encode()) if encrypted else await head(self, found)
+
+    monkeypatch.setattr(SourceBucket, "head", refuse)
+    assert not (await moving.move()).has_errors
+    assert moving.said[0].startswith("new: 1 object cannot be imported, such as versions: encrypted")
+    with pytest.raises(KeyNotFound):
+        await moving.world.client.retrieve("new/versions")
+    assert await moving.differences() == 0
