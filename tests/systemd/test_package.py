@@ -52,7 +52,10 @@ def installation(network: Network) -> tuple[Cluster, dict[Machine, str]]:
     cluster.laptop.login(manual.OTHER_MACHINE.replace(manual.INVITATION, for_laptop))
     cluster.nas.login(f"{manual.OTHER_MACHINE.replace(manual.INVITATION, for_nas)} --data-dir {ON_DISK}")
     cluster.server.run(f"mkdir {PICTURES}; head -c 9000000 /dev/urandom >{PICTURES}/first.jpg", ADMIN)
-    on_each(cluster, lambda machine: machine.login(f"{manual.ADMIT_USER}\n{manual.ADD_FOLDER}"))
+    add_folder = f"{manual.ADMIT_USER}\n{manual.ADD_FOLDER}"
+    cluster.server.login(add_folder)
+    cluster.server.soon("dfs-core stat Pictures/first.jpg")  # 'folder add' asks if the folder exists nowhere yet
+    on_each((cluster.laptop, cluster.nas), lambda machine: machine.login(add_folder))
     cluster.wait_until_healthy()
     return cluster, {machine: warnings(machine) for machine in cluster}
 

@@ -56,6 +56,7 @@ def machines(network: Network) -> tuple[Machine, Machine]:
     first.run(f"mkdir {PICTURES}; head -c 9000000 /dev/urandom >{PICTURES}/first.jpg", ADMIN)
     for machine in (first, second):
         machine.login(f"{manual.ACTIVATE}\n{add_folder}")
+        dfs(machine, "stat Pictures/first.jpg")  # 'folder add' asks if the folder exists nowhere yet
     assert_synced(first, second)
     assert versions(first) == {"first": OLD, "second": OLD}
     return first, second
