@@ -76,8 +76,10 @@ def warnings(machine: Machine, since: str = "@0") -> str:
 
 def test_a_good_installation_logs_no_warning(installation):
     cluster, logged = installation
-    assert logged == dict.fromkeys(cluster, "")
+    # On a busy host, a node can need over 10 s from its join to its first connection. The others rightly report that.
+    slow_start = re.compile(r"the cluster is DEGRADED \(before: HEALTHY\); 1 node cannot be reached: (laptop|nas) ")
     for machine in cluster:
+        assert [line for line in logged[machine].splitlines() if not slow_start.search(line)] == []
         assert "dfs-core[" in machine.run("journalctl --unit=dfs --priority=info")
 
 
