@@ -24,7 +24,8 @@ help:
 	@echo "make newest       run a selection of tests on the newest Python; WITH=3.13 picks one, and TESTS=tests runs all"
 	@echo "make lowest       run the same tests with the oldest Python and dependencies that pyproject.toml allows"
 	@echo "make docs         regenerate the generated parts of docs/, and add test vectors for new messages"
-	@echo "make moving       test importing and verifying buckets from real MinIO, Garage and SeaweedFS servers"
+	@echo "make moving       test importing and verifying buckets from real MinIO, Garage and SeaweedFS servers;"
+	@echo "                  SEEDS=50 runs more seeds of its random operations (half a minute each)"
 	@echo "make emergencies  follow every procedure of docs/emergencies.md on four real nodes (some minutes)"
 	@echo "make systemd      install, upgrade and remove the .deb as the manual says, on Debian machines with a real systemd;"
 	@echo "                  needs root and debootstrap; DEB=FILE tests that package instead of building one"
@@ -146,7 +147,7 @@ process: $(INSTALLED_TEST)
 	$(PYTEST) tests/process
 
 moving: $(INSTALLED_TEST)
-	$(BIN)/python -m pytest --timeout 600 tests/moving
+	DFS_MOVING_SEEDS=$(if $(filter file,$(origin SEEDS)),,1-$(SEEDS)) $(BIN)/python -m pytest --timeout 600 tests/moving
 
 emergencies: $(INSTALLED_TEST)
 	$(PYTEST) --timeout 300 tests/process/test_emergencies.py tests/emergencies

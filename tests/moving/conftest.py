@@ -4,6 +4,7 @@
 """
 
 from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -59,9 +60,9 @@ class Here:
         return ended.returncode, (ended.stdout + ended.stderr).decode()
 
 
-@pytest.fixture
-def here(tmp_path: Path) -> Iterator[Here]:
-    cli = Cli(tmp_path / "dfs")
+@contextmanager
+def running_cluster(home: Path) -> Iterator[Here]:
+    cli = Cli(home)
     cli.ok("local", "up", "--nodes", "1", "--base-port", str(draw_base_port()))
     try:
         process, url = start_endpoint(cli)
@@ -72,6 +73,12 @@ def here(tmp_path: Path) -> Iterator[Here]:
         assert "Traceback" not in stderr, stderr
     finally:
         cli.run("local", "down")
+
+
+@pytest.fixture
+def here(tmp_path: Path) -> Iterator[Here]:
+    with running_cluster(tmp_path / "dfs") as cluster:
+        yield cluster
 
 
 @pytest.fixture
