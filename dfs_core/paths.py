@@ -97,6 +97,15 @@ def _user_data_dir() -> Path:
     return platformdirs.user_data_path("dfs", appauthor=False)
 
 
+def mount_cache_dir() -> Path:
+    """Return the directory in which mounts cache file contents: ~/.cache/dfs/mount, or a directory in `DFS_HOME`."""
+    if not _is_default_home():
+        return home() / "mount-cache"
+    from platformdirs import user_cache_path  # imported late: other commands do not need it
+
+    return user_cache_path("dfs") / "mount"
+
+
 def local_root() -> Path:
     """Return the root directory of this machine's local cluster (`dfs-core local`, the dashboard)."""
     return home() / "local"

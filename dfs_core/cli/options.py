@@ -119,6 +119,8 @@ PATH = _ParsedType("path", expand_path, completed="file")  # every path option u
 
 PLACE = _ParsedType("place", _path_with_slash, completed="file")
 
+SIZE = _ParsedType("size", parse_size)
+
 CAPACITY = _ParsedType("size", _capacity)
 
 DURATION = _ParsedType("duration", parse_duration)

@@ -16,6 +16,7 @@ from dfs_core.disk.path_spelling import disk_spelling
 
 TABLE = Path("/proc/self/mountinfo")
 UUIDS = Path("/dev/disk/by-uuid")  # symlinks to block devices, named by file system UUID
+DFS_KIND = "fuse.dfs"  # the file system type of `dfs-core mount`
 _OCTAL = re.compile(rb"\\([0-7]{3})")
 _POOLED = frozenset(("btrfs", "zfs"))  # several file systems share one pool of space
 _QUOTA_UNIT_BYTES = 1 << 28
@@ -65,6 +66,11 @@ def mounts_of(directory: Path) -> list[Mount]:
     here = [path for path in above if path in known][:1]
     inside = [path for path in known if path.is_relative_to(directory)]
     return [known[path] for path in sorted({*here, *inside})]
+
+
+def dfs_mounts() -> list[Mount]:
+    """Return the mounts that `dfs-core mount` has made, of all users. Does blocking I/O, but touches none of them."""
+    return [mount for mount in _linux_table() or () if mount.kind == DFS_KIND]
 
 
 def is_network(kind: str) -> bool:

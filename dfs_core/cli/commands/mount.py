@@ -1,0 +1,87 @@
+"""`dfs-core mount`: show the cluster's files as a read-only directory."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+import signal
+from collections.abc import Callable
+from datetime import datetime
+from functools import partial
+from pathlib import Path
+
+import click
+
+from dfs_core.cli.background import run_in_background
+from dfs_core.cli.options import KEY, PATH, SIZE, at_option, node_options
+from dfs_core.cli.run import OK, NodeSelector, connected, run_async
+from dfs_core.cli.terminal import out, printable, say
+from dfs_core.errors import DfsError
+from dfs_core.model.ids import check_key
+from dfs_core.mount import mount_point
+from dfs_core.mount.session import MountOptions, run_mount
+from dfs_core.paths import mount_cache_dir
+from dfs_core.util.format import tilde
+from dfs_core.util.process_setup import end_imports
+
+_PATH_VARIABLES = ("DFS_HOME", "DFS_DATA_DIR", "DFS_OPERATOR_DIR")
+
+
+@click.command()
+@click.argument("directory", metavar="DIR", type=PATH)
+@click.argument("folder", metavar="[FOLDER]", default="", type=KEY)
+@at_option
+@click.option("--cache-size", type=SIZE, default="1G", help="Keep at most this much on the local disk. Default: 1G.")
+@click.option("--foreground", is_flag=True, help="Keep running until DIR is unmounted, as a service needs it.")
+@node_options
+def mount(
+    directory: Path, folder: str, at: datetime | None, cache_size: int, foreground: bool, where: NodeSelector
+) -> int:
+    """Show the cluster's files, or those in FOLDER, in the empty directory DIR. Needs Linux.
+
+    The mount is read-only, and downloads only what programs read. To change files, use 'dfs-core folder add'. Each
+    folder has an unlisted directory .history with its past: .history/2d-ago/, .history/2026-12-23/ and
+    .history/versions/NAME/.
+
+    Example: dfs-core mount ~/cluster
+    """
+    folder = folder.strip("/") and check_key(folder.strip("/"))
+    directory = Path(os.path.realpath(directory))
+    _make_paths_absolute(where)
+    node = " ".join((*where.arguments(), *(os.environ.get(name, "") for name in (*_PATH_VARIABLES, "DFS_CONNECT"))))
+    options = MountOptions(directory, folder, at, mount_cache_dir(), cache_size, node)
+    mount_point.prepare(directory)
+
+    def run(detach: Callable[[], None]) -> int:
+        end_imports()
+        run_async(_serve(options, where, detach), fast=True)
+        return OK
+
+    return run(lambda: None) if foreground else run_in_background(run)
+
+
+def _make_paths_absolute(where: NodeSelector) -> None:
+    """Resolve the paths that a reconnect uses, because the mount leaves its working directory."""
+    where.data_dir = where.data_dir and where.data_dir.absolute()
+    where.control = where.control and where.control.absolute()
+    where.operator_dir = where.operator_dir and where.operator_dir.absolute()
+    for name in _PATH_VARIABLES:
+        if (value := os.environ.get(name)) and not value.startswith("~"):
+            os.environ[name] = str(Path(value).absolute())
+
+
+async def _serve(options: MountOptions, where: NodeSelector, detach: Callable[[], None]) -> None:
+    stop = asyncio.Event()
+    for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
+        asyncio.get_running_loop().add_signal_handler(number, stop.set)
+    logging.basicConfig(format="dfs-core: %(message)s")
+
+    def on_ready(offline: DfsError | None) -> None:
+        if offline is not None:
+            say(f"only cached files can be read until a node responds: {offline}")
+        shown = f"{printable(options.folder)}/" if options.folder else "the cluster"
+        out(f"{shown} is mounted read-only on {printable(tilde(str(options.directory)))}")
+        detach()
+
+    await run_mount(options, partial(connected, where, moves=True), stop, on_ready)

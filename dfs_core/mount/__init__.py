@@ -1,0 +1,15 @@
+"""`dfs-core mount`: the cluster's files as a read-only file system (docs/mount.md).
+
+| module | job |
+|---|---|
+| `mount_point` | checks the directory, and mounts and unmounts it with fusermount3 |
+| `fuse` | the kernel's protocol; no other module knows it |
+| `inodes` | the files and directories that the kernel currently refers to |
+| `tree`, `history` | which names each directory has |
+| `listings` | pages of listings in memory, which the cluster's events invalidate |
+| `reader`, `disk_cache` | file contents: read-ahead, and the cache on disk |
+| `connection` | requests with deadlines, and the stream of events |
+| `session` | joins these parts for one mount |
+
+Everything runs in one event loop, and errors are `OSError`s whose number the calling program receives.
+"""

@@ -1,0 +1,154 @@
+"""The mount's connection to the cluster: requests with a deadline, and the stream of events.
+
+A program that waits for a file system cannot be interrupted, and keeps a laptop from going to sleep. No request
+therefore waits longer than PATIENCE_S without progress. The time counts from the node's last sign of life, so that
+requests fail at once during a longer outage.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import errno
+import logging
+import os
+import time
+from collections.abc import Awaitable, Callable
+from contextvars import ContextVar
+from typing import TypeVar
+
+from dfs_core.client import (
+    Client,
+    DfsError,
+    EventsDropped,
+    KeyChanged,
+    KeyEntry,
+    NodeStatus,
+    NoMajority,
+    NotAdmitted,
+    NotAllowed,
+    NotFound,
+    StatusReported,
+    confirmed_reads,
+)
+from dfs_core.client.connection import is_node_unreachable
+
+_log = logging.getLogger(__name__)
+
+Result = TypeVar("Result")
+Connect = Callable[[], Awaitable[Client]]
+
+PATIENCE_S = 12.0  # long enough for the client to give up a silent node and to reach another
+_REPORT_INTERVAL_S = 2.0  # the node's status reports are its signs of life
+_RETRY_S = 0.25
+_deadline: ContextVar[asyncio.Timeout] = ContextVar("deadline")
+
+
+def os_error(number: int) -> OSError:
+    """Return the error that makes a system call fail with `number`."""
+    return OSError(number, os.strerror(number))
+
+
+def is_offline_error(error: OSError) -> bool:
+    """Return whether `Connection.call` raised `error` because no node responded."""
+    return error.errno == errno.EHOSTDOWN
+
+
+class Connection:
+    """A client that reconnects for as long as the mount exists.
+
+    `on_change` receives each changed key, and `on_gap` is called when changes may have been missed.
+    """
+
+    def __init__(self, connect: Connect) -> None:
+        self.on_change: Callable[[KeyEntry], None] = lambda entry: None
+        self.on_gap: Callable[[], None] = lambda: None
+        self.cluster = ""
+        self.status: NodeStatus | None = None  # the last report
+        self.online = False
+        self._connect = connect
+        self._client: Client | None = None
+        self._heard_at = float("-inf")
+
+    async def open(self) -> Client:
+        """Connect for the first time. Raises DfsError if no node responds."""
+        client = self._client = await self._connect()
+        self._record(await client.status())
+        return client
+
+    async def close(self) -> None:
+        if self._client is not None:
+            await self._client.close()
+
+    async def call(self, request: Callable[[Client], Awaitable[Result]]) -> Result:
+        """Return the result of `request`, which is repeated if the connection is lost. Raises OSError if it fails."""
+        silent_s = max(0.0, time.monotonic() - self._heard_at - _REPORT_INTERVAL_S)
+        if silent_s >= PATIENCE_S or self._client is None:
+            raise os_error(errno.EHOSTDOWN)
+        try:
+            async with asyncio.timeout(PATIENCE_S - silent_s) as deadline:
+                _deadline.set(deadline)
+                return await _until_answered(request, self._client)
+        except TimeoutError:
+            raise os_error(errno.EHOSTDOWN) from None
+        except NotFound as error:
+            raise os_error(errno.ESTALE) from error
+        except DfsError as error:
+            _log.warning("%s", error)
+            raise os_error(errno.EACCES if isinstance(error, NotAllowed | NotAdmitted) else errno.EIO) from error
+
+    def note_progress(self) -> None:
+        """Restart the deadline of the `call` in which this runs, because a part of its data has arrived."""
+        self._heard_at = time.monotonic()
+        if not (deadline := _deadline.get()).expired():
+            deadline.reschedule(asyncio.get_running_loop().time() + PATIENCE_S)
+
+    async def watch(self) -> None:
+        """Pass on the cluster's events, and reconnect when necessary, until cancelled."""
+        while True:
+            try:
+                await self._pass_on_events(self._client or await self.open())
+            except (DfsError, OSError) as error:
+                if self.online:
+                    _log.warning("the connection is lost: %s", error)
+                self.online = False
+            await asyncio.sleep(_RETRY_S)
+
+    async def _pass_on_events(self, client: Client) -> None:
+        """Pass on events until the client has moved to another node."""
+        began = False
+        async with contextlib.aclosing(client.watch(_REPORT_INTERVAL_S)) as events:
+            async for event in events:
+                self._heard_at = time.monotonic()
+                if not began or isinstance(event, EventsDropped):
+                    began = True
+                    self.on_gap()
+                if isinstance(event, KeyChanged):
+                    self.on_change(event.entry)
+                elif isinstance(event, StatusReported):
+                    self._record(event.status)
+                    if not event.status.leader and await _finds_leader(client):
+                        return
+
+    def _record(self, status: NodeStatus) -> None:
+        self.status, self.cluster, self.online, self._heard_at = status, status.cluster, True, time.monotonic()
+
+
+async def _until_answered(request: Callable[[Client], Awaitable[Result]], client: Client) -> Result:
+    while True:
+        try:
+            return await request(client)
+        except DfsError as error:
+            if isinstance(error, NotAdmitted) or not is_node_unreachable(error):
+                raise
+        await asyncio.sleep(_RETRY_S)
+
+
+async def _finds_leader(client: Client) -> bool:
+    """Move the client to a node that has a leader, if it can reach one. A node without a leader misses all changes."""
+    try:
+        with confirmed_reads(wait_s=1.0):
+            await client.list_level(limit=1)
+    except NoMajority:
+        return False
+    return True

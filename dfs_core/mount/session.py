@@ -1,0 +1,124 @@
+"""Run one mount, from the first connection until it is unmounted."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+from collections.abc import Callable
+from dataclasses import dataclass
+from datetime import datetime
+from pathlib import Path
+
+from dfs_core.client import Client, DfsError, InvalidInput, KeyNotFound, NodeNotRunning, NotAdmitted, PeerError
+from dfs_core.client.folders.name_mapping import find_folder
+from dfs_core.client.version_history import wall_ms
+from dfs_core.mount import mount_point
+from dfs_core.mount.connection import Connect, Connection
+from dfs_core.mount.disk_cache import DiskCache
+from dfs_core.mount.fuse import FuseServer
+from dfs_core.mount.history import PresentFolder
+from dfs_core.mount.inodes import InodeTable
+from dfs_core.mount.listings import Listings
+from dfs_core.mount.reader import Reader
+from dfs_core.mount.tree import Folder, View, make_root
+
+_SOURCE_LENGTH_MAX = 200
+
+
+@dataclass(frozen=True)
+class MountOptions:
+    """What to mount where. `directory` is a real path, and `folder` is a key without a final slash, or "" for all.
+
+    `node` is any text that identifies the choice of node. A mount that starts without a connection uses it to find the
+    cluster's entries in the cache.
+    """
+
+    directory: Path
+    folder: str
+    at: datetime | None
+    cache_directory: Path
+    cache_bytes: int
+    node: str = ""
+
+    @property
+    def source(self) -> str:
+        """The mount's name in the mount table, such as "dfs:photos" or "dfs:photos@2026-12-01T18:00:00"."""
+        moment = f"@{self.at.astimezone():%Y-%m-%dT%H:%M:%S}" if self.at else ""
+        return f"dfs:{self.folder[:_SOURCE_LENGTH_MAX]}{moment}"
+
+
+async def run_mount(
+    options: MountOptions, connect: Connect, stop: asyncio.Event, on_ready: Callable[[DfsError | None], None]
+) -> None:
+    """Mount the directory and serve it until it is unmounted or `stop` is set. Call `mount_point.prepare` first.
+
+    `on_ready` is called once the mount works, with the connection's error if it works only from the cache. Raises
+    DfsError if the mount cannot start.
+    """
+    cache = await asyncio.to_thread(DiskCache, options.cache_directory, options.cache_bytes)
+    connection = Connection(connect)
+    async with contextlib.AsyncExitStack() as cleanup:
+        cleanup.push_async_callback(cache.close)
+        cleanup.push_async_callback(connection.close)
+        prefix, offline = await _connect_or_recall(options, connection, cache)
+        listings = Listings(connection, cache)
+        root = make_root(Folder if options.at else PresentFolder, listings, prefix, View(wall_ms(options.at)))
+        reader = Reader(connection, cache, listings)
+        cleanup.callback(reader.close)
+        cleanup.callback(asyncio.create_task(connection.watch()).cancel)
+        device = await asyncio.to_thread(mount_point.mount, options.directory, options.source)
+        cleanup.callback(os.close, device)
+        server = FuseServer(device, InodeTable(root, options.directory), reader, connection)
+        await _serve(server, options.directory, stop, lambda: on_ready(offline))
+
+
+async def _serve(server: FuseServer, directory: Path, stop: asyncio.Event, on_ready: Callable[[], None]) -> None:
+    serving, stopping = asyncio.create_task(server.serve()), asyncio.create_task(stop.wait())
+    ours = await asyncio.to_thread(mount_point.mount_at, directory)
+    try:
+        await asyncio.to_thread(os.statvfs, directory)
+        on_ready()
+        await asyncio.wait([serving, stopping], return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        try:
+            # After a lazy unmount, the directory may already belong to another mount.
+            if not serving.done() and await asyncio.to_thread(mount_point.mount_at, directory) == ours:
+                await asyncio.to_thread(mount_point.unmount, directory, lazy=True)
+        finally:
+            serving.cancel()
+            stopping.cancel()
+            await asyncio.wait([serving, stopping])
+
+
+async def _connect_or_recall(
+    options: MountOptions, connection: Connection, cache: DiskCache
+) -> tuple[str, DfsError | None]:
+    """Connect, and return the prefix of the mounted keys and None.
+
+    If no node responds but the same folder was mounted before, return the prefix of that time and the error.
+    """
+    record = f"mounted {options.node!r} {options.folder!r}"
+    try:
+        prefix = await _checked_prefix(await connection.open(), options)
+    except (NodeNotRunning, PeerError) as error:
+        (saved,) = await cache.get([record])
+        if saved is None or options.at or isinstance(error, NotAdmitted):
+            raise
+        connection.cluster, _, prefix = saved.decode().partition(" ")
+        return prefix, error
+    await cache.put([(record, f"{connection.cluster} {prefix}".encode())])
+    return prefix, None
+
+
+async def _checked_prefix(client: Client, options: MountOptions) -> str:
+    """Return the folder's prefix as the cluster spells it. Raises DfsError if the folder or time is unknown."""
+    if options.at and options.at < (since := await client.kept_since()):
+        raise InvalidInput(
+            f"the history is only complete since {since.astimezone():%Y-%m-%d %H:%M:%S}; choose a later time"
+            " (see the settings history_ms and removed_ms)"
+        )
+    prefix = f"{(await find_folder(client, options.folder))[0]}/" if options.folder else ""
+    if not (await client.page_keys(prefix, limit=1, folders=True, at=options.at)).entries and prefix:
+        raise KeyNotFound(prefix)
+    return prefix

@@ -1,0 +1,219 @@
+"""The files and directories of a mount, and how keys become their names.
+
+Each version of a file is a `File` of its own, with its own inode number. The kernel keeps a size and cached pages for
+each inode, so a program that has opened or mapped one version never sees anything of another.
+
+A key that cannot be a file name gets the substitute name that `retrieve -r` gives it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import os
+import re
+import stat
+import time
+from abc import ABC, abstractmethod
+from collections.abc import AsyncIterator
+from typing import NamedTuple
+
+from blake3 import blake3
+
+from dfs_core.client.filename_key_mapping import FOLDER_PART, file_name, key_part
+from dfs_core.client.folders.name_mapping import looks_like_substitute
+from dfs_core.client.local_writer import permissions, substitute_name
+from dfs_core.mount.connection import is_offline_error, os_error
+from dfs_core.mount.listings import PRESENT, Item, Listings, Place, Subfolder, Version
+
+ROOT_INODE = 1
+NAME_BYTES_MAX = 255
+_LINK_BYTES_MAX = 4095
+_FOLDER_PERMISSIONS = 0o755
+_MOMENT_IDLE_S = 2.0
+_UNCHANGED_START = re.compile(r"[A-Za-z0-9-]*")  # the part of a substitute name that is certainly the original's
+
+
+class View:
+    """The point in time that a tree shows, as a view of `Listings`."""
+
+    def __init__(self, fixed: int = PRESENT) -> None:
+        self.open_handles = 0
+        self._view = fixed
+
+    def use(self) -> int:
+        """Return the view for an access that happens now."""
+        return self._view
+
+
+class RelativeView(View):
+    """A point in time such as "two days ago". It stands still while it is in use, so that a copy is consistent."""
+
+    def __init__(self, ago_ms: int) -> None:
+        super().__init__()
+        self._ago_ms, self._used_at = ago_ms, float("-inf")
+
+    def use(self) -> int:
+        if not self.open_handles and time.monotonic() - self._used_at > _MOMENT_IDLE_S:
+            self._view = max(1, round(time.time() * 1000) - self._ago_ms)
+        self._used_at = time.monotonic()
+        return self._view
+
+
+class DirectoryEntry(NamedTuple):
+    """A line of a directory listing. `kind` is the file type part of a mode."""
+
+    name: str
+    inode: int
+    kind: int
+
+
+class Node:
+    """A file, symlink or directory. `references` counts the kernel's lookups, and `uses` open handles and children."""
+
+    __slots__ = ("inode", "mode", "name", "parent", "references", "uses", "view")
+
+    def __init__(self, parent: Directory | None, name: str, inode: int, mode: int, view: View) -> None:
+        self.parent, self.name, self.inode, self.mode, self.view = parent, name, inode, mode, view
+        self.references = self.uses = 0
+
+
+class File(Node):
+    """One version of a file or symlink."""
+
+    __slots__ = ("version",)
+
+    def __init__(self, parent: Directory, name: str, version: Version) -> None:
+        kind = _kind_of(version)
+        mode = kind | (0o777 if kind == stat.S_IFLNK else permissions(version.mode))
+        super().__init__(parent, name, parent.inode_of(name, version), mode, parent.view)
+        self.version = version
+
+
+class Directory(Node, ABC):
+    """A directory. Subclasses decide which names it has."""
+
+    __slots__ = ("listings",)
+
+    def __init__(self, parent: Directory, name: str, mode: int, view: View | None = None) -> None:
+        super().__init__(parent, name, parent.inode_of(name), stat.S_IFDIR | mode, view or parent.view)
+        self.listings: Listings = parent.listings
+
+    @abstractmethod
+    async def lookup(self, name: str) -> Node:
+        """Return the child with this name. Raises ENOENT if there is none."""
+
+    @abstractmethod
+    def entries(self) -> AsyncIterator[list[DirectoryEntry]]:
+        """Yield the directory's listing in batches."""
+
+    async def refresh(self) -> None:
+        """Bring `mode` up to date."""
+
+    def inode_of(self, name: str, version: Version | None = None) -> int:
+        """Return the inode number of a child. It depends only on the path and the version, so it needs no table."""
+        identity = f"{self.inode}/{name}/{version.number}/{version.stored_ms}" if version else f"{self.inode}/{name}"
+        return int.from_bytes(blake3(os.fsencode(identity)).digest(8)) >> 1 | 2
+
+    def entry_for(self, name: str, version: Version | None = None) -> DirectoryEntry:
+        """Return the listing's line for a version, or else for a subdirectory."""
+        return DirectoryEntry(name, self.inode_of(name, version), _kind_of(version) if version else stat.S_IFDIR)
+
+
+class Folder(Directory):
+    """The keys below `prefix`, now or at a point in time."""
+
+    __slots__ = ("prefix",)
+
+    def __init__(self, parent: Directory, name: str, prefix: str, mode: int = 0, view: View | None = None) -> None:
+        super().__init__(parent, name, _folder_permissions(mode), view)
+        self.prefix = prefix
+
+    async def lookup(self, name: str) -> Node:
+        place, part = Place(self.prefix, self.view.use()), key_part(name)
+        item = await self._find(place, part)
+        if item is None and looks_like_substitute(name):
+            part, item = await self._find_by_substitute(place, name)
+        if isinstance(item, Subfolder):
+            mode = await self.listings.mode_of(place, f"{part}/", item)
+            return type(self)(self, name, f"{self.prefix}{part}/", mode)
+        if item is None:
+            raise os_error(errno.ENOENT)
+        return File(self, name, item)
+
+    async def entries(self) -> AsyncIterator[list[DirectoryEntry]]:
+        place = Place(self.prefix, self.view.use())
+        async for batch in self.listings.batches(place):
+            yield [
+                self.entry_for(await self._name_of(place, part, item), item if isinstance(item, Version) else None)
+                for part, item in batch
+                if not is_folder_entry(part, item)
+            ]
+
+    async def refresh(self) -> None:
+        if self.prefix and not isinstance(self.parent, Folder):  # a lookup in the parent does this for the others
+            with contextlib.suppress(OSError):  # the mount point must remain accessible
+                own = await self.listings.get(Place(self.prefix, self.view.use()), FOLDER_PART)
+                self.mode = stat.S_IFDIR | _folder_permissions(own.mode if isinstance(own, Version) else 0)
+
+    async def _find(self, place: Place, part: str) -> Item | None:
+        """Return the folder with this name, or else the file."""
+        try:
+            folder = await self.listings.get(place, f"{part}/")
+        except OSError as error:
+            if not is_offline_error(error) or (file := await self.listings.get(place, part)) is None:
+                raise
+            return file
+        return folder or await self.listings.get(place, part)
+
+    async def _name_of(self, place: Place, part: str, item: Item) -> str:
+        is_shadowed = isinstance(item, Version) and await self.listings.get(place, f"{part}/") is not None
+        return substitute_name(file_name(part)) if is_shadowed else shown_name(part.removesuffix("/"))
+
+    async def _find_by_substitute(self, place: Place, name: str) -> tuple[str, Item | None]:
+        async for part, item in candidates_for(self.listings, place, name):
+            if await self._name_of(place, part, item) == name:
+                return part.removesuffix("/"), item
+        return "", None
+
+
+def make_root(kind: type[Folder], listings: Listings, prefix: str, view: View) -> Folder:
+    """Return the top directory of a mount, which has no parent."""
+    root = kind.__new__(kind)
+    Node.__init__(root, None, "", ROOT_INODE, stat.S_IFDIR | _FOLDER_PERMISSIONS, view)
+    root.listings, root.prefix = listings, prefix
+    return root
+
+
+def shown_name(part: str) -> str:
+    """Return the file name for a key component, or a substitute if it is too long or would lead to another key."""
+    if part.isascii() and len(part) <= NAME_BYTES_MAX:
+        return part
+    name = file_name(part)
+    if key_part(name) != part:
+        return substitute_name(part)
+    return name if len(os.fsencode(name)) <= NAME_BYTES_MAX else substitute_name(name)
+
+
+def is_folder_entry(part: str, item: Item) -> bool:
+    """Return whether `item` only records the existence and mode of its directory."""
+    return part == FOLDER_PART and isinstance(item, Version) and not item.size
+
+
+async def candidates_for(listings: Listings, place: Place, substitute: str) -> AsyncIterator[tuple[str, Item]]:
+    """Yield the items for which `substitute` may be the substitute name."""
+    start = _UNCHANGED_START.match(substitute)[0]  # type: ignore[index]
+    async for batch in listings.batches(place, start):
+        for part, item in batch:
+            if part.startswith(start):
+                yield part, item
+            elif part > start:
+                return
+
+
+def _kind_of(version: Version) -> int:
+    return stat.S_IFLNK if stat.S_ISLNK(version.mode) and 0 < version.size <= _LINK_BYTES_MAX else stat.S_IFREG
+
+
+def _folder_permissions(stored_mode: int) -> int:
+    return stat.S_IMODE(stored_mode) if stored_mode else _FOLDER_PERMISSIONS
