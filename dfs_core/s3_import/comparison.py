@@ -217,7 +217,7 @@ class Comparison:
             version = await self.describer.describe(found)
         except ObjectGone:
             if found.version_id and any(each.described.id == found.version_id for each in local.shown):
-                raise  # two answers that contradict each other must not delete a version for good
+                raise  # two answers that contradict each other must not delete a version permanently
             return None
         if not found.removed and not version.obstacle and self._needs_hash(version, local):
             return await self.describer.with_hash(version)

@@ -49,6 +49,7 @@ class Append(NamedTuple):
     version: SourceVersion
     content: LocalVersion | None = None
     own_lock: Lock = Lock()
+    only_moves: bool = False  # it is unchanged, and is appended only to keep the order of the versions
 
 
 class LockChange(NamedTuple):
@@ -374,7 +375,7 @@ def _append(wanted: SourceVersion, copies: Sequence[LocalVersion], others: Seque
     )
     if wanted.obstacle:
         known = here
-    return Append(wanted._replace(described=known), copies[-1], _own_lock(copies))
+    return Append(wanted._replace(described=known), copies[-1], _own_lock(copies), not _aspects(copies[-1], wanted))
 
 
 def _own_lock(copies: Iterable[LocalVersion]) -> Lock:

@@ -162,7 +162,7 @@ class KeyWriter:
         )
         await self._lock_new(stored, step)
         self._stats.already_imported += 1
-        self._stats.metadata_updated += 1
+        self._stats.metadata_updated += not step.only_moves
         return stored
 
     async def _download(self, key: str, step: Append, follows: int, expects: int) -> FileStored:

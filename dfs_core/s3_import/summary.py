@@ -62,11 +62,11 @@ class ImportStats:
         rewritten = len(listed) - len(copied)
         self.copied, self.bytes = self.copied + len(copied), self.bytes + sum(copied)
         self.already_imported += rewritten
-        self.metadata_updated += rewritten + len(diff.locks)
+        self.metadata_updated += rewritten - sum(step.only_moves for step in listed) + len(diff.locks)
         self.removed += diff.removed
         steps = {
             "copy": len(copied),
-            "update": rewritten,
+            "rewrite": rewritten,
             "change the lock of": len(diff.locks),
             "remove": diff.removed,
         }
