@@ -68,6 +68,7 @@ async def test_each_object_is_as_readable_as_its_acl_made_it(moving):
         assert await moving.differences() == 0
 
 
+@pytest.mark.slow
 async def test_earlier_files_get_no_settings_without_a_confirmation(moving):
     await moving.world.client.store("new/mine", b"x")
     await moving.ask("put_bucket_lifecycle_configuration", Bucket="old", LifecycleConfiguration={"Rules": RULES})

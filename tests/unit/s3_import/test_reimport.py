@@ -129,6 +129,7 @@ async def test_older_versions_are_inserted_without_copying_the_current_one_again
     assert "versions that are locked in compliance mode" in moving.said[-1]
 
 
+@pytest.mark.slow
 async def test_a_version_that_was_restored_in_the_cluster_is_a_local_change(moving):
     await moving.move()
     await moving.world.client.restore("new/versions", int((await moving.ids("versions", "new"))[0]))
@@ -158,6 +159,7 @@ async def test_an_object_that_delete_removed_is_imported_when_it_returns(moving)
     assert (await moving.move(versions=False)).copied == 1
 
 
+@pytest.mark.slow
 async def test_an_object_with_a_customer_key_is_named_and_does_not_make_verify_fail(moving, monkeypatch):
     """The message is that of MinIO and Amazon. The version before the unreadable one must not become current."""
     error = "<Error><Code>InvalidRequest</Code><Message>The object was stored using a form of Server Side Encryption."
