@@ -6,7 +6,7 @@
 | `fuse` | the kernel's protocol; no other module knows it |
 | `inodes` | the files and directories that the kernel currently refers to |
 | `tree`, `history` | which names each directory has |
-| `listings` | pages of listings in memory, which the cluster's events invalidate |
+| `listings`, `pages`, `page_requests` | listings in pages, which the cluster's events invalidate |
 | `reader`, `disk_cache` | file contents: read-ahead, and the cache on disk |
 | `connection` | requests with deadlines, and the stream of events |
 | `session` | joins these parts for one mount |

@@ -65,7 +65,7 @@ class Connection:
         self.on_gap: Callable[[], None] = lambda: None
         self.cluster = ""
         self.status: NodeStatus | None = None  # the last report
-        self.online = False
+        self.online = False  # false from a failed attempt to connect until the next successful one
         self._connect = connect
         self._client: Client | None = None
         self._heard_at = float("-inf")
@@ -106,12 +106,13 @@ class Connection:
     async def watch(self) -> None:
         """Pass on the cluster's events, and reconnect when necessary, until cancelled."""
         while True:
+            heard_at = self._heard_at
             try:
                 await self._pass_on_events(self._client or await self.open())
             except (DfsError, OSError) as error:
-                if self.online:
+                if self.online and self._heard_at == heard_at:  # otherwise another node may respond
                     _log.warning("the connection is lost: %s", error)
-                self.online = False
+                    self.online = False
             await asyncio.sleep(_RETRY_S)
 
     async def _pass_on_events(self, client: Client) -> None:

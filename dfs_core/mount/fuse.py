@@ -1,7 +1,7 @@
 """Answer the kernel's requests on /dev/fuse. The protocol is defined in <linux/fuse.h>, and described in fuse(4).
 
 The mount speaks this protocol itself because it needs an inode for each version of a file, and must be able to make the
-kernel drop inodes. The path-based interface of libfuse allows neither (docs/decisions).
+kernel drop inodes. The path-based interface of libfuse allows neither (decision 0110).
 
 The file system is mounted read-only, so the kernel refuses all changes with EROFS before they get here.
 """
@@ -199,10 +199,9 @@ class FuseServer:
         name = body.partition(b"\0")[0]
         if len(name) > NAME_BYTES_MAX:
             raise os_error(errno.ENAMETOOLONG)
-        found = await self._directory(inode).lookup(os.fsdecode(name))
-        if isinstance(found, Directory):
-            await found.refresh()
-        node = self._inodes.add_reference(found)
+        node = self._inodes.add_reference(await self._directory(inode).lookup(os.fsdecode(name)))
+        if isinstance(node, Directory):
+            await node.refresh()
         if surplus := self._inodes.surplus():
             self._start(asyncio.to_thread(self._drop_names, surplus))
         return [_ENTRY_OUT.pack(node.inode, 0, 0, 0, _VALID_NS, _VALID_NS), self._attributes(node)]

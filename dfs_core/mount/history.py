@@ -15,10 +15,10 @@ from datetime import date, datetime, timedelta
 from dfs_core.client import InvalidInput, parse_moment
 from dfs_core.client.filename_key_mapping import FOLDER_PART, file_name, key_part
 from dfs_core.client.folders.name_mapping import looks_like_substitute
-from dfs_core.client.local_writer import substitute_name
 from dfs_core.client.version_history import wall_ms
 from dfs_core.mount.connection import os_error
-from dfs_core.mount.listings import PRESENT, REMOVED, VERSIONS, Place, Version, version_item_name
+from dfs_core.mount.listings import Listings
+from dfs_core.mount.pages import PRESENT, REMOVED, VERSIONS, Place, Version, version_item_name
 from dfs_core.mount.tree import (
     NAME_BYTES_MAX,
     Directory,
@@ -60,20 +60,20 @@ class History(Directory):
     __slots__ = ("_prefix",)
 
     def __init__(self, folder: Folder, name: str) -> None:
-        super().__init__(folder, name, _PERMISSIONS)
+        super().__init__(folder, name, _PERMISSIONS, folder.view)
         self._prefix = folder.prefix
 
     async def lookup(self, name: str) -> Node:
         if name == _VERSIONS_NAME:
             return Versions(self, name, "", self._prefix)
-        view = _view_named(name)
+        view = _view_named(self.listings, name)
         await self.listings.check_kept(view.use())
-        return Folder(self, name, self._prefix, view=view)
+        return Folder(self, name, self._prefix, view)
 
     async def entries(self) -> AsyncIterator[list[DirectoryEntry]]:
         since_ms = await self.listings.kept_since_ms()
         days = [str(date.today() - timedelta(days=back)) for back in range(_LISTED_DAYS_MAX)]
-        kept = [name for name in (*_LISTED_AGES, *days) if _view_named(name).use() > since_ms]
+        kept = [name for name in (*_LISTED_AGES, *days) if _view_named(self.listings, name).use() > since_ms]
         yield [self.entry_for(name) for name in (_VERSIONS_NAME, *kept)]
 
 
@@ -83,12 +83,12 @@ class Versions(Directory):
     __slots__ = ("_key", "_prefix")
 
     def __init__(self, parent: Directory, name: str, key: str, prefix: str) -> None:
-        super().__init__(parent, name, _PERMISSIONS)
+        super().__init__(parent, name, _PERMISSIONS, parent.view)
         self._key, self._prefix = key, prefix
 
     async def lookup(self, name: str) -> Node:
         if self._key and (numbered := _VERSION_NAME.match(name)):
-            version = await self.listings.get(Place(self._key, VERSIONS), version_item_name(int(numbered[1])))
+            version = await self.listings.find(Place(self._key, VERSIONS), version_item_name(int(numbered[1])))
             if isinstance(version, Version) and _version_name(version) == name:
                 return File(self, name, version)
         part = key_part(name)
@@ -99,12 +99,12 @@ class Versions(Directory):
     async def entries(self) -> AsyncIterator[list[DirectoryEntry]]:
         if self._key:
             async for batch in self.listings.batches(Place(self._key, VERSIONS)):
-                yield [self.entry_for(_version_name(one), one) for _, one in batch if isinstance(one, Version)]
+                yield [self.entry_for(_version_name(one), one) for one in batch.values() if isinstance(one, Version)]
         for view in (PRESENT, REMOVED):
             async for batch in self.listings.batches(Place(self._prefix, view)):
                 yield [
                     self.entry_for(shown_name(part.removesuffix("/")))
-                    for part, _ in batch
+                    for part in batch
                     if part != FOLDER_PART and await self._listed_as(part.removesuffix("/")) == (view, part)
                 ]
 
@@ -112,19 +112,19 @@ class Versions(Directory):
         """Return the first view and item name under which `part` exists, or None."""
         for view in (PRESENT, REMOVED):
             for name in (part, f"{part}/"):
-                if await self.listings.get(Place(self._prefix, view), name) is not None:
+                if await self.listings.find(Place(self._prefix, view), name) is not None:
                     return view, name
         return None
 
     async def _find_by_substitute(self, name: str) -> str:
         for view in (PRESENT, REMOVED) if looks_like_substitute(name) else ():
             async for part, _ in candidates_for(self.listings, Place(self._prefix, view), name):
-                if name in (shown_name(part.removesuffix("/")), substitute_name(file_name(part))):
+                if name == shown_name(part.removesuffix("/")):
                     return part.removesuffix("/")
         raise os_error(errno.ENOENT)
 
 
-def _view_named(name: str) -> View:
+def _view_named(listings: Listings, name: str) -> View:
     """Return the view for a name such as "2026-12-23" or "2d-ago". Raises ENOENT if it is no time in the past."""
     text = name.removesuffix("-ago")
     try:
@@ -132,8 +132,8 @@ def _view_named(name: str) -> View:
     except InvalidInput:
         raise os_error(errno.ENOENT) from None
     if parse_moment(text) == moment:  # a duration gives a later moment each time
-        return View(wall_ms(moment))
-    return RelativeView(round((time.time() - moment.timestamp()) * 1000))
+        return View(listings, wall_ms(moment))
+    return RelativeView(listings, round((time.time() - moment.timestamp()) * 1000))
 
 
 def _version_name(version: Version) -> str:

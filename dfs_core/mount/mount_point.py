@@ -59,11 +59,7 @@ def prepare(directory: Path) -> None:
             raise InvalidInput(f"{shown} is already mounted")
         unmount(directory, lazy=True)
     for folder in load_folders():
-        if directory.is_relative_to(os.path.realpath(folder.path)):
-            raise InvalidInput(
-                f"{shown} is in the synced folder {tilde(folder.path)}, which would store everything in the mount"
-                " again; choose a directory outside it"
-            )
+        check_outside(directory, folder.path)
     try:
         with os.scandir(directory) as entries:
             if next(entries, None) is not None:
@@ -74,6 +70,15 @@ def prepare(directory: Path) -> None:
         pass
     except NotADirectoryError:
         raise InvalidInput(f"{shown} is not a directory") from None
+
+
+def check_outside(directory: Path, synced_folder: str) -> None:
+    """Raise InvalidInput if `directory` is in the synced folder. Does blocking I/O."""
+    if directory.is_relative_to(os.path.realpath(synced_folder)):
+        raise InvalidInput(
+            f"{tilde(str(directory))} is in the synced folder {tilde(synced_folder)}, which would store everything in"
+            " the mount again; choose a directory outside it"
+        )
 
 
 def mount(directory: Path, source: str) -> int:

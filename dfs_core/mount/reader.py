@@ -7,7 +7,6 @@ ahead of it. Likewise, the more small files it reads in a row, the more of their
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import errno
 import time
 from collections import OrderedDict
@@ -19,9 +18,10 @@ from blake3 import blake3
 
 from dfs_core.client import Client, KeyEntry, VersionNotFound
 from dfs_core.client.download import check_received
-from dfs_core.mount.connection import Connection, os_error
+from dfs_core.mount.connection import Connection, is_offline_error, os_error
 from dfs_core.mount.disk_cache import DiskCache
-from dfs_core.mount.listings import Listings, Place, Version
+from dfs_core.mount.listings import Listings
+from dfs_core.mount.pages import Place, Version
 from dfs_core.mount.tree import File, Folder
 
 BLOCK_BYTES = 256 << 10
@@ -180,7 +180,7 @@ class Reader:
         """Fetch a small file together with others in its directory, if the program seems to read them all."""
         in_a_row = time.monotonic() - self._small_fetched_at < _IN_A_ROW_S
         self._small_in_a_row = min(self._small_in_a_row + 1, len(_NEIGHBOURS) - 1) if in_a_row else 0
-        with contextlib.suppress(OSError):  # the caller then fetches the file alone, and gets its own error
+        try:
             neighbours = self._neighbours(file, _NEIGHBOURS[self._small_in_a_row])
             blocks = [(file.version, 0), *await self._load_from_disk([(version, 0) for version in neighbours])]
             if len(blocks) > 1:
@@ -190,6 +190,9 @@ class Reader:
                 await self._keep(
                     [(block, one.content) for block, one in pairs if one.known and len(one.content) == block[0].size]
                 )
+        except OSError as error:  # it may concern a neighbour, so the caller fetches the file alone
+            if is_offline_error(error):
+                raise
         self._small_fetched_at = time.monotonic()
 
     def _neighbours(self, file: File, count: int) -> list[Version]:
@@ -197,7 +200,7 @@ class Reader:
         if not count or not isinstance(file.parent, Folder):
             return []
         place, name = Place(file.parent.prefix, file.view.use()), file.version.key.rpartition("/")[2]
-        found, size = [], file.version.size
+        found, size = list[Version](), file.version.size
         for one in self._listings.files_near(place, name):
             if 0 < one.size <= _SMALL_BYTES and (one, 0) not in self._blocks and (one, 0) not in self._coming:
                 size += one.size

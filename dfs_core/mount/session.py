@@ -21,7 +21,7 @@ from dfs_core.mount.history import PresentFolder
 from dfs_core.mount.inodes import InodeTable
 from dfs_core.mount.listings import Listings
 from dfs_core.mount.reader import Reader
-from dfs_core.mount.tree import Folder, View, make_root
+from dfs_core.mount.tree import Folder, View
 
 _SOURCE_LENGTH_MAX = 200
 
@@ -62,8 +62,12 @@ async def run_mount(
         cleanup.push_async_callback(cache.close)
         cleanup.push_async_callback(connection.close)
         prefix, offline = await _connect_or_recall(options, connection, cache)
+        if stop.is_set():
+            return
+        for synced in connection.status.folders if connection.status else ():  # includes those of `sync --watch`
+            await asyncio.to_thread(mount_point.check_outside, options.directory, synced.path)
         listings = Listings(connection, cache)
-        root = make_root(Folder if options.at else PresentFolder, listings, prefix, View(wall_ms(options.at)))
+        root = (Folder if options.at else PresentFolder)(None, "", prefix, View(listings, wall_ms(options.at)))
         reader = Reader(connection, cache, listings)
         cleanup.callback(reader.close)
         cleanup.callback(asyncio.create_task(connection.watch()).cancel)

@@ -23,21 +23,23 @@ from blake3 import blake3
 from dfs_core.client.filename_key_mapping import FOLDER_PART, file_name, key_part
 from dfs_core.client.folders.name_mapping import looks_like_substitute
 from dfs_core.client.local_writer import permissions, substitute_name
-from dfs_core.mount.connection import is_offline_error, os_error
-from dfs_core.mount.listings import PRESENT, Item, Listings, Place, Subfolder, Version
+from dfs_core.mount.connection import os_error
+from dfs_core.mount.listings import Listings
+from dfs_core.mount.pages import PRESENT, Item, Place, Subfolder, Version
 
 ROOT_INODE = 1
 NAME_BYTES_MAX = 255
 _LINK_BYTES_MAX = 4095
 _FOLDER_PERMISSIONS = 0o755
 _MOMENT_IDLE_S = 2.0
-_UNCHANGED_START = re.compile(r"[A-Za-z0-9-]*")  # the part of a substitute name that is certainly the original's
+_MAY_DIFFER = re.compile(r"[^A-Za-z0-9-]")  # before this, a substitute name is certainly the same as the original
 
 
 class View:
-    """The point in time that a tree shows, as a view of `Listings`."""
+    """The point in time that a tree shows, as a view of `listings`."""
 
-    def __init__(self, fixed: int = PRESENT) -> None:
+    def __init__(self, listings: Listings, fixed: int = PRESENT) -> None:
+        self.listings = listings
         self.open_handles = 0
         self._view = fixed
 
@@ -49,8 +51,8 @@ class View:
 class RelativeView(View):
     """A point in time such as "two days ago". It stands still while it is in use, so that a copy is consistent."""
 
-    def __init__(self, ago_ms: int) -> None:
-        super().__init__()
+    def __init__(self, listings: Listings, ago_ms: int) -> None:
+        super().__init__(listings)
         self._ago_ms, self._used_at = ago_ms, float("-inf")
 
     def use(self) -> int:
@@ -93,11 +95,14 @@ class File(Node):
 class Directory(Node, ABC):
     """A directory. Subclasses decide which names it has."""
 
-    __slots__ = ("listings",)
+    __slots__ = ()
 
-    def __init__(self, parent: Directory, name: str, mode: int, view: View | None = None) -> None:
-        super().__init__(parent, name, parent.inode_of(name), stat.S_IFDIR | mode, view or parent.view)
-        self.listings: Listings = parent.listings
+    def __init__(self, parent: Directory | None, name: str, mode: int, view: View) -> None:
+        super().__init__(parent, name, parent.inode_of(name) if parent else ROOT_INODE, stat.S_IFDIR | mode, view)
+
+    @property
+    def listings(self) -> Listings:
+        return self.view.listings
 
     @abstractmethod
     async def lookup(self, name: str) -> Node:
@@ -125,18 +130,18 @@ class Folder(Directory):
 
     __slots__ = ("prefix",)
 
-    def __init__(self, parent: Directory, name: str, prefix: str, mode: int = 0, view: View | None = None) -> None:
+    def __init__(self, parent: Directory | None, name: str, prefix: str, view: View, mode: int = 0) -> None:
         super().__init__(parent, name, _folder_permissions(mode), view)
         self.prefix = prefix
 
     async def lookup(self, name: str) -> Node:
         place, part = Place(self.prefix, self.view.use()), key_part(name)
-        item = await self._find(place, part)
+        item = await self.listings.find(place, f"{part}/", part)
         if item is None and looks_like_substitute(name):
             part, item = await self._find_by_substitute(place, name)
         if isinstance(item, Subfolder):
             mode = await self.listings.mode_of(place, f"{part}/", item)
-            return type(self)(self, name, f"{self.prefix}{part}/", mode)
+            return type(self)(self, name, f"{self.prefix}{part}/", self.view, mode)
         if item is None:
             raise os_error(errno.ENOENT)
         return File(self, name, item)
@@ -145,44 +150,30 @@ class Folder(Directory):
         place = Place(self.prefix, self.view.use())
         async for batch in self.listings.batches(place):
             yield [
-                self.entry_for(await self._name_of(place, part, item), item if isinstance(item, Version) else None)
-                for part, item in batch
+                self.entry_for(await self._name_of(place, part, batch), item if isinstance(item, Version) else None)
+                for part, item in batch.items()
                 if not is_folder_entry(part, item)
             ]
 
     async def refresh(self) -> None:
         if self.prefix and not isinstance(self.parent, Folder):  # a lookup in the parent does this for the others
             with contextlib.suppress(OSError):  # the mount point must remain accessible
-                own = await self.listings.get(Place(self.prefix, self.view.use()), FOLDER_PART)
-                self.mode = stat.S_IFDIR | _folder_permissions(own.mode if isinstance(own, Version) else 0)
+                mode = await self.listings.own_mode(Place(self.prefix, self.view.use()))
+                self.mode = stat.S_IFDIR | _folder_permissions(mode)
 
-    async def _find(self, place: Place, part: str) -> Item | None:
-        """Return the folder with this name, or else the file."""
-        try:
-            folder = await self.listings.get(place, f"{part}/")
-        except OSError as error:
-            if not is_offline_error(error) or (file := await self.listings.get(place, part)) is None:
-                raise
-            return file
-        return folder or await self.listings.get(place, part)
-
-    async def _name_of(self, place: Place, part: str, item: Item) -> str:
-        is_shadowed = isinstance(item, Version) and await self.listings.get(place, f"{part}/") is not None
-        return substitute_name(file_name(part)) if is_shadowed else shown_name(part.removesuffix("/"))
+    async def _name_of(self, place: Place, part: str, batch: dict[str, Item]) -> str:
+        """Return the name of the item `part` of `batch`. A folder keeps its name if a file has the same."""
+        if part.endswith("/"):
+            return shown_name(part[:-1])
+        folder = f"{part}/"
+        is_shadowed = folder in batch or (folder > next(reversed(batch)) and await self.listings.find(place, folder))
+        return substitute_name(file_name(part)) if is_shadowed else shown_name(part)
 
     async def _find_by_substitute(self, place: Place, name: str) -> tuple[str, Item | None]:
         async for part, item in candidates_for(self.listings, place, name):
-            if await self._name_of(place, part, item) == name:
+            if await self._name_of(place, part, {part: item}) == name:
                 return part.removesuffix("/"), item
         return "", None
-
-
-def make_root(kind: type[Folder], listings: Listings, prefix: str, view: View) -> Folder:
-    """Return the top directory of a mount, which has no parent."""
-    root = kind.__new__(kind)
-    Node.__init__(root, None, "", ROOT_INODE, stat.S_IFDIR | _FOLDER_PERMISSIONS, view)
-    root.listings, root.prefix = listings, prefix
-    return root
 
 
 def shown_name(part: str) -> str:
@@ -202,9 +193,9 @@ def is_folder_entry(part: str, item: Item) -> bool:
 
 async def candidates_for(listings: Listings, place: Place, substitute: str) -> AsyncIterator[tuple[str, Item]]:
     """Yield the items for which `substitute` may be the substitute name."""
-    start = _UNCHANGED_START.match(substitute)[0]  # type: ignore[index]
+    start = _MAY_DIFFER.split(substitute, maxsplit=1)[0]
     async for batch in listings.batches(place, start):
-        for part, item in batch:
+        for part, item in batch.items():
             if part.startswith(start):
                 yield part, item
             elif part > start:

@@ -74,7 +74,8 @@ def _make_paths_absolute(where: NodeSelector) -> None:
 async def _serve(options: MountOptions, where: NodeSelector, detach: Callable[[], None]) -> None:
     stop = asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
-        asyncio.get_running_loop().add_signal_handler(number, stop.set)
+        if signal.getsignal(number) != signal.SIG_IGN:  # as under nohup
+            asyncio.get_running_loop().add_signal_handler(number, stop.set)
     logging.basicConfig(format="dfs-core: %(message)s")
 
     def on_ready(offline: DfsError | None) -> None:

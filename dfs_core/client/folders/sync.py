@@ -39,6 +39,7 @@ from dfs_core.client.folders.delete_propagation import (
 )
 from dfs_core.client.folders.ignore_file_changes import IgnoreFileChanges
 from dfs_core.client.folders.leftover_files import LeftoverFiles, remove_abandoned_downloads, without_leftover_folders
+from dfs_core.client.folders.mount_guard import check_no_mount
 from dfs_core.client.folders.name_mapping import find_folder, looks_like_substitute
 from dfs_core.client.folders.plan import ComparisonSummary, Step, SyncAction, SyncOptions
 from dfs_core.client.folders.readonly_dirs import ReadOnlyDirs
@@ -131,6 +132,8 @@ class Synchroniser:
         return run.needs_repeat
 
     async def _run(self, only: Collection[str], changed: Collection[str] | None) -> ComparisonSummary:
+        if not only:
+            await asyncio.to_thread(check_no_mount, self.root.path)
         await asyncio.to_thread(self.check_root, accept_new=not only)
         status = await self._find_key()
         path, lost = Path(self.root.path), status.versions_lost

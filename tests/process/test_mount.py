@@ -1,0 +1,337 @@
+"""`dfs-core mount` on a real FUSE mount, with one node that runs in a thread of the test's process."""
+
+import asyncio
+import errno
+import mmap
+import os
+import random
+import re
+import shlex
+import stat
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import AsyncExitStack
+from datetime import datetime
+from pathlib import Path
+
+import pytest
+
+from dfs_core.client import EventsDropped, SmallFile
+from dfs_core.client.sync_service.config import SyncedFolder, edit_folders
+from dfs_core.disk.mounts import dfs_mounts
+from dfs_core.encoding.control_messages import RetrieveFile, Watch
+from tests.process.helpers import content
+from tests.support.mounts import described, mounts
+from tests.support.programs import ended_well, place_of
+from tests.world import World
+
+__all__ = ["mounts"]
+
+fusermount3, mount = place_of("fusermount3"), place_of("mount")
+KIB, MIB = 1 << 10, 1 << 20
+
+
+class Node:
+    """A `World` in a thread of its own, because a test blocks while the mount waits for the node."""
+
+    def __init__(self, place: Path) -> None:
+        self._loop, self._stack = asyncio.new_event_loop(), AsyncExitStack()
+        self._thread = threading.Thread(target=self._loop.run_forever)
+        self._thread.start()
+        self.world = self.run(self._stack.enter_async_context(World.running(place)))
+        self.client = self.world.client
+        self.option = "--control", str(self.world.control)
+
+    def run(self, coroutine):
+        return asyncio.run_coroutine_threadsafe(coroutine, self._loop).result()
+
+    def store(self, key, data=b"x", **options):
+        return self.run(self.client.store(key, data, **options))
+
+    def store_many(self, files):
+        small = [SmallFile(key, os.urandom(16), 1, 0o644, data) for key, data in files.items()]
+        for start in range(0, len(small), 500):
+            self.run(self.client.store_files(small[start : start + 500]))
+
+    def requests_during(self, work):
+        before = len(self.world.requests)
+        work()
+        return [request for request in self.world.requests[before:] if not isinstance(request, Watch)]
+
+    def close(self):
+        self.run(self._stack.aclose())
+        self._loop.call_soon_threadsafe(self._loop.stop)
+        self._thread.join()
+        self._loop.close()
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory) -> Iterator[Node]:
+    made = Node(tmp_path_factory.mktemp("node"))
+    yield made
+    made.close()
+
+
+def wait_until(reached):
+    give_up_at = time.monotonic() + 30
+    while not reached():
+        assert time.monotonic() < give_up_at
+        time.sleep(0.02)
+
+
+def error_of(call, *arguments):
+    with pytest.raises(OSError) as raised:
+        call(*arguments)
+    return raised.value.errno
+
+
+def shell(script, place):
+    return ended_well(["sh", "-ec", script], os.environ, place)
+
+
+def test_copies_of_a_mount_agree_with_retrieve(node, mounts, tmp_path):
+    node.store("tree/script", b"#!/bin/sh\necho ran\n", mode=0o755, mtime_ns=1_234_567_890_123_456_789)
+    node.store("tree/private/large", content(1, 700 * KIB), mode=0o600)
+    node.store("tree/private/‛folder", b"", mode=stat.S_IFDIR | 0o700)
+    node.store("tree/empty/‛folder", b"", mode=stat.S_IFDIR | 0o750)
+    node.store("tree/link", b"private/large", mode=stat.S_IFLNK | 0o777)
+    odd = ["a", "a/b", "a.txt", "n" * 300 + ".txt", "é" * 200 + "/inner", "gr‛xF6‛xDFe", "new\nline", ".history/real"]
+    node.store_many({f"tree/{name}": name.encode() for name in odd} | {"tree/nothing": b""})
+    node.store("‛uploads/bucket~1/00001")
+    mounts.cli.ok("retrieve", "-r", "tree", "-o", tmp_path / "retrieved", *node.option)
+    mounted = mounts.start(*node.option)
+    tar = "mkdir tar; tar c --format=posix -C mounted/tree . | tar xp -C tar"
+    assert (
+        shell(f"cp -a mounted/tree cp; {tar}; diff -r retrieved mounted/tree; mounted/tree/script", tmp_path) == "ran\n"
+    )
+    expected = described(tmp_path / "retrieved")
+    assert len(expected) == 17
+    assert [described(tmp_path / copy) for copy in ("mounted/tree", "cp", "tar")] == [expected] * 3
+    assert "versions" in os.listdir(mounted / "tree/.history~")
+    assert not any("uploads" in name for name in os.listdir(mounted)) and not (mounted / "‛uploads").exists()
+    assert all(entry.inode() == entry.stat(follow_symlinks=False).st_ino for entry in os.scandir(mounted / "tree"))
+    assert os.statvfs(mounted).f_bavail > 0
+    assert error_of((mounted / "tree/script").write_bytes, b"") == error_of((mounted / "new").mkdir) == errno.EROFS
+
+
+def test_walking_and_reading_a_tree_takes_few_requests(node, mounts, tmp_path):
+    files = {f"many/d{n // 20}/f{n}": b"needle %d\n" % n * 50 for n in range(500)}
+    node.store_many(files)
+    mounted = mounts.start("many", *node.option)
+    assert len(node.requests_during(lambda: shell("ls -lR mounted", tmp_path))) <= 25
+    assert len(node.requests_during(lambda: shell("grep -r needle mounted", tmp_path))) <= 70
+    assert {key: (mounted / key.removeprefix("many/")).read_bytes() for key in files} == files
+
+
+def test_changes_appear_and_an_open_file_keeps_its_version(node, mounts):
+    old, new = content("old", 2 * MIB), content("new", MIB)
+    for key, data in (("live/file", old), ("live/purged", old), ("live/gone/deep/file", b"x")):
+        node.store(key, data)
+    mounted = mounts.start("live", *node.option)
+    assert sorted(os.listdir(mounted)) == ["file", "gone", "purged"]
+    with (mounted / "file").open("rb") as opened, (mounted / "purged").open("rb") as purged:
+        mapped = mmap.mmap(opened.fileno(), 0, prot=mmap.PROT_READ)
+        assert opened.read(10) == old[:10]
+        node.store("live/file", new)
+        node.store("live/added/file")
+        node.run(node.client.remove("live/gone/deep/file"))
+        node.run(node.client.remove("live/purged", purge=True))
+        wait_until(lambda: sorted(os.listdir(mounted)) == ["added", "file"] and (mounted / "file").read_bytes() == new)
+        assert os.fstat(opened.fileno()).st_size == len(old) and opened.read() == old[10:]
+        assert mapped[:] == old  # only after the read above: a page fault would block the node's thread
+        mapped.close()
+        assert error_of(purged.read) in (errno.ESTALE, errno.EIO)
+
+
+@pytest.mark.parametrize("gap", ["dropped events", "reconnect"])
+def test_changes_whose_events_are_lost_appear(node, mounts, monkeypatch, gap):
+    node.store(f"{gap}/first")
+    mounted = mounts.start(gap, *node.option)
+    events = node.world.node.full.context.events
+    wait_until(lambda: events.watched)
+    assert os.listdir(mounted) == ["first"]
+    link, publish = node.world.link, events.publish
+    monkeypatch.setattr(events, "publish", lambda event: None)
+    node.store(f"{gap}/second")
+
+    async def end_the_gap():
+        link.drop("dropped by the test") if gap == "reconnect" else publish(EventsDropped(1))
+
+    node.run(end_the_gap())
+    wait_until(lambda: os.listdir(mounted) == ["first", "second"])
+
+
+def test_history_shows_points_in_time_and_versions(node, mounts):
+    for key in ("past/notes.txt", "past/sub/removed.txt"):
+        node.store(key, b"first")
+    node.store("past/sub/‛folder", b"", mode=stat.S_IFDIR | 0o710)
+    time.sleep(0.01)
+    then = datetime.now().isoformat(" ")
+    time.sleep(0.01)
+    node.store("past/notes.txt", b"second")
+    node.run(node.client.move("past/notes.txt", "past/renamed.txt"))
+    node.run(node.client.remove("past/sub", prefix=True))
+    mounted = mounts.start("past", *node.option)
+    history = mounted / ".history"
+    assert os.listdir(mounted) == ["renamed.txt"]
+    before = described(history / then)
+    assert before.keys() == {"notes.txt", "sub", "sub/removed.txt"}
+    assert (before["notes.txt"][2], before["sub"]) == (b"first", ("drwx--x---",))
+    assert described(mounts.start("past", "--at", then, *node.option, name="at")) == before
+    assert (os.listdir(history / str(datetime.now())), os.listdir(history / "2d-ago")) == (["renamed.txt"], [])
+
+    def versions(name):
+        return [path.read_bytes() for path in sorted((history / "versions" / name).iterdir(), key=number_of)]
+
+    def number_of(path):
+        return int(re.search(r" v(\d+) ", path.name)[1])
+
+    assert sorted(os.listdir(history / "versions")) == ["notes.txt", "renamed.txt", "sub"]
+    assert versions("renamed.txt") == [b"first", b"second", b"second"]
+    assert versions("sub/removed.txt") == [b"first"]
+    assert all((history / name).is_dir() for name in os.listdir(history))
+    assert error_of(os.listdir, history / "31d-ago") == errno.ENODATA
+    assert {error_of(os.listdir, history / name) for name in ("2999-01-01", "soon", "versions/no")} == {errno.ENOENT}
+
+
+def test_the_cache_is_private_survives_a_kill_and_is_verified(node, mounts):
+    data = content("cached", 8 * MIB)
+    node.store("cached/file", data)
+
+    def fetched_to_read(mounted):
+        def read():
+            with (mounted / "file").open("rb") as file:
+                assert os.pread(file.fileno(), 100, 5 * MIB) == data[5 * MIB : 5 * MIB + 100]
+
+        return sum(one.end - one.start for one in node.requests_during(read) if isinstance(one, RetrieveFile))
+
+    def blocks():
+        return [path for path in mounts.cache.iterdir() if path.stat().st_size > 256 * KIB]
+
+    mounted = mounts.start("cached", *node.option)
+    assert fetched_to_read(mounted) == 256 * KIB
+    wait_until(blocks)
+    assert stat.S_IMODE(mounts.cache.stat().st_mode) == 0o700
+    mounts.kill(mounted)
+    assert fetched_to_read(mounts.start("cached", *node.option)) == 0
+    mounts.stop(mounted)
+    (block,) = blocks()
+    block.write_bytes(block.read_bytes()[:40] + b"damage" + block.read_bytes()[46:])
+    assert fetched_to_read(mounts.start("cached", *node.option)) == 256 * KIB
+
+
+def test_the_command_returns_when_the_mount_works_and_refuses_bad_directories(node, mounts, tmp_path, monkeypatch):
+    node.store("a,b/file")
+    (tmp_path / "full").mkdir()
+    (tmp_path / "full/file").touch()
+    monkeypatch.setenv("DFS_HOME", str(tmp_path))
+    with edit_folders() as folders:
+        folders.append(SyncedFolder(id="1", path=str(tmp_path / "synced"), key="synced"))
+    mounts.cli.ok("mount", "outer/mounted", "a,b", *node.option, cwd=tmp_path)
+    assert os.listdir(tmp_path / "outer/mounted") == ["file"]
+    assert [one.source for one in dfs_mounts() if one.path.is_relative_to(tmp_path)] == ["dfs:a,b"]
+    for command, code, text in (
+        ("mount outer/mounted", 2, "already mounted"),
+        ("mount full", 2, "not empty"),
+        ("mount synced/inner", 2, "in the synced folder"),
+        ("mount new missing", 3, "missing/"),
+        ("mount new --at 31d", 2, "only complete since"),
+        ("sync outer outer", 2, "contains the mount"),
+        ("folder add outer/mounted", 2, "is in the mount"),
+    ):
+        done = mounts.cli.run(*command.split(), *node.option, cwd=tmp_path)
+        assert (done.returncode, text in done.stderr.decode()) == (code, True), done.stderr
+    mounts.cli.environment["PATH"] = str(tmp_path)
+    (line,) = mounts.cli.run("mount", tmp_path / "new", *node.option).stderr.splitlines()
+    assert b"install the package fuse3" in line
+    assert not (tmp_path / "new").exists()
+
+
+@pytest.mark.slow
+def test_the_commands_of_the_manual_run(node, mounts, tmp_path):
+    node.store("work/notes.txt", b"buy milk\n")
+    time.sleep(1)
+    manual = (Path(__file__).parents[2] / "docs/mount.md").read_text(encoding="utf-8")
+    blocks = "".join(re.findall(r"<!-- run -->\n```console\n(.*?)```", manual, re.DOTALL))
+    program = tmp_path / "bin/dfs-core"
+    program.parent.mkdir()
+    program.write_text(f'#!/bin/sh\nexec {shlex.quote(sys.executable)} -m dfs_core "$@"\n')
+    program.chmod(0o755)
+    environment = mounts.cli.environment | {"HOME": str(tmp_path), "DFS_DATA_DIR": str(node.world.place / "n1")}
+    environment["PATH"] = f"{program.parent}:{environment['PATH']}"
+    script = "\n".join(line[2:] for line in blocks.splitlines() if line.startswith("$ "))
+    assert "buy milk" in ended_well(["sh", "-ec", script], environment, tmp_path)
+    assert (tmp_path / "restored/notes.txt").read_bytes() == b"buy milk\n"
+    assert not mounts.mounted()
+
+
+@pytest.mark.slow
+def test_a_directory_of_several_pages_is_listed_and_searched(node, mounts):
+    """The first page has 2,000 names, and ends between a file and the folder of the same name."""
+    names = [f"{n:04}" for n in range(2100)]
+    node.store_many({f"wide/{name}": b"" for name in (*names, "1999/inner", "2050/inner", "é/inner")})
+    node.store("wide/2050/‛folder", b"", mode=stat.S_IFDIR | 0o711)
+    mounted = mounts.start("wide", *node.option)
+    assert (mounted / "2090").is_file() and not (mounted / "2090a").exists()
+    assert stat.filemode((mounted / "2050").stat().st_mode) == "drwx--x--x"
+    listed = os.listdir(mounted)
+    substitutes = sorted(name for name in listed if "~" in name)
+    assert sorted(listed) == sorted([*names, "é", *substitutes])
+    assert [name[:5] for name in substitutes if (mounted / name).is_file()] == ["1999~", "2050~"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", [1, 2])
+def test_reads_at_random_offsets_agree_with_a_model_while_files_change(node, mounts, seed):
+    """Each open file must be exactly one stored version. Two mounts share a cache that is smaller than the files."""
+    dice, folder = random.Random(seed), f"model{seed}"
+    versions = {}  # by modification time
+
+    def change(name):
+        stamp = len(versions) + 1
+        versions[stamp] = name, dice.randbytes(dice.choice([0, 10, 5000, 100 * KIB, 256 * KIB, 900 * KIB, 3 * MIB]))
+        node.store(f"{folder}/{name}", versions[stamp][1], mtime_ns=stamp)
+        return stamp
+
+    current = {name: change(name) for name in ("a", "b", "d/c", "d/e")}
+    places = [mounts.start(folder, "--cache-size", "2M", *node.option, name=name) for name in ("one", "two")]
+    opened = []
+    try:
+        for _ in range(400):
+            name, roll = dice.choice(list(current)), dice.random()
+            if roll < 0.08:
+                current[name] = change(name)
+            elif roll < 0.3 or not opened:
+                opened.append((name, os.open(dice.choice(places) / name, os.O_RDONLY)))
+            else:
+                name, file = dice.choice(opened)
+                status = os.fstat(file)
+                stored_as, data = versions[status.st_mtime_ns]
+                offset, size = dice.randrange(len(data) + 10), dice.choice([1, 4096, 300 * KIB, 2 * MIB])
+                assert (stored_as, status.st_size) == (name, len(data))
+                assert os.pread(file, size, offset) == data[offset : offset + size]
+    finally:
+        for _, file in opened:
+            os.close(file)
+    for place in places:
+        wait_until(lambda: all((place / name).read_bytes() == versions[one][1] for name, one in current.items()))  # noqa: B023
+        mounts.stop(place)
+    assert 0 < sum(path.stat().st_size for path in mounts.cache.iterdir()) <= 2 * MIB
+
+
+@pytest.mark.slow
+def test_a_full_disk_under_the_cache_causes_no_error(node, mounts, mount):
+    data = content("full", 3 * MIB)
+    node.store("full/file", data)
+    mounts.cache.mkdir()
+    subprocess.run([mount, "-t", "tmpfs", "-o", "size=1m", "tmpfs", mounts.cache], check=True)
+    try:
+        for _ in range(2):
+            mounted = mounts.start("full", *node.option)
+            assert (mounted / "file").read_bytes() == data
+            mounts.stop(mounted)
+    finally:
+        subprocess.run(["umount", "--lazy", mounts.cache], check=True)
