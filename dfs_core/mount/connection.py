@@ -14,7 +14,6 @@ import logging
 import os
 import time
 from collections.abc import Awaitable, Callable
-from contextvars import ContextVar
 from typing import TypeVar
 
 from dfs_core.client import (
@@ -23,12 +22,15 @@ from dfs_core.client import (
     EventsDropped,
     KeyChanged,
     KeyEntry,
+    KeyNotFound,
     NodeStatus,
     NoMajority,
     NotAdmitted,
     NotAllowed,
     NotFound,
+    PeerError,
     StatusReported,
+    VersionNotFound,
     confirmed_reads,
 )
 from dfs_core.client.connection import is_node_unreachable
@@ -41,7 +43,6 @@ Connect = Callable[[], Awaitable[Client]]
 PATIENCE_S = 12.0  # long enough for the client to give up a silent node and to reach another
 _REPORT_INTERVAL_S = 2.0  # the node's status reports are its signs of life
 _RETRY_S = 0.25
-_deadline: ContextVar[asyncio.Timeout] = ContextVar("deadline")
 
 
 def os_error(number: int) -> OSError:
@@ -69,6 +70,7 @@ class Connection:
         self._connect = connect
         self._client: Client | None = None
         self._heard_at = float("-inf")
+        self._deadlines: set[asyncio.Timeout] = set()
 
     async def open(self) -> Client:
         """Connect for the first time. Raises DfsError if no node responds."""
@@ -87,21 +89,25 @@ class Connection:
             raise os_error(errno.EHOSTDOWN)
         try:
             async with asyncio.timeout(PATIENCE_S - silent_s) as deadline:
-                _deadline.set(deadline)
-                return await _until_answered(request, self._client)
+                self._deadlines.add(deadline)
+                try:
+                    return await _until_answered(request, self._client)
+                finally:
+                    self._deadlines.remove(deadline)
         except TimeoutError:
             raise os_error(errno.EHOSTDOWN) from None
-        except NotFound as error:
+        except (KeyNotFound, VersionNotFound) as error:
             raise os_error(errno.ESTALE) from error
         except DfsError as error:
             _log.warning("%s", error)
             raise os_error(errno.EACCES if isinstance(error, NotAllowed | NotAdmitted) else errno.EIO) from error
 
     def note_progress(self) -> None:
-        """Restart the deadline of the `call` in which this runs, because a part of its data has arrived."""
+        """Restart all deadlines because data has arrived. On a slow line, requests wait for each other."""
         self._heard_at = time.monotonic()
-        if not (deadline := _deadline.get()).expired():
-            deadline.reschedule(asyncio.get_running_loop().time() + PATIENCE_S)
+        for deadline in self._deadlines:
+            if not deadline.expired():
+                deadline.reschedule(asyncio.get_running_loop().time() + PATIENCE_S)
 
     async def watch(self) -> None:
         """Pass on the cluster's events, and reconnect when necessary, until cancelled."""
@@ -140,9 +146,16 @@ async def _until_answered(request: Callable[[Client], Awaitable[Result]], client
         try:
             return await request(client)
         except DfsError as error:
-            if isinstance(error, NotAdmitted) or not is_node_unreachable(error):
+            if not _may_pass(error):
                 raise
         await asyncio.sleep(_RETRY_S)
+
+
+def _may_pass(error: DfsError) -> bool:
+    """Return whether the error may come from a node that has just stopped, or from one that is still catching up."""
+    if isinstance(error, NotFound):
+        return error.stale
+    return not isinstance(error, NotAdmitted) and (isinstance(error, PeerError) or is_node_unreachable(error))
 
 
 async def _finds_leader(client: Client) -> bool:

@@ -38,6 +38,7 @@ class DiskCache:
         self._directory, self._limit = directory, limit
         self._writer = ThreadPoolExecutor(1, "cache writer")
         self._backlog_bytes = 0
+        self._was_locked_out = False
         self._counted = False  # the recorded total may be too low after a power cut, so each mount counts once
         with contextlib.suppress(OSError):
             self._make_directory()
@@ -105,18 +106,24 @@ class DiskCache:
             self._make_directory()
         usage = os.open(self._directory / "usage", os.O_RDWR | os.O_CREAT, 0o600)
         try:
-            give_up_at = time.monotonic() + _LOCK_WAIT_S
-            while True:
-                try:
-                    fcntl.flock(usage, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                    break
-                except BlockingIOError:
-                    if time.monotonic() > give_up_at:
-                        raise
-                    time.sleep(0.002)
+            self._lock(usage)
             yield usage
         finally:
             os.close(usage)
+
+    def _lock(self, usage: int) -> None:
+        """Lock the file. After a failure, fail without waiting, so that a suspended mount does not slow this one."""
+        give_up_at = time.monotonic() + (0 if self._was_locked_out else _LOCK_WAIT_S)
+        while True:
+            try:
+                fcntl.flock(usage, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                self._was_locked_out = False
+                return
+            except BlockingIOError:
+                if time.monotonic() >= give_up_at:
+                    self._was_locked_out = True
+                    raise
+                time.sleep(0.002)
 
     def _disk_has_room(self, size: int) -> bool:
         disk = os.statvfs(self._directory)

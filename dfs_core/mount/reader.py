@@ -156,10 +156,10 @@ class Reader:
         return [block for block, value in zip(blocks, values, strict=True) if value is None]
 
     async def _fetch(self, version: Version, first: int, stop: int) -> None:
-        """Fetch a range of blocks. They are delivered only after the client has verified the download."""
+        """Fetch a range of blocks. The node authenticates each chunk, and a whole file is also checked here."""
         end = min(stop * BLOCK_BYTES, version.size)
 
-        async def download(client: Client) -> list[tuple[_Block, bytes]]:
+        async def download(client: Client) -> None:
             start, received = first * BLOCK_BYTES, []
             async with client.retrieve_stream(version.key, version=version.number, start=start, end=end) as file:
                 if (file.entry.size, file.entry.stored_ms) != (version.size, version.stored_ms):
@@ -169,12 +169,15 @@ class Reader:
                     if await file.read_into(memoryview(data)) != len(data):
                         raise os_error(errno.EIO)
                     self._connection.note_progress()
-                    received.append(((version, index), bytes(data)))
-                if file.whole:  # the node has authenticated each chunk of a range
-                    check_received(file.entry, blake3(b"".join(data for _, data in received)).hexdigest())
-            return received
+                    if file.whole:
+                        received.append(((version, index), bytes(data)))
+                    else:
+                        await self._keep([((version, index), bytes(data))])
+            if received:
+                check_received(file.entry, blake3(b"".join(data for _, data in received)).hexdigest())
+                await self._keep(received)
 
-        await self._keep(await self._connection.call(download))
+        await self._connection.call(download)
 
     async def _fetch_with_neighbours(self, file: File) -> None:
         """Fetch a small file together with others in its directory, if the program seems to read them all."""

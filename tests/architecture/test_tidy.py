@@ -72,7 +72,8 @@ def calls(source: Source) -> list[tuple[int, str]]:
 
 def test_the_core_uses_only_injected_clocks_and_randomness():
     """Simulated code must replay from a seed, so it may use no clock but `dfs_core.clock` and no global randomness."""
-    shell = tuple(f"dfs_core/{each}" for each in ("cli/", "local/", "client/", "gateway/", "s3_import/", "clock.py"))
+    packages = ("cli/", "local/", "client/", "gateway/", "mount/", "s3_import/", "clock.py")
+    shell = tuple(f"dfs_core/{each}" for each in packages)
     wrong = []
     for source in sources_with(IMPURE):
         if source.path.startswith(shell) or not source.path.startswith("dfs_core/"):
