@@ -110,6 +110,9 @@ cluster. With an operator directory, `sync` and the dashboard can fail over to a
 Results go to standard output. Errors and hints go to standard error, in lines that begin with `dfs-core: `. With
 `DFS_DEBUG=1`, an error prints its traceback instead. Long transfers show a progress bar on a terminal, never in a pipe.
 
+On a terminal, `ls` lists one level of folders, and `ls -R` all keys. In a pipe or with `--json`, it always lists all
+keys below the prefix.
+
 On a terminal, control characters and invisible characters in names are shown as escapes like `\\x1b`. In a pipe, names
 are written unchanged; use `ls -0` if they may contain newlines. JSON output is ASCII with escapes.
 
@@ -143,6 +146,45 @@ that are missing locally.
 - `--range A-B` includes both ends, as in HTTP: `0-0` is one byte. `A-` reads to the end, and `-N` the last N bytes.
 - Sizes: `500G` and `500GiB` are 500 × 2^30 bytes, `500GB` is 500 × 10^9. Durations: `90s`, `30m`, `1h`, `7d`, `1h30m`.
 
+## Sources and destinations
+
+`put SRC… DEST` and `get KEY… DEST` work like `cp`. The sources go into `DEST` if it ends with `/`, is `.`, or is an
+existing folder or directory; otherwise `DEST` is the new name of the only source. With `-r`, `photos/.` means the
+content of `photos`. A leading `/`, `./`, `dfs:` or `s3://` is not part of a key.
+
+| command | result |
+|---|---|
+| `put a.txt b.txt` | if both are local files, the keys `a.txt` and `b.txt`; otherwise `a.txt` is stored as `b.txt` |
+| `put a.txt b.txt work/` | the keys `work/a.txt` and `work/b.txt` |
+| `put -r photos backup/` | the keys `backup/photos/…` |
+| `get work/a.txt work/b.txt .` | two files in the current directory |
+| `get -r photos copy` | the directory `copy`, or `copy/photos` if `copy` exists |
+
+If the arguments can be read in two ways, the command changes nothing and prints a command for each meaning. This
+happens if the last argument resembles a missing source, if the last argument of `get` is also a key, or if `DEST`
+already has files of the source, as after an interrupted copy. `get` replaces a local file only with `-o FILE` or
+`--if-exists replace`. `put` stores nothing if a source is missing.
+
+**In scripts,** name the destination with `--prefix`, `--key` or `-o`, and use `store`. It never takes a missing source
+for a destination, and if any but the last source is missing, it stores the others and fails. `cp` and `mv` work only
+within the cluster. On a terminal they stop if the target is also a folder, or if `cp` finds a different local file with
+the name of the source; `-T` skips these checks. On a terminal, `rm` removes nothing if one of its keys is missing.
+
+## Patterns
+
+`ls`, `find`, `du`, `get`, `cat` and `rm` accept patterns. Quote them, so that the shell does not expand them.
+
+| pattern | matches |
+|---|---|
+| `photos/*.jpg` | `photos/a.jpg`: `*`, `?` and `[a-z]` stay within one part of a key, and also match a leading dot |
+| `photos/**.jpg` | also `photos/2024/b.jpg`: `**` crosses slashes |
+| `photos/*/` | the folders in `photos` |
+
+An argument is not a pattern if a file or folder has that very name, or had it and is still in the history. `get` and
+`rm` include matching folders only with `-r`. `rm` asks before it uses a pattern that has only wildcards, or any pattern
+with `--purge`; `--dry-run` lists what it would remove. For `find`, a pattern without a slash matches file names in all
+folders.
+
 ## Local clusters
 
 `dfs-core local up` creates and starts nodes that keep running in the background: `n1`, `n2` and `n3` on ports 3000,
@@ -151,7 +193,7 @@ port is in use, the node gets the next free one and the command reports this. If
 stopped nodes. The cluster keeps its size unless `--nodes` asks for more.
 
 A local cluster rebuilds the copies of a stopped node after 15 seconds instead of ten minutes, so that you can watch the
-repair. `dfs-core settings out_ms 10m` changes this.
+repair after `dfs-core local kill n2`. `dfs-core settings out_ms 10m` changes this.
 
 The cluster's directory contains `cluster.json` (the list of nodes), `recovery-sheet.txt`, and for each node `data/`,
 `node.log` and `ready.json`. If a node's data is lost, remove the node with `dfs-core remove`; the next `local up`

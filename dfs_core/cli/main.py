@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import click
 
 import dfs_core
+from dfs_core.cli.command_hints import TYPED_WORDS, with_commands
 from dfs_core.cli.repeated_options import refuse_repeated_options
 from dfs_core.cli.run import QUEUED_ARGUMENTS, RETRYABLE_CODES, run_command
 
@@ -33,21 +34,23 @@ class CommandEntry(NamedTuple):
 SECTIONS: dict[str, dict[str, CommandEntry]] = {
     "Files": {
         "store": CommandEntry("commands.store_files", "store", "Store files, directories or standard input."),
-        "retrieve": CommandEntry("commands.retrieve", "retrieve", "Retrieve a stored file or folder."),
+        "retrieve": CommandEntry("commands.retrieve", "retrieve", "Retrieve stored files or folders."),
         "sync": CommandEntry("commands.sync", "sync", "Sync a local folder to or from the cluster."),
         "folder": CommandEntry("commands.folder", "folder", "Keep folders in sync across your machines automatically."),
         "mount": CommandEntry("commands.mount", "mount", "Show the stored files as a read-only directory."),
         "queue": CommandEntry("commands.queue_uploads", "queue", "List uploads that are queued to be retried."),
         "check": CommandEntry("commands.check_directory", "check", "Compare a local directory with the stored files."),
-        "cat": CommandEntry("commands.retrieve", "cat", "Write a stored file to standard output."),
-        "ls": CommandEntry("commands.keys_and_versions", "ls", "List keys."),
+        "cat": CommandEntry("commands.retrieve", "cat", "Write stored files to standard output."),
+        "ls": CommandEntry("commands.list_keys", "ls", "List keys."),
+        "tree": CommandEntry("commands.list_keys", "tree", "Show a folder as a tree."),
         "du": CommandEntry("commands.du_diff", "du", "Show the largest folders."),
         "diff": CommandEntry("commands.du_diff", "diff", "List what changed in a folder."),
         "stat": CommandEntry("commands.keys_and_versions", "stat", "Show the details of a key."),
-        "find": CommandEntry("commands.keys_and_versions", "find", "Find keys that contain a string."),
+        "find": CommandEntry("commands.list_keys", "find", "Find keys that contain a string or match a pattern."),
         "history": CommandEntry("commands.keys_and_versions", "history", "List the stored versions of a key."),
         "restore": CommandEntry("commands.keys_and_versions", "restore", "Restore an older version or a removed key."),
-        "rm": CommandEntry("commands.keys_and_versions", "rm", "Remove keys."),
+        "rm": CommandEntry("commands.rm_mkdir", "rm", "Remove keys."),
+        "mkdir": CommandEntry("commands.rm_mkdir", "mkdir", "Create an empty folder."),
         "mv": CommandEntry("commands.mv_cp", "mv", "Rename a key or a folder."),
         "cp": CommandEntry("commands.mv_cp", "cp", "Copy a key or a folder."),
         "import": CommandEntry("commands.import_s3", "import_command", "Copy the objects of another S3 service."),
@@ -96,52 +99,14 @@ SECTIONS: dict[str, dict[str, CommandEntry]] = {
         "completion": CommandEntry("completion", "completion", "Print a shell completion script."),
         "serve": CommandEntry("commands.serve", "serve", "Run the S3 gateway."),
     },
+    "Help": {
+        "help": CommandEntry("commands.help_version", "help_command", "List the commands, or describe one."),
+        "version": CommandEntry("commands.help_version", "version", "Print the version of dfs."),
+    },
 }
 # All commands by name. Tests import this table under earlier releases too, so it keeps its name.
 VERBS: dict[str, CommandEntry] = {name: entry for section in SECTIONS.values() for name, entry in section.items()}
 ALIASES = {"put": "store", "get": "retrieve", "gc": "collect"}
-SUGGESTIONS = {  # command names from other programs → the command to suggest
-    "add": "store",
-    "add-node": "invite",
-    "backup": "sync",
-    "config": "settings",
-    "connect": "join",
-    "copy": "cp",
-    "create": "init",
-    "del": "rm",
-    "delete": "rm",
-    "df": "layout",
-    "dir": "ls",
-    "download": "retrieve",
-    "export": "retrieve",
-    "fetch": "retrieve",
-    "head": "cat",
-    "help": "--help",
-    "info": "stat",
-    "leave": "remove",
-    "list": "ls",
-    "log": "service status",
-    "logs": "service status",
-    "move": "mv",
-    "nodes": "peers",
-    "mirror": "sync",
-    "pull": "retrieve",
-    "replicas": "copies",
-    "push": "store",
-    "restart": "service restart",
-    "run": "node",
-    "save": "store",
-    "search": "find",
-    "size": "du",
-    "start": "node",
-    "stop": "local down",
-    "tree": "ls",
-    "undelete": "restore",
-    "up": "local up",
-    "upload": "store",
-    "vault": "invite --role vault",
-    "version": "--version",
-}
 
 
 class LazyCommandGroup(click.Group):
@@ -168,25 +133,21 @@ class LazyCommandGroup(click.Group):
         from click.shell_completion import CompletionItem
 
         options = click.Command.shell_complete(self, ctx, incomplete)
+        entries = VERBS | {alias: VERBS[name] for alias, name in ALIASES.items()}
         commands = [
-            CompletionItem(name, help=entry.help) for name, entry in VERBS.items() if name.startswith(incomplete)
+            CompletionItem(name, help=entry.help) for name, entry in entries.items() if name.startswith(incomplete)
         ]
         return [*commands, *options]
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Resolve a command name. Raises UsageError if it is unknown, with a suggestion if a similar command exists."""
+        """Resolve a command name. Raises UsageError if it is unknown."""
         word = args[0]
-        if word in VERBS or word in ALIASES or word.startswith("-"):
-            return super().resolve_command(ctx, args)
-        from difflib import get_close_matches  # only needed after a typo
-
-        candidates = [name for name in VERBS if name != "downgrade"]  # never suggest it for 'upgrade'
-        suggestion = SUGGESTIONS.get(word) or next(iter(get_close_matches(word, candidates, 1)), "")
-        raise click.UsageError(
-            f"unknown command {word!r}" + (f"; did you mean 'dfs-core {suggestion}'?" if suggestion else ""), ctx
-        )
+        if not (word in VERBS or word in ALIASES or word.startswith("-")):
+            raise click.UsageError(f"unknown command {word!r}", ctx)
+        ctx.meta[TYPED_WORDS] = args[1:]
+        return super().resolve_command(ctx, args)
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         for title, commands in SECTIONS.items():
@@ -226,6 +187,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
         return run_command(lambda: print_candidates(dfs_core_command))
     words = list(sys.argv[1:] if arguments is None else arguments)
+    if words in (["-v"], ["-V"]):  # not an option, since '-v put FILE' would then succeed and store nothing
+        words = ["version"]
 
     meta: dict[str, Any] = {}
 
@@ -242,6 +205,10 @@ def main(arguments: Sequence[str] | None = None) -> int:
                 for file in [word for word in words if word.startswith("-") and os.path.lexists(word)][:1]:
                     text = f"{error.message.rstrip('.')}; {file!r} is a file: put '--' before the file names"
                     raise click.UsageError(text, error.ctx) from None
+            from dfs_core.cli.habits import meant_commands  # only needed after a mistake
+
+            if not hasattr(error, "__notes__"):
+                with_commands(error, meant_commands(words, [*VERBS, *ALIASES]) if words else {})
             raise
 
     code = run_command(command)

@@ -11,9 +11,13 @@ from typing import TYPE_CHECKING
 
 import click
 
+from dfs_core.cli.command_hints import is_top_level_command, plain_key, retyped, typed_arguments, with_commands
+from dfs_core.cli.key_lookup import is_folder, outermost_matches
+from dfs_core.cli.key_patterns import has_wildcards, matching
+from dfs_core.cli.options import KEY
 from dfs_core.cli.terminal import say
 from dfs_core.client.client import Client
-from dfs_core.errors import DfsError, KeyNotFound, NotFound
+from dfs_core.errors import DfsError, InvalidInput, KeyNotFound, NotFound
 from dfs_core.model.ids import slash_error
 from dfs_core.util.format import command_line, format_wall, shell_word, suggest
 
@@ -21,6 +25,8 @@ if TYPE_CHECKING:
     from datetime import datetime
 
     from dfs_core.client import KeyEntry
+
+_COMMANDS_WITH_PATTERNS = ("ls", "retrieve", "cat", "rm", "du")
 
 
 async def with_advice(client: Client, error: KeyNotFound) -> KeyNotFound:
@@ -32,15 +38,40 @@ async def with_advice(client: Client, error: KeyNotFound) -> KeyNotFound:
         return error
     name = error.key.rstrip("/")
     try:
-        advice = slash_error(name) or await _advice(client, name)
+        advice = _other_notation(name) or await _advice(client, name)
     except DfsError:
         return error
     return KeyNotFound(error.key, advice) if advice else error
 
 
+def _with_plain_keys() -> str:
+    """Return the running command without 'dfs:', './' and the like in its keys, or "" if it has none of them."""
+    typed = typed_arguments() if is_top_level_command() else []
+    words = [plain_key(text) if param.type is KEY else text for param, text in typed]
+    is_changed = words != [text for _, text in typed]
+    if is_changed and words == [""] and not typed[0][0].required:
+        return retyped()
+    return retyped(*words) if is_changed and all(word and ".." not in word.split("/") for word in words) else ""
+
+
+def _other_notation(name: str) -> str:
+    """Return a hint if `name` is written like a path of another program, or "" if it is a plain key."""
+    if name and plain_key(name) == name:
+        return slash_error(name)
+    if command := _with_plain_keys():
+        return f"a key has no prefix such as '/', './' or 'dfs:': {suggest(command, 'omits it')}"
+    return slash_error(name) if name else ""
+
+
+def offer_plain_keys(error: InvalidInput) -> None:
+    """Add the command with corrected keys to an error about a key such as '/a' or 's3://a'."""
+    if str(error).startswith("not a key") and (command := _with_plain_keys()):
+        with_commands(error, {"use the plain key": command})
+
+
 async def _advice(client: Client, key: str) -> str:
     typed = shell_word(key)
-    if (await client.page_keys(f"{key}/", limit=1)).entries:
+    if await is_folder(client, key):
         return f"it is a folder: {_folder_hint(key)}"
     if versions := await _newest_entry(client, key):
         if versions[0].renamed_to:
@@ -57,7 +88,7 @@ async def _advice(client: Client, key: str) -> str:
         return f"it is a local directory: {_local_directory_hint(key)}"
     if await asyncio.to_thread(Path(key).exists):
         return "it is a local file: " + suggest(f"dfs-core store {typed}", "stores it")
-    return pattern_problem(key)
+    return _pattern_hint(key)
 
 
 async def describe_move(client: Client, folder: str, old: str, new: str) -> str:
@@ -89,10 +120,13 @@ async def report_no_keys(client: Client, prefix: str, at: datetime | None = None
     """
     name = prefix.removesuffix("/")
     if at is not None:
-        why = slash_error(name) or pattern_problem(name)
-        say(f"no key began with {prefix!r} at that time" + (f": {why}" if why else ""))
+        why = _other_notation(name)
+        say(
+            f"no key {'matched' if has_wildcards(name) else 'began with'} {prefix!r} at that time"
+            + (f": {why}" if why else "")
+        )
         return
-    say(f"no key begins with {prefix!r}{await _reason(client, name)}")
+    say(f"no key {'matches' if has_wildcards(name) else 'begins with'} {prefix!r}{await _reason(client, name)}")
 
 
 async def report_no_file_or_folder(client: Client, key: str) -> None:
@@ -101,15 +135,33 @@ async def report_no_file_or_folder(client: Client, key: str) -> None:
 
 
 async def _reason(client: Client, name: str) -> str:
-    why = slash_error(name) or (await _advice(client, name) if name else "")
+    why = _other_notation(name) or (await _advice(client, name) if name else "")
     return f": {why}" if why else ""
 
 
-def pattern_problem(key: str) -> str:
-    """Return a hint that wildcards are not expanded, or "" if `key` contains neither '*' nor '?'."""
-    if "*" in key or "?" in key:
-        return "'*' and '?' are ordinary characters in a key; use 'dfs-core find' to search for a part of a key"
-    return ""
+def _pattern_hint(key: str) -> str:
+    """Return a hint for a key with wildcards, unless the running command has expanded them."""
+    context = click.get_current_context(silent=True)
+    if not {"*", "?"}.intersection(key) or (context and context.command.name in _COMMANDS_WITH_PATTERNS):
+        return ""
+    return "this command takes no patterns: " + suggest(command_line(["ls"], key), "lists the matching keys")
+
+
+async def no_match_error(client: Client, pattern: str, at: datetime | None) -> NotFound:
+    """Return the error for a pattern that matches no file."""
+    if folders := await outermost_matches(client, pattern, at, folders=True):
+        return NotFound(f"{pattern!r} matches only folders: {_folder_hint(folders[0].key.rstrip('/'))}")
+    why = _other_notation(pattern.rstrip("/"))
+    return NotFound(f"no key matches {pattern!r}" + (f": {why}" if why else ""))
+
+
+async def note_skipped_folders(client: Client, pattern: str, at: datetime | None) -> None:
+    """Report the folders that match `pattern`, which a command without -r leaves out. '**' reaches their files."""
+    if "**" not in pattern and (
+        folders := [item.key async for item in matching(client, pattern, at) if not item.entry]
+    ):
+        more = f" and {len(folders) - 1:,} more" if len(folders) > 1 else ""
+        say(f"skipped the folder {folders[0]}{more}" + "; -r includes folders" * _command_has_recursive_option())
 
 
 def empty_at_time_error(prefix: str) -> NotFound:
@@ -126,19 +178,19 @@ async def _newest_entry(client: Client, key: str) -> list[KeyEntry]:
 
 
 def refuse_folders(*keys: str) -> None:
-    """Raise UsageError if a key ends with a slash and so names a folder. Shell completion appends such slashes."""
+    """Raise InvalidInput if a key ends with a slash and so names a folder. Shell completion appends such slashes."""
     for key in keys:
         if key.endswith("/") and key.strip("/"):
-            raise click.UsageError(f"{key} names a folder: {_folder_hint(key.rstrip('/'))}")
+            raise InvalidInput(f"{key} names a folder: {_folder_hint(key.rstrip('/'))}")
 
 
 def _folder_hint(key: str) -> str:
     """Return a hint for a user who passed a folder where a file is expected: add -r, or list the folder."""
-    return (
-        "add -r to include everything in it"
-        if _command_has_recursive_option()
-        else suggest(f"dfs-core ls {shell_word(key)}/", "lists it")
-    )
+    if not _command_has_recursive_option():
+        return suggest(command_line(["ls"], f"{key}/"), "lists it")
+    if not is_top_level_command():
+        return "add -r to include everything in it"
+    return suggest(retyped(*(text for _, text in typed_arguments()), add=["-r"]), "includes everything in it")
 
 
 def _command_has_recursive_option() -> bool:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
+import os
 import re
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar
@@ -138,6 +140,23 @@ NODE = _ParsedType("text", str, completed="nodes")
 SYNCED = _ParsedType("text", str, completed="file")
 
 
+def complete_upload(ctx: click.Context, param: click.Parameter, typed: str) -> list[CompletionItem[str]]:
+    """Complete an argument of `put`: a local file or, after the first one, a key if no local name fits."""
+    folder, _, start = typed.rpartition("/")
+    is_local = False
+    with contextlib.suppress(OSError), os.scandir(os.path.expanduser(f"{folder}/") if "/" in typed else ".") as entries:  # noqa: PTH111
+        is_local = any(entry.name.startswith(start) for entry in entries)
+    keys = KEY.shell_complete(ctx, param, typed) if ctx.params.get("paths") and not is_local else []
+    return keys or PATH.shell_complete(ctx, param, typed)
+
+
+def complete_download(ctx: click.Context, param: click.Parameter, typed: str) -> list[CompletionItem[str]]:
+    """Complete an argument of `get`: a key or, after the first one, a local file if no key fits."""
+    if not ctx.params.get("names"):
+        return KEY.shell_complete(ctx, param, typed)
+    return (KEY.shell_complete(ctx, param, typed) if typed else []) or PATH.shell_complete(ctx, param, typed)
+
+
 def _save_arguments_for_queue(ctx: click.Context, param: click.Parameter, value: bool) -> bool:
     if value:
         ctx.meta[QUEUED_ARGUMENTS] = ctx.params
@@ -152,6 +171,19 @@ queue_option = click.option(
 )
 
 yes_option = click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+
+
+def recursive_option(text: str) -> Callable[[Command], Command]:
+    return click.option("-r", "-R", "--recursive", is_flag=True, help=text)
+
+
+def verbose_option(text: str) -> Callable[[Command], Command]:
+    return click.option("-v", "--verbose", is_flag=True, help=text)
+
+
+def ignored_flag(*names: str, text: str) -> Callable[[Command], Command]:
+    """Return an option that other programs need for what a command of dfs always does."""
+    return click.option(*names, "ignored", is_flag=True, expose_value=False, help=text)
 
 
 def node_options(command: Command, *, operators: bool = True) -> Command:

@@ -39,7 +39,7 @@ STALE = with_advice("this result may be stale: no leader has confirmed it", SEE_
 
 QUEUED_ARGUMENTS = "dfs_core.queued"  # key in click's `Context.meta` for the parsed arguments of a command with --queue
 
-QUEUED_FOR = "DFS_QUEUED_FOR"  # environment variable with the id of the only cluster that a queued command may use
+QUEUED_FOR = "DFS_QUEUED_FOR"  # set for a queued command: the id of the only cluster that it may use, or "" if unknown
 
 INTERRUPTED, BROKEN_PIPE = 130, 141  # 128 + SIGINT and 128 + SIGPIPE, as shells report them
 
@@ -184,6 +184,11 @@ def with_client(
                 from dfs_core.cli import missing_key_hints
 
                 raise await missing_key_hints.with_advice(client, error) from error
+            except InvalidInput as error:
+                from dfs_core.cli import missing_key_hints
+
+                missing_key_hints.offer_plain_keys(error)
+                raise
 
     return run_async(run(), fast=long_running)
 
@@ -273,7 +278,7 @@ def run_command(command: Callable[[], object]) -> int:
         say_all(error.format_message())
         return USAGE
     except click.UsageError as error:
-        say(_usage_text(error))
+        _report(_usage_text(error), error)
         return USAGE
     except (KeyboardInterrupt, click.Abort):
         say("interrupted; run the same command again to continue")
@@ -283,7 +288,7 @@ def run_command(command: Callable[[], object]) -> int:
     except DfsError as error:
         if os.environ.get("DFS_DEBUG"):
             raise
-        say(str(error))
+        _report(str(error), error)
         return exit_code_of(error)
     except OSError as error:
         if os.environ.get("DFS_DEBUG"):
@@ -298,11 +303,15 @@ def run_command(command: Callable[[], object]) -> int:
     return code if isinstance(code, int) else OK
 
 
+def _report(text: str, error: Exception) -> None:
+    """Print the message of an error, and then its notes, such as the commands that `with_commands` has added."""
+    for line in (text, *getattr(error, "__notes__", ())):
+        say(line)
+
+
 def _usage_text(error: click.UsageError) -> str:
     command = error.ctx.command_path if error.ctx else "dfs-core"
     text = error.format_message().rstrip(".").replace("\n\t", " ")
-    if "unexpected extra argument" in text and error.ctx and any("-o" in one.opts for one in error.ctx.command.params):
-        text += ": give the output path with -o"
     if isinstance(error, click.NoSuchOption) and command == "dfs-core":
         text += " Options come after the command" if text.endswith("?") else ": options come after the command"
     return f"{text}{' See' if text.endswith('?') else '; see'} '{command} --help'"

@@ -28,6 +28,11 @@ def printable(text: str) -> str:
     return escaped(text) if sys.stdout.isatty() else text
 
 
+def is_interactive() -> bool:
+    """Return whether a person is probably typing the command, because its input and output are terminals."""
+    return sys.stdin.isatty() and sys.stdout.isatty()
+
+
 def line_width() -> int:
     """Return the terminal's width in columns, or 80 if standard output is not a terminal."""
     if not sys.stdout.isatty():

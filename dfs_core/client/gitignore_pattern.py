@@ -51,7 +51,7 @@ class Pattern(NamedTuple):
         folders_only = text.endswith("/")
         text = text[: len(text) - folders_only]
         name_only = "/" not in text
-        regex = _translated(text.removeprefix("/"), paths=not name_only)
+        regex = translate_wildcards(text.removeprefix("/"), paths=not name_only)
         return None if regex is None else cls(re.compile(regex, re.DOTALL), excludes, folders_only, name_only)
 
     def matches(self, path: str, *, is_folder: bool) -> bool:
@@ -61,7 +61,7 @@ class Pattern(NamedTuple):
         return self.regex.fullmatch(path.rpartition("/")[2] if self.name_only else path) is not None
 
 
-def _translated(text: str, *, paths: bool) -> str | None:
+def translate_wildcards(text: str, *, paths: bool) -> str | None:
     """Translate a pattern to a regular expression. Returns None if the pattern cannot match anything.
 
     With `paths`, `**` may match across directories.

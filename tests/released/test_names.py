@@ -203,7 +203,8 @@ def parameter_changed(released: dict[str, Any], today: dict[str, Any]) -> Iterat
             yield f"its range was {released.get('range')}, is {today['range']}"
     if released.get("default") and today.get("default") not in (None, released["default"]):  # None: set at run time
         yield f"its default was {released['default']!r}, is {today['default']!r}"
-    for attribute in ("variable", "nargs", "multiple"):
+    takes_more = "nargs" not in released and today.get("nargs") == -1  # any number of values instead of one
+    for attribute in ("variable", "multiple") if takes_more else ("variable", "nargs", "multiple"):
         if released.get(attribute) != today.get(attribute) and (released.get(attribute) or attribute == "nargs"):
             yield f"{attribute} was {released.get(attribute)!r}, is {today.get(attribute)!r}"
 

@@ -16,7 +16,9 @@ from typing import TYPE_CHECKING, NamedTuple
 import click
 
 from dfs_core.advice import ADD, ARROW, KEEP_SHEET, with_advice
+from dfs_core.cli.command_hints import retyped, with_commands
 from dfs_core.cli.commands.maintenance import format_repair
+from dfs_core.cli.key_lookup import file_entry, is_folder
 from dfs_core.cli.options import (
     ABSENCE,
     CAPACITY,
@@ -691,8 +693,9 @@ def remove(node: str, force: bool, yes: bool, where: NodeSelector) -> int:
     from dfs_core.model.ids import NodeId
     from dfs_core.model.node_names import clean_name, no_match_error
 
+    as_key = {"remove a key": retyped(node, command="rm", drop=["--force", "--yes"])}
     if clean_name(node) != node and not set(node.lower()) <= set("0123456789abcdef"):
-        raise InvalidInput(f"{node!r} is not a node ('dfs-core peers' lists them); to remove a key, use 'dfs-core rm'")
+        raise with_commands(InvalidInput(f"{node!r} is not a node ('dfs-core peers' lists them)"), as_key)
 
     async def run(client: Client) -> int:
         peers = await client.peers()
@@ -702,7 +705,7 @@ def remove(node: str, force: bool, yes: bool, where: NodeSelector) -> int:
         if not matching and len(node) != 2 * NodeId.size:  # report this before asking for a confirmation
             why = no_match_error(node, ((one.node, label_of(one)) for one in everyone))
             more = f"; the operators are {', '.join(map(label_of, operators))}" if operators else ""
-            raise InvalidInput(f"{why}, and 'dfs-core rm' removes a key{more}")
+            raise with_commands(InvalidInput(f"{why}{more}"), as_key)
         chosen = only_one(matching, node) if any(peer in matching for peer in peers) else None
         member, label = (chosen.node, label_of(chosen)) if chosen else (node, node)
         aftermath = "all nodes now reject it"
@@ -767,4 +770,10 @@ async def rename(client: Client, node: str, name: str) -> None:
     Commands accept a node's name wherever they accept its id. The node must be running. To rename a key, use 'dfs-core
     mv'.
     """
+    if not nodes_named(await client.peers(), node):
+        key = node.rstrip("/")
+        is_stored_folder = bool(key) and await is_folder(client, key)
+        if is_stored_folder or await file_entry(client, key):
+            command = retyped(key, name.rstrip("/"), command="mv", add=["-r"] * is_stored_folder)
+            raise with_commands(InvalidInput(f"{node!r} is not a node"), {"rename a key or a folder": command})
     await client.rename_node(node, name)

@@ -9,13 +9,25 @@ from datetime import datetime
 import click
 import msgspec
 
+from dfs_core.cli.key_lookup import file_entry, is_folder, is_pattern, meant_key, outermost_matches
+from dfs_core.cli.key_patterns import Item
 from dfs_core.cli.missing_key_hints import (
     empty_at_time_error,
+    no_match_error,
     report_no_file_or_folder,
     report_no_keys,
     warn_if_expired,
 )
-from dfs_core.cli.options import KEY, POINT_IN_TIME, WholeNumber, at_option, json_option, node_options, with_node
+from dfs_core.cli.options import (
+    KEY,
+    POINT_IN_TIME,
+    WholeNumber,
+    at_option,
+    ignored_flag,
+    json_option,
+    node_options,
+    with_node,
+)
 from dfs_core.cli.output import out_json, out_table
 from dfs_core.cli.run import NodeSelector, with_client
 from dfs_core.cli.terminal import out, printable, say
@@ -58,13 +70,19 @@ def _row(one: KeyEntry | FolderTotal) -> tuple[str, str, str, str]:
 
 
 @click.command()
-@click.argument("key", default="", type=KEY)
-@click.option("--depth", type=WholeNumber(0), default=1, show_default=True, help="Levels of folders to show.")
+@click.argument("keys", metavar="[KEY]...", nargs=-1, type=KEY)
+@click.option("-d", "--depth", type=WholeNumber(0), default=1, show_default=True, help="Levels of folders to show.")
+@click.option("-s", "summary", is_flag=True, help="Show only the total of each KEY, like --depth 0.")
+@ignored_flag("-h", text="No effect: sizes always have units.")
 @at_option
 @json_option
 @with_node
-async def du(client: Client, key: str, depth: int, at: datetime | None, as_json: bool) -> None:
+async def du(
+    client: Client, keys: tuple[str, ...], depth: int, summary: bool, at: datetime | None, as_json: bool
+) -> None:
     """Show the size of the folder KEY (default: everything) and of its subfolders, largest first.
+
+    KEY can also be a file or a pattern (see 'dfs-core ls').
 
     A folder's size includes all its subfolders. It counts each file once, without older versions or extra copies.
 
@@ -72,9 +90,16 @@ async def du(client: Client, key: str, depth: int, at: datetime | None, as_json:
     deduplication, and SAVED is the difference. Content that two folders share counts in both, but once in their parent.
     """
     await warn_if_expired(client, at)
-    found = await _sizes(client, _prefix(key), depth, at)
+    found: list[FolderTotal] = []
+    physical: dict[str, int] = {}
+    for item in [item for key in keys or ("",) for item in await _named(client, key, at)]:
+        if item.entry is not None:
+            found.append(FolderTotal(item.key, 1, item.entry.size))
+            continue
+        folders = await _sizes(client, item.key, 0 if summary else depth, at)
+        physical |= await _physical_sizes(client, folders, at)
+        found += folders
     found.sort(key=lambda one: (-one.bytes, one.folder))
-    physical = await _physical_sizes(client, found, at)
     if as_json:
         for one in found:
             size = physical.get(one.folder)
@@ -82,6 +107,17 @@ async def du(client: Client, key: str, depth: int, at: datetime | None, as_json:
         return
     titles = ("SIZE", *(("PHYSICAL", "SAVED") if physical else ()), "FILES", "FOLDER")
     out_table(titles, (_du_row(one, physical) for one in found), right=frozenset(range(len(titles) - 1)))
+
+
+async def _named(client: Client, text: str, at: datetime | None) -> list[Item]:
+    """Return the files and folders that an argument of `du` names. A folder wins over a file of the same name."""
+    key = await meant_key(client, text)
+    if await is_pattern(client, key):
+        if items := await outermost_matches(client, key, at, folders=True):
+            return items
+        raise await no_match_error(client, key, at)
+    entry = None if await is_folder(client, key, at) else await file_entry(client, key, at)
+    return [Item(entry.key, entry) if entry else Item(_prefix(key))]
 
 
 def _du_row(one: FolderTotal, physical: Mapping[str, int]) -> tuple[str, ...]:
@@ -107,7 +143,7 @@ async def _sizes(client: Client, top: str, depth: int, at: datetime | None) -> l
     Raises KeyNotFound if the folder does not exist, or NotFound if it did not exist at the time `at`.
     """
     summed = await client.folder_totals(top, at=at)
-    if top and not summed.totals:
+    if top and not summed.totals and not await is_folder(client, top, at):
         raise empty_at_time_error(top) if at else KeyNotFound(top.rstrip("/"))
     parts = summed.totals
     # The cluster may have stored the folder's name in the other Unicode normal form.

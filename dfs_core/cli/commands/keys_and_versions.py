@@ -1,155 +1,32 @@
-"""`dfs-core ls`, `find`, `stat`, `rm`, `history` and `restore`: list, remove and restore keys and their versions."""
+"""`dfs-core stat`, `history` and `restore`: show a key and its versions, and restore one of them."""
 
 from __future__ import annotations
 
 import contextlib
-import sys
 from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING
 
 import click
-import msgspec
 
 from dfs_core.cli.missing_key_hints import (
     refuse_folders,
-    report_no_keys,
-    warn_if_expired,
-    with_advice,
 )
 from dfs_core.cli.options import KEY, POINT_IN_TIME, WholeNumber, at_option, json_option, node_options
 from dfs_core.cli.output import names_of, out_fields, out_json, out_table
 from dfs_core.cli.progress import with_wait_notice
-from dfs_core.cli.run import NodeSelector, exit_code_of_all, with_client
+from dfs_core.cli.run import NodeSelector, with_client
 from dfs_core.cli.terminal import out, printable, say
-from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.read_scope import confirmed_reads
 from dfs_core.client.rename_text import rename_note
-from dfs_core.errors import DfsError, InvalidInput, KeyNotFound
+from dfs_core.errors import DfsError
 from dfs_core.model.ids import known_normal_form
 from dfs_core.model.object_acl import has_public_acl
-from dfs_core.util.format import counted, format_size, format_wall, short_id
+from dfs_core.util.format import format_size, format_wall, short_id
 
 if TYPE_CHECKING:
     from datetime import datetime
 
     from dfs_core.client import Client, KeyDetail, KeyEntry
-
-
-@click.command()
-@click.argument("prefix", default="", type=KEY)
-@click.option("-l", "long", is_flag=True, help="Also show the number of copies, size and upload time.")
-@click.option("-0", "--null", "null", is_flag=True, help="End each key with a NUL instead of a newline.")
-@click.option("--folders", is_flag=True, help="List only one level of the folder PREFIX, with subfolder totals.")
-@click.option("--deleted", is_flag=True, help="List deleted files and folders instead, newest first.")
-@at_option
-@json_option
-@node_options
-def ls(
-    prefix: str,
-    long: bool,
-    null: bool,
-    folders: bool,
-    deleted: bool,
-    at: datetime | None,
-    as_json: bool,
-    where: NodeSelector,
-) -> int:
-    """List the keys that begin with PREFIX (default: all keys), sorted by name.
-
-    On a terminal, control characters in keys are shown as escapes. In a pipe, keys are written unchanged.
-
-    With --deleted, a deleted folder is one line, and 'ls --deleted FOLDER/' lists its files. That line counts all
-    its deleted files, and has the time of the latest deletion. Renamed files are not deleted. 'dfs-core restore' brings
-    a file back, and with -r a folder.
-    """
-    if long + null + as_json > 1:
-        raise click.UsageError("-l, -0 and --json cannot be combined")
-    if folders and (long or null):
-        raise click.UsageError("--folders cannot be combined with -l or -0")
-    if deleted and (folders or at):
-        raise click.UsageError("--deleted cannot be combined with --folders or --at")
-    if deleted:
-        from dfs_core.cli.commands.deleted_files import list_deleted
-
-        return with_client(where, lambda client: list_deleted(client, prefix, null=null, as_json=as_json))
-    if folders:
-        from dfs_core.cli.commands.du_diff import list_folder
-
-        return with_client(where, lambda client: list_folder(client, prefix, at, as_json=as_json))
-    if long or as_json:
-        return with_client(where, lambda client: _list_long(client, prefix, at, as_json=as_json))
-    return with_client(where, lambda client: _list_names(client, prefix, at, "\0" if null else "\n"))
-
-
-async def _list_names(client: Client, prefix: str, at: datetime | None, end: str) -> int:
-    await warn_if_expired(client, at)
-    page = await client.page_names(prefix, at=at)
-    if prefix and not page.names:
-        await report_no_keys(client, prefix, at)
-    while True:
-        if page.names:
-            out(end.join(map(printable, page.names) if sys.stdout.isatty() else page.names), end=end)
-        if not page.after:
-            return 0
-        page = await client.page_names(prefix, page.after, at=at)
-
-
-async def _list_long(client: Client, prefix: str, at: datetime | None, *, as_json: bool) -> int:
-    """Print the keys that begin with `prefix` as a table (`ls -l`) or as JSON, and return the exit code."""
-    await warn_if_expired(client, at)
-    page = await client.page_keys(prefix, copies=True, hashes=as_json, at=at)
-    if prefix and not page.entries:
-        await report_no_keys(client, prefix, at)
-    titles = ("COPIES", "SIZE", "STORED", "KEY")
-    while True:
-        if as_json:
-            for entry in page.entries:
-                out_json(msgspec.structs.replace(entry, attributes={}))  # attributes may be large; see 'stat'
-        else:
-            out_table(titles, (_row(entry) for entry in page.entries), right=frozenset((0, 1)))
-            titles = ("", "", "", "")
-        if not page.after:
-            return 0
-        page = await client.page_keys(prefix, page.after, copies=True, hashes=as_json, at=at)
-
-
-@click.command()
-@click.argument("text", type=KEY)
-@click.option("-0", "--null", "null", is_flag=True, help="End each key with a NUL instead of a newline.")
-@json_option
-@node_options
-def find(text: str, null: bool, as_json: bool, where: NodeSelector) -> int:
-    """List the keys that contain TEXT, sorted by name. Case is ignored for the letters a to z.
-
-    The exit code is 0 even if nothing is found.
-    """
-    if null and as_json:
-        raise click.UsageError("-0 and --json cannot be combined")
-
-    async def run(client: Client) -> int:
-        page = await client.page_found(text)
-        if not page.entries:
-            why = ": '*' and '?' are ordinary characters; leave them out" if {"*", "?"}.intersection(text) else ""
-            say(f"no key contains {text!r}{why}")
-        while True:
-            for entry in page.entries:
-                if as_json:
-                    out_json(entry)
-                else:
-                    out(printable(entry.key), end="\0" if null else "\n")
-            if not page.after:
-                return 0
-            page = await client.page_found(text, page.after)
-
-    return with_client(where, run)
-
-
-def _row(entry: KeyEntry) -> tuple[str, str, str, str]:
-    return (_copies(entry), format_size(entry.size), format_wall(entry.stored_ms), entry.key)
-
-
-def _copies(entry: KeyEntry) -> str:
-    return "?" if entry.copies < 0 else str(entry.copies)
 
 
 @click.command()
@@ -198,7 +75,7 @@ def _show(detail: KeyDetail, named: Callable[[str], str], public: str) -> None:
             ("modified", format_wall(entry.mtime_ns // 1_000_000)),
             ("mode", f"{entry.mode:04o}" if entry.mode else "not set"),
             ("chunks", f"{entry.chunks:,}" if entry.chunks else "none: the file is stored inline in the catalog"),
-            ("copies", _copies(entry)),
+            ("copies", "?" if entry.copies < 0 else str(entry.copies)),
             *([("public", public)] if public else []),
         ]
     )
@@ -224,49 +101,6 @@ def _show(detail: KeyDetail, named: Callable[[str], str], public: str) -> None:
 def _holder_rows(detail: KeyDetail, named: Callable[[str], str]) -> Iterable[tuple[str, str, str]]:
     for node in sorted({*detail.holders, *detail.placed}):
         yield named(node), str(detail.holders.get(node, 0)), str(detail.placed.get(node, 0))
-
-
-@click.command()
-@click.argument("keys", metavar="KEY...", nargs=-1, required=True, type=KEY)
-@click.option("-r", "recursive", is_flag=True, help="Remove everything below each KEY/, or the file KEY.")
-@click.option(
-    "--purge", is_flag=True, help="Also delete the history permanently, under earlier names too; works on removed keys."
-)
-@node_options
-def rm(keys: tuple[str, ...], recursive: bool, purge: bool, where: NodeSelector) -> int:
-    """Remove keys. 'dfs-core restore' can undo this while their history is kept (30 days by default)."""
-    if not recursive:
-        refuse_folders(*keys)
-    if any(key and not key.strip("/") for key in keys):
-        raise InvalidInput(
-            "'/' is not a key or a folder; name the folders to remove ('dfs-core ls --folders' lists them)"
-        )
-
-    async def remove(client: Client) -> int:
-        outcome = await with_wait_notice(client, client.remove(keys, prefix=recursive, purge=purge))
-        removed, gone, outcomes = outcome.removed, outcome.missing, [outcome]
-        if recursive and (files := [key for key in gone if key in keys]):  # except those typed with a trailing '/'
-            single = await with_wait_notice(client, client.remove(files, purge=purge))
-            removed = [*removed, *single.removed]
-            outcomes.append(single)
-            gone = [key for key in gone if key not in files or key in single.missing]
-        done = "purged" if purge else "removed"
-        missing = [await with_advice(client, KeyNotFound(key)) for key in gone]
-        for error in missing:
-            say(str(error))
-        if recursive:
-            out(f"{done} {counted(sum(not is_folder_key(key) for key in removed), 'key')}")
-        else:
-            for key in removed:
-                out(f"{done} {printable(key)}")
-        if purge:
-            from dfs_core.cli.purge_notes import purge_notes  # `ls` starts faster
-
-            async for note in purge_notes(client, outcomes):
-                say(note)
-        return exit_code_of_all(missing)
-
-    return with_client(where, remove)
 
 
 @click.command()
@@ -372,7 +206,7 @@ def restore(
 
     async def run(client: Client) -> int:
         if recursive:
-            from dfs_core.cli.commands.restore_folder import restore_folder_at, restore_removed  # `ls` starts faster
+            from dfs_core.cli.commands.restore_folder import restore_folder_at, restore_removed  # `stat` starts faster
 
             prefix = key.rstrip("/")
             with confirmed_reads():

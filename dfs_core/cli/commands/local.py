@@ -7,17 +7,17 @@ from pathlib import Path
 import click
 from click.core import ParameterSource
 
-from dfs_core.cli.options import CAPACITY, PATH, PLACE, WholeNumber, json_option
+from dfs_core.cli.options import CAPACITY, NODE, PATH, PLACE, WholeNumber, json_option
 from dfs_core.cli.output import out_json, out_table
 from dfs_core.cli.run import run_async
 from dfs_core.cli.terminal import out, say
 from dfs_core.disk import presence
-from dfs_core.errors import InvalidInput
+from dfs_core.errors import InvalidInput, NodeFailed
 from dfs_core.local import NODES_DEFAULT, LocalCluster, LocalNode, NodeWish
 from dfs_core.local.cluster import SHEET_NAME
 from dfs_core.local.state import PORT_MAX, PORT_MIN
 from dfs_core.paths import default_node
-from dfs_core.util.format import shell_word, short_id
+from dfs_core.util.format import command_line, shell_word, short_id, suggest
 
 root_option = click.option("--root", metavar="DIR", type=PATH, help="Cluster directory. Default: below DFS_HOME.")
 
@@ -124,6 +124,22 @@ def add(
 def down(root: Path | None) -> int:
     """Stop every node. Their data is kept; 'dfs-core local up' starts them again."""
     run_async(LocalCluster(root).down(lambda name, step: say(f"{name}: {step}")))
+    return 0
+
+
+@local.command()
+@click.argument("name", type=NODE)
+@root_option
+def kill(name: str, root: Path | None) -> int:
+    """Kill the node NAME, as a crash would, to watch the cluster repair itself. Its data is kept."""
+    cluster = LocalCluster(root)
+    if cluster.node(name).pid is None:
+        raise NodeFailed(name, "it is not running")
+    run_async(cluster.kill(name))
+    out(
+        f"killed {name}; "
+        + suggest(command_line(["local", "up", *(("--root", str(root)) if root else ())]), "starts it again")
+    )
     return 0
 
 

@@ -458,8 +458,8 @@ async def verify(client: Client, keys: tuple[str, ...], as_json: bool) -> int:
         try:
             refuse_folders(key)
             found = await client.verify(key)
-        except click.UsageError as error:
-            say(error.message)
+        except InvalidInput as error:
+            say(str(error))
             codes.append(USAGE)
             continue
         except DfsError as error:

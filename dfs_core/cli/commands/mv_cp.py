@@ -9,8 +9,11 @@ from typing import Any
 import click
 
 from dfs_core.advice import with_advice
+from dfs_core.cli.command_hints import retyped
+from dfs_core.cli.copy_arguments import check_arguments
+from dfs_core.cli.key_lookup import is_folder
 from dfs_core.cli.missing_key_hints import refuse_folders
-from dfs_core.cli.options import KEY, WholeNumber, node_options
+from dfs_core.cli.options import KEY, WholeNumber, ignored_flag, node_options, recursive_option
 from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.run import NodeSelector, exit_code_of_all, with_client
 from dfs_core.cli.terminal import out, printable, say
@@ -34,14 +37,21 @@ from dfs_core.util.format import counted, shell_word
 Transfer = Callable[[str, str], Coroutine[Any, Any, FileStored]]  # moves or copies a source key to a target key
 OVERWRITTEN_NAMED = 10  # overwritten files that are listed by name; the rest are only counted
 
+literal_option = click.option(
+    "-T", "literal", is_flag=True, help="Take OLD and NEW as keys, even if a folder or a local file has such a name."
+)
+ignored_verbose = ignored_flag("-v", "--verbose", text="No effect: the result is always printed.")
+
 
 @click.command()
 @click.argument("old", type=KEY)
 @click.argument("new", type=KEY)
-@click.option("-r", "recursive", is_flag=True, help="Rename everything below OLD/ to NEW/.")
+@recursive_option("Rename everything below OLD/ to NEW/.")
+@literal_option
+@ignored_verbose
 @click.option("--give-up", is_flag=True, help="With -r: forget an interrupted move; the files stay where they are.")
 @node_options
-def mv(old: str, new: str, recursive: bool, give_up: bool, where: NodeSelector) -> int:
+def mv(old: str, new: str, recursive: bool, literal: bool, give_up: bool, where: NodeSelector) -> int:
     """Rename the key OLD to NEW atomically: readers never see both keys or neither.
 
     If NEW ends with '/', OLD is moved into that folder under its own name. With -r, each file below OLD/ is renamed
@@ -55,16 +65,20 @@ def mv(old: str, new: str, recursive: bool, give_up: bool, where: NodeSelector) 
         raise click.UsageError("--give-up needs -r")
     if give_up:
         return with_client(where, lambda client: _give_up(client, *_names(old, new)))
-    return with_client(where, lambda client: _transfer(client, client.move, old, new, move=True, recursive=recursive))
+    return with_client(
+        where, lambda client: _transfer(client, client.move, old, new, move=True, recursive=recursive, literal=literal)
+    )
 
 
 @click.command()
 @click.argument("old", type=KEY)
 @click.argument("new", type=KEY)
-@click.option("-r", "recursive", is_flag=True, help="Copy everything below OLD/ to NEW/.")
+@recursive_option("Copy everything below OLD/ to NEW/.")
+@literal_option
+@ignored_verbose
 @click.option("--version", "version", type=WholeNumber(1), help="Copy this older version of OLD.")
 @node_options
-def cp(old: str, new: str, recursive: bool, version: int | None, where: NodeSelector) -> int:
+def cp(old: str, new: str, recursive: bool, literal: bool, version: int | None, where: NodeSelector) -> int:
     """Copy the key OLD to NEW. Both share the same chunks, so this takes no space unless NEW has more copies.
 
     If NEW ends with '/', OLD is copied into that folder under its own name.
@@ -76,7 +90,7 @@ def cp(old: str, new: str, recursive: bool, version: int | None, where: NodeSele
         def one(source: str, target: str) -> Coroutine[Any, Any, FileStored]:
             return client.copy(source, target, version or 0)
 
-        return _transfer(client, one, old, new, move=False, recursive=recursive)
+        return _transfer(client, one, old, new, move=False, recursive=recursive, literal=literal or bool(version))
 
     return with_client(where, copy)
 
@@ -87,8 +101,12 @@ def _names(old: str, new: str) -> tuple[str, str]:
     return old, new + old.rpartition("/")[2] if new.endswith("/") else new
 
 
-async def _transfer(client: Client, transfer: Transfer, old: str, new: str, *, move: bool, recursive: bool) -> int:
+async def _transfer(
+    client: Client, transfer: Transfer, old: str, new: str, *, move: bool, recursive: bool, literal: bool
+) -> int:
     """Copy or move a key or a folder, and return the exit code."""
+    if not literal:
+        await check_arguments(client, old, new, move=move, recursive=recursive)
     if not recursive:
         refuse_folders(old)
     old, new = _names(old, new)
@@ -106,8 +124,9 @@ async def _transfer(client: Client, transfer: Transfer, old: str, new: str, *, m
             if not replaced.removed:
                 undo = _undo_advice(old, outcome.key, replaced.version, move=move)
                 say(f"this replaced the existing {outcome.key}; {undo}")
-        if (await client.page_keys(f"{outcome.key}/", limit=1)).entries:
-            say(f"there is also a folder {outcome.key}/; to put the file into it, end the target with '/'")
+        if await is_folder(client, outcome.key):
+            inside = retyped(outcome.key, f"{outcome.key}/{old.rpartition('/')[2]}", command="mv", drop=("-r", "-T"))
+            say(f"there is also a folder {outcome.key}/; to put the file into it: {inside}")
     return 0
 
 

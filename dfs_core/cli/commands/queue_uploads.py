@@ -390,7 +390,7 @@ def _execute(job: Job) -> tuple[int, str]:
         process = subprocess.run(
             python_command("dfs_core", *job.words),
             cwd=job.folder,
-            env=python_environment({**others, **job.environment, "DFS_HOME": str(home())}),
+            env=python_environment({**others, QUEUED_FOR: "", **job.environment, "DFS_HOME": str(home())}),
             stdin=subprocess.DEVNULL,
             stdout=subprocess.DEVNULL,
             stderr=subprocess.PIPE,

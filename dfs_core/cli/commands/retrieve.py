@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import functools
 import os
@@ -11,6 +12,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from dfs_core.cli.command_hints import plain_key, retyped
 from dfs_core.cli.missing_key_hints import empty_at_time_error, refuse_folders, warn_if_expired
 from dfs_core.cli.options import (
     KEY,
@@ -19,12 +21,16 @@ from dfs_core.cli.options import (
     ByteRange,
     WholeNumber,
     at_option,
+    complete_download,
     node_options,
     outside_links_option,
+    recursive_option,
+    verbose_option,
 )
 from dfs_core.cli.progress import ProgressBar, Report
-from dfs_core.cli.run import NodeSelector, exit_code_of, exit_code_of_all, with_client
+from dfs_core.cli.run import OK, PARTIAL, NodeSelector, exit_code_of, exit_code_of_all, with_client
 from dfs_core.cli.terminal import out, printable, say
+from dfs_core.cli.transfer_arguments import Download, KeyOptions, plan_download
 from dfs_core.client import Client, IfExists, Place
 from dfs_core.client.connection import with_reconnect
 from dfs_core.client.filename_key_mapping import file_name
@@ -44,7 +50,7 @@ IF_EXISTS_HINT = "to handle existing files, use --if-exists replace, number or s
 
 
 @click.command()
-@click.argument("name", metavar="KEY|b3:HASH", type=KEY)
+@click.argument("names", metavar="KEY... [DEST]", nargs=-1, required=True, shell_complete=complete_download)
 @click.option(
     "-o",
     "output",
@@ -52,7 +58,8 @@ IF_EXISTS_HINT = "to handle existing files, use --if-exists replace, number or s
     type=PLACE,
     help=("Output path; '-' for standard output. Default: the last part of the key, in the current directory."),
 )
-@click.option("-r", "recursive", is_flag=True, help="Write everything below KEY/ to a directory.")
+@recursive_option("Write everything below KEY/ to a directory.")
+@verbose_option("With -r, list each file that is written.")
 @click.option("--version", "version", type=WholeNumber(1), help="Retrieve this version (see 'dfs-core history').")
 @at_option
 @click.option("--range", "part", type=RANGE, help="Byte range: A-B (inclusive), A- or -N (the last N bytes).")
@@ -64,9 +71,10 @@ IF_EXISTS_HINT = "to handle existing files, use --if-exists replace, number or s
 @outside_links_option
 @node_options
 def retrieve(
-    name: str,
+    names: tuple[str, ...],
     output: str | None,
     recursive: bool,
+    verbose: bool,
     version: int | None,
     at: datetime | None,
     part: ByteRange | None,
@@ -74,13 +82,17 @@ def retrieve(
     outside_links: bool,
     where: NodeSelector,
 ) -> int:
-    """Retrieve a stored file or, with -r, a folder. A file can also be named by the BLAKE3 hash of its content.
+    """Retrieve stored files or, with -r, folders. A KEY can be a pattern (see 'dfs-core ls'), or b3:HASH.
+
+    The last of several arguments is the destination DEST, as in cp: a directory if it ends with '/' or exists, and
+    otherwise the new name. If it is also a key, nothing is retrieved, and the command for each meaning is shown. With
+    -o, all arguments are keys.
 
     A file appears only once it is complete and verified. If -o names a directory, the file is written into it. To
     resume an interrupted download, repeat the command.
 
-    An existing file is replaced if -o names it. If the file name comes from the key (without -o, with -o DIRECTORY, or
-    with -r), an existing file is kept, and the command fails unless the file already has the stored content.
+    An existing file is replaced if -o names it. Otherwise (also with DEST, -o DIRECTORY or -r), an
+    existing file is kept, and the command fails unless the file already has the stored content.
     --if-exists overrides this: replace, number (save the new file as NAME-2), skip or fail. If the target is a device
     or a pipe, the content is written to it.
 
@@ -89,40 +101,63 @@ def retrieve(
     missing files. With --if-exists replace, it also replaces files whose content, permissions or modification time
     differ. Stored symlinks are restored as symlinks. Those that may lead out of the directory need --outside-links.
 
-    Example: dfs-core retrieve -r Pictures/2024 -o ~/Desktop/holiday
+    Example: dfs-core get 'Pictures/2024/*.jpg' ~/Desktop/
     """
-    if if_exists and output == STDOUT:
+    is_stream = output == STDOUT or (output is None and len(names) > 1 and names[-1] == STDOUT)
+    if if_exists and is_stream:
         raise click.UsageError("--if-exists has no effect with '-o -', which writes no file")
     _check_version_or_time(version, at)
-    if recursive:
-        if version or part or output == STDOUT:
-            raise click.UsageError("-r cannot be combined with --version, --range or '-o -'")
-        if output is None and not name.strip("/"):
-            raise click.UsageError("retrieving everything needs a target directory: add -o DIR")
-        return with_client(where, lambda client: _retrieve_folder(client, name, output, if_exists, at, outside_links))
-    if outside_links:
+    if recursive and (version or part or is_stream):
+        raise click.UsageError("-r cannot be combined with --version, --range or '-o -'")
+    if recursive and output is None and len(names) == 1 and not plain_key(names[0]):
+        raise click.UsageError("retrieving everything needs a target directory: add -o DIR")
+    if outside_links and not recursive:
         raise click.UsageError("--outside-links needs -r")
-    refuse_folders(name)
-    if output == STDOUT:
-        return with_client(where, lambda client: _to_stdout(client, name, version or 0, at, part))
-    target = _destination(name, output, if_exists)
-    return with_client(where, lambda client: _retrieve_file(client, name, target, version or 0, at, part))
+    if not recursive:
+        refuse_folders(names[0])
+    # Only -o names a file that may be replaced: a last argument may have been meant as a key.
+    policy = if_exists or (IfExists.FAIL.value if output is None else None)
+
+    async def one(client: Client, download: Download) -> int:
+        key, path = download.key, download.output
+        if download.is_folder:
+            return await _retrieve_folder(client, key, path, policy, at, outside_links, verbose=verbose)
+        if path == STDOUT:
+            return await _to_stdout(client, key, version or 0, at, part)
+        if path and path.endswith("/") and path != output:  # a DEST directory is created, as in rclone
+            await asyncio.to_thread(Path(path).mkdir, parents=True, exist_ok=True)
+        return await _retrieve_file(client, key, _destination(key, path, policy), version or 0, at, part)
+
+    async def run(client: Client) -> int:
+        downloads = await plan_download(client, names, output, KeyOptions(recursive, version or 0, at))
+        codes = {await one(client, download) for download in downloads} - {OK}
+        return codes.pop() if len(codes) == 1 else PARTIAL if codes else OK
+
+    return with_client(where, run)
 
 
 @click.command()
-@click.argument("name", metavar="KEY|b3:HASH", type=KEY)
+@click.argument("names", metavar="KEY...", nargs=-1, required=True, type=KEY)
 @click.option("--version", "version", type=WholeNumber(1), help="Write this older version.")
 @at_option
 @click.option("--range", "part", type=RANGE, help="Byte range: A-B (inclusive), A- or -N (the last N bytes).")
 @node_options
-def cat(name: str, version: int | None, at: datetime | None, part: ByteRange | None, where: NodeSelector) -> int:
-    """Write a stored file to standard output.
+def cat(
+    names: tuple[str, ...], version: int | None, at: datetime | None, part: ByteRange | None, where: NodeSelector
+) -> int:
+    """Write stored files to standard output. A KEY can be a pattern (see 'dfs-core ls'), or b3:HASH.
 
     An error can occur after some of the content has been written, so check the exit code.
     """
     _check_version_or_time(version, at)
-    refuse_folders(name)
-    return with_client(where, lambda client: _to_stdout(client, name, version or 0, at, part))
+    refuse_folders(*names)
+
+    async def run(client: Client) -> int:
+        for download in await plan_download(client, names, STDOUT, KeyOptions(version=version or 0, at=at)):
+            await _to_stdout(client, download.key, version or 0, at, part)
+        return 0
+
+    return with_client(where, run)
 
 
 def _check_version_or_time(version: int | None, at: datetime | None) -> None:
@@ -188,6 +223,8 @@ async def _retrieve_file(
             done = await with_reconnect(retrieve)
         except FileThere as error:
             say(f"{error}; {IF_EXISTS_HINT}")
+            replacing = retyped(name, add=("-o", str(target.path)), drop=("--if-exists", "-r"))
+            say(f"to replace it: {replacing}")
             return exit_code_of(error)
     numbered = target.if_exists is IfExists.NUMBER  # otherwise print the given path, not a symlink's target
     path = printable(str(target.path.with_name(done.path.name) if numbered else target.path))
@@ -215,7 +252,14 @@ async def _to_stdout(client: Client, name: str, version: int, at: datetime | Non
 
 
 async def _retrieve_folder(
-    client: Client, name: str, output: str | None, if_exists: str | None, at: datetime | None, outside_links: bool
+    client: Client,
+    name: str,
+    output: str | None,
+    if_exists: str | None,
+    at: datetime | None,
+    outside_links: bool,
+    *,
+    verbose: bool,
 ) -> int:
     from dfs_core.client import retrieve_folder  # `cat` starts faster without it
     from dfs_core.util.malloc import use_one_heap
@@ -225,7 +269,7 @@ async def _retrieve_folder(
     await warn_if_expired(client, at)
     prefix = name.rstrip("/")
     target = Path(output if output is not None else file_name(prefix.rpartition("/")[2]))
-    report = RetrieveReport()
+    report = RetrieveReport(verbose=verbose)
     policy = IfExists(if_exists or IfExists.FAIL)
     try:
         with ProgressBar(f"retrieving {escaped(prefix) or 'everything'}") as report.bar:
@@ -272,8 +316,9 @@ async def _retrieve_folder(
 class RetrieveReport(Report):
     """Progress reporter of a folder download: counts the files that were written, skipped or renamed."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, verbose: bool = False) -> None:
         super().__init__("retrieving")
+        self._verbose = verbose
         self.renamed: list[Retrieved] = []
         self.files = self.bytes = self.existing = self.differing = 0
 
@@ -286,5 +331,7 @@ class RetrieveReport(Report):
             self.existing += 1
             self.differing += outcome.differs
             return
+        if self._verbose:
+            out(f"retrieved {printable(outcome.entry.key)} to {printable(str(outcome.path))}")
         self.files += 1
         self.bytes += outcome.length

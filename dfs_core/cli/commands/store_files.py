@@ -13,19 +13,24 @@ from typing import NamedTuple
 
 import click
 
+from dfs_core.cli.command_hints import retyped, with_commands
 from dfs_core.cli.options import (
     KEY,
     WholeNumber,
+    complete_upload,
     exclude_options,
     json_option,
     links_option,
     node_options,
     queue_option,
+    recursive_option,
+    verbose_option,
 )
 from dfs_core.cli.output import out_json
 from dfs_core.cli.progress import ProgressBar, Report
-from dfs_core.cli.run import NodeSelector, exit_code_of_all, with_client
-from dfs_core.cli.terminal import out, printable, say
+from dfs_core.cli.run import QUEUED_FOR, NodeSelector, exit_code_of_all, with_client
+from dfs_core.cli.terminal import is_interactive, out, printable, say
+from dfs_core.cli.transfer_arguments import Upload, one_by_one, plan_upload, refuse_queued_destination
 from dfs_core.client import (
     Client,
     FileStored,
@@ -40,15 +45,17 @@ from dfs_core.client import (
 )
 from dfs_core.client.excludes import Excluded
 from dfs_core.client.missing_space import SpaceForCopies
+from dfs_core.client.read_scope import confirmed_reads
 from dfs_core.client.tree import Walked
 from dfs_core.errors import DfsError, FileUnusable, InvalidInput
 from dfs_core.model.folder_move import copies_at
-from dfs_core.model.ids import slash_error
+from dfs_core.model.ids import check_key, slash_error
 from dfs_core.util.format import counted, escaped, format_size
 from dfs_core.util.malloc import use_one_heap
 
 STDIN = "-"
 
+_COMMANDS_SHOWN = 5
 _STDIN_POLL_S = 0.05
 _STDIN_BLOCK_BYTES = 1024 * 1024
 
@@ -63,13 +70,17 @@ class StoreOptions(NamedTuple):
     as_json: bool
     keep_links: bool = False
     excluded: Excluded = Excluded()
+    dry_run: bool = False
+    verbose: bool = False
 
 
 @click.command()
-@click.argument("paths", metavar="PATH...", nargs=-1, required=True, type=click.Path(allow_dash=True, readable=False))
+@click.argument("paths", metavar="PATH... [DEST]", nargs=-1, required=True, shell_complete=complete_upload)
 @click.option("--key", default="", type=KEY, help="Key to store it under; for one PATH only. Required for '-'.")
 @click.option("--prefix", default="", type=KEY, help="Put keys below PREFIX: PREFIX/NAME.")
-@click.option("-r", "recursive", is_flag=True, help="Store directories recursively.")
+@recursive_option("Store directories recursively.")
+@click.option("--dry-run", is_flag=True, help="Only list what would be stored.")
+@verbose_option("With -r, list each file that is stored.")
 @click.option("--min-copies", type=WholeNumber(1, 10), help="Wait for N durable copies of each chunk.")
 @links_option()
 @exclude_options
@@ -81,6 +92,8 @@ def store(
     key: str,
     prefix: str,
     recursive: bool,
+    dry_run: bool,
+    verbose: bool,
     min_copies: int | None,
     links: str,
     excluded: Excluded,
@@ -94,12 +107,16 @@ def store(
     of each file is the directory's name followed by the file's path within it. Storing a key again creates a new
     version.
 
+    If the last argument is not a local file, it is the destination DEST, as in cp: a folder if it ends with '/' or
+    exists, and otherwise the new key. If it could also be a missing source, nothing is stored, and the command for each
+    meaning is shown. 'store' does this for any last argument that could be a source; 'put' looks for signs of a typo.
+
     The command returns when every file is durable on enough nodes. With -r, files that are already stored with the same
     content are skipped, so you can repeat the command after an interruption. Unreadable files are reported and the rest
     are stored; the exit code is then not 0. Files that belong to dfs itself (nodes, secrets, unfinished downloads) are
     skipped. A .dfsignore file, in the syntax of .gitignore, excludes files in its directory.
 
-    Example: dfs-core store -r ~/Pictures
+    Example: dfs-core put notes.txt plan.pdf Documents/
     """
     if excluded != Excluded() and not recursive:
         raise click.UsageError("--exclude, --include and --exclude-caches only apply to directories: add -r")
@@ -108,23 +125,88 @@ def store(
     if key and len(paths) > 1:
         raise click.UsageError("--key is for one PATH; use --prefix for several")
     if key.endswith("/") and not recursive:
-        raise click.UsageError(f"the key of a file cannot end with '/'; to store into a folder, use --prefix {key}")
+        into = (
+            {"store into a folder": retyped(*paths, add=("--prefix", key), drop=["--key"])}
+            if STDIN not in paths
+            else {}
+        )
+        raise with_commands(InvalidInput("the key of a file cannot end with '/'"), into)
     if prefix.rstrip("/") and (problem := slash_error(prefix.rstrip("/"))):
         raise InvalidInput(f"--prefix {prefix}: {problem}")
-    options = StoreOptions(key, prefix, recursive, min_copies or 0, as_json, links == "keep", excluded)
-    for path in paths if queue else ():
-        if path != STDIN and not os.path.lexists(path):
-            raise FileUnusable(path, "no such file or directory")
+    if dry_run and (queue or as_json):
+        raise click.UsageError("--dry-run cannot be combined with --queue or --json")
+    options = StoreOptions(
+        key, prefix, recursive, min_copies or 0, as_json, links == "keep", excluded, dry_run, verbose
+    )
     if STDIN in paths:
         if queue:
             raise click.UsageError("'-' (standard input) cannot be queued: store a file")
-        if not key:
+        if not key and (prefix or len(paths) != 2 or paths[1] == STDIN or paths[1].endswith("/")):
             raise click.UsageError("'-' (standard input) needs --key")
-        return with_client(where, lambda client: _store_stdin(client, options))
-    return with_client(where, lambda client: _store_paths(client, paths, options))
+    if queue and not (key or prefix):
+        refuse_queued_destination(paths)
+    for path in paths if queue else ():
+        if not os.path.lexists(path):
+            raise FileUnusable(path, "no such file or directory")
+    is_queued = queue or QUEUED_FOR in os.environ
+    is_put = click.get_current_context().info_name == "put"
+
+    async def run(client: Client) -> int:
+        uploads = [Upload(path, key, prefix) for path in paths]
+        if not (key or prefix or is_queued):
+            with confirmed_reads():
+                uploads = await plan_upload(client, paths, recursive=recursive, is_put=is_put)
+        if uploads[0].path == STDIN:
+            return await _store_stdin(client, options._replace(key=check_key(uploads[0].key)))
+        # A backup script must store the other files if one has vanished.
+        goes_on = is_queued or not (is_put or is_interactive() or len(uploads) < len(paths))
+        roots, problems = _roots(uploads, options)
+        if problems and not goes_on:
+            return _refuse_sources(uploads, problems)
+        return await _store_roots(client, roots, problems, options)
+
+    return with_client(where, run)
+
+
+def _roots(uploads: Sequence[Upload], options: StoreOptions) -> tuple[list[Root], list[Problem]]:
+    """Return the uploads that are possible, and the problems of the others. Raises InvalidInput if two share a key."""
+    roots, problems = [], []
+    for path, key, prefix in uploads:
+        try:
+            roots.append(
+                root_of(path, key=key, prefix=prefix, recursive=options.recursive, keep_links=options.keep_links)
+            )
+        except DfsError as error:
+            problems.append(Problem(path, error))
+    try:
+        check_distinct(roots)
+    except InvalidInput as error:
+        paths = list(dict.fromkeys(root.path for root in roots))
+        if len(paths) == len(roots) <= _COMMANDS_SHOWN:
+            with_commands(error, {"store them with their directories": one_by_one(paths, uploads[0].prefix)})
+        raise
+    return roots, problems
+
+
+def _refuse_sources(uploads: Sequence[Upload], problems: Sequence[Problem]) -> int:
+    """Report the arguments that cannot be stored, and the command that works. Return the exit code."""
+    for problem in problems:
+        say(problem.text)
+    directories = {problem.name for problem in problems if os.path.isdir(problem.name)}  # noqa: PTH112 - "" is none
+    unusable = {problem.name for problem in problems} - directories
+    paths = [upload.path for upload in uploads if upload.path not in unusable]
+    if paths and not (directories and click.get_current_context().params["recursive"]):
+        key, prefix = uploads[0].key, uploads[0].prefix
+        target = ("--key", key) if key else ("--prefix", prefix or "/") if prefix or len(paths) > 1 else ()
+        command = retyped(*paths, add=[*["-r"] * bool(directories), *target])
+        say(f"nothing was stored; to store {'the others' if unusable else 'directories too'}: {command}")
+    return exit_code_of_all(problem.error for problem in problems)
 
 
 async def _store_stdin(client: Client, options: StoreOptions) -> int:
+    if options.dry_run:
+        out(f"would store standard input as {printable(options.key)}")
+        return 0
     targets, space = await _targets_and_space(client)
     with ProgressBar(f"storing {escaped(options.key)}") as bar:
         outcome = await client.store_stream(
@@ -167,22 +249,13 @@ async def _readable(descriptor: int) -> None:
         loop.remove_reader(descriptor)
 
 
-async def _store_paths(client: Client, paths: Sequence[str], options: StoreOptions) -> int:
-    roots: list[Root] = []
+async def _store_roots(client: Client, roots: list[Root], problems: Sequence[Problem], options: StoreOptions) -> int:
     report = StoreReport(options, *await _targets_and_space(client))
-    for path in paths:
-        try:
-            root = root_of(
-                path,
-                key=options.key,
-                prefix=options.prefix,
-                recursive=options.recursive,
-                keep_links=options.keep_links,
-            )
-            roots.append(root)
-        except DfsError as error:
-            report.failed(Problem(path, error))
-    check_distinct(roots)
+    for problem in problems:
+        report.failed(problem)
+    if options.dry_run:
+        await _preview(client, roots, report, options)
+        return exit_code_of_all(report.errors)
     use_one_heap()
     with ProgressBar("storing") as report.bar:
         counting = asyncio.create_task(_set_total(roots, report.bar, options.excluded)) if report.bar.visible else None
@@ -202,6 +275,17 @@ async def _store_paths(client: Client, paths: Sequence[str], options: StoreOptio
                     await counting
     report.print_summary(roots)
     return exit_code_of_all(report.errors)
+
+
+async def _preview(client: Client, roots: Sequence[Root], report: StoreReport, options: StoreOptions) -> None:
+    """List the files that an upload would store, by the same comparison."""
+    from dfs_core.client.folders.store import files_to_store
+
+    files = size = 0
+    async for found in files_to_store(client, roots, report, keep_links=options.keep_links, excluded=options.excluded):
+        out(f"would store {printable(found.path)} as {printable(found.key)}")
+        files, size = files + 1, size + found.facts.st_size
+    say(f"{counted(files, 'file')} ({format_size(size)}) would be stored; nothing was changed")
 
 
 async def _set_total(roots: Sequence[Root], bar: ProgressBar, excluded: Excluded) -> None:
@@ -232,7 +316,7 @@ class StoreReport(Report):
         self._left_out: list[str] = []
 
     def stored(self, found: Found, outcome: FileStored) -> None:
-        if self._options.as_json or not self._options.recursive:
+        if self._options.as_json or self._options.verbose or not self._options.recursive:
             _print_stored(outcome, found.path, self._options, self._targets)
         self._space.add(outcome, copies_at(self._targets, outcome.key))
         self.bar.file_done()

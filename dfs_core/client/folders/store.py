@@ -156,6 +156,24 @@ async def store_roots(
             vanished.clear()
 
 
+async def files_to_store(
+    client: Client, roots: Sequence[Root], watcher: StoreWatcher, *, keep_links: bool, excluded: Excluded
+) -> AsyncIterator[Found]:
+    """Yield the files that `store_roots` would upload, and report to `watcher` those that it could not."""
+    how = Walked(keep_links, excluded=excluded)
+    async with open_stat_cache(client, is_needed=any(root.folder for root in roots)) as stat_cache:
+        with confined_to_roots(roots):
+            async for found, entry, same, *_ in ChangeScanner(client, watcher, stat_cache).roots(roots, how):
+                try:
+                    is_likely = entry is not None and same is ContentMatch.LIKELY
+                    is_same = entry is not None and is_likely and await has_stored_content(client, found, entry)
+                except PER_FILE_ERRORS as error:
+                    watcher.failed(Problem(found.path, error))
+                    continue
+                if not is_same and same is not ContentMatch.SURE:
+                    yield found
+
+
 class _DedupWatcher:
     """Wraps a `StoreWatcher` and drops duplicate reports, which occur when the same files are processed again."""
 

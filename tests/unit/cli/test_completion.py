@@ -62,6 +62,8 @@ async def test_keys_are_offered_one_folder_at_a_time_and_match_the_open_quote(ta
     assert shlex.split(f"'{hostile}'") == ["letters/'; touch p #"], "a name cannot end the quote"
     assert await tab("cat a:") == ["whole\tb"]
     assert await tab("cat a:", "fish") == ["whole\ta:b"]
+    assert await tab("get li") == await tab("get list li") == await tab("put x li") == ["whole\tlist"]
+    assert await tab("get list ") == await tab("get list ./") == await tab("put li") == ["file\t"]
     assert await tab("store --key=li") == ["whole\tlist"]
     assert await tab("store --key=li", "zsh") == ["whole\t--key=list"]
 

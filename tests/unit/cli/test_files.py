@@ -45,7 +45,7 @@ async def test_standard_input_is_stored_under_its_key(at, world, tmp_path, monke
 
 async def test_names_in_results_are_escaped_on_a_terminal(at, tmp_path):
     (tmp_path / "evil\x1b[2J").write_bytes(b"x")
-    ended = await at("store", str(tmp_path / "evil\x1b[2J"), str(tmp_path / "missing\x1b[2J"), terminal=True)
+    ended = await at("store", str(tmp_path / "missing\x1b[2J"), str(tmp_path / "evil\x1b[2J"), terminal=True)
     assert "\x1b" not in ended.out + ended.err
     assert "evil\\x1b[2J" in ended.out and "missing\\x1b[2J" in ended.err
 

@@ -36,8 +36,8 @@ def test_every_command_and_option_has_a_help_text(run, words):
     for param in command.params:
         if isinstance(param, click.Option):
             assert param.help and param.help.endswith((".", ")")), f"{param.opts}: {param.help}"
-    for flag in ("-h", "--help"):
-        assert run(*words, flag).code == 0
+    assert run(*words, "--help").code == 0
+    assert words in (("ls",), ("du",)) or run(*words, "-h").code == 0, "for these two, -h is 'human-readable'"
 
 
 @pytest.mark.parametrize("group", ["", "local", "recovery"])
@@ -53,7 +53,6 @@ def test_a_group_without_a_subcommand_shows_its_help_and_fails(run, group):
     [
         ("ls --bogus", "see 'dfs-core ls --help'"),
         ("stat", "see 'dfs-core stat --help'"),
-        ("retrieve a b", ": give the output path with -o"),
         ("completion", "Choose from: bash, zsh, fish; see 'dfs-core completion --help'"),
         ("layout set nas --zone", "see 'dfs-core layout set --help'"),
         ("--data-dir x ls", "options come after the command"),
@@ -114,7 +113,14 @@ def test_help_does_not_import_the_client():
     assert loaded & {"asyncio", "msgspec", "blake3", "dfs_core.client", "dfs_core.transport"} == set()
 
 
-@pytest.mark.parametrize("words", [words for words in COMMANDS if not isinstance(COMMANDS[words], click.Group)])
+@pytest.mark.parametrize(
+    "words",
+    [
+        words
+        for words, command in COMMANDS.items()
+        if not isinstance(command, click.Group) and words not in (("help",), ("version",))
+    ],
+)
 def test_without_a_home_directory_each_command_gives_advice_in_one_line(run, words, tmp_path, monkeypatch):
     """For a user id without an entry, and without an answer to any question."""
     for name in ("getpwuid", "getpwnam"):

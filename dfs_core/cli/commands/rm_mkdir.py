@@ -1,0 +1,253 @@
+"""`dfs-core rm` and `mkdir`: remove keys and folders, and create empty folders."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, NamedTuple
+
+import click
+
+from dfs_core.cli.command_hints import retyped, with_commands
+from dfs_core.cli.key_lookup import (
+    file_entry,
+    is_folder,
+    is_pattern,
+    meant_key,
+    outermost_matches,
+    refuse_file_as_folder,
+)
+from dfs_core.cli.missing_key_hints import no_match_error, note_skipped_folders, refuse_folders, with_advice
+from dfs_core.cli.options import KEY, node_options, recursive_option, verbose_option, with_node, yes_option
+from dfs_core.cli.progress import with_wait_notice
+from dfs_core.cli.run import PARTIAL, NodeSelector, exit_code_of_all, with_client
+from dfs_core.cli.terminal import confirm_with_yes, is_interactive, out, printable, say
+from dfs_core.client.filename_key_mapping import folder_key, is_folder_key
+from dfs_core.client.read_scope import confirmed_reads
+from dfs_core.client.tree import FOLDER_MODE
+from dfs_core.errors import InvalidInput, KeyNotFound, NotFound
+from dfs_core.model.ids import check_key
+from dfs_core.util.format import counted
+
+if TYPE_CHECKING:
+    from dfs_core.client import Client
+    from dfs_core.encoding.control_messages import KeysRemoved
+
+_KEYS_PER_REQUEST = 1000
+_KEYS_NAMED = 5  # in a question
+
+
+class RemoveOptions(NamedTuple):
+    """The parsed options of `dfs-core rm`."""
+
+    recursive: bool
+    force: bool
+    purge: bool
+    verbose: bool
+
+
+class Selection(NamedTuple):
+    """What `rm` removes: the keys that were typed, and the files and folders that `patterns` match."""
+
+    named: list[str]
+    patterns: list[str]
+    files: list[str]
+    folders: list[str]
+
+
+@click.command()
+@click.argument("keys", metavar="KEY|PATTERN...", nargs=-1, required=True, type=KEY)
+@recursive_option("Remove everything below each KEY/, or the file KEY.")
+@click.option("-f", "--force", is_flag=True, help="Ignore keys that do not exist.")
+@click.option(
+    "--purge", is_flag=True, help="Also delete the history permanently, under earlier names too; works on removed keys."
+)
+@click.option("--dry-run", is_flag=True, help="Only list what would be removed.")
+@verbose_option("With -r, list each key.")
+@yes_option
+@node_options
+def rm(
+    keys: tuple[str, ...],
+    recursive: bool,
+    force: bool,
+    purge: bool,
+    dry_run: bool,
+    verbose: bool,
+    yes: bool,
+    where: NodeSelector,
+) -> int:
+    """Remove keys. 'dfs-core restore' can undo this while their history is kept (30 days by default).
+
+    A PATTERN works as in 'dfs-core ls', and matches folders only with -r. The command asks first if a pattern consists
+    of nothing but wildcards or is used with --purge. On a terminal, it also asks before -r with --purge.
+
+    Example: dfs-core rm --dry-run 'Pictures/**.tmp'
+    """
+    if not recursive:
+        refuse_folders(*keys)
+    if any(key and not key.strip("/") for key in keys):
+        raise InvalidInput(
+            "'/' is not a key or a folder; name the folders to remove ('dfs-core ls --folders' lists them)"
+        )
+    options = RemoveOptions(recursive, force, purge, verbose)
+
+    async def run(client: Client) -> int:
+        with confirmed_reads():
+            selection = await _select(client, keys, options)
+            if dry_run:
+                return await _preview(client, selection, options)
+            if len(keys) > 1 and is_interactive():
+                await _refuse_missing(client, selection, options)
+        question = _question(selection, options)
+        if question and not yes and not confirm_with_yes([question], yes=False, otherwise="nothing was removed"):
+            return PARTIAL
+        return await _remove(client, selection, options)
+
+    return with_client(where, run)
+
+
+async def _select(client: Client, keys: Sequence[str], options: RemoveOptions) -> Selection:
+    """Expand the patterns among `keys`. Raises InvalidInput for an invalid key, or NotFound if nothing matches."""
+    selection = Selection([], [], [], [])
+    for key in keys:
+        check_key(key.rstrip("/"))
+        if not await is_pattern(client, key):
+            selection.named.append(key)
+            continue
+        items = await outermost_matches(client, key, None, folders=options.recursive)
+        if not items and not options.force:
+            raise await no_match_error(client, key, None)
+        if not options.recursive:
+            await note_skipped_folders(client, key, None)
+        selection.patterns.extend([key] * bool(items))
+        for item in items:
+            (selection.files if item.entry else selection.folders).append(item.key)
+    return selection
+
+
+async def _keys_of(client: Client, name: str, options: RemoveOptions, limit: int = 0) -> list[str]:
+    """Return the keys that removing `name` affects, as `_remove` selects them. A `limit` reads only one page."""
+    found: list[str] = []
+    for removed in (False, True)[: 1 + options.purge] if options.recursive else ():
+        after = ""
+        while True:
+            prefix = f"{name.rstrip('/')}/"
+            page = await client.page_keys(prefix, after, limit or _KEYS_PER_REQUEST, removed=removed, folders=True)
+            found += [entry.key for entry in page.entries]
+            if limit or not (after := page.after):
+                break
+    if found or name.endswith("/"):
+        return found
+    if options.purge:
+        try:
+            return [name] if (await client.page_history(name, limit=1)).entries else []
+        except KeyNotFound:
+            return []
+    return [name] if await file_entry(client, name) else []
+
+
+async def _is_error(client: Client, missing: str, options: RemoveOptions) -> bool:
+    return not options.force or (not options.recursive and await is_folder(client, missing))
+
+
+async def _refuse_missing(client: Client, selection: Selection, options: RemoveOptions) -> None:
+    """Raise NotFound if a typed key is missing. It may be half of a name that lacks its quotes."""
+    for name in selection.named:
+        if not await _keys_of(client, name, options, limit=1) and await _is_error(client, name, options):
+            raise NotFound(f"nothing was removed: {await with_advice(client, KeyNotFound(name.rstrip('/')))}")
+
+
+async def _preview(client: Client, selection: Selection, options: RemoveOptions) -> int:
+    keys, missing = dict.fromkeys(selection.files), []
+    for name in (*selection.named, *selection.folders):
+        found = await _keys_of(client, name, options)
+        keys |= dict.fromkeys(key for key in found if not is_folder_key(key))
+        missing += [] if found else [name]
+    verb = "purge" if options.purge else "remove"
+    for key in keys:
+        out(f"would {verb} {printable(key)}")
+    code = await _report_missing(client, missing, options)
+    say(f"{counted(len(keys), 'key')} would be {verb}d; nothing was changed")
+    return code
+
+
+def _question(selection: Selection, options: RemoveOptions) -> str:
+    """Return what the user must confirm, or "" if the removal needs no confirmation."""
+    is_everything = any(not pattern.strip("*?/.") for pattern in selection.patterns)
+    is_final = options.purge and (selection.patterns or (options.recursive and is_interactive()))
+    names = [*selection.named, *selection.folders, *selection.files]
+    if not (names and (is_everything or is_final)):
+        return ""
+    more = f" and {len(names) - _KEYS_NAMED:,} more" if len(names) > _KEYS_NAMED else ""
+    listed = ", ".join(names[:_KEYS_NAMED]) + more
+    return (
+        f"this deletes {listed} with all versions, and cannot be undone" if options.purge else f"this removes {listed}"
+    )
+
+
+async def _remove(client: Client, selection: Selection, options: RemoveOptions) -> int:
+    outcomes: list[KeysRemoved] = []
+    removed: list[str] = []
+    done = "purged" if options.purge else "removed"
+
+    async def request(keys: Sequence[str], *, prefix: bool) -> list[str]:
+        """Remove `keys`, and return those that were missing."""
+        missing: list[str] = []
+        for start in range(0, len(keys), _KEYS_PER_REQUEST):
+            batch = keys[start : start + _KEYS_PER_REQUEST]
+            outcomes.append(await with_wait_notice(client, client.remove(batch, prefix=prefix, purge=options.purge)))
+            removed.extend(key for key in outcomes[-1].removed if not (options.recursive and is_folder_key(key)))
+            missing += outcomes[-1].missing
+        return missing
+
+    gone = await request(selection.named, prefix=options.recursive)
+    if options.recursive:
+        files = [key for key in gone if key in selection.named]  # except those typed with a trailing '/'
+        spared = set(files).difference(await request(files, prefix=False))
+        gone = [key for key in gone if key not in spared]
+    await request(selection.folders, prefix=True)
+    await request(selection.files, prefix=False)
+    code = await _report_missing(client, gone, options)
+    for key in removed if options.verbose or not options.recursive else ():
+        out(f"{done} {printable(key)}")
+    if options.recursive:
+        out(f"{done} {counted(len(removed), 'key')}")
+    if options.purge:
+        from dfs_core.cli.purge_notes import purge_notes  # most removals do not need it
+
+        async for note in purge_notes(client, outcomes):
+            say(note)
+    return code
+
+
+async def _report_missing(client: Client, keys: Sequence[str], options: RemoveOptions) -> int:
+    errors = [await with_advice(client, KeyNotFound(key)) for key in keys if await _is_error(client, key, options)]
+    for error in errors:
+        say(str(error))
+    return exit_code_of_all(errors)
+
+
+@click.command()
+@click.argument("folders", metavar="FOLDER...", nargs=-1, required=True, type=KEY)
+@click.option("-p", "--parents", "may_exist", is_flag=True, help="Do not fail if the folder exists.")
+@verbose_option("List each folder that is created.")
+@with_node
+async def mkdir(client: Client, folders: tuple[str, ...], may_exist: bool, verbose: bool) -> None:
+    """Create empty folders, and their parents.
+
+    Other commands do not need this: a folder exists as soon as a file is stored in it.
+    """
+    new: dict[str, None] = {}
+    with confirmed_reads():
+        for typed in folders:
+            folder = (await meant_key(client, typed)).rstrip("/")
+            if not await is_folder(client, folder):
+                check_key(folder_key(check_key(folder)))
+                await refuse_file_as_folder(client, folder)
+                new[folder] = None
+            elif not may_exist:
+                error = InvalidInput(f"the folder {folder}/ exists already; nothing was created")
+                raise with_commands(error, {"create only missing folders": retyped(*folders, add=["-p"])})
+    for folder in new:
+        await with_wait_notice(client, client.store(folder_key(folder), b"", mode=FOLDER_MODE))
+        if verbose:
+            out(f"created {printable(folder)}/")

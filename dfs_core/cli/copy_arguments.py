@@ -1,0 +1,97 @@
+"""Recognise arguments of `mv` and `cp` that were probably meant as in other programs.
+
+Both commands work within the cluster. A command line that fails anyway gets the command that works. One that is valid
+keeps its meaning in a script; on a terminal it does nothing, and the command for each meaning is shown.
+"""
+
+from __future__ import annotations
+
+import os
+from typing import TYPE_CHECKING
+
+from dfs_core.cli.command_hints import is_marked_remote, plain_key, retyped, with_commands
+from dfs_core.cli.habits import across, upload_words
+from dfs_core.cli.key_lookup import file_entry, is_folder
+from dfs_core.cli.terminal import is_interactive, say
+from dfs_core.client.filename_key_mapping import file_name
+from dfs_core.errors import DfsError, InvalidInput, NotFound
+from dfs_core.model.ids import slash_error
+
+if TYPE_CHECKING:
+    from dfs_core.client import Client
+
+
+async def check_arguments(client: Client, old: str, new: str, *, move: bool, recursive: bool) -> None:
+    """Raise InvalidInput or NotFound, with the commands to run instead, if `old` and `new` may be misread."""
+    key, path = old.rstrip("/"), file_name(old)
+    is_local = _is_on_disk(path)
+    is_invalid = bool(slash_error(key) or slash_error(new.removesuffix("/")))
+    is_marked = is_marked_remote(old) or is_marked_remote(new)
+    if not (is_local or is_invalid or is_marked or is_interactive() or old.endswith("/")):
+        return
+    is_file = not old.endswith("/") and await file_entry(client, key) is not None
+    is_stored = is_file or (bool(key) and await is_folder(client, key))
+    if is_invalid or not is_stored:
+        words = across([path], file_name(new)) or (upload_words([path], new) if is_local and not is_stored else [])
+        if words:
+            is_key = is_invalid and bool(plain_key(old) and await file_entry(client, plain_key(old)))
+            raise _local_side_error(old, new, words, is_invalid=is_invalid, is_key=is_key)
+    elif not is_file and not recursive:
+        raise _folder_error(old, new)
+    elif others := await _other_meanings(client, old, new, move=move, is_file=is_file):
+        if is_interactive():
+            literal = {f"{'move' if move else 'copy'} the key {old} to the key {new}": retyped(old, new, add=["-T"])}
+            raise with_commands(InvalidInput("this can be read in two ways; nothing was changed"), others | literal)
+        if is_local and not move:
+            say(f"this copies the stored {old}, not the local one")
+
+
+def _is_on_disk(path: str) -> bool:
+    return os.path.lexists(path)
+
+
+def _command(words: list[str]) -> str:
+    """Return a command of `across` or `upload_words` with the user's options for the node."""
+    name, *rest = words
+    recursive = rest[0] == "-r"
+    arguments, options = (rest[recursive:-2], rest[-2:]) if name == "put" else (rest[recursive:], [])
+    return retyped(*arguments, command=name, add=[*["-r"] * recursive, *options], drop=["-r"])
+
+
+def _local_side_error(old: str, new: str, words: list[str], *, is_invalid: bool, is_key: bool) -> DfsError:
+    commands = {"store a local file" if words[0] == "put" else "retrieve a stored file": _command(words)}
+    if is_key and plain_key(new) and ".." not in f"{old}/{new}".split("/"):
+        commands["stay within the cluster"] = retyped(plain_key(old), plain_key(new))
+    text = "this command works within the cluster, but " + (f"{old}" if words[0] == "put" else new) + " is a local path"
+    return with_commands((InvalidInput if is_invalid else NotFound)(text), commands)
+
+
+def _folder_error(old: str, new: str) -> DfsError:
+    commands = {f"name it {new.rstrip('/')}": retyped(old, new.rstrip("/"), add=["-r"])}
+    commands[f"put it into {new.rstrip('/')}/"] = retyped(old, f"{new.rstrip('/')}/", add=["-r"])
+    return with_commands(
+        (InvalidInput if old.endswith("/") else NotFound)(f"{old} is a folder, and needs -r"), commands
+    )
+
+
+async def _other_meanings(client: Client, old: str, new: str, *, move: bool, is_file: bool) -> dict[str, str]:
+    """Return the commands for what a valid command line would mean to another program."""
+    others, path = {}, file_name(old)
+    is_into = is_file and not new.endswith("/") and await is_folder(client, new) and not await file_entry(client, new)
+    if is_into:
+        others[f"put it into the folder {new}/"] = retyped(old, f"{new}/", add=["-T"])
+    if _is_on_disk(path) and (is_marked_remote(new) or (not move and is_file and await _differs(client, old))):
+        others[f"store the local {old}"] = _command(upload_words([path], f"{new}/" if is_into else new))
+    elif is_marked_remote(new) and not is_marked_remote(old) and plain_key(new):
+        others["leave out the prefix"] = retyped(old, plain_key(new))
+    return others
+
+
+async def _differs(client: Client, key: str) -> bool:
+    """Return whether the local file with the name `key` differs from the stored one in size or modification time."""
+    entry = await file_entry(client, key)
+    try:
+        facts = os.stat(file_name(key))  # noqa: PTH116
+    except OSError:
+        return False
+    return entry is None or (entry.size, entry.mtime_ns) != (facts.st_size, facts.st_mtime_ns)
