@@ -105,6 +105,11 @@ class User:
         days = 2 + self.steps + self.rng.randrange(20)
         return self.rng.choice(("GOVERNANCE", "GOVERNANCE", "COMPLIANCE")), _TODAY + timedelta(days=days)
 
+    def acl(self, *choices: str) -> str:
+        if self.reader.s3.list_buckets()["ResponseMetadata"]["HTTPHeaders"]["server"] == "MinIO":
+            raise Impossible  # it accepts only `private`, which changes nothing
+        return self.rng.choice(choices)
+
     def tags(self) -> dict[str, Any]:
         return {"TagSet": [{"Key": self.rng.choice(("keep", "a b")), "Value": self.rng.choice(("1", "+ x", ""))}]}
 
@@ -112,7 +117,7 @@ class User:
 # -- objects
 
 
-@operation(source=14, cluster=8)
+@operation(source=8, cluster=8)
 def put(user: User) -> None:
     key, extra = user.key(), dict[str, Any]()
     if user.chance(0.3):
@@ -165,7 +170,7 @@ def delete(user: User) -> None:
     user.call("delete_object", Key=user.version()["Key"])
 
 
-@operation(source=5)
+@operation(source=8)
 def delete_marker(user: User) -> None:
     user.call("delete_object", **user.version(marker=True))
 
@@ -183,7 +188,7 @@ def purge(user: User) -> None:
             user.call("delete_object", Key=key, VersionId=version_id)
 
 
-@operation(source=4, cluster=1)
+@operation(source=6, cluster=1)
 def tag(user: User) -> None:
     if user.chance(0.8):
         user.call("put_object_tagging", Tagging=user.tags(), **user.version())
@@ -191,7 +196,7 @@ def tag(user: User) -> None:
         user.call("delete_object_tagging", **user.version())
 
 
-@operation(source=5, cluster=1)
+@operation(source=7, cluster=1)
 def retain(user: User) -> None:
     mode, until = user.retention()
     user.call("put_object_retention", Retention={"Mode": mode, "RetainUntilDate": until}, **user.version())
@@ -202,17 +207,16 @@ def bypass_retention(user: User) -> None:
     user.call("put_object_retention", Retention={}, BypassGovernanceRetention=True, **user.version())
 
 
-@operation(source=6, cluster=2)
+@operation(source=10, cluster=2)
 def hold(user: User) -> None:
     version = user.version()
     held = user.reader.s3.head_object(Bucket=user.bucket, **version).get("ObjectLockLegalHoldStatus") == "ON"
     user.call("put_object_legal_hold", LegalHold={"Status": "OFF" if held else "ON"}, **version)
 
 
-@operation(source=4)
+@operation(source=6)
 def set_object_acl(user: User) -> None:
-    """Make an object public or private. MinIO accepts only `private`, which changes nothing there."""
-    user.call("put_object_acl", Key=user.key(), ACL=user.rng.choice(("private", "public-read")))
+    user.call("put_object_acl", Key=user.version()["Key"], ACL=user.acl("private", "public-read"))
 
 
 # -- buckets
@@ -247,7 +251,7 @@ def set_default_retention(user: User) -> None:
 
 @operation(source=3)
 def set_bucket_acl(user: User) -> None:
-    user.call("put_bucket_acl", ACL=user.rng.choice(("private", "public-read", "public-read", "public-read-write")))
+    user.call("put_bucket_acl", ACL=user.acl("private", "public-read", "public-read", "public-read-write"))
 
 
 def _policies(bucket: str) -> list[list[dict[str, Any]]]:
@@ -299,3 +303,7 @@ def tag_bucket(user: User) -> None:
 @operation(source=3)
 def remove_setting(user: User) -> None:
     user.call(f"delete_bucket_{user.rng.choice(('policy', 'policy', 'lifecycle', 'tagging'))}")
+
+
+# Before the first import, these operations make the histories that the others then change.
+AT_FIRST = {put: 16, upload_in_parts: 1, delete: 4, switch_versioning: 2, hold: 2, set_policy: 4, set_bucket_acl: 2}

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from tests.support.cli import Cli
 
 from . import laws
-from .operations import AT_SOURCE, IN_CLUSTER, LOCAL, User, draw_keys
+from .operations import AT_FIRST, AT_SOURCE, IN_CLUSTER, LOCAL, User, draw_keys
 from .proxy import FAULT_KINDS, Fault, Proxy
 from .reader import Reader, Snapshot
 from .run import Run
@@ -45,11 +45,12 @@ class Scenario:
 
     def run(self, rounds: int) -> None:
         rng = self._rng
+        self._remote.act(AT_FIRST, 14)
         for number in range(1, rounds + 1):
-            self._operate(16 if number == 1 else rng.randint(5, 12))
-            if number > 1 and rng.random() < 0.6:
+            self._operate(5 if number == 1 else rng.randint(12, 22))
+            if number > 1 and rng.random() < 0.5:
                 self._inspect()
-            if rng.random() < 0.5:
+            if rng.random() < (0.2 if number == 1 else 0.7):
                 self._import(self._draw_options(), self._draw_fault(may_kill=True))
             options = ["--delete", "--yes", *self._scope()] if number == rounds else self._draw_options()
             if self._import(options, None).code == 0 and (number == rounds or rng.random() < 0.3):
@@ -77,9 +78,9 @@ class Scenario:
         rng = self._rng
         if may_kill and rng.random() < 0.35:
             return Fault("kill", _DOWNLOAD, rng.choice((0, 1, 1, 2, 3)), 1)
-        kind = rng.choice(("403", *FAULT_KINDS))
+        kind = rng.choice(("403", "403", *FAULT_KINDS))
         lasts = rng.random() < (0.7 if kind == "403" else 0.2)  # the import retries other faults for most of a minute
-        return Fault(kind, rng.choice(_TARGETS), rng.choice((0, 0, 1, 3)), 1000 if lasts else rng.randint(1, 2))
+        return Fault(kind, rng.choice(_TARGETS), rng.choice((0, 0, 0, 1, 3)), 1000 if lasts else rng.randint(1, 2))
 
     def _command(self, options: list[str], fault: Fault | None = None) -> Run:
         """Run the command. The caller sets `after` in the result if the cluster may have changed."""
