@@ -288,7 +288,8 @@ class BucketImport:
             what = counted(stats.etag_changed, "object")
             self._note(f"{what} got a new ETag: the ETag at the source is not the MD5 of the content")
         if stats.copied and rules.every_version:
-            self._note("imported versions have new ids, but their old ids still work; delete markers have today's date")
+            old = "and their old ids do not work" if found.has_numeric_ids else "but their old ids still work"
+            self._note(f"imported versions have new ids, {old}; delete markers have today's date")
 
 
 def _stops_copying(found: Comparison, declined: Sequence[Question]) -> bool:

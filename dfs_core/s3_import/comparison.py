@@ -84,6 +84,8 @@ class Comparison:
         self.to_publish = Tally()  # versions that would get a public ACL
         self.foreign = Tally()  # keys with data that no import of this source stored
         self.stores_objects = self._lists_versions = False
+        self.has_numeric_ids = False  # the gateway takes such ids of the source for its own
+        self._with_older = 0
         self._requests = asyncio.Semaphore(CONCURRENCY)
 
     async def run(self, aliases: set[str]) -> None:
@@ -93,7 +95,9 @@ class Comparison:
             await for_each(batch, self._compare_listed)
         async for keys in self._local.keys():
             await for_each([key for key in keys if self.spool.add_key(key)], self._compare_unlisted)
-        bystanders = Bystanders(self.foreign.total(), self.foreign.example(), self.stats.deleted_at_source)
+        bystanders = Bystanders(
+            self.foreign.total(), self.foreign.example(), self.stats.deleted_at_source, self._with_older
+        )
         self.settings = diff_settings(
             self.source_settings, self.local_settings, self._folder, bystanders, replace=self._options.replace
         )
@@ -262,6 +266,17 @@ class Comparison:
         stats.equal += bool(diff.source) and not diff.differences and not refused
         stats.already_imported += diff.equal
         stats.deleted_at_source += diff.left
+        self._with_older += self._keeps_uncompared_versions(diff)
+        self.has_numeric_ids |= any(each.described.id.isdecimal() for each in diff.source)
+
+    def _keeps_uncompared_versions(self, diff: KeyDiff) -> bool:
+        """Return whether the key will have older versions that the source may have deleted."""
+        if self.rules.every_version:
+            return diff.has_leftovers
+        there = self.source_settings.values if self.source_settings else {}
+        keeps_replaced = bool(self.local_settings.spans or there.get(VERSIONING))
+        older = diff.local.shown if diff.appends and keeps_replaced else diff.local.shown[:-1]
+        return any(not each.removed for each in older)
 
     def _names_foreign(self, diff: KeyDiff) -> bool:
         """Return whether the key's foreign data remains a difference after the import."""

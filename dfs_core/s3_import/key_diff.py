@@ -87,6 +87,11 @@ class KeyDiff:
     def has_steps(self) -> bool:
         return bool(self.locks or self.appends or self.removals)
 
+    @property
+    def has_leftovers(self) -> bool:
+        """Whether versions stay that should be removed, but cannot be."""
+        return bool(self.limitations & {_LOCKED_LEFTOVER, _HIDING_LEFTOVER})
+
     def differs(self, text: str) -> None:
         if text not in self.differences:
             self.differences.append(text)

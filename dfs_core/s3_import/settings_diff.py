@@ -70,11 +70,15 @@ class SettingChange(NamedTuple):
 
 
 class Bystanders(NamedTuple):
-    """The counts of local keys that the source does not describe: `foreign` ones, and those it has `deleted`."""
+    """The counts of local keys that the source does not describe: `foreign` ones, and those it has `deleted`.
+
+    `with_older` counts the keys that keep older versions which may no longer exist at the source.
+    """
 
     foreign: int = 0
     example: str = ""
     deleted: int = 0
+    with_older: int = 0
 
     @property
     def clause(self) -> str:
@@ -85,6 +89,8 @@ class Bystanders(NamedTuple):
             )
         if self.deleted:
             parts.append(f"{counted(self.deleted, 'object')} deleted at the source")
+        if self.with_older:
+            parts.append(f"older versions of {counted(self.with_older, 'object')}, even if deleted at the source")
         return f"; this also applies to {' and '.join(parts)}" if parts else ""
 
 

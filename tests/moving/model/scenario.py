@@ -133,9 +133,10 @@ class Scenario:
             self._check_old_ids()
 
     def _check_old_ids(self) -> None:
+        """Check that the source's version ids still work. The import promises that unless they are numbers."""
         for name, bucket in self._there.items():
             for key, versions in bucket.versions.items():
-                for version in (each for each in versions if each.content):
+                for version in (each for each in versions if each.content and not each.id.isdecimal()):
                     found = self._cluster.content(name, key, version.id)
                     assert found == version.content, f"{name}/{key}: the id {version.id} of {version.content}: {found}"
 
