@@ -19,6 +19,7 @@ from types import FunctionType
 import pytest
 
 import dfs_core.client
+from dfs_core.local import state
 from tests.support.cli import Cli, draw_base_port
 from tests.support.shim import shim
 from tests.support.systemd import install_systemd
@@ -58,24 +59,37 @@ def shell(tmp_path: Path) -> Iterator[dict[str, str]]:
     programs.mkdir()
     environment = dict(Cli(tmp_path / "home").environment)
     environment["PATH"] = f"{programs}{os.pathsep}{environment['PATH']}"
+    environment["XDG_CONFIG_HOME"] = str(tmp_path)
     with shim(programs / "dfs-core"):
         yield environment
 
 
 def run(script: str, shell: dict[str, str], work: Path) -> subprocess.CompletedProcess[str]:
-    """Run a shell script in `work`. 'local up' gets free ports, because other tests would share its default ones."""
+    """Run a shell script in `work`. Its input is a terminal on which the user answers questions with yes."""
     work.mkdir()
-    script = script.replace("dfs-core local up", f"dfs-core local up --base-port {draw_base_port()}")
     command = ["sh", "-c", f"set -e\n{script}"]
+    keyboard, terminal = os.openpty()
+    os.write(keyboard, b"yes\n" * 2)
     pipe = subprocess.PIPE
-    child = subprocess.Popen(command, cwd=work, env=shell, stdout=pipe, stderr=pipe, text=True, start_new_session=True)
+    child = subprocess.Popen(
+        command, cwd=work, env=shell, stdin=terminal, stdout=pipe, stderr=pipe, text=True, start_new_session=True
+    )
     try:
         output = child.communicate(timeout=300)
         return subprocess.CompletedProcess(command, child.returncode, *output)
     finally:
+        os.close(keyboard)
+        os.close(terminal)
         with contextlib.suppress(ProcessLookupError):
             os.killpg(child.pid, signal.SIGKILL)  # processes that the script left behind
         subprocess.run(["dfs-core", "local", "down"], env=shell, capture_output=True, timeout=60, check=False)
+
+
+def choose_free_ports(shell: dict[str, str]) -> None:
+    """Make 'local up' use free ports, because other tests would share its default ones."""
+    root = Path(shell["DFS_HOME"], "local")
+    root.mkdir(parents=True)
+    state.change(root, lambda _: state.ClusterRecord(base_port=draw_base_port()))
 
 
 @pytest.mark.parametrize("block", RUNNABLE, ids=lambda block: commands(block)[0])
@@ -83,6 +97,7 @@ def test_a_code_block_of_the_readme_runs(block, shell, tmp_path):
     *lines, last = commands(block)
     assert last == "dfs-core local down"
     (tmp_path / "example.py").write_text(PYTHON)
+    choose_free_ports(shell)
     done = run("\n".join([*lines, f"{sys.executable} ../example.py", last]), shell, tmp_path / "work")
     assert done.returncode == 0, done.stderr
     assert "buy milk" in done.stdout
@@ -120,20 +135,13 @@ def test_the_code_blocks_for_several_homes_connect_the_nodes(shell, tmp_path):
     assert "Traceback" not in done.stderr
 
 
-# A `python3 -m venv DIRECTORY` that reuses the pip of the test environment, because installing pip takes longer than
-# all the rest.
-PYTHON3 = f"""#!/bin/sh
-{shlex.quote(sys.executable)} "$@" --without-pip
-printf '#!/bin/sh\\nexec "%s/bin/python3" -m pip "$@"\\n' "$3" > "$3/bin/pip"
-chmod +x "$3/bin/pip"
-"""
-
-
+@pytest.mark.slow
+@pytest.mark.skipif(sys.platform == "darwin", reason="launchd would keep the nodes running")
 def test_the_code_blocks_for_several_machines_install_dfs_and_store_photographs(shell, tmp_path):
+    """Takes long, because it creates a virtual environment and installs dfs in it."""
     install_systemd(tmp_path / "bin")
-    for name, program in (("python3", PYTHON3), ("launchctl", "#!/bin/sh\nexit 1\n")):
-        (tmp_path / "bin" / name).write_text(program)
-        (tmp_path / "bin" / name).chmod(0o755)
+    (tmp_path / "bin/python3").write_text(f'#!/bin/sh\nexec {shlex.quote(sys.executable)} "$@"\n')
+    (tmp_path / "bin/python3").chmod(0o755)
     # pip finds what dfs needs in the environment of the tests, and not on the network.
     shell |= {"PIP_NO_DEPS": "1", "PIP_NO_BUILD_ISOLATION": "0", "PYTHONPATH": sysconfig.get_path("purelib")}
     shell["PIP_NO_COMPILE"] = "0"  # means --no-compile: modules are compiled on first use
@@ -141,8 +149,6 @@ def test_the_code_blocks_for_several_machines_install_dfs_and_store_photographs(
     install = "\n".join([f"cd {shlex.quote(str(ROOT))}", *commands(INSTALL), 'cd "$OLDPWD"', installed, ""])
     (add,) = commands(PHOTOGRAPHS)
     blocks = [FIRST, OTHER]  # each further machine does what the second one does
-    if sys.platform == "darwin":  # launchd would keep the nodes running
-        blocks = [block.replace("service install", "node &") for block in blocks]
     script = connect(blocks).replace("dfs-core", install + "dfs-core", 1)
     script += f"""
 mkdir ~/Pictures
@@ -160,31 +166,30 @@ until cmp machine-0/Pictures/two.jpg ~/Pictures/two.jpg; do sleep 0.3; done
     assert "Traceback" not in done.stderr
 
 
-# Three nodes with a file, and a vault that joins them. OLD is the last of the three.
+# Three nodes with a file, and a vault that joins them and runs as a service. OLD is the last of the three.
 CLUSTER = """
 dfs-core local up --json > nodes
+export DFS_DATA_DIR=$DFS_HOME/local/n1/data
 OLD=$(sed -n 's/.*"node_id": *"\\([0-9a-f]*\\)".*/\\1/p' nodes | tail -n 1)
 mkdir photos
 head -c 3000000 /dev/urandom > photos/one.jpg
 dfs-core store -r photos
-dfs-core join "$(dfs-core invite --role vault)" --data-dir vault --listen 127.0.0.1:0 --start > said &
-trap "kill $!; wait" EXIT
-until grep -qs ready said; do kill -0 $!; sleep 0.1; done
+dfs-core join "$(dfs-core invite --role vault)" --data-dir vault --listen 127.0.0.1:0
+trap "systemctl --user stop dfs" EXIT
+dfs-core service install --data-dir vault
 dfs-core recovery snapshot
 """
 
 
+@pytest.mark.skipif(sys.platform == "darwin", reason="launchd would keep the vault running")
 def test_the_commands_of_the_operations_manual_work_in_order(shell, tmp_path):
-    for name in ("systemctl", "pip"):  # services and installed programs are not changed
-        (tmp_path / "bin" / name).write_text("#!/bin/sh\n")
-        (tmp_path / "bin" / name).chmod(0o755)
+    install_systemd(tmp_path / "bin")
+    (tmp_path / "bin/pip").write_text("#!/bin/sh\n")  # it would change the tests' environment; `make systemd` runs it
+    (tmp_path / "bin/pip").chmod(0o755)
+    choose_free_ports(shell)
     script = CLUSTER
     for block in re.findall(r"<!-- run -->\n```console\n(.*?)```", OPERATING, re.DOTALL):
         for command in commands(block):
-            if command.endswith(" $OLD"):  # no terminal to answer the question
-                command += " --yes"
-            if command.startswith("dfs-core service"):  # a local cluster has none; test_service.py runs it
-                continue
             waits = command.startswith(("dfs-core health", "dfs-core recovery drill"))  # until copies are made
             script += f"until {command}; do sleep 0.5; done\n" if waits else f"{command}\n"
     done = run(script, shell, tmp_path / "work")

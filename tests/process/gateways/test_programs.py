@@ -140,15 +140,12 @@ def test_the_documented_commands_for_rclone_work(endpoint, rclone, here):
 
 
 def test_the_documented_commands_for_a_mount_work(endpoint, rclone, fusermount3, here):
-    setting_up = documented("rclone", endpoint).splitlines()[0]
-    script = documented("rclone mount", endpoint).replace("--daemon", "--daemon --vfs-write-back 0s")
-    output = shell(endpoint, here, f"{setting_up}\nrclone copy photos dfs:photos\n{script}", rclone)
+    try:
+        output = shell(endpoint, here, documented("rclone", endpoint) + documented("rclone mount", endpoint), rclone)
+    finally:
+        subprocess.run([fusermount3, "-uzq", here / "mounted"], check=False)
     assert {"a.jpg", "copy.jpg"} <= set(output.split())
-    client = endpoint.client()
-    client.get_waiter("object_exists").wait(  # rclone uploads after the file was closed
-        Bucket="photos", Key="copy.jpg", WaiterConfig={"Delay": 1, "MaxAttempts": 60}
-    )
-    copied = client.get_object(Bucket="photos", Key="copy.jpg")["Body"].read()
+    copied = endpoint.client().get_object(Bucket="photos", Key="copy.jpg")["Body"].read()
     assert copied == (here / "photos" / "a.jpg").read_bytes()
 
 
