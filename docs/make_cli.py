@@ -16,6 +16,7 @@ import msgspec
 from dfs_core.cli.commands.du_diff import Difference
 from dfs_core.cli.commands.queue_uploads import Job
 from dfs_core.cli.main import ALIASES, SECTIONS, dfs_core_command
+from dfs_core.cli.mount_report import MountStatus
 from dfs_core.cli.run import EXIT_CODES, MEANINGS
 from dfs_core.client.folders.check import Mismatch
 from dfs_core.client.folders.sync_pass_state import SyncOutcome
@@ -481,6 +482,14 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
             " `own_memory_bytes`)"
         ),
     },
+    MountStatus: {
+        "directory": "the mount point",
+        "source": "`dfs:`, the mounted folder, and `@TIME` after `--at`",
+        "state": "`mounted`, `stale` (its process has ended) or `unresponsive`; or its service is `starting`, "
+        "`failing` or `unmounted`",
+        "at_login": "whether a service mounts it at login",
+        "detail": "why its service is failing",
+    },
     OperatorStatus: {
         "node": "id of the operator",
         "name": "its name, or the start of its id",
@@ -742,7 +751,8 @@ PRINTED: list[tuple[str, type[msgspec.Struct], dict[str, str]]] = [
     ),
     ("`check --json`: one object per file that differs", Mismatch, {}),
     ("`sync --json`: one object per action, also with `--dry-run`", SyncOutcome, {}),
-    ("`status --json`: one object", NodeStatus, {}),
+    ("`status --json`: one object", NodeStatus, {"mounts": "your mounts on the machine that runs the command"}),
+    ("An item of `mounts` in `status --json`", MountStatus, {}),
     ("An item of `transfers` in `status --json`", Transfer, {}),
     ("`peers --json`: one object per member", PeerStatus, {}),
     ("`peers --operators --json`: one object per operator", OperatorStatus, {}),

@@ -38,6 +38,7 @@ SECTIONS: dict[str, dict[str, CommandEntry]] = {
         "sync": CommandEntry("commands.sync", "sync", "Sync a local folder to or from the cluster."),
         "folder": CommandEntry("commands.folder", "folder", "Keep folders in sync across your machines automatically."),
         "mount": CommandEntry("commands.mount", "mount", "Show the stored files as a read-only directory."),
+        "unmount": CommandEntry("commands.unmount", "unmount", "Unmount a directory that 'mount' has mounted."),
         "queue": CommandEntry("commands.queue_uploads", "queue", "List uploads that are queued to be retried."),
         "check": CommandEntry("commands.check_directory", "check", "Compare a local directory with the stored files."),
         "cat": CommandEntry("commands.retrieve", "cat", "Write stored files to standard output."),
@@ -106,7 +107,7 @@ SECTIONS: dict[str, dict[str, CommandEntry]] = {
 }
 # All commands by name. Tests import this table under earlier releases too, so it keeps its name.
 VERBS: dict[str, CommandEntry] = {name: entry for section in SECTIONS.values() for name, entry in section.items()}
-ALIASES = {"put": "store", "get": "retrieve", "gc": "collect"}
+ALIASES = {"put": "store", "get": "retrieve", "gc": "collect", "umount": "unmount"}
 
 
 class LazyCommandGroup(click.Group):

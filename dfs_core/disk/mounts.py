@@ -68,9 +68,14 @@ def mounts_of(directory: Path) -> list[Mount]:
     return [known[path] for path in sorted({*here, *inside})]
 
 
+def mount_table() -> list[Mount]:
+    """Return all mounts on Linux, in the order in which they were made. Does blocking I/O, but touches none of them."""
+    return _linux_table() or []
+
+
 def dfs_mounts() -> list[Mount]:
     """Return the mounts that `dfs-core mount` has made, of all users. Does blocking I/O, but touches none of them."""
-    return [mount for mount in _linux_table() or () if mount.kind == DFS_KIND]
+    return [mount for mount in mount_table() if mount.kind == DFS_KIND]
 
 
 def is_network(kind: str) -> bool:

@@ -19,7 +19,7 @@ from dfs_core.local.system_account import run_as
 from dfs_core.node_record import system_path
 
 _COMMAND = re.compile(r"^ExecStart=\{ path=(.*?) ; argv\[\]=(.*?) ; ignore_errors=", re.MULTILINE)
-_DAEMONS = ("node", "folder run", "serve")  # other commands, such as a nightly `store`, must not be run again
+_DAEMONS = ("node", "folder run", "serve", "mount")  # other commands, such as a nightly `store`, must not be run again
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,6 +37,11 @@ class RunningService:
     def syncs_folders(self) -> bool:
         return self.command == "folder run"
 
+    @property
+    def is_client(self) -> bool:
+        """Whether this is a sync service or a mount, which users run beside the system's node."""
+        return self.command in ("folder run", "mount")
+
     def control(self, *words: str) -> bool:
         """Run systemctl with `words` for this unit, and return whether it succeeded."""
         return _systemctl(self.account, *words, "--", self.unit) is not None
@@ -48,7 +53,7 @@ class RunningService:
 
 
 def running_services() -> list[RunningService]:
-    """Return the running nodes, sync services and gateways of this installation, those of the system first.
+    """Return the running nodes, sync services, gateways and mounts of this installation, those of the system first.
 
     Needs root.
     """

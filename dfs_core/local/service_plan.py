@@ -50,6 +50,22 @@ class FoldersPlan:
 
 
 @dataclass(frozen=True, slots=True)
+class MountPlan:
+    """The configuration of a user service that mounts `folder`, or the whole cluster if that is empty."""
+
+    directory: Path
+    folder: str
+    options: tuple[str, ...]  # passed to 'dfs-core mount'
+    variables: tuple[tuple[str, str], ...]  # the environment
+
+    @property
+    def command(self) -> list[str]:
+        """The command line that the service runs."""
+        folder = [self.folder] if self.folder else []
+        return program("mount", "--foreground", *self.options, "--", str(self.directory), *folder)
+
+
+@dataclass(frozen=True, slots=True)
 class ServicePlan:
     """The configuration of a node's service. `writes` lists directories besides `data_dir` that the node writes to."""
 

@@ -1,4 +1,4 @@
-"""Run a node or the folder sync daemon as a systemd service.
+"""Run a node, the folder sync daemon or a mount as a systemd service.
 
 If a package has brought the system's unit, it is adapted with a drop-in and never copied, so that an upgrade of the
 package improves it.
@@ -21,8 +21,8 @@ from dfs_core.local.service_host import (
     user_name,
     write_service_file,
 )
-from dfs_core.local.service_plan import MADE_BY, SIGNALLED, FoldersPlan, ServicePlan, ServiceState, is_this_program
-from dfs_core.local.unit_file import PACKAGE_PROGRAM, drop_in_text, plan_in, unit_text
+from dfs_core.local.service_plan import MADE_BY, SIGNALLED, ServicePlan, ServiceState, is_this_program
+from dfs_core.local.unit_file import PACKAGE_PROGRAM, Plan, drop_in_text, plan_in, unit_text
 from dfs_core.node_record import DEFAULT_SERVICE, system_path
 
 _BY_SIGNAL = ("2", "3")  # CLD_KILLED, CLD_DUMPED: the status is the signal's number
@@ -35,7 +35,7 @@ class SystemdUnit:
 
     def __init__(self, name: str, *, system: bool, folder: Path | None = None, of_node: bool = True) -> None:
         self.name, self.system, self._of_node = name, system, of_node
-        self._own = (folder or _unit_directory(system)) / f"{name}.service"
+        self._own = (folder or unit_directory(system)) / f"{name}.service"
         self._drop_in = self._own.with_name(f"{name}.service.d") / "10-options.conf"  # `systemctl edit` comes later
         packaged = system_path("/usr/lib/systemd/system") / self._own.name
         self._packaged = packaged if system and name == DEFAULT_SERVICE and not folder and packaged.exists() else None
@@ -54,7 +54,7 @@ class SystemdUnit:
         text = self._own.read_text(errors="replace") if self._own.exists() else ""
         return MADE_BY in text and "\nType=notify\n" not in text
 
-    def text(self, plan: ServicePlan | FoldersPlan) -> str:
+    def text(self, plan: Plan) -> str:
         """Return the content of the unit file for `plan`."""
         return unit_text(plan, self.name, system=self.system)
 
@@ -65,7 +65,7 @@ class SystemdUnit:
                 return plan_in("\n".join(path.read_text() for path in (self.path, self._drop_in) if path.exists()))
         return None
 
-    def prepare(self, plan: ServicePlan | FoldersPlan) -> None:
+    def prepare(self, plan: Plan) -> None:
         """Write the unit file, or the drop-in for a package's unit. The service is not started, also not at boot.
 
         Raises ConfigError if that needs root, and InvalidInput if an existing file was not written by dfs.
@@ -84,7 +84,7 @@ class SystemdUnit:
         for link in self._links():  # `systemctl enable` would keep those of an earlier disk or unit file
             delete_service_file(link)
 
-    def install(self, plan: ServicePlan | FoldersPlan) -> None:
+    def install(self, plan: Plan) -> None:
         """Write the unit, enable the service and (re)start it. Raises like `prepare` and `restart`."""
         self.prepare(plan)
         self._control("daemon-reload")
@@ -100,6 +100,11 @@ class SystemdUnit:
         done = run_program(command, _RESTART_WAIT_S)
         if done is not None and done.returncode and "job for" not in done.stderr.lower():
             raise self._failure(command, done.stderr)
+
+    def stop(self) -> None:
+        """Stop the service until the next login or boot. Raises NodeFailed if systemd refuses the request."""
+        self._control("stop", self._own.name)
+        run_program(self._command("reset-failed", self._own.name))
 
     def remove(self) -> bool:
         """Stop the service and delete the files that dfs wrote for it. Returns False if it was not installed."""
@@ -222,7 +227,8 @@ def _delete_ours(path: Path) -> None:
         delete_service_file(path)
 
 
-def _unit_directory(system: bool) -> Path:
+def unit_directory(system: bool) -> Path:
+    """Return the directory of the unit files that dfs writes for the system, or for this user."""
     if system:
         return system_path("/etc/systemd/system")
     chosen = os.environ.get("XDG_CONFIG_HOME", "")

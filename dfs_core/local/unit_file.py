@@ -1,4 +1,4 @@
-"""The text of the systemd units of a node and of the folder sync daemon, and the plan in such a text."""
+"""The text of the systemd units of a node, of the folder sync daemon and of a mount, and the plan in such a text."""
 
 from __future__ import annotations
 
@@ -11,13 +11,24 @@ from dfs_core.errors import InvalidInput
 from dfs_core.local.data_disk import mount_point_of, mount_unit
 from dfs_core.local.environment_file import check_for_systemd
 from dfs_core.local.service_host import owner_name
-from dfs_core.local.service_plan import FINAL_CODES, MADE_BY, SYSTEM_DATA_DIR, SYSTEM_USER, FoldersPlan, ServicePlan
+from dfs_core.local.service_plan import (
+    FINAL_CODES,
+    MADE_BY,
+    SYSTEM_DATA_DIR,
+    SYSTEM_USER,
+    FoldersPlan,
+    MountPlan,
+    ServicePlan,
+)
 from dfs_core.node_record import UNIT_DESCRIPTION
 
 PACKAGE_PROGRAM = Path("/usr/bin/dfs-core")
 PACKAGE_PLAN = ServicePlan(SYSTEM_DATA_DIR, user=SYSTEM_USER, executable=PACKAGE_PROGRAM)
 
+Plan = ServicePlan | FoldersPlan | MountPlan
+
 _PLAIN = re.compile(r"[A-Za-z0-9_@:./=+,-]+")
+_UNSTORABLE = re.compile(r"[\x00-\x1f\x7f\ud800-\udfff]")
 
 _SUPERVISED = (
     "Type=notify",
@@ -55,9 +66,12 @@ _CONFINED_SYSTEM = (
 )
 
 
-def unit_text(plan: ServicePlan | FoldersPlan, name: str, *, system: bool) -> str:
+def unit_text(plan: Plan, name: str, *, system: bool) -> str:
     """Return the unit file that 'dfs-core service install' writes for `plan`."""
-    lines = _folders_unit(plan) if isinstance(plan, FoldersPlan) else _unit(plan, name, system=system)
+    if isinstance(plan, ServicePlan):
+        lines = _unit(plan, name, system=system)
+    else:
+        lines = _folders_unit(plan) if isinstance(plan, FoldersPlan) else _mount_unit(plan)
     return "\n".join([f"# {MADE_BY}", *lines, ""])
 
 
@@ -102,6 +116,19 @@ def plan_in(text: str) -> ServicePlan | None:
         Path(environment) if environment else None,
         mounts=tuple(mounts),
     )
+
+
+def mount_plan_in(text: str) -> MountPlan | None:
+    """Return the plan in the text of a mount's unit, or None if the unit runs something else."""
+    settings = dict(line.replace("%%", "%").partition("=")[::2] for line in text.split("\n"))
+    try:
+        words = shlex.split(settings.get("ExecStart", "").replace("$$", "$"))
+        end = words.index("--", first := words.index("--foreground") + 1)
+        directory, *folder = words[end + 1 :]
+        variables = tuple(word.partition("=")[::2] for word in shlex.split(settings.get("Environment", "")))
+    except ValueError:
+        return None
+    return MountPlan(Path(directory), "".join(folder), tuple(words[first:end]), variables)
 
 
 def _unit(plan: ServicePlan, name: str, *, system: bool) -> list[str]:
@@ -168,6 +195,35 @@ def _folders_unit(plan: FoldersPlan) -> list[str]:
         f"ExecStart={_words(plan.command).replace('$', '$$')}",
         *_SUPERVISED,
         f"RestartPreventExitStatus={FINAL_CODES[0]}",
+        "",
+        "[Install]",
+        "WantedBy=default.target",
+    ]
+
+
+def _mount_unit(plan: MountPlan) -> list[str]:
+    """Return the lines of a mount's unit file.
+
+    The unit has no sandbox. Most options of one imply NoNewPrivileges, which disables the setuid program fusermount3,
+    or a mount namespace, which hides the mount from other programs.
+    """
+    variables = [f"{name}={value}" for name, value in plan.variables]
+    for word in (*plan.command, *variables):
+        if _UNSTORABLE.search(word):
+            raise InvalidInput(f"cannot install the service: {word!r} contains a control character or is not UTF-8")
+    return [
+        "[Unit]",
+        f"Description=dfs: mounts {str(plan.directory).replace('%', '%%')} read-only",
+        *_dependencies(system=False),
+        "",
+        "[Service]",
+        f"Environment={_words(variables)}",
+        f"ExecStart={_words(plan.command).replace('$', '$$')}",
+        # A mount exits with 0 when its directory is unmounted, for example in a file manager, and must then stay so.
+        *(line.replace("Restart=always", "Restart=on-failure") for line in _SUPERVISED),
+        f"RestartPreventExitStatus={FINAL_CODES[0]}",
+        "TimeoutStopSec=20",
+        "KillMode=mixed",  # the mount runs fusermount3 while it stops
         "",
         "[Install]",
         "WantedBy=default.target",

@@ -8,7 +8,11 @@ import shutil
 import socket
 import subprocess
 import sys
+import threading
+import time
+from collections.abc import Iterable
 from pathlib import Path
+from typing import Literal
 
 from dfs_core.client import ConfigError, InvalidInput
 from dfs_core.client.sync_service.config import load_folders
@@ -17,6 +21,9 @@ from dfs_core.util.format import tilde
 
 _HELPER = "fusermount3"
 _DEVICE = "/dev/fuse"
+_PROBE_S = 2.0
+
+Liveness = Literal["mounted", "stale", "unresponsive"]
 
 
 def missing_fuse() -> str:
@@ -37,7 +44,23 @@ def mount_at(directory: Path) -> Mount | None:
     return next((mount for mount in reversed(dfs_mounts()) if mount.path == directory), None)
 
 
-def is_stale(directory: Path) -> bool:
+def probe(directories: Iterable[Path]) -> dict[Path, Liveness]:
+    """Return whether the mount on each of `directories` responds. Blocks only briefly, even if a mount is stuck."""
+    found: dict[Path, Liveness] = dict.fromkeys(directories, "unresponsive")
+
+    def ask(directory: Path) -> None:
+        found[directory] = "stale" if _is_stale(directory) else "mounted"
+
+    threads = [threading.Thread(target=ask, args=(directory,), daemon=True) for directory in found]
+    for thread in threads:
+        thread.start()
+    give_up_at = time.monotonic() + _PROBE_S
+    for thread in threads:
+        thread.join(max(0.0, give_up_at - time.monotonic()))
+    return dict(found)
+
+
+def _is_stale(directory: Path) -> bool:
     """Return whether the process of the mount on `directory` has ended. Does blocking I/O."""
     try:
         os.statvfs(directory)  # unlike `stat`, this is never answered from the kernel's cache
@@ -55,7 +78,7 @@ def prepare(directory: Path) -> None:
         raise ConfigError(problem)
     shown = tilde(str(directory))
     while mount_at(directory) is not None:
-        if not is_stale(directory):
+        if probe([directory])[directory] != "stale":
             raise InvalidInput(f"{shown} is already mounted")
         unmount(directory, lazy=True)
     for folder in load_folders():

@@ -24,6 +24,7 @@ from msgspec.structs import replace
 from dfs_core import advice
 from dfs_core.advice import Advice
 from dfs_core.catalog.log import LogStore
+from dfs_core.cli import mount_report
 from dfs_core.cli.commands import queue_uploads
 from dfs_core.client.sync_service.config import SyncedFolder
 from dfs_core.clock import SystemClock
@@ -823,6 +824,12 @@ ON_MACHINES: dict[Advice, Callable[[World, NodeStatus], Any]] = {
     advice.INSTALL_SERVICE: lambda *_: patch("dfs_core.local.service.services_of", return_value=[]),
     advice.FREE_DISK: lambda *_: patch.object(disk_checks, "measure_fsync", side_effect=OSError(28, "No space left")),
     advice.MAKE_VAULT_SPACE: with_full_vault,
+    advice.MOUNT_AGAIN: lambda *_: patch.object(
+        mount_report, "mount_statuses", return_value=[mount_report.MountStatus("/mnt", "dfs:", "stale")]
+    ),
+    advice.START_MOUNT: lambda *_: patch.object(
+        mount_report, "mount_statuses", return_value=[mount_report.MountStatus("/mnt", "dfs:", "failing", True)]
+    ),
     advice.USE_NEWER_PYTHON: lambda *_: patch.object(disk_checks, "misread_size", return_value=18 * 10**12),
     advice.USE_DYNAMIC_DNS: lambda world, _: with_member(world, forwarded="203.0.113.7:7420"),
     advice.OPEN_PORT: lambda world, _: with_member(world, no_way_back="refused"),

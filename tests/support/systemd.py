@@ -22,7 +22,7 @@ start)  # as if `service install` had been run with no options
     dfs-core node > ready.$2.service 2>> log.$2.service < /dev/null &
     echo $! > pid.$2.service ;;
 stop)
-    end $2.service ;;
+    end ${2%.service}.service ;;
 disable)
     end $3 ;;
 show)

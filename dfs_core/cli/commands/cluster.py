@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 import click
+import msgspec
 
 from dfs_core.advice import ADD, ARROW, KEEP_SHEET, with_advice
 from dfs_core.cli.command_hints import retyped, with_commands
@@ -70,15 +71,17 @@ _DROPPABLE_COLUMNS = (1, 9, 6, 7, 8, 4)  # columns of `peers` to drop on a narro
 @json_option
 @with_node
 async def status(client: Client, as_json: bool) -> None:
-    """Show the state of a node, and of the cluster as this node sees it."""
-    found = await client.status()
+    """Show the state of a node, and of the cluster as this node sees it. Your mounts are listed too."""
+    from dfs_core.cli.mount_report import describe, mount_statuses
+
+    found, mounts = await client.status(), await asyncio.to_thread(mount_statuses)
     if as_json:
-        out_json(found)
+        out_json(found, mounts=msgspec.to_builtins(mounts))
     else:
-        _show_status(found)
+        _show_status(found, [*map(describe, mounts)])
 
 
-def _show_status(found: NodeStatus) -> None:
+def _show_status(found: NodeStatus, mounts: Sequence[str]) -> None:
     nodes, chunks = counted(len(found.peers), "node"), counted(found.chunks, "chunk")
     out_fields(
         [
@@ -98,6 +101,7 @@ def _show_status(found: NodeStatus) -> None:
             ("free space", _free_space_text(found)),
             *([("reserved", _reservations_text(found))] if found.reservations else []),
             ("data directory", found.data_dir),
+            *(("mount", line) for line in mounts),
         ]
     )
     for gap in found.gaps:

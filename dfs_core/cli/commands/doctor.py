@@ -94,10 +94,10 @@ class Finding(msgspec.Struct, frozen=True):
 def doctor(as_json: bool, where: NodeSelector) -> int:
     """Check this machine's node and its connections to the other nodes, and suggest a fix for each problem.
 
-    Checks the clock, disk, file system, ports, versions, reachability of each node, recovery sheet and service. If the
-    node is not running, only the machine is checked. The exit code is 1 if a problem is found.
+    Checks the clock, disk, file system, ports, versions, reachability of each node, recovery sheet, service and
+    mounts. If the node is not running, only the machine is checked. The exit code is 1 if a problem is found.
     """
-    findings = [*_findings(where), *_check_queue(), *_check_synced_folders()]
+    findings = [*_findings(where), *_check_queue(), *_check_synced_folders(), *_check_mounts()]
     for finding in findings:
         if as_json:
             out_json(finding)
@@ -352,6 +352,19 @@ def _check_synced_folders() -> Iterator[Finding]:
             state = current_state(folder)
             if state.state in ("waits", "trouble", "stopped"):
                 yield Finding("folders", "wrong", f"{folder.path}: {summary(state)}", SEE_FOLDERS())
+
+
+def _check_mounts() -> Iterator[Finding]:
+    """Yield a finding for each mount, and one if FUSE is missing, which is a problem only if a service needs it."""
+    from dfs_core.cli.mount_report import advice_for, describe, mount_statuses
+    from dfs_core.mount.mount_point import missing_fuse
+
+    mounts = mount_statuses()
+    if sys.platform == "linux" and (missing := missing_fuse()):
+        yield Finding("mounts", "wrong" if any(mount.at_login for mount in mounts) else "note", missing)
+    states: dict[str, State] = {"mounted": "ok", "starting": "note", "unmounted": "note"}
+    for mount in mounts:
+        yield Finding("mounts", states.get(mount.state, "wrong"), describe(mount), advice_for(mount))
 
 
 def _check_machine(data_dir: Path, status: NodeStatus | None) -> list[Finding]:

@@ -6,7 +6,8 @@ import asyncio
 import logging
 import os
 import signal
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from datetime import datetime
 from functools import partial
 from pathlib import Path
@@ -19,11 +20,12 @@ from dfs_core.cli.run import OK, NodeSelector, connected, run_async
 from dfs_core.cli.terminal import out, printable, say
 from dfs_core.errors import DfsError
 from dfs_core.model.ids import check_key
-from dfs_core.mount import mount_point
+from dfs_core.mount import mount_point, registry, unmounting
 from dfs_core.mount.session import MountOptions, run_mount
 from dfs_core.paths import mount_cache_dir
 from dfs_core.util.format import tilde
 from dfs_core.util.process_setup import end_imports
+from dfs_core.util.service_manager import notify_ready, notify_status
 
 _PATH_VARIABLES = ("DFS_HOME", "DFS_DATA_DIR", "DFS_OPERATOR_DIR")
 
@@ -34,9 +36,16 @@ _PATH_VARIABLES = ("DFS_HOME", "DFS_DATA_DIR", "DFS_OPERATOR_DIR")
 @at_option
 @click.option("--cache-size", type=SIZE, default="1G", help="Keep at most this much on the local disk. Default: 1G.")
 @click.option("--foreground", is_flag=True, help="Keep running until DIR is unmounted, as a service needs it.")
+@click.option("--at-login", is_flag=True, help="Mount DIR now and at each login, through a service of your user.")
 @node_options
 def mount(
-    directory: Path, folder: str, at: datetime | None, cache_size: int, foreground: bool, where: NodeSelector
+    directory: Path,
+    folder: str,
+    at: datetime | None,
+    cache_size: int,
+    foreground: bool,
+    at_login: bool,
+    where: NodeSelector,
 ) -> int:
     """Show the cluster's files, or those in FOLDER, in the empty directory DIR. Needs Linux.
 
@@ -47,18 +56,37 @@ def mount(
     Example: dfs-core mount ~/cluster
     """
     folder = folder.strip("/") and check_key(folder.strip("/"))
-    directory = Path(os.path.realpath(directory))
+    directory = unmounting.resolve(directory)
     _make_paths_absolute(where)
+    if at_login:
+        if at or foreground:
+            raise click.UsageError(f"--at-login cannot be combined with {'--at' if at else '--foreground'}")
+        from dfs_core.cli import login_mounts
+        from dfs_core.local.mount_service import plan_for
+
+        return login_mounts.install(plan_for(directory, folder, ("--cache-size", str(cache_size), *where.arguments())))
     node = " ".join((*where.arguments(), *(os.environ.get(name, "") for name in (*_PATH_VARIABLES, "DFS_CONNECT"))))
     options = MountOptions(directory, folder, at, mount_cache_dir(), cache_size, node)
-    mount_point.prepare(directory)
+    with _error_to_systemd():
+        mount_point.prepare(directory)
 
     def run(detach: Callable[[], None]) -> int:
         end_imports()
-        run_async(_serve(options, where, detach), fast=True)
+        with _error_to_systemd(), registry.registered(directory):
+            run_async(_serve(options, where, detach), fast=True)
         return OK
 
-    return run(lambda: None) if foreground else run_in_background(run)
+    return run(notify_ready) if foreground else run_in_background(run)
+
+
+@contextmanager
+def _error_to_systemd() -> Iterator[None]:
+    """Report an error of the block to the systemd that runs this process, so that `status` and `doctor` can show it."""
+    try:
+        yield
+    except (DfsError, OSError) as error:
+        notify_status(str(error))
+        raise
 
 
 def _make_paths_absolute(where: NodeSelector) -> None:

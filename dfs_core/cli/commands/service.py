@@ -212,8 +212,9 @@ def _install_command(managed: Service) -> str:
 def restart(everything: bool, system: bool, unit: str, unit_dir: Path | None) -> int:
     """Restart the node's service and the sync service, for example after an upgrade, and wait until the node answers.
 
-    With sudo, this restarts the system service and the running sync services of all users. The exit code is 13 if the
-    node does not start.
+    Mounts that come back at login are restarted too, unless they are unmounted. With sudo, this restarts the system
+    service, and the running sync services and mounts of all users. The exit code is 13 if the node or a mount does not
+    start.
     """
     if everything:
         return _restart_all()
@@ -221,19 +222,23 @@ def restart(everything: bool, system: bool, unit: str, unit_dir: Path | None) ->
     has_service = managed.state().installed
     may_restart = not managed.system or os.geteuid() == 0
     code = _restart_node(managed) if has_service and may_restart else NOT_RUNNING
-    syncs = False
+    clients: list[bool] = []  # for the sync service and each mount, whether it has started
     if unit == DEFAULT_SERVICE and not unit_dir:
+        from dfs_core.cli import login_mounts
         from dfs_core.local.folder_service import is_set_up
 
         if managed.system and may_restart:
-            syncs = _restart_each([found for found in _running_services() if found.syncs_folders])
+            clients = [True] if _restart_each([found for found in _running_services() if found.is_client]) else []
         elif not system:
-            syncs = is_set_up() and _restart_sync_service()
+            clients = [True] if is_set_up() and _restart_sync_service() else []
+            clients += login_mounts.restart_all()
     if has_service and not may_restart:
         raise ConfigError("the node has a system service, which was not restarted: run the same command with sudo")
-    if not (has_service or syncs):
+    if not (has_service or clients):
         say(_no_service_text(managed))
-    return 0 if syncs and not has_service else code
+    if not all(clients):
+        return NOT_RUNNING
+    return 0 if clients and not has_service else code
 
 
 def _restart_node(managed: Service) -> int:
@@ -311,12 +316,18 @@ def status(system: bool, unit: str, unit_dir: Path | None, as_json: bool) -> int
 @service_command.command()
 @_service_options
 def remove(system: bool, unit: str, unit_dir: Path | None) -> int:
-    """Stop the node and remove its service. The service of 'dfs-core folder' is also removed. No data is deleted."""
+    """Stop the node and remove its service. No data is deleted.
+
+    The services of 'dfs-core folder' and of 'dfs-core mount --at-login' are also removed.
+    """
     managed = service(unit, system=system, folder=unit_dir)
     if system and not unit_dir:
         service_setup.check_root()
     if unit == DEFAULT_SERVICE and not (system or unit_dir):
+        from dfs_core.cli import login_mounts
+
         _end_own_sync_service()
+        login_mounts.remove_all()
     if not system or os.geteuid() == 0:
         forget_service(unit, system=system)
     if not managed.remove():
@@ -326,7 +337,7 @@ def remove(system: bool, unit: str, unit_dir: Path | None) -> int:
     else:
         out(f"the service {unit} is removed; the node's data is kept")
         if system and unit == DEFAULT_SERVICE and not unit_dir:
-            _end_sync_services_of_users()
+            _end_services_of_users()
     if isinstance(managed, SystemdUnit) and not unit_dir and (command := managed.end_lingering()):
         say(f"your services still run without a login; if you no longer need that: {command}")
     return 0
@@ -341,12 +352,17 @@ def _end_own_sync_service() -> None:
         out("folders are no longer synced; 'dfs-core folder resume' starts syncing again")
 
 
-def _end_sync_services_of_users() -> None:
-    """End the sync service of the user who runs sudo, and name those of others, who may sync with another node."""
+def _end_services_of_users() -> None:
+    """End the sync service and mounts of the user who runs sudo, and name those of others, who may use another node."""
     for found in _running_services():
-        if not (found.syncs_folders and found.account):
+        if not (found.is_client and found.account):
             continue
         if str(found.account.pw_uid) == os.environ.get("SUDO_UID", "0") and found.control("disable", "--now"):
-            out(f"the folders of {found.account.pw_name} are no longer synced; 'dfs-core folder resume' starts again")
+            user = found.account.pw_name
+            out(
+                f"the folders of {user} are no longer synced; 'dfs-core folder resume' starts again"
+                if found.syncs_folders
+                else f"{found} is disabled; 'dfs-core mount DIR --at-login' mounts its directory again"
+            )
         else:
             say(f"{found} is still running; that user can remove it with 'dfs-core service remove'")

@@ -1,6 +1,7 @@
 """What `dfs-core service` and `doctor` write and report, on a machine whose systemctl only prints a given state."""
 
 import os
+import sys
 from pathlib import Path
 
 import pytest
@@ -9,8 +10,10 @@ from click.testing import CliRunner, Result
 from dfs_core.cli import service_report
 from dfs_core.cli.main import dfs_core_command
 from dfs_core.local.data_disk import mount_point_of, mount_unit
+from dfs_core.local.mount_service import installed_mounts, mount_service, plan_for
 from dfs_core.local.service import MADE_BY, ServicePlan, program, service, services_of
 from dfs_core.local.unit_file import package_unit_text
+from dfs_core.mount import mount_point
 from dfs_core.server.cluster_init import init
 
 
@@ -116,3 +119,31 @@ def test_a_service_that_does_not_keep_the_node_running_is_reported(machine, monk
     assert text in run("service", "status").output
     (line,) = (line for line in run("doctor").output.splitlines() if line.split()[1] == "service")
     assert line.startswith(finding) and text in line
+
+
+def test_the_service_of_a_mount_keeps_its_arguments_and_is_hidden_from_another_home(machine, monkeypatch):
+    monkeypatch.setenv("DFS_CONNECT", "nas:7420")
+    plan = plan_for(machine / '100% "$of" a\\', "-- it's ü", ("--operator-dir", "/a b"))
+    mount_service(plan.directory).install(plan)
+    assert installed_mounts() == {plan.directory: plan} and ("DFS_CONNECT", "nas:7420") in plan.variables
+    monkeypatch.setenv("DFS_HOME", str(machine / "other"))
+    assert not installed_mounts()
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="mounts need Linux")
+def test_a_mount_service_that_fails_is_reported_and_a_new_one_is_not_kept(machine, monkeypatch):
+    monkeypatch.setattr(mount_point, "missing_fuse", lambda: "")
+    (machine / "state").write_text("ActiveState=activating\nExecMainStatus=3\nStatusText=no such key: typo/\n")
+    refused = run("mount", "cluster", "typo", "--at-login")
+    assert refused.return_value == 3 and "no such key: typo/" in refused.output and not installed_mounts()
+
+    plan = plan_for(machine / "cluster", "photos", ())
+    mount_service(plan.directory).install(plan)
+    assert run("mount", "cluster", "typo", "--at-login").return_value == 3
+    assert installed_mounts() == {plan.directory: plan}
+    assert run("service", "restart").return_value == 13
+    monkeypatch.setattr(mount_point, "missing_fuse", lambda: "install fuse3")
+    fuse, failing = (line for line in run("doctor").output.splitlines() if line.split()[1] == "mounts")
+    assert fuse.startswith("WRONG") and "install fuse3" in fuse
+    assert failing.startswith("WRONG") and "exit code 3: no such key" in failing
+    assert "dfs-core mount" in run("service", "remove").output and not installed_mounts()

@@ -24,7 +24,7 @@ def stop() -> None:
     _STOPPED.write_text(
         json.dumps([(each.unit, each.account and each.account.pw_uid, each.command) for each in services])
     )
-    for service in reversed(services):  # the sync services before the system's node
+    for service in reversed(services):  # the sync services and mounts before the system's node
         print(f"{'stopped' if service.control('stop') else 'could not stop'} {service}")
 
 

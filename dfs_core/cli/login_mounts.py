@@ -1,0 +1,108 @@
+"""Install, restart and remove the services that mount directories at login."""
+
+from __future__ import annotations
+
+import shutil
+import time
+from contextlib import suppress
+from pathlib import Path
+
+from dfs_core.cli.run import MEANINGS, OK
+from dfs_core.cli.service_report import NOT_RUNNING, START_S, state_text
+from dfs_core.cli.terminal import out, printable, say
+from dfs_core.errors import ConfigError, DfsError
+from dfs_core.local.mount_service import installed_mounts, mount_service
+from dfs_core.local.service import ServiceState, SystemdUnit
+from dfs_core.local.service_plan import MountPlan
+from dfs_core.mount import mount_point, unmounting
+from dfs_core.util.format import shell_line, shell_word, tilde
+
+_POLL_S = 0.2
+
+
+def install(plan: MountPlan) -> int:
+    """Mount a directory through a new service, which replaces an earlier mount of dfs there. Returns the exit code.
+
+    A service that cannot mount now is not kept, because it would hide a mistyped folder until the next login.
+    """
+    if problem := mount_point.missing_fuse():
+        raise ConfigError(problem)
+    if shutil.which("systemctl") is None:
+        raise ConfigError("this machine has no systemd: let its own service manager run 'dfs-core mount --foreground'")
+    directory = plan.directory
+    managed, earlier = mount_service(directory), installed_mounts().get(directory)
+    managed.text(plan)  # refuses names that a unit file cannot hold, before anything is changed
+    if mount_point.mount_at(directory) is not None:
+        unmounting.unmount(directory)
+    mount_point.prepare(directory)
+    try:
+        managed.install(plan)
+        state = _await_start(managed)
+    except BaseException:
+        _roll_back(managed, earlier)
+        raise
+    if state.state != "active":
+        _roll_back(managed, earlier)
+        reason = state.detail or state_text(state, None)
+        say(f"{reason}; {'the earlier service was kept' if earlier else 'no service was installed'}")
+        return state.exit_code if state.exit_code > 0 and state.exit_code in MEANINGS else NOT_RUNNING
+    shown = f"{printable(plan.folder)}/" if plan.folder else "the cluster"
+    out(f"{shown} is mounted read-only on {_shown(directory)}")
+    out(comes_back_text(managed, directory))
+    return OK
+
+
+def _roll_back(managed: SystemdUnit, earlier: MountPlan | None) -> None:
+    with suppress(DfsError):  # systemd cannot be reached, as after `su`
+        if earlier is None:
+            managed.remove()
+        else:
+            managed.install(earlier)
+    if earlier is None:
+        managed.path.unlink(missing_ok=True)
+
+
+def _await_start(managed: SystemdUnit) -> ServiceState:
+    """Wait until the service has mounted its directory, has failed, or has taken too long. Return its state."""
+    give_up_at = time.monotonic() + START_S
+    while (state := managed.state()).state in ("activating", "deactivating") and not state.keeps_failing:
+        if time.monotonic() >= give_up_at:
+            break
+        time.sleep(_POLL_S)
+    return state
+
+
+def comes_back_text(managed: SystemdUnit, directory: Path) -> str:
+    """Return a line that says when the service mounts `directory` again, and how to prevent that."""
+    when = "at each login" if managed.ends_at_logout() else "each time this machine starts"
+    return f"it comes back {when}; to end that, run 'dfs-core unmount --forget {printable(shell_word(str(directory)))}'"
+
+
+def restart_all() -> list[bool]:
+    """Restart this user's mount services, except those that were unmounted. Return for each whether it works."""
+    results = []
+    for directory in installed_mounts():
+        managed = mount_service(directory)
+        if managed.state().state == "inactive":
+            continue
+        managed.restart()
+        state = _await_start(managed)
+        results.append(state.state == "active")
+        if results[-1]:
+            out(f"{_shown(directory)} was mounted again")
+        else:
+            say(f"{_shown(directory)} is not mounted: {state_text(state, None)}; see {managed.logs()}")
+    return results
+
+
+def remove_all() -> None:
+    """Remove this user's mount services, which unmounts their directories."""
+    for directory, plan in installed_mounts().items():
+        mount_service(directory).remove()
+        folder = ["--", plan.folder] if plan.folder else []
+        command = shell_line(["dfs-core", "mount", str(directory), "--at-login", *plan.options, *folder])
+        out(f"{_shown(directory)} is no longer mounted, also not at login; to undo that: {printable(command)}")
+
+
+def _shown(directory: Path) -> str:
+    return printable(tilde(str(directory)))
