@@ -14,6 +14,7 @@ BENCHMARKS = (
     "startup",
     "transfers",
     "endpoint",
+    "mount",
     "growth",
     "unchanged_sync",
     "dashboard",
