@@ -99,8 +99,9 @@ def _user_data_dir() -> Path:
 
 def mount_cache_dir() -> Path:
     """Return the directory in which mounts cache file contents: ~/.cache/dfs/mount, or a directory in `DFS_HOME`."""
+    base = home()  # raises if the user has no home directory
     if not _is_default_home():
-        return home() / "mount-cache"
+        return base / "mount-cache"
     from platformdirs import user_cache_path  # imported late: other commands do not need it
 
     return user_cache_path("dfs") / "mount"

@@ -14,7 +14,7 @@ from dfs_core.errors import ConfigError, DfsError
 from dfs_core.local.mount_service import installed_mounts, mount_service
 from dfs_core.local.service import ServiceState, SystemdUnit
 from dfs_core.local.service_plan import MountPlan
-from dfs_core.mount import mount_point, unmounting
+from dfs_core.mount import mount_point, safe_unmount
 from dfs_core.util.format import shell_line, shell_word, tilde
 
 _POLL_S = 0.2
@@ -33,7 +33,7 @@ def install(plan: MountPlan) -> int:
     managed, earlier = mount_service(directory), installed_mounts().get(directory)
     managed.text(plan)  # refuses names that a unit file cannot hold, before anything is changed
     if mount_point.mount_at(directory) is not None:
-        unmounting.unmount(directory)
+        safe_unmount.unmount(directory)
     mount_point.prepare(directory)
     try:
         managed.install(plan)

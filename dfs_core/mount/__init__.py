@@ -9,7 +9,7 @@
 | `listings`, `pages`, `page_requests` | listings in pages, which the cluster's events invalidate |
 | `reader`, `disk_cache` | file contents: read-ahead, and the cache on disk |
 | `connection` | requests with deadlines, and the stream of events |
-| `registry`, `unmounting` | for other commands: which mounts exist, and why one is busy |
+| `registry`, `safe_unmount` | for other commands: which mounts exist, and why one is busy |
 | `session` | joins these parts for one mount |
 
 Everything runs in one event loop, and errors are `OSError`s whose number the calling program receives.

@@ -12,8 +12,8 @@ from pathlib import Path
 
 from blake3 import blake3
 
+from dfs_core.client import ConfigError
 from dfs_core.disk.mounts import Mount, dfs_mounts
-from dfs_core.errors import ConfigError
 from dfs_core.paths import home
 
 

@@ -21,12 +21,15 @@ import pytest
 import dfs_core.client
 from dfs_core.local import state
 from tests.support.cli import Cli, draw_base_port
+from tests.support.programs import place_of
 from tests.support.shim import shim
 from tests.support.systemd import install_systemd
 
 pytestmark = pytest.mark.timeout(360)  # some scripts start and stop nodes for minutes on a busy machine
 
 NODES = 1  # for the Python examples; the shell commands create separate clusters
+
+linux = place_of("linux")  # on macOS, the documented commands would install real services
 
 ROOT = Path(__file__).parents[2]
 
@@ -136,8 +139,7 @@ def test_the_code_blocks_for_several_homes_connect_the_nodes(shell, tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(sys.platform == "darwin", reason="launchd would keep the nodes running")
-def test_the_code_blocks_for_several_machines_install_dfs_and_store_photographs(shell, tmp_path):
+def test_the_code_blocks_for_several_machines_install_dfs_and_store_photographs(linux, shell, tmp_path):
     """Takes long, because it creates a virtual environment and installs dfs in it."""
     install_systemd(tmp_path / "bin")
     (tmp_path / "bin/python3").write_text(f'#!/bin/sh\nexec {shlex.quote(sys.executable)} "$@"\n')
@@ -181,8 +183,7 @@ dfs-core recovery snapshot
 """
 
 
-@pytest.mark.skipif(sys.platform == "darwin", reason="launchd would keep the vault running")
-def test_the_commands_of_the_operations_manual_work_in_order(shell, tmp_path):
+def test_the_commands_of_the_operations_manual_work_in_order(linux, shell, tmp_path):
     install_systemd(tmp_path / "bin")
     (tmp_path / "bin/pip").write_text("#!/bin/sh\n")  # it would change the tests' environment; `make systemd` runs it
     (tmp_path / "bin/pip").chmod(0o755)

@@ -13,11 +13,11 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from tests.support.mounts import Mounts
 
 from dfs_core.disk.mounts import mount_table
 from tests.support.cli import Cli
 from tests.support.emergencies import eventually
+from tests.support.mounts import Mounts
 from tests.support.programs import place_of
 from tests.support.systemd import install_systemd
 
@@ -90,7 +90,6 @@ def test_another_file_system_is_never_unmounted(user, mount):
         subprocess.run(["umount", directory], check=True)
 
 
-@pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="needs systemd")
 def test_a_mount_comes_back_at_login_also_without_its_node_until_it_is_forgotten(user, tmp_path):
     (block,) = re.findall(r"<!-- run with systemd -->\n```console\n(.*?)```", MANUAL, re.DOTALL)
     at_login, unmount, forget = (line.split()[2:] for line in block.splitlines())
@@ -100,8 +99,8 @@ def test_a_mount_comes_back_at_login_also_without_its_node_until_it_is_forgotten
     eventually(notes.exists)
     assert notes.read_text() == "milk" and states(user.cli) == [("mounted", True)]
     (unit,) = (tmp_path / "systemd/user").glob("dfs-mount-*")
-    verified = subprocess.run(["systemd-analyze", "verify", unit], capture_output=True, text=True, check=False)
-    assert unit.name not in verified.stderr
+    if shutil.which("systemd-analyze"):
+        assert unit.name.encode() not in subprocess.run(["systemd-analyze", "verify", unit], capture_output=True).stderr
 
     assert b"it comes back" in user.cli.ok(*unmount) and not user.mounted()
     eventually(lambda: states(user.cli) == [("unmounted", True)])

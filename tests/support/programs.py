@@ -32,6 +32,7 @@ PROGRAMS = {  # fixture name: how to install the program
     "msmtp": "apt install msmtp",
     "setpriv": "apt install util-linux",
     "mount": "permission to mount file systems",
+    "linux": "they would install services of launchd",
 }
 _SYSTEM = f"{os.defpath}:/usr/sbin:/sbin"  # servers are installed in sbin, which a user's PATH may lack
 _left_out: dict[str, int] = {}
@@ -39,6 +40,8 @@ _left_out: dict[str, int] = {}
 
 def found(program: str) -> str:
     """Return the path of a program, or an empty string if it is missing or cannot be used here."""
+    if program == "linux":
+        return program if sys.platform == "linux" else ""
     if program == "s3fs":
         return sys.executable if find_spec("s3fs") else ""
     if program == "fusermount3" and not os.access("/dev/fuse", os.R_OK | os.W_OK):

@@ -20,7 +20,7 @@ from dfs_core.cli.run import OK, NodeSelector, connected, run_async
 from dfs_core.cli.terminal import out, printable, say
 from dfs_core.errors import DfsError
 from dfs_core.model.ids import check_key
-from dfs_core.mount import mount_point, registry, unmounting
+from dfs_core.mount import mount_point, registry, safe_unmount
 from dfs_core.mount.session import MountOptions, run_mount
 from dfs_core.paths import mount_cache_dir
 from dfs_core.util.format import tilde
@@ -56,7 +56,7 @@ def mount(
     Example: dfs-core mount ~/cluster
     """
     folder = folder.strip("/") and check_key(folder.strip("/"))
-    directory = unmounting.resolve(directory)
+    directory = safe_unmount.resolve(directory)
     _make_paths_absolute(where)
     if at_login:
         if at or foreground:

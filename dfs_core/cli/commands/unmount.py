@@ -15,7 +15,7 @@ from dfs_core.disk.mounts import dfs_mounts
 from dfs_core.errors import DfsError, InvalidInput
 from dfs_core.local.mount_service import mount_service
 from dfs_core.local.service import SystemdUnit
-from dfs_core.mount import registry, unmounting
+from dfs_core.mount import registry, safe_unmount
 from dfs_core.util.format import shell_word, tilde
 
 
@@ -31,10 +31,10 @@ def unmount(directory: Path, lazy: bool, forget: bool) -> None:
 
     Example: dfs-core unmount ~/cluster
     """
-    directory = unmounting.resolve(directory)
+    directory = safe_unmount.resolve(directory)
     os.chdir("/")  # or this process could keep the mount busy
     shown, managed = printable(tilde(str(directory))), _installed_service(directory)
-    state = unmounting.unmount(directory, lazy=lazy)
+    state = safe_unmount.unmount(directory, lazy=lazy)
     if state is None and managed is None:
         raise InvalidInput(f"{shown} is not mounted{_hint(directory)}")
     out(f"{shown} is unmounted" if state else f"{shown} was not mounted")

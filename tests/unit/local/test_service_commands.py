@@ -1,7 +1,6 @@
 """What `dfs-core service` and `doctor` write and report, on a machine whose systemctl only prints a given state."""
 
 import os
-import sys
 from pathlib import Path
 
 import pytest
@@ -130,7 +129,6 @@ def test_the_service_of_a_mount_keeps_its_arguments_and_is_hidden_from_another_h
     assert not installed_mounts()
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="mounts need Linux")
 def test_a_mount_service_that_fails_is_reported_and_a_new_one_is_not_kept(machine, monkeypatch):
     monkeypatch.setattr(mount_point, "missing_fuse", lambda: "")
     (machine / "state").write_text("ActiveState=activating\nExecMainStatus=3\nStatusText=no such key: typo/\n")

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
+from dfs_core.client import ConfigError, DfsError, InvalidInput, NotAllowed
 from dfs_core.disk.mounts import DFS_KIND, Mount, mount_table
-from dfs_core.errors import ConfigError, DfsError, InvalidInput, NotAllowed
 from dfs_core.mount import mount_point, registry
 from dfs_core.util.format import shell_word, tilde
 
