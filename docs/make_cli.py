@@ -168,8 +168,9 @@ already has files of the source, as after an interrupted copy. `get` replaces a 
 
 **In scripts,** name the destination with `--prefix`, `--key` or `-o`, and use `store`. It never takes a missing source
 for a destination, and if any but the last source is missing, it stores the others and fails. `cp` and `mv` work only
-within the cluster. On a terminal they stop if the target is also a folder, or if `cp` finds a different local file with
-the name of the source; `-T` skips these checks. On a terminal, `rm` removes nothing if one of its keys is missing.
+within the cluster. On a terminal they stop if the target is also a folder, or if `cp` finds a directory or a different
+local file with the name of the source; `-T` skips these checks. On a terminal, `rm` removes nothing if a key is
+missing.
 
 ## Patterns
 

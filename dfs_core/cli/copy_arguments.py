@@ -80,7 +80,7 @@ async def _other_meanings(client: Client, old: str, new: str, *, move: bool, is_
     is_into = is_file and not new.endswith("/") and await is_folder(client, new) and not await file_entry(client, new)
     if is_into:
         others[f"put it into the folder {new}/"] = retyped(old, f"{new}/", add=["-T"])
-    if _is_on_disk(path) and (is_marked_remote(new) or (not move and is_file and await _differs(client, old))):
+    if _is_on_disk(path) and (is_marked_remote(new) or (not move and (not is_file or await _differs(client, old)))):
         others[f"store the local {old}"] = _command(upload_words([path], f"{new}/" if is_into else new))
     elif is_marked_remote(new) and not is_marked_remote(old) and plain_key(new):
         others["leave out the prefix"] = retyped(old, plain_key(new))

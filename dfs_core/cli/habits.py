@@ -74,7 +74,7 @@ _OPTIONS = {  # options of other programs → those of dfs; [] for an option tha
     "--progress": [],
     "-P": [],
 }
-_COPY_OPTIONS = {"-a": ["-r"], "-av": ["-r", "-v"], "-p": [], "-rp": ["-r"], "-f": [], "-rf": ["-r"]}
+_COPY_FLAGS = {"r": "r", "R": "r", "a": "r", "v": "v", "p": "", "P": "", "f": ""}  # letters of cp, scp and rclone
 _COPY_COMMANDS = ("cp", "mv", "put", "get", "store", "retrieve")
 _NODE_OPTIONS = ("--data-dir", "--control", "--connect", "--operator-dir")
 
@@ -150,9 +150,7 @@ def _with_own_words(line: _Line, known: Sequence[str]) -> str:
 
         candidates = [one for one in known if one != "downgrade"]  # never suggest it for 'upgrade'
         name = next(iter(get_close_matches(line.name, candidates, 1)), "")
-    options = _OPTIONS | (_COPY_OPTIONS if name in _COPY_COMMANDS else {})
-    options |= {"-h": []} if line.name == "df" else {}
-    rest = [own for word in line.rest for own in _own_option(word, options)]
+    rest = [own for word in line.rest for own in _own_option(word, line.name, name)]
     if not name or (name, rest) == (line.name, line.rest):
         return ""
     if name != line.name and name.split()[0] in ("ls", "rm", "mv", "cp", "stat", "history", "restore"):
@@ -160,9 +158,15 @@ def _with_own_words(line: _Line, known: Sequence[str]) -> str:
     return line.command(name, *rest)
 
 
-def _own_option(word: str, options: dict[str, list[str]]) -> list[str]:
+def _own_option(word: str, typed_command: str, command: str) -> list[str]:
+    """Return the words that stand for `word` in `command`: none, the same, or an option of dfs."""
+    if (typed_command, word) == ("df", "-h"):
+        return []
+    if command in _COPY_COMMANDS and word.startswith("-") and word[1:] and set(word[1:]) <= _COPY_FLAGS.keys():
+        letters = "".join(dict.fromkeys(_COPY_FLAGS[letter] for letter in word[1:]))
+        return [word] if set(word[1:]) <= set("rRv") else [f"-{letters}"] * bool(letters)
     name, equals, value = word.partition("=")
-    return [*options[name], *[value] * bool(equals)] if name in options else [word]
+    return [*_OPTIONS[name], *[value] * bool(equals)] if name in _OPTIONS else [word]
 
 
 def across(sources: Sequence[str], target: str) -> list[str]:

@@ -14,7 +14,6 @@ import click
 from dfs_core.cli.command_hints import is_top_level_command, plain_key, retyped, typed_arguments, with_commands
 from dfs_core.cli.key_lookup import is_folder, outermost_matches
 from dfs_core.cli.key_patterns import has_wildcards, matching
-from dfs_core.cli.options import KEY
 from dfs_core.cli.terminal import say
 from dfs_core.client.client import Client
 from dfs_core.errors import DfsError, InvalidInput, KeyNotFound, NotFound
@@ -47,7 +46,7 @@ async def with_advice(client: Client, error: KeyNotFound) -> KeyNotFound:
 def _with_plain_keys() -> str:
     """Return the running command without 'dfs:', './' and the like in its keys, or "" if it has none of them."""
     typed = typed_arguments() if is_top_level_command() else []
-    words = [plain_key(text) if param.type is KEY else text for param, text in typed]
+    words = [plain_key(text) if getattr(param.type, "completed", "") == "keys" else text for param, text in typed]
     is_changed = words != [text for _, text in typed]
     if is_changed and words == [""] and not typed[0][0].required:
         return retyped()
@@ -144,7 +143,7 @@ def _pattern_hint(key: str) -> str:
     context = click.get_current_context(silent=True)
     if not {"*", "?"}.intersection(key) or (context and context.command.name in _COMMANDS_WITH_PATTERNS):
         return ""
-    return "this command takes no patterns: " + suggest(command_line(["ls"], key), "lists the matching keys")
+    return "'*' and '?' are ordinary characters here; " + suggest(command_line(["ls"], key), "lists the matching keys")
 
 
 async def no_match_error(client: Client, pattern: str, at: datetime | None) -> NotFound:

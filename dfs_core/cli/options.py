@@ -64,7 +64,7 @@ class _ParsedType(click.ParamType[Any]):
         `completed` selects what shell completion offers for the parameter: "file", "keys", "nodes", or "" for nothing.
         """
         self.name = name
-        self._parse, self._completed = parse, completed
+        self._parse, self.completed = parse, completed
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         if not isinstance(value, str):
@@ -79,9 +79,9 @@ class _ParsedType(click.ParamType[Any]):
 
         from dfs_core.cli import completion
 
-        if self._completed == "file":
+        if self.completed == "file":
             return [CompletionItem(incomplete, type="file")]
-        return getattr(completion, self._completed)(ctx, incomplete) if self._completed else []
+        return getattr(completion, self.completed)(ctx, incomplete) if self.completed else []
 
 
 class WholeNumber(click.IntRange):

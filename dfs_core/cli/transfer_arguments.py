@@ -148,13 +148,16 @@ def _exists(path: str) -> bool:
 
 async def _is_source(client: Client, sources: Sequence[str], last: str, *, recursive: bool) -> bool:
     """Return whether the last argument is certainly a source: a local file or directory that can be stored."""
+    if not last:  # an unset shell variable, which is reported as a missing file
+        return True
     if not _exists(last) or not last.strip("/") or STREAM in sources:
         return False
     if not _is_directory(last):
         return len(sources) > 1 or _last_part(last) != _last_part(sources[0])
     if not recursive:
         return False
-    stands_out = _says_folder(last) and not any(map(_says_folder, sources))  # unlike the last word of `*/`
+    is_like_others = any(map(_says_folder, sources)) and not _means_content(last)  # as the last word of `*/` is
+    stands_out = _says_folder(last) and not is_like_others
     return not (stands_out and is_interactive() and await is_folder(client, plain_key(typed_key(last))))
 
 
@@ -163,7 +166,7 @@ async def _may_be_source(client: Client, sources: Sequence[str], last: str, *, r
     if is_marked_remote(last) or not last.strip("/") or STREAM in sources:
         return False
     parent = os.path.dirname(last.rstrip("/"))  # noqa: PTH120 - Path would drop a '.'
-    is_far = last.startswith("/") and parent != "/" and _is_directory(parent)  # such as ~/Documents
+    is_far = last.startswith("/") and _is_directory(last if parent == "/" else parent)  # such as ~/Documents
     if _says_folder(last) and not recursive:
         return is_far
     if _exists(last):

@@ -52,6 +52,8 @@ def test_nodes_outlive_the_command_and_start_again_with_their_files(make_cluster
     assert b"other commands use this machine's own node" in up.stderr
     assert [node["listen"] for node in status()] == [node["listen"] for node in before]
     assert own.ok("cat", "file", node="n2") == b"tea" * 1000
+    own.ok("local", "kill", "n2")
+    assert [node["state"] for node in status()] == ["running", "crashed"]
 
 
 @pytest.mark.slow

@@ -121,7 +121,9 @@ async def _named(client: Client, text: str, at: datetime | None) -> list[Item]:
 
 
 def _du_row(one: FolderTotal, physical: Mapping[str, int]) -> tuple[str, ...]:
-    measured: tuple[str, ...] = ("?", "?") if physical else ()
+    measured: tuple[str, ...] = ()
+    if physical:
+        measured = ("?", "?") if one.folder[-1:] in ("", "/") else ("", "")  # a single file is not measured
     if (size := physical.get(one.folder)) is not None:
         measured = format_size(size), saving_text(one.bytes, size)
     return format_size(one.bytes), *measured, f"{one.files:,}", one.folder or "(everything)"

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from dfs_core.cli.command_hints import plain_key, retyped
+from dfs_core.cli.command_hints import plain_key, retyped, with_commands
 from dfs_core.cli.missing_key_hints import empty_at_time_error, refuse_folders, warn_if_expired
 from dfs_core.cli.options import (
     KEY,
@@ -34,7 +34,7 @@ from dfs_core.cli.transfer_arguments import Download, KeyOptions, plan_download
 from dfs_core.client import Client, IfExists, Place
 from dfs_core.client.connection import with_reconnect
 from dfs_core.client.filename_key_mapping import file_name
-from dfs_core.errors import FileThere, KeyNotFound, Refused
+from dfs_core.errors import FileThere, InvalidInput, KeyNotFound, Refused
 from dfs_core.util.format import counted, escaped, format_size
 
 if TYPE_CHECKING:
@@ -110,7 +110,8 @@ def retrieve(
     if recursive and (version or part or is_stream):
         raise click.UsageError("-r cannot be combined with --version, --range or '-o -'")
     if recursive and output is None and len(names) == 1 and not plain_key(names[0]):
-        raise click.UsageError("retrieving everything needs a target directory: add -o DIR")
+        here = {"use the current one": retyped(*names, add=("-o", "."))}
+        raise with_commands(InvalidInput("retrieving everything needs a target directory: add -o DIR"), here)
     if outside_links and not recursive:
         raise click.UsageError("--outside-links needs -r")
     if not recursive:

@@ -19,6 +19,7 @@ import pytest
 
 import dfs_core
 from dfs_core.cli.main import main
+from dfs_core.cli.run import QUEUED_FOR
 
 from .command import Ended, Typed
 
@@ -50,7 +51,7 @@ HABITS = {
     "put new.txt report.pdf work/": "work/new.txt<./new.txt work/report.pdf<./report.pdf",
     "put new.txt out/": "out/new.txt<./new.txt",
     "put new.txt .": "new.txt<./new.txt",
-    "put new.txt /work/": "work/new.txt<./new.txt",
+    "put new.txt /Docs/": "Docs/new.txt<./new.txt",
     "put new.txt dfs:work/a": "work/a<./new.txt",
     "put new.txt s3://work/": "work/new.txt<./new.txt",
     "put - work/empty": "work/empty<",
@@ -58,7 +59,7 @@ HABITS = {
     "put -R trip Pics": trip("Pics/trip"),
     "put -r trip/. Pics/": trip("Pics"),
     "put -r trip backup; put -r trip backup": [trip("backup/trip"), re.compile("2 files unchanged")],
-    "put -r trip .": [trip("trip"), re.compile("")],
+    "put -r trip/ .": [trip("trip"), re.compile(r"^trip, work\d+: stored 9 files")],
     "put -rv trip; put -r --dry-run trip new.txt": "would store new.txt as new.txt",
     "put trip": [trip("trip")],
     "put trip Pics/": [trip("Pics/trip")],
@@ -73,7 +74,8 @@ HABITS = {
     "put new.txt out": ["out<./new.txt", "new.txt<./new.txt out/keep<./out/keep"],
     "put gone new.txt Docs/": ["Docs/new.txt<./new.txt"],
     "put new.txt top.txt/": [],
-    "put -P new.txt": ["new.txt<./new.txt"],
+    "put -rP trip": [trip("trip")],
+    "put new.txt ''": ["new.txt<./new.txt"],
     "store -r trip Pics | cat": [trip("Pics/trip"), trip("trip")],
     "store new.txt Docs/": "Docs/new.txt<./new.txt",
     "get top.txt .": "./top.txt<top.txt",
@@ -155,6 +157,7 @@ HABITS = {
     "cp new.txt Docs/": ["Docs/new.txt<./new.txt"],
     "cp -r ./trip dfs:backup": [trip("backup")],
     "cp Docs/cv.pdf .": ["./cv.pdf<Docs/cv.pdf"],
+    "put -r trip; cp -r trip t2": [trip("t2"), trip("t2")],
     "cp -a Docs D2": ["D2/cv.pdf<Docs/cv.pdf"],
     "copy trip dfs:backup": [trip("backup")],
     "s3 cp s3://Docs/cv.pdf cv": ["./cv<Docs/cv.pdf"],
@@ -305,3 +308,12 @@ async def test_a_printed_command_keeps_the_options_and_quotes_the_names(world, t
     assert (refused.code, (await world.client.page_names()).names) == (5, [])
     assert (await run_line(PRINTED_COMMAND.findall(refused.err)[1])).out.startswith("{")
     assert (await world.client.page_names()).names == ["-it's $a", "plan.txt"]
+
+
+async def test_a_queued_upload_never_takes_a_vanished_source_for_a_destination(at, world, tmp_path, monkeypatch):
+    await world.empty()
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv(QUEUED_FOR, "")
+    (tmp_path / "a").touch()
+    assert (await at("put", "a", "vanished")).code == 5
+    assert (await world.client.page_names()).names == ["a"]

@@ -37,6 +37,15 @@ async def test_only_folders_that_can_contain_a_match_are_listed(at, world):
     assert all(request.prefix.startswith("p/?1/x*") for request in world.asked(ListKeys))
 
 
+async def test_ls_on_a_terminal_reads_only_one_level(at, world):
+    for key in ("p/a", "p/deep/x", "p/deep/y"):
+        await world.client.store(key, b"")
+    world.requests.clear()
+    assert (await at("ls", "p", terminal=True)).out == "p/a\np/deep/\n"
+    assert [request.prefix for request in world.asked(ListLevel)] == ["p/"]
+    assert {request.limit for request in world.asked(ListKeys)} == {1}
+
+
 async def test_a_removed_key_still_wins_over_a_pattern(at, world):
     for key in ("a[1]", "a1"):
         await world.client.store(key, b"")
