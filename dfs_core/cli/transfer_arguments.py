@@ -1,8 +1,8 @@
 """Decide what the arguments of `put SRC… DEST` and `get KEY… DEST` mean, before anything is changed.
 
-Unlike in cp, the destination is optional, so the last argument may also be one more source. `meanings` is the rule for
-both commands. `plan_upload` and `plan_download` collect its facts from the disk and the cluster. If there is more than
-one meaning, they raise an error with a command for each.
+Unlike in cp, the destination is optional, so the last argument may also be one more source. `possible_roles` is the
+rule for both commands. `plan_upload` and `plan_download` collect its facts from the disk and the cluster. If more than
+one role is possible, they raise an error with a command for each.
 """
 
 from __future__ import annotations
@@ -39,8 +39,8 @@ STREAM = "-"  # standard input or output
 _SIMILAR = 0.8  # the share of equal characters from which a name counts as a typo of another
 
 
-class Meaning(Enum):
-    """A meaning of the last argument."""
+class Role(Enum):
+    """What the last argument stands for."""
 
     INTO = auto()  # a folder or directory, in which the sources keep their names
     AS = auto()  # the new name of the only source
@@ -58,16 +58,16 @@ class LastArgument(NamedTuple):
     may_be_source: bool
 
 
-def meanings(last: LastArgument) -> list[Meaning]:
-    """Return the possible meanings of the last argument. As in cp, an existing folder receives the sources."""
+def possible_roles(last: LastArgument) -> list[Role]:
+    """Return the possible roles of the last argument. As in cp, an existing folder receives the sources."""
     if last.says_folder or last.sources > 1:
-        found = [Meaning.INTO]
+        found = [Role.INTO]
     elif last.is_folder:
-        found = [Meaning.INTO, Meaning.AS] if last.is_file or last.has_source_content else [Meaning.INTO]
+        found = [Role.INTO, Role.AS] if last.is_file or last.has_source_content else [Role.INTO]
     else:
-        found = [Meaning.AS]
+        found = [Role.AS]
     is_unexplained = last.sources > 1 and not (last.says_folder or last.is_folder)  # a new folder, or a typo
-    return [*found, Meaning.SOURCE] if last.may_be_source or is_unexplained else found
+    return [*found, Role.SOURCE] if last.may_be_source or is_unexplained else found
 
 
 def _says_folder(text: str) -> bool:
@@ -128,12 +128,12 @@ async def plan_upload(client: Client, words: Sequence[str], *, recursive: bool, 
         has_source_content=bool(only and stored_folder and key) and await _have_common_entry(client, key, only),
         may_be_source=await _may_be_source(client, sources, last, recursive=recursive, is_put=is_put),
     )
-    found = meanings(facts)
+    found = possible_roles(facts)
     if key and only and (_means_content(only) or (only == STREAM and not facts.says_folder)):
-        found = [Meaning.AS, *(meaning for meaning in found if meaning is Meaning.SOURCE)]
+        found = [Role.AS, *(role for role in found if role is Role.SOURCE)]
     if len(found) > 1:
         raise _uncertain_upload(sources, last, found)
-    into = found == [Meaning.INTO]
+    into = found == [Role.INTO]
     await refuse_file_as_folder(client, key if into or _is_directory(only) else key.rpartition("/")[0])
     return [Upload(path, prefix=key) if into and not _means_content(path) else Upload(path, key) for path in sources]
 
@@ -197,20 +197,20 @@ def refuse_queued_destination(words: Sequence[str]) -> None:
     """Raise FileUnusable if the last argument is not a local path. A queued command must not decide that later."""
     *sources, last = words
     if sources and not _exists(last):
-        found = meanings(LastArgument(len(sources), _says_folder(last), False, False, False, may_be_source=True))
+        found = possible_roles(LastArgument(len(sources), _says_folder(last), False, False, False, may_be_source=True))
         raise _uncertain_upload(sources, last, found)
 
 
-def _uncertain_upload(sources: Sequence[str], last: str, found: Sequence[Meaning]) -> DfsError:
+def _uncertain_upload(sources: Sequence[str], last: str, found: Sequence[Role]) -> DfsError:
     key = plain_key(typed_key(last)).rstrip("/")
     commands = {}
-    if Meaning.INTO in found:
+    if Role.INTO in found:
         commands[f"store into the folder {key}/"] = retyped(*sources, add=("--prefix", f"{key}/"))
-    if Meaning.AS in found:
+    if Role.AS in found:
         commands[f"store {sources[0]} as {key}"] = retyped(*sources, add=("--key", key))
-    if Meaning.SOURCE in found:
+    if Role.SOURCE in found:
         commands |= _as_source(sources, last)
-    if Meaning.SOURCE in found and (not _exists(last) or _is_directory(last)):
+    if Role.SOURCE in found and (not _exists(last) or _is_directory(last)):
         problem = "is a local directory" if _exists(last) else "no such file or directory"
         return with_commands(FileUnusable(last, f"{problem}, and may be the destination; nothing was stored"), commands)
     return with_commands(InvalidInput(f"{last} can be read in two ways; nothing was stored"), commands)
@@ -287,22 +287,22 @@ async def _plan_with_destination(
         return await plan_download(client, [*words, last], "./", options)
     is_repeat = is_named and only.is_folder and await _have_common_entry(client, only.key, path, options.at)
     count = 1 if is_named else max(2, len(sources))  # a pattern stands for several files, however many match today
-    found = meanings(LastArgument(count, _says_folder(last), _is_directory(path), False, is_repeat, is_key))
-    if is_named and only.is_content and Meaning.SOURCE not in found:
+    found = possible_roles(LastArgument(count, _says_folder(last), _is_directory(path), False, is_repeat, is_key))
+    if is_named and only.is_content and Role.SOURCE not in found:
         return [Download(only.key, path, is_folder=True)]
     if len(found) > 1:
         raise _uncertain_download(words, last, found, is_key=is_key)
-    return _into(sources, path) if found == [Meaning.INTO] else [Download(only.key, path, only.is_folder)]
+    return _into(sources, path) if found == [Role.INTO] else [Download(only.key, path, only.is_folder)]
 
 
-def _uncertain_download(words: Sequence[str], last: str, found: Sequence[Meaning], *, is_key: bool) -> DfsError:
+def _uncertain_download(words: Sequence[str], last: str, found: Sequence[Role], *, is_key: bool) -> DfsError:
     commands, path = {}, str(expand_path(last))
-    if Meaning.INTO in found:
+    if Role.INTO in found:
         commands[f"retrieve into the directory {last}"] = retyped(*words, _as_directory(Path(path)))
-    if Meaning.AS in found:
+    if Role.AS in found:
         verb = "replace the local" if _exists(path) and not _is_directory(path) else "write it as"
         commands[f"{verb} {last}"] = retyped(*words, add=("-o", path))
-    if Meaning.SOURCE in found:
+    if Role.SOURCE in found:
         others = retyped(*words, *[last] * is_key, ".")
         commands[f"retrieve {last} too" if is_key else f"leave out {last}"] = others
     return with_commands(InvalidInput(f"{last} can be read in two ways; nothing was retrieved"), commands)
