@@ -25,7 +25,7 @@ from dfs_core.client.filename_key_mapping import FOLDER_PART
 PRESENT, REMOVED, VERSIONS = 0, -1, -2
 END = chr(sys.maxunicode) * 2  # sorts after all names
 
-_MEMORY_MAX = 32 << 20
+_MEMORY_MAX = 64 << 20  # find and du read 100,000 names at once, and then examine them in the order of their inodes
 _ITEM_BYTES, _PAGE_BYTES = 330, 1100  # the memory that they take, without the text of the keys
 _CHANGED_NAMES_MAX = 32
 _FRESH_S = 0.25  # a page is used at least this long, or a flood of changes would cost a request for each name
@@ -118,7 +118,11 @@ class PageTable:
         self._recent.move_to_end(page)
 
     def add(self, page: Page) -> None:
-        """Add a page in place of those that it overlaps."""
+        """Add a page in place of those that it overlaps. It is shortened if its end overlaps a current page."""
+        following = self.covering(page.place, page.last) if page.last != END else None
+        if following is not None and following.after > page.after and following.is_current():
+            page.last = following.after
+            page.items = {name: item for name, item in page.items.items() if name <= page.last}
         for old in [old for old in self._pages.get(page.place, ()) if old.after < page.last and page.after < old.last]:
             self._drop(old)
         pages = self._pages.setdefault(page.place, [])
