@@ -32,6 +32,16 @@ def acl_of(grants: Iterable[tuple[str, str]]) -> str:
     )
 
 
+def asks_for_grants(headers: Mapping[str, str]) -> bool:
+    """Return whether `headers` specify an ACL other than private."""
+    return headers.get("x-amz-acl", "private") != "private" or any(name in headers for name in GRANTS)
+
+
+def as_private(headers: Mapping[str, str]) -> Mapping[str, str]:
+    """Return `headers` with the ACL private in place of the one that they specify."""
+    return {name: text for name, text in headers.items() if name not in GRANTS} | {"x-amz-acl": "private"}
+
+
 def with_acl(headers: Mapping[str, str]) -> Mapping[str, str]:
     """Return `headers` with the x-amz-grant-* headers replaced by the equivalent canned ACL in x-amz-acl.
 

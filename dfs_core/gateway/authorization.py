@@ -29,7 +29,7 @@ _HEADER_ACTIONS = {  # (action, request header) -> the additional action that th
     ("putobject", "x-amz-tagging"): "putobjecttagging",
     ("putobject", "x-amz-object-lock-mode"): "putobjectretention",
     ("putobject", "x-amz-object-lock-legal-hold"): "putobjectlegalhold",
-    ("createbucket", "x-amz-acl"): "putbucketacl",  # even if the bucket already exists
+    ("createbucket", "x-amz-acl"): "putbucketacl",
     ("createbucket", "x-amz-bucket-object-lock-enabled"): "putbucketobjectlockconfiguration",
 }
 

@@ -24,6 +24,7 @@ from dfs_core.gateway.operation_table import ABSENT, SETTABLE
 from dfs_core.gateway.request import S3Request, S3Response, page_of, with_failover
 from dfs_core.gateway.s3_xml import Element, Value, element_to_xml, read, to_xml
 from dfs_core.gateway.tags import read_tags
+from dfs_core.model.default_retention import OBJECT_LOCK
 from dfs_core.model.s3_versioning import CREATED, DOCUMENT, SPANS, STATUS, has_id, spans_of
 
 OWNER: dict[str, Value] = {"ID": "dfs", "DisplayName": "dfs"}
@@ -32,6 +33,7 @@ CACHE_TTL_S = 1.0
 _CACHED_MAX = 1000
 DOCUMENT_BYTES_MAX = 6 * 1024  # the attributes of a version are limited to 16 KiB in total
 _FOLDER_MODE = 0o755
+FROM_MINIO = "from-minio"  # a bucket document that an import sets; see `Bucket.ignores_acl_headers`
 _ENFORCED = "BucketOwnerEnforced"
 _OWNERSHIPS = (_ENFORCED, "BucketOwnerPreferred", "ObjectWriter")  # with a single owner, the last two are equal
 _NOT_FOUND_CODES = {  # subresource -> error code if the bucket has no such configuration
@@ -70,6 +72,11 @@ class Bucket(NamedTuple):
     def defaults(self) -> dict[str, str]:
         """The attributes that a new object gets unless the client overrides them."""
         return {"x-amz-server-side-encryption": "AES256"} if "encryption" in self.documents else {}
+
+    @property
+    def ignores_acl_headers(self) -> bool:
+        """Whether uploads are private whatever ACL they ask for. Setting an Object Ownership ends this."""
+        return FROM_MINIO in self.documents and "ownershipControls" not in self.documents
 
     @property
     def acls_disabled(self) -> bool:
@@ -194,11 +201,12 @@ class Buckets:
             value["Prefix"] = prefix
         return S3Response.document("ListAllMyBucketsResult", value)
 
-    async def create(self, request: S3Request) -> S3Response:
-        """Handle CreateBucket (PUT /bucket). As in us-east-1, creating an existing bucket succeeds and changes nothing.
+    async def create(self, request: S3Request, object_lock: str = "") -> bool:
+        """Create a bucket, with the Object Lock configuration `object_lock` if given. Returns False if it exists.
 
-        Raises S3Error if the bucket exists with tags or an Object Ownership other than those requested, or if it does
-        not exist and the access key may not create it.
+        As in us-east-1, creating an existing bucket succeeds and changes nothing. Raises S3Error if it exists with
+        other tags, another Object Ownership or without the requested Object Lock, or if it does not exist and the
+        access key may not create it.
         """
         name = request.bucket
         check_supported(request.headers)
@@ -217,6 +225,8 @@ class Buckets:
             request.check_operation("")
             check_new_bucket(name)
             attributes = {f"{DOCUMENT}{subresource}": text for subresource, text in documents.items()}
+            if object_lock:
+                attributes |= {f"{DOCUMENT}{OBJECT_LOCK}": object_lock, STATUS: "Enabled", SPANS: _format_spans(())}
             try:
                 await self._write(name, {CREATED: str(time.time_ns() // 1_000_000), **attributes}, expects=0)
             except S3Error as error:  # a concurrent request has created the bucket, and may have configured it
@@ -225,7 +235,9 @@ class Buckets:
                 found = await self._load(name)
         if found is not None:
             _check_no_conflict(found, documents)
-        return S3Response(headers={"location": f"/{name}"})
+            if object_lock and OBJECT_LOCK not in found.documents:
+                raise S3Error("BucketAlreadyOwnedByYou", "The bucket already exists, without Object Lock")
+        return found is None
 
     async def _write(self, name: str, attributes: dict[str, str], expects: int = -1) -> None:
         try:
@@ -243,19 +255,15 @@ class Buckets:
         *,
         status: str = "",
         documents: Mapping[str, str] | None = None,
-        defaults: Mapping[str, str] | None = None,
     ) -> None:
-        """Update the versioning status or the configuration documents of a bucket. An empty document is removed.
-
-        The documents in `defaults` are set only if the bucket has no document of that kind yet.
-        """
+        """Update the versioning status or the configuration documents of a bucket. An empty document is removed."""
         bucket = await self._load(name)
         if bucket is None:
             raise S3Error("NoSuchBucket", "The specified bucket does not exist", {"BucketName": name})
         attributes = {CREATED: str(bucket.created_ms)}
         if status or bucket.status:
             attributes |= {STATUS: status or bucket.status, SPANS: _format_spans(bucket.spans)}
-        kept = {**(defaults or {}), **bucket.documents, **(documents or {})}
+        kept = {**bucket.documents, **(documents or {})}
         attributes |= {f"{DOCUMENT}{subresource}": text for subresource, text in kept.items() if text}
         await self._write(name, attributes, bucket.entry)
 

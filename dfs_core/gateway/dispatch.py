@@ -9,7 +9,7 @@ import dataclasses
 from functools import partial
 
 from dfs_core.client import Client
-from dfs_core.gateway.acls import PUBLIC_READ, PUBLIC_WRITE, with_acl
+from dfs_core.gateway.acls import PUBLIC_READ, PUBLIC_WRITE, as_private, asks_for_grants, with_acl
 from dfs_core.gateway.authorization import Authorizer, visible_buckets
 from dfs_core.gateway.bucket_stubs import BucketStubs
 from dfs_core.gateway.buckets import READABLE, Buckets
@@ -18,7 +18,7 @@ from dfs_core.gateway.key_mapping import SIGNER, TOP_LEVEL
 from dfs_core.gateway.lifecycle import Lifecycle
 from dfs_core.gateway.listing import Listings
 from dfs_core.gateway.multipart import MultipartUploads
-from dfs_core.gateway.object_lock import enables_locks
+from dfs_core.gateway.object_lock import LOCK_ENABLED, enables_locks
 from dfs_core.gateway.objects import Objects
 from dfs_core.gateway.operation_table import ACTIONS, BUCKET, OBJECT, SETTABLE
 from dfs_core.gateway.public_access import PublicAccess
@@ -131,9 +131,25 @@ class S3Dispatcher:
         if kind == BUCKET and (method == "HEAD" or subresource not in _FROM_CACHE):
             self.buckets.invalidate(request.bucket)  # the bucket itself is the subject, so its state must be current
         set_scope(scope_of(request))
+        if subresource != "acl" and asks_for_grants(request.headers) and await self._ignores_acl_headers(request):
+            request = dataclasses.replace(request, headers=as_private(request.headers))
         if (headers := with_acl(request.headers)) is not request.headers:
             request = dataclasses.replace(request, headers=headers)
         return await operation(await self._authorizer.authorize(request, subresource))
+
+    async def _ignores_acl_headers(self, request: S3Request) -> bool:
+        """Return whether the access key or the bucket came from MinIO.
+
+        MinIO ignores these headers, so a program may always have sent public-read for files that must stay private.
+        """
+        if request.access.can == "policy":
+            return True
+        try:
+            return (await self.buckets.get(request.bucket)).ignores_acl_headers
+        except S3Error as error:
+            if error.code != "NoSuchBucket":
+                raise
+            return False
 
     async def _get_top_level(self, request: S3Request) -> S3Response:
         """Serve the shared URL of a file that is in no folder, and therefore in no bucket.
@@ -151,13 +167,14 @@ class S3Dispatcher:
     # -- operations that can also change public access
 
     async def _create_bucket(self, request: S3Request) -> S3Response:
-        """Handle CreateBucket (PUT /bucket), including a public ACL and Object Lock if they are requested."""
-        response = await self.buckets.create(request)
-        if _is_public(request):
+        """Handle CreateBucket (PUT /bucket), including a public ACL and Object Lock if they are requested.
+
+        An existing bucket keeps its ACL: rclone sends this request before an upload, with the ACL meant for the file.
+        """
+        is_new = await self.buckets.create(request, LOCK_ENABLED if enables_locks(request) else "")
+        if is_new and _is_public(request):
             await self._public_access.set_acl(request, request.headers["x-amz-acl"])
-        if enables_locks(request):
-            await self._objects.locks.enable(request.bucket)
-        return response
+        return S3Response(headers={"location": f"/{request.bucket}"})
 
     async def _delete_bucket(self, request: S3Request) -> S3Response:
         """Handle DeleteBucket (DELETE /bucket), and revoke the bucket's public permissions."""

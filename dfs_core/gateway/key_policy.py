@@ -11,7 +11,6 @@ from collections.abc import Iterable
 from datetime import UTC, datetime
 
 from dfs_core.client import KeyStatement
-from dfs_core.gateway.acls import PUBLIC_READ, PUBLIC_WRITE
 from dfs_core.gateway.object_lock import enables_locks
 from dfs_core.gateway.operation_table import ABSENT, ACTIONS, BUCKET, FIXED, LISTED, OBJECT
 from dfs_core.gateway.policy import VERSIONED, read_conditions, wildcard_match
@@ -68,8 +67,6 @@ def allows_request(request: S3Request, subresource: str) -> bool:
         needed.append("bypassgovernanceretention")
     if subresource in _LIKE_POLICY:
         of_bucket.append("getbucketpolicy" if request.method == "GET" else "putbucketpolicy")
-    if request.method != "GET" and request.headers.get("x-amz-acl") in (PUBLIC_READ, PUBLIC_WRITE):
-        of_bucket.append("putbucketpolicy")
     return all(allows(request, each, request.bucket, request.key) for each in needed) and all(
         allows(request, each, request.bucket) for each in of_bucket
     )

@@ -26,6 +26,9 @@ _HOLD = "x-amz-object-lock-legal-hold"
 _BYPASS = "x-amz-bypass-governance-retention"
 _SAVED = "dfs-lock-"
 _MODES = ("GOVERNANCE", "COMPLIANCE")
+LOCK_ENABLED = to_xml(
+    "ObjectLockConfiguration", {"ObjectLockEnabled": "Enabled"}
+).decode()  # without a default retention
 
 
 class RequestedLock(NamedTuple):
@@ -140,11 +143,6 @@ class ObjectLocks:
     ) -> None:
         """Create the handlers. `find(bucket, key, version_id)` looks up a version of an object."""
         self._client, self._buckets, self._find = client, buckets, find
-
-    async def enable(self, bucket: str) -> None:
-        """Enable Object Lock and versioning on a new bucket. An existing Object Lock configuration is kept."""
-        document = to_xml("ObjectLockConfiguration", {"ObjectLockEnabled": "Enabled"}).decode()
-        await self._buckets.change(bucket, status="Enabled", defaults={OBJECT_LOCK: document})
 
     async def configure(self, request: S3Request) -> S3Response:
         """Handle PutObjectLockConfiguration (PUT /bucket?object-lock)."""

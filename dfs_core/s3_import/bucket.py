@@ -185,6 +185,7 @@ class BucketImport:
             declined = await self._ask(found, confirm)
             if found.has_settings and not found.local_settings.exists:
                 await found.bucket.create(found.origin.created_ms)
+            await self._ignore_acl_headers(found)
             changes = [_unconfirmed(each) if each.question in declined else each for each in found.settings.changes]
             if await self._set_first(found, changes) and not _stops_copying(found, declined):
                 await self._copy(found, declined)
@@ -195,6 +196,12 @@ class BucketImport:
             if declined:
                 self._note("not confirmed, so left out: repeat the command with --yes, or in a terminal")
             return found.stats, f"{self._folder}: {found.stats.import_summary()}"
+
+    async def _ignore_acl_headers(self, found: Comparison) -> None:
+        if found.source_settings is None or not found.source_settings.is_minio:
+            return
+        if await found.bucket.ignore_acl_headers() and found.local_settings.exists:
+            self._note("from now on, uploads stay private even if they ask for a public ACL, as at MinIO")
 
     async def _set_first(self, found: Comparison, changes: Sequence[SettingChange]) -> bool:
         """Apply the settings that must precede the objects. Returns whether it is safe to copy objects."""

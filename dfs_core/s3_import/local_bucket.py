@@ -20,7 +20,7 @@ from blake3 import blake3
 from dfs_core.client import Client, KeyEntry, VersionChanged
 from dfs_core.gateway.acls import PUBLIC_READ, PUBLIC_WRITE
 from dfs_core.gateway.body import Body
-from dfs_core.gateway.buckets import CACHE_TTL_S, Bucket
+from dfs_core.gateway.buckets import CACHE_TTL_S, FROM_MINIO, Bucket
 from dfs_core.gateway.dispatch import S3Dispatcher
 from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.key_mapping import FOLDER_PART
@@ -156,6 +156,13 @@ class LocalBucket:
         if after != before:
             text = " ".join(":".join((what, *hashes)) for what, hashes in after.items())
             await self._buckets.change(self.name, documents={_RECORD: text})
+
+    async def ignore_acl_headers(self) -> bool:
+        """Keep uploads private whatever ACL they ask for, as MinIO does. Returns whether that is a change."""
+        if FROM_MINIO in (await self._buckets.get(self.name, refresh=True)).documents:
+            return False
+        await self._buckets.change(self.name, documents={FROM_MINIO: "yes"})
+        return (await self._buckets.get(self.name)).ignores_acl_headers
 
     async def allow_public_objects(self) -> str:
         """Let objects of the bucket have public ACLs, and return the id of that permission."""

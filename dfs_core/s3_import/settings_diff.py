@@ -12,7 +12,8 @@ from typing import NamedTuple
 
 from dfs_core.gateway.acls import PUBLIC_READ, PUBLIC_WRITE
 from dfs_core.gateway.lifecycle_config import read_lifecycle
-from dfs_core.gateway.s3_xml import read, to_xml
+from dfs_core.gateway.object_lock import LOCK_ENABLED
+from dfs_core.gateway.s3_xml import read
 from dfs_core.model.s3_versioning import ENABLED
 from dfs_core.s3_import import policies
 from dfs_core.s3_import.local_bucket import LocalSettings, digest
@@ -36,7 +37,6 @@ from dfs_core.util.format import counted
 _ORDER = (POLICY, ACL, LIFECYCLE, VERSIONING, OBJECT_LOCK, "tagging", "encryption", CORS, OWNERSHIP, BLOCK)
 _ACLS = ("", PUBLIC_READ, PUBLIC_WRITE)
 _ACL_WORDS = {PUBLIC_READ: "lets everyone list the bucket", PUBLIC_WRITE: "lets everyone list, write and delete"}
-_LOCK_ONLY = to_xml("ObjectLockConfiguration", {"ObjectLockEnabled": "Enabled"}).decode()
 
 
 class Question(NamedTuple):
@@ -147,7 +147,7 @@ def _reachable(values: Mapping[str, str], local: LocalSettings, diff: SettingsDi
     wanted = dict(values)
     if local.values[OBJECT_LOCK] and wanted.get(OBJECT_LOCK) == "":
         diff.limitations.append("the absence of object lock: it cannot be disabled in the cluster")
-        wanted[OBJECT_LOCK] = local.values[OBJECT_LOCK] if local.is_changed(OBJECT_LOCK) else _LOCK_ONLY
+        wanted[OBJECT_LOCK] = local.values[OBJECT_LOCK] if local.is_changed(OBJECT_LOCK) else LOCK_ENABLED
         if VERSIONING in wanted:
             wanted[VERSIONING] = ENABLED
     elif local.values[VERSIONING] and wanted.get(VERSIONING) == "":

@@ -69,6 +69,7 @@ class SourceSettings:
     policy_opens_objects: bool = False
     lost_deny: bool = False  # the policy denies something in a way that dfs cannot express
     object_acls: bool = False
+    is_minio: bool = False
 
 
 class ConvertedSetting(NamedTuple):
@@ -88,7 +89,7 @@ async def read_settings(client: Client, source: SourceBucket, bucket: str) -> So
             found.values[what], notes = await _convert(source, what, responses[what])
             found.notes += notes
     controls = Bucket(bucket, 0, documents=found.values)
-    is_minio = any(each.headers.get("server", "").lower() == "minio" for each in responses.values())
+    is_minio = found.is_minio = any(each.headers.get("server", "").lower() == "minio" for each in responses.values())
     if responses[POLICY].status == 200:
         body = responses[POLICY].body
         names = [key.name for key in await client.list_access() if not key.public] if b"user/" in body else []

@@ -93,6 +93,19 @@ async def test_acls_cannot_be_switched_off_while_one_makes_the_bucket_public(sto
     assert await ask("HEAD", "/box/k", by="") == 403
 
 
+@pytest.mark.parametrize("acl", ["public-read", "public-read-write"])
+async def test_creating_an_existing_bucket_or_folder_changes_no_setting(store, ask, acl):
+    """rclone sends CreateBucket before an upload, with the ACL that is meant for the file."""
+    await ask("PUT", "/box")
+    for name in ("box", "folder"):
+        await store.store(f"{name}/k", b"private")
+        assert await ask("PUT", f"/{name}", x_amz_acl=acl) == 200
+        assert await ask("PUT", f"/{name}", x_amz_bucket_object_lock_enabled="true") == 409
+        assert [await ask("HEAD", each, by="") for each in (f"/{name}", f"/{name}/k")] == [403, 403]
+        assert not (await Buckets(store).get(name)).status
+    assert await ask("PUT", "/new", x_amz_acl=acl) == await ask("HEAD", "/new", by="") == 200
+
+
 async def test_a_bucket_is_created_again_at_each_start_unless_it_has_other_tags(store, ask):
     await store.store("photos/a.jpg", b"")  # as a bucket of an earlier release, it has neither tags nor an ownership
     assert await ask("PUT", "/photos", WITH_TAG % b"a", x_amz_object_ownership="BucketOwnerEnforced") == 200

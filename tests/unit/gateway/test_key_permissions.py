@@ -8,6 +8,7 @@ import pytest_asyncio
 
 from dfs_core.client import InvalidInput, KeyStatement
 from dfs_core.gateway.operation_table import ACTIONS, OBJECT
+from dfs_core.s3_import.local_bucket import LocalBucket
 
 DELETE = b"<Delete><Object><Key>open/a</Key></Object></Delete>"
 
@@ -86,6 +87,20 @@ async def test_a_write_only_key_uploads_and_does_nothing_else(store, ask, answer
         await create(store, "neither", read_only=True, write_only=True)
 
 
+async def test_uploads_with_a_public_acl_stay_private_if_the_key_or_the_bucket_came_from_minio(store, ask):
+    await create(store, "app", policies=[(KeyStatement(True, ("putobject", "createbucket"), ("*",)),)])
+    await LocalBucket(store, "two", managed=True).ignore_acl_headers()
+    everyone = 'uri="http://acs.amazonaws.com/groups/global/AllUsers"'
+    for by, target in (("app", "/one/new"), ("app", "/new"), ("owner", "/two/new")):
+        for acl in ({"x_amz_acl": "public-read"}, {"x_amz_acl": "authenticated-read"}, {"x_amz_grant_read": everyone}):
+            assert (await ask("PUT", target, by=by, **acl), await ask("HEAD", target, by="")) == (200, 403)
+    assert await ask("PUT", "/one/new?acl", by="app", x_amz_acl="public-read") == 403
+    assert not any(key.public for key in await store.list_access())
+    controls = b"<OwnershipControls><Rule><ObjectOwnership>ObjectWriter</ObjectOwnership></Rule></OwnershipControls>"
+    assert await ask("PUT", "/two?ownershipControls", controls) == 200
+    assert await ask("PUT", "/two/new", x_amz_acl="public-read") == await ask("HEAD", "/two/new", by="") == 200
+
+
 async def test_a_bucket_policy_can_narrow_a_key_policy_but_not_widen_it(store, ask, answer):
     await create(store, "anna", policies=[(KeyStatement(True, ("getobject", "putobject"), ("two/*",)),)])
     anna = {"Principal": {"AWS": "arn:aws:iam:::user/anna"}, "Action": "s3:*"}
@@ -95,6 +110,5 @@ async def test_a_bucket_policy_can_narrow_a_key_policy_but_not_widen_it(store, a
     ]
     assert await ask("PUT", "/two?policy", json.dumps({"Statement": statements}).encode()) == 204
     assert [await ask("HEAD", each, by="anna") for each in ("/two/open/a", "/two/closed", "/two")] == [200, 403, 403]
-    assert await ask("PUT", "/two/b", by="anna", x_amz_acl="public-read") == 403
     assert b"AccessDenied" in (await answer("POST", "/two?delete", DELETE, by="anna")).body
     assert await store.retrieve("two/open/a") == b"private"
