@@ -162,10 +162,14 @@ OPEN_PORT = Advice(
 )
 USE_DYNAMIC_DNS = Advice("also give this node a dynamic DNS name: see 'A port that the router opens' in setting-up.md")
 INSTALL_SERVICE = Advice("'dfs-core service install' makes the system start the node")
+REPAIR_SERVICE = Advice(
+    "put the file back, or run '{install}' again; '--without environment' drops an environment file",
+    install="dfs-core service install",
+)
 SEE_SERVICE = Advice("see 'dfs-core service status'")
 MOUNT_AGAIN = Advice("run 'dfs-core unmount {directory}', then mount it again")
 START_MOUNT = Advice("'systemctl --user restart {unit}' mounts it now; 'dfs-core unmount --forget {directory}' ends it")
-SEE_FOLDERS = Advice("'dfs-core folder list' on that machine shows which command to run")
+SEE_FOLDERS = Advice("'dfs-core folder list' on {machine} shows which command to run", machine="that machine")
 STORE_AGAIN = Advice("fix the cause and run that command again, or drop the job: 'dfs-core queue remove {job}'")
 
 

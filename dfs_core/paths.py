@@ -312,12 +312,26 @@ def _local_node(root: Path) -> SelectedNode:
     from dfs_core.transport.control_socket import find_control_socket  # other callers need no sockets
 
     nodes = _local_data_dirs(root)
+    if not nodes and (user := _sudo_user_with_node()):
+        return SelectedNode((), f"root has no node, but {user} has one: run the same command without sudo")
     if not nodes and _exists(operator_dir()):
         return SelectedNode((), "to reach a remote cluster with your operator certificate, add --connect HOST:PORT")
     if not nodes:
         return SelectedNode((), f"{MAKE_NODE()}, or try dfs out with 'dfs-core local up'")
     sockets = tuple(find_control_socket(node) for node in nodes)
     return SelectedNode(sockets, "start the local cluster with 'dfs-core local up'", nodes[0])
+
+
+def _sudo_user_with_node() -> str:
+    """Return the name of the user who has run sudo if that user has a node or a local cluster, and otherwise ""."""
+    from dfs_core.util.sudo import sudo_user
+
+    user = sudo_user()
+    if user is None or not _is_default_home():
+        return ""
+    base = Path(user.pw_dir, "Library/Application Support" if sys.platform == "darwin" else ".local/share", "dfs")
+    signs = (base / RECORD_NAME, base / "node" / MARKER_NAME, base / "local" / CLUSTER_NAME)
+    return user.pw_name if any(map(os.path.lexists, signs)) else ""
 
 
 def _node_in(data_dir: Path) -> SelectedNode:

@@ -11,21 +11,32 @@ from dfs_core.cli.terminal import say
 from dfs_core.errors import ConfigError, NotAllowed
 from dfs_core.paths import MARKER_NAME, default_node, home, missing_node, node_data_dir, recorded_node
 from dfs_core.system_node import is_administrator, system_node_in
+from dfs_core.util.format import shell_word
 
 
 def new_data_dir(given: Path | None) -> Path:
     """Return the directory in which `init` or `join` creates a node. `given` is the value of --data-dir.
 
     Raises ConfigError if the default is a recorded node that is missing: a new node would hide below the mount point.
+    Also raises it beside a system node, which the new node would hide from this user, unless `DFS_HOME` is set.
     """
     if given is not None or os.environ.get("DFS_DATA_DIR"):
         return (given or node_data_dir()).absolute()
     directory = node_data_dir()
     if directory != home() / "node":
         check_present(directory)
-    if (system := default_node()) not in (None, directory):
+    if (system := default_node()) is not None and system != directory:
+        if not os.environ.get("DFS_HOME"):
+            own = shell_word(str(directory))
+            raise ConfigError(f"{_about_system_node(system)}. For a node of your own, add --data-dir {own}")
         say(f"this machine already has a system node, in {system}; your commands will use the new node instead")
     return directory
+
+
+def _about_system_node(directory: Path) -> str:
+    return missing_node(directory) or (
+        f"this machine already has a system node, in {directory}; nothing was changed. 'dfs-core status' shows it"
+    )
 
 
 def enter_data_dir(given: Path | None) -> Path:

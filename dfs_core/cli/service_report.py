@@ -8,7 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 from signal import NSIG, strsignal
 
-from dfs_core.cli.run import EXIT_CODES, MEANINGS
+from dfs_core.cli.run import EXIT_CODES, MEANINGS, PARTIAL
 from dfs_core.cli.terminal import say
 from dfs_core.errors import DfsError
 from dfs_core.local.data_disk import missing_disk
@@ -41,7 +41,7 @@ def state_text(state: ServiceState, data_dir: Path | None, mounts: Iterable[Path
     word = "failing, and restarted every 10 s" if state.keeps_failing else state.state
     if state.state != "active" and data_dir and (point := missing_disk(data_dir, mounts)):
         return f"{word} (no disk is mounted at {point}; the node starts when it is)"
-    return f"{word}{_exit_text(state)}"
+    return f"{word} ({state.missing})" if state.missing else f"{word}{_exit_text(state)}"
 
 
 def _exit_text(state: ServiceState) -> str:
@@ -54,7 +54,7 @@ def _exit_text(state: ServiceState) -> str:
     if code in _SYSTEMD_CODES:
         meaning = _SYSTEMD_MEANINGS.get(code, "systemd cannot set up the process")
     else:
-        meaning = state.detail or MEANINGS.get(code, "")
+        meaning = state.detail or ("" if code == PARTIAL else MEANINGS.get(code, ""))  # 1 is any other error
     return f" (exit code {code}{f': {meaning}' if meaning else ''})"
 
 

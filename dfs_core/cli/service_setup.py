@@ -6,6 +6,7 @@ import os
 import pwd
 import sys
 from collections.abc import Collection, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -15,14 +16,18 @@ from dfs_core.disk import presence
 from dfs_core.errors import ConfigError, Expelled, InvalidInput
 from dfs_core.local import system_account
 from dfs_core.local.data_disk import check_may_create, check_mounted, mount_points
-from dfs_core.local.service import Service, ServicePlan, SystemdUnit, data_dir_of, program
+from dfs_core.local.service import Service, ServicePlan, SystemdUnit, data_dir_of, program, runs_node_in
 from dfs_core.local.service_host import owner_name
 from dfs_core.local.service_plan import SYSTEM_DATA_DIR, SYSTEM_USER
+from dfs_core.local.systemd import user_units
 from dfs_core.node_record import DEFAULT_SERVICE, system_path
 from dfs_core.paths import MARKER_NAME, local_cluster_of, node_data_dir, own_node, record_node, recorded_node
 from dfs_core.rejection_mark import why_rejected
 from dfs_core.store.data_dir import marker_of
+from dfs_core.system_node import system_node, system_node_in
 from dfs_core.util.format import shell_word
+
+_ROOT = ("root", "0")
 
 
 def has_node(data_dir: Path) -> bool:
@@ -84,8 +89,28 @@ def plan_for(
     if environment:
         _check_environment(environment)
     if managed.system and not user:
-        user = (before.user if is_same else "") or (owner_name(data_dir) if has_node(data_dir) else SYSTEM_USER)
+        user = _default_user(managed, data_dir, before.user if is_same else "")
     return with_directories(ServicePlan(data_dir, options, user, environment))
+
+
+def _default_user(managed: Service, data_dir: Path, kept: str) -> str:
+    """Return the account for a system service without --user. `kept` is the one that already runs `data_dir`, or "".
+
+    Raises InvalidInput if the service would change to root, as it would for a copy that `sudo cp -r` has made.
+    """
+    if not has_node(data_dir):
+        return kept or SYSTEM_USER
+    owner = owner_name(data_dir)
+    if kept and kept not in _ROOT:  # in the sandbox, root cannot read the files of other users
+        return kept
+    record = system_node()
+    if owner in _ROOT and not kept and record and record.service in (managed.name, "") and record.user not in _ROOT:
+        raise InvalidInput(
+            f"{data_dir} belongs to root, but this machine's node runs as {record.user}: run"
+            f" '{system_account.chown_command(record.user, data_dir)}', then this command again. To run the node as"
+            " root instead, add --user root"
+        )
+    return owner
 
 
 def with_directories(plan: ServicePlan, chunks: str | None = None) -> ServicePlan:
@@ -197,13 +222,41 @@ def prepare_service(managed: Service, plan: ServicePlan) -> None:
 
 def install_service(managed: Service, plan: ServicePlan) -> None:
     """Install the service of an existing node, record where the node is, and start it. The start may still fail."""
+    _check_no_other_service(managed, plan.data_dir)
     state = managed.state()
     if not state.pid and state.state != "active" and is_running(plan.data_dir):
-        raise InvalidInput("this node is already running outside the service: stop it first, then run this again")
+        raise InvalidInput(
+            "this node is already running outside the service: stop it first (Ctrl-C in its terminal, or 'kill' with"
+            " the pid in 'dfs-core status --json'), then run this again"
+        )
     if managed.system and os.geteuid() == 0 and sys.platform == "linux":
-        system_account.check_can_write(_account_for(plan), plan.data_dir)
+        system_account.check_can_use_node(_account_for(plan), plan.data_dir)
     prepare_service(managed, plan)
     managed.install(plan)
+
+
+def _check_no_other_service(managed: Service, data_dir: Path) -> None:
+    """Raise InvalidInput if the node would get both a user service and a system service, of which one always fails."""
+    if not managed.system:
+        if (record := system_node_in(data_dir)) and record.has_service:
+            remove = f"sudo dfs-core service remove --system{_unit_option(record.service)}"
+            raise InvalidInput(
+                f"a system service already runs this node: to change it, use sudo and add --system; to replace it, run"
+                f" '{remove}' first"
+            )
+        return
+    with suppress(KeyError, PermissionError):
+        owner = pwd.getpwuid(data_dir.stat().st_uid)
+        for unit in user_units(owner):
+            if runs_node_in(unit, data_dir):
+                raise InvalidInput(
+                    f"this node already has a service of the user {owner.pw_name}: as that user, run 'dfs-core service"
+                    f" remove{_unit_option(unit.name)}' without sudo, then run this again"
+                )
+
+
+def _unit_option(name: str) -> str:
+    return "" if name == DEFAULT_SERVICE else f" --unit {shell_word(name)}"
 
 
 def how_to_admit() -> str:

@@ -147,6 +147,8 @@ async def dial_first(meant: SelectedNode, timeout_s: float) -> Link:
 
 
 THE_NODE = "the node"  # names the client's node in errors, instead of the long path of its control socket
+# The wording of a link's reason is matched between nodes, so it is only changed here, where a user reads it.
+_STOPPING = {"it said goodbye: the node is stopping": "it is stopping"}
 # Delays before each retry; in total long enough for the node to restart
 RECONNECT_DELAYS_S = (0.0, 0.5, 1.0, 2.0, 4.0, 8.0)
 RETRY_RESET_S = (
@@ -196,7 +198,7 @@ def label_link_errors(link: Link) -> Iterator[None]:
         if not is_own_link_error(error, link):
             raise
         kind = PeerTimeout if isinstance(error, PeerTimeout) else PeerUnreachable
-        raise kind(THE_NODE, error.reason) from error
+        raise kind(THE_NODE, _STOPPING.get(error.reason, error.reason)) from error
 
 
 @contextlib.contextmanager

@@ -32,7 +32,9 @@ __all__ = [
     "ServiceState",
     "SystemdUnit",
     "data_dir_of",
+    "has_service_manager",
     "program",
+    "runs_node_in",
     "service",
     "services_of",
 ]
@@ -53,9 +55,14 @@ def service(name: str, *, system: bool, folder: Path | None = None, of_node: boo
         raise InvalidInput(f"a service name may contain only letters, digits, '.', '_' and '-', not {name!r}")
     if sys.platform == "darwin":
         return LaunchdJob(name, system=system, folder=folder, of_node=of_node)
-    if shutil.which("systemctl") is None:
+    if not has_service_manager():
         raise ConfigError("this machine has no systemd: let its own service manager run 'dfs-core node'")
     return SystemdUnit(name, system=system, folder=folder, of_node=of_node)
+
+
+def has_service_manager() -> bool:
+    """Return whether this machine has systemd or launchd. A container usually has neither."""
+    return sys.platform == "darwin" or shutil.which("systemctl") is not None
 
 
 def services_of(data_dir: Path) -> list[ServiceState]:
@@ -69,9 +76,15 @@ def services_of(data_dir: Path) -> list[ServiceState]:
         for name in sorted(names):
             with suppress(OSError, DfsError):
                 known = service(name, system=system)
-                if (its_dir := data_dir_of(known)) and os.path.realpath(its_dir) == os.path.realpath(data_dir):
+                if runs_node_in(known, data_dir):
                     found.append(known.state())
     return found
+
+
+def runs_node_in(managed: Service, data_dir: Path) -> bool:
+    """Return whether a service is installed for the node in `data_dir`, which may be reached through symlinks."""
+    its_dir = data_dir_of(managed)
+    return its_dir is not None and os.path.realpath(its_dir) == os.path.realpath(data_dir)
 
 
 def data_dir_of(managed: Service) -> Path | None:

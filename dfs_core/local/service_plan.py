@@ -99,8 +99,9 @@ class ServiceState(msgspec.Struct, frozen=True):
     exit_code: int = -1
     detail: str = ""  # what the process last reported: why it is not ready, or why it exited
     ends_at_logout: bool = False  # a user service of systemd without lingering
+    missing: str = ""  # a message if the program or the environment file is gone, so that the next start fails
 
     @property
     def keeps_failing(self) -> bool:
         """Whether the last run failed, and the service manager is waiting to try again."""
-        return self.state == "activating" and not self.pid and self.exit_code > 0
+        return self.state == "activating" and not self.pid and (self.exit_code > 0 or bool(self.missing))

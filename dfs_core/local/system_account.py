@@ -12,10 +12,11 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from dfs_core.errors import ConfigError, InvalidInput
-from dfs_core.local.service_host import COMMAND_TIMEOUT_S, run_program
+from dfs_core.local.service_host import COMMAND_TIMEOUT_S, owner_name, run_program
 from dfs_core.local.service_plan import SYSTEM_USER
 from dfs_core.node_record import system_path
-from dfs_core.store.data_dir import check_unused
+from dfs_core.store.data_dir import MARKER_NAME, check_unused
+from dfs_core.util.format import shell_word
 
 
 def account_of(user: str) -> pwd.struct_passwd:
@@ -109,6 +110,25 @@ def check_can_write(account: pwd.struct_passwd, directory: Path) -> None:
                 f"the user {account.pw_name} cannot write to {directory}: check its owner and the permissions of the"
                 " directories above it, or choose another directory"
             )
+
+
+def check_can_use_node(account: pwd.struct_passwd, data_dir: Path) -> None:
+    """Raise ConfigError unless a system service of `account` can use the existing node in `data_dir`."""
+    for path in (data_dir, data_dir / MARKER_NAME):
+        if path.stat().st_uid == account.pw_uid:
+            continue
+        with acting_as(account):
+            is_accessible = os.access(path, os.R_OK | os.W_OK, effective_ids=True)
+        if not is_accessible or account.pw_uid == 0:  # the sandbox takes away root's access to the files of others
+            raise ConfigError(
+                f"the service would run as {account.pw_name}, but {path} belongs to {owner_name(path)}: run"
+                f" '{chown_command(account.pw_name, data_dir)}', or choose another account with --user"
+            )
+    check_can_write(account, data_dir)
+
+
+def chown_command(user: str, directory: Path) -> str:
+    return f"sudo chown -R {shell_word(user)}: {shell_word(str(directory))}"
 
 
 @contextmanager

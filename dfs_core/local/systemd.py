@@ -7,6 +7,7 @@ package improves it.
 from __future__ import annotations
 
 import os
+import pwd
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -22,7 +23,15 @@ from dfs_core.local.service_host import (
     write_service_file,
 )
 from dfs_core.local.service_plan import MADE_BY, SIGNALLED, ServicePlan, ServiceState, is_this_program
-from dfs_core.local.unit_file import PACKAGE_PROGRAM, Plan, drop_in_text, plan_in, unit_text
+from dfs_core.local.unit_file import (
+    PACKAGE_PROGRAM,
+    Plan,
+    disk_holder_text,
+    drop_in_text,
+    plan_in,
+    required_files_in,
+    unit_text,
+)
 from dfs_core.node_record import DEFAULT_SERVICE, system_path
 
 _BY_SIGNAL = ("2", "3")  # CLD_KILLED, CLD_DUMPED: the status is the signal's number
@@ -37,6 +46,7 @@ class SystemdUnit:
         self.name, self.system, self._of_node = name, system, of_node
         self._own = (folder or unit_directory(system)) / f"{name}.service"
         self._drop_in = self._own.with_name(f"{name}.service.d") / "10-options.conf"  # `systemctl edit` comes later
+        self._disk_holder = self._own.with_name(f"{name}-disk@.service")
         packaged = system_path("/usr/lib/systemd/system") / self._own.name
         self._packaged = packaged if system and name == DEFAULT_SERVICE and not folder and packaged.exists() else None
 
@@ -60,10 +70,24 @@ class SystemdUnit:
 
     def installed_plan(self) -> ServicePlan | None:
         """Return the plan of the installed service, or None if there is none or it does not run a node."""
+        return plan_in(self._installed_text())
+
+    def _installed_text(self) -> str:
         with suppress(OSError, UnicodeDecodeError):
             if self.is_installed():
-                return plan_in("\n".join(path.read_text() for path in (self.path, self._drop_in) if path.exists()))
-        return None
+                return "\n".join(path.read_text() for path in (self.path, self._drop_in) if path.exists())
+        return ""
+
+    def _missing_file(self) -> str:
+        """Return a message if a file that the service needs for its next start is gone, and otherwise ""."""
+        for kind, path in required_files_in(self._installed_text()).items():
+            try:
+                path.stat()
+            except (FileNotFoundError, NotADirectoryError):
+                return f"its {kind} {path} is missing"
+            except OSError:  # systemd may be able to read it
+                continue
+        return ""
 
     def prepare(self, plan: Plan) -> None:
         """Write the unit file, or the drop-in for a package's unit. The service is not started, also not at boot.
@@ -81,6 +105,10 @@ class SystemdUnit:
         else:
             write_service_file(self._own, self.text(plan).encode())
             self._delete_drop_in()
+        if self.system and isinstance(plan, ServicePlan) and plan.mounts:
+            write_service_file(self._disk_holder, disk_holder_text(self.name).encode())
+        else:
+            _delete_ours(self._disk_holder)
         for link in self._links():  # `systemctl enable` would keep those of an earlier disk or unit file
             delete_service_file(link)
 
@@ -115,6 +143,7 @@ class SystemdUnit:
         self._control("disable", "--now", self._own.name)
         run_program(self._command("reset-failed", self._own.name))  # or systemd would list it until the next boot
         _delete_ours(self._own)
+        _delete_ours(self._disk_holder)
         self._delete_drop_in()
         self._control("daemon-reload")
         return True
@@ -131,9 +160,10 @@ class SystemdUnit:
         exit_code = number(properties.get("ExecMainStatus"), -1)
         if properties.get("ExecMainCode") in _BY_SIGNAL:
             exit_code += SIGNALLED
-        detail = properties.get("StatusText", "")
+        detail, missing = properties.get("StatusText", ""), self._missing_file()
         if state in ("inactive", "failed") and properties.get("Job"):
             state, exit_code, detail = "activating", -1, "waiting for its disk or for the network"
+            missing = ""  # the file may be on that disk
         ends_at_logout = self.ends_at_logout()
         return ServiceState(
             self.name,
@@ -145,6 +175,7 @@ class SystemdUnit:
             exit_code=exit_code,
             detail=detail,
             ends_at_logout=ends_at_logout,
+            missing=missing,
         )
 
     def ends_at_logout(self) -> bool:
@@ -233,6 +264,12 @@ def unit_directory(system: bool) -> Path:
         return system_path("/etc/systemd/system")
     chosen = os.environ.get("XDG_CONFIG_HOME", "")
     return (Path(chosen) if chosen.startswith("/") else user_home() / ".config") / "systemd/user"
+
+
+def user_units(account: pwd.struct_passwd) -> list[SystemdUnit]:
+    """Return the units in the usual directory of `account`, for root to read. They cannot be controlled."""
+    folder = Path(account.pw_dir, ".config/systemd/user")
+    return [SystemdUnit(path.stem, system=False, folder=folder) for path in folder.glob("*.service") if path.is_file()]
 
 
 def _lingers() -> bool:

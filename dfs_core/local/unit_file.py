@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Iterable
+from contextlib import suppress
 from pathlib import Path
 
 from dfs_core.errors import InvalidInput
@@ -96,12 +97,50 @@ def drop_in_text(plan: ServicePlan) -> str:
     return "\n".join([*lines, ""]) if any("=" in line for line in lines) else ""
 
 
+def disk_holder_text(name: str) -> str:
+    """Return the template NAME-disk@.service, which keeps a mount point busy while the system service `name` runs.
+
+    The sandbox gives the node its own mount of the data directory, so `umount` would succeed while the node goes on
+    writing. The node must not hold the mount point itself: a descriptor from outside the sandbox leads out of it.
+    """
+    lines = [
+        f"# {MADE_BY}",
+        "[Unit]",
+        f"Description=dfs: keeps %f mounted while {name}.service runs",
+        "RequiresMountsFor=%f",
+        f"PartOf={name}.service",
+        "StopWhenUnneeded=yes",
+        "StartLimitIntervalSec=0",
+        "",
+        "[Service]",
+        "StandardInput=file:%f",  # systemd opens this before it sets up the sandbox
+        "ExecStart=sleep infinity",
+        "DynamicUser=yes",
+        "CapabilityBoundingSet=",
+        *_CONFINED,
+    ]
+    return "\n".join([*lines, ""])
+
+
+def required_files_in(text: str) -> dict[str, Path]:
+    """Return the "program" and the "environment file" in the text of a unit, if it cannot start without them."""
+    settings = _settings(text)
+    files = {"environment file": settings.get("EnvironmentFile", "")}
+    with suppress(ValueError, IndexError):
+        files["program"] = shlex.split(settings.get("ExecStart", "").replace("$$", "$"))[0]
+    return {kind: Path(path) for kind, path in files.items() if path.startswith("/")}
+
+
+def _settings(text: str) -> dict[str, str]:
+    return dict(line.replace("%%", "%").partition("=")[::2] for line in text.split("\n"))
+
+
 def plan_in(text: str) -> ServicePlan | None:
     """Return the plan in the text of a node's unit of any release, followed by that of its drop-in.
 
     Returns None if the unit does not run a node.
     """
-    settings = dict(line.replace("%%", "%").partition("=")[::2] for line in text.split("\n"))
+    settings = _settings(text)
     try:
         words = shlex.split(settings.get("ExecStart", "").replace("$$", "$"))
         data_dir, *options = words[words.index("--data-dir", words.index("node")) + 1 :]
@@ -120,7 +159,7 @@ def plan_in(text: str) -> ServicePlan | None:
 
 def mount_plan_in(text: str) -> MountPlan | None:
     """Return the plan in the text of a mount's unit, or None if the unit runs something else."""
-    settings = dict(line.replace("%%", "%").partition("=")[::2] for line in text.split("\n"))
+    settings = _settings(text)
     try:
         words = shlex.split(settings.get("ExecStart", "").replace("$$", "$"))
         end = words.index("--", first := words.index("--foreground") + 1)
@@ -137,6 +176,10 @@ def _unit(plan: ServicePlan, name: str, *, system: bool) -> list[str]:
     if system:
         lines += ["Wants=network-online.target", "After=network-online.target"]
         lines += [f"RequiresMountsFor={_words(map(str, dict.fromkeys((plan.data_dir, *plan.writes, *plan.mounts))))}"]
+    if system and plan.mounts:
+        units = [mount_unit(point) for point in plan.mounts]
+        holders = (f"{name}-disk@{unit.removesuffix('.mount')}.service" for unit in units)
+        lines += [f"BindsTo={' '.join(units)}", f"Wants={' '.join(holders)}"]
     lines += ["", "[Service]"]
     if system:
         # The control socket is created there if the data directory's path is too long (`transport/control_socket.py`).

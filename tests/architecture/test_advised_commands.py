@@ -54,7 +54,7 @@ def test_commands_suggested_in_messages_exist():
 def test_commands_and_metrics_of_the_operations_manual_exist():
     pages = ("setting-up.md", "operating.md", "emergencies.md")
     manual = "".join((ROOT / "docs" / name).read_text(encoding="utf-8") for name in pages)
-    lines = re.findall(r"^ *(?:\$ |ExecStart=\S*/)dfs-core (.*)$", manual, re.MULTILINE)
+    lines = re.findall(r"^ *(?:\$ (?:sudo )?|ExecStart=\S*/)dfs-core (.*)$", manual, re.MULTILINE)
     assert [line for line in lines if not is_a_command(line.partition(" || ")[0])] == []
     figures = {f"{name}_total" if figure.is_counter else name for name, figure in METRICS.items()}
     assert set(re.findall(r"\bdfs_\w+", manual)) <= figures

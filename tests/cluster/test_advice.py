@@ -821,7 +821,9 @@ ON_MACHINES: dict[Advice, Callable[[World, NodeStatus], Any]] = {
     advice.CONNECT_DISK: lambda *_: patch.object(mounts, "mount_of", side_effect=OSError(5, "Input/output error")),
     advice.FASTER_DISK: lambda *_: patch.object(disk_checks, "measure_fsync", return_value=1.0),
     advice.INSTALL_APSW: lambda *_: patch("dfs_core.db.page_checksums.MISSING", "apsw is missing"),
-    advice.INSTALL_SERVICE: lambda *_: patch("dfs_core.local.service.services_of", return_value=[]),
+    advice.INSTALL_SERVICE: lambda *_: patch.multiple(
+        "dfs_core.local.service", services_of=lambda _: [], has_service_manager=lambda: True
+    ),
     advice.FREE_DISK: lambda *_: patch.object(disk_checks, "measure_fsync", side_effect=OSError(28, "No space left")),
     advice.MAKE_VAULT_SPACE: with_full_vault,
     advice.MOUNT_AGAIN: lambda *_: patch.object(
@@ -839,6 +841,9 @@ ON_MACHINES: dict[Advice, Callable[[World, NodeStatus], Any]] = {
     advice.RUN_AS: lambda *_: patch.object(mounts, "mount_of", side_effect=PermissionError),
     advice.SEE_FOLDERS: lambda *_: patch(
         "dfs_core.client.sync_service.config.load_folders", return_value=[SyncedFolder("1", "/srv/letters", "letters")]
+    ),
+    advice.REPAIR_SERVICE: lambda *_: patch(
+        "dfs_core.local.service.services_of", return_value=[replace(FAILED, missing="its program is missing")]
     ),
     advice.SEE_SERVICE: lambda *_: patch("dfs_core.local.service.services_of", return_value=[FAILED]),
     advice.SET_CLOCK: lambda world, _: with_member(world, ahead_ms=60_000),

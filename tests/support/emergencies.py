@@ -166,14 +166,14 @@ class Machine:
         return {peer["node"] for peer in self.status().get("peers", ()) if peer["liveness"] in ("self", "up")}
 
     def start(self) -> None:
-        self.run("systemctl --user start dfs")
+        self.run("sudo systemctl start dfs")
         self.await_ready()
 
     def await_ready(self) -> None:
         eventually((self.home / "ready.dfs.service").read_text)
 
     def stop(self) -> None:
-        self.run("systemctl --user stop dfs")
+        self.run("sudo systemctl stop dfs")
 
     def process(self) -> psutil.Process:
         return psutil.Process(self.status()["pid"])
@@ -251,6 +251,8 @@ class Site:
 def site(tmp_path: Path) -> Iterator[Site]:
     (tmp_path / "bin").mkdir()
     install_systemd(tmp_path / "bin")
+    (tmp_path / "bin/sudo").write_text('#!/bin/sh\nexec "$@"\n')  # tests/systemd has the real one
+    (tmp_path / "bin/sudo").chmod(0o755)
     with shim(tmp_path / "bin/dfs-core"):
         made = Site(tmp_path)
         try:

@@ -85,7 +85,7 @@ def test_a_good_installation_logs_no_warning(installation):
 
 def test_systemd_accepts_the_units_and_rates_the_node_as_confined(cluster):
     for machine in cluster:
-        assert machine.run("systemd-analyze verify dfs.service 2>&1") == ""
+        assert machine.run("systemd-analyze verify --generators dfs.service 2>&1") == ""
         assert machine.login("systemd-analyze --user verify dfs-folders.service 2>&1") == ""
         rating = re.search(r"exposure level for dfs.service: ([\d.]+)", machine.run("systemd-analyze security dfs"))
         assert rating and float(rating[1]) <= 1.8, machine
@@ -195,6 +195,18 @@ def test_the_node_starts_when_its_disk_is_mounted(cluster, reboots):
         cluster.nas.plug_disk()
     cluster.wait_until_healthy()
     assert_synced(*cluster)
+
+
+def test_the_disk_cannot_be_unmounted_while_the_node_uses_it(cluster):
+    nas, before = cluster.nas, process_of(cluster.nas, "dfs")
+    refused = nas.attempt("umount /mnt/data")
+    assert refused.returncode != 0 and "busy" in refused.stderr
+    assert process_of(nas, "dfs") == before != 0
+    for unmount in ("systemctl stop dfs; umount /mnt/data", "umount --lazy /mnt/data"):
+        nas.run(unmount)
+        eventually(lambda: assert_waits_for_the_disk(nas))
+        nas.run("mount /mnt/data")
+        cluster.wait_until_healthy()
 
 
 def newer_package(package: Path, directory: Path) -> None:

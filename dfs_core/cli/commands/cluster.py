@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import math
+import sys
 import time
 from collections.abc import Callable, Mapping, Sequence
 from itertools import filterfalse
@@ -616,13 +617,21 @@ def invite(
         if not as_json:
             each = "" if count == 1 else "each "
             who = f"operator with the permission '{can or 'manage'}'" if role == "operator" else f"{role} node"
-            say(
-                f"{each}valid for one {who}, for {format_duration(expires)}: "
-                "on the new machine, run 'dfs-core join INVITATION'"
-            )
+            join = _join_command(role, where)
+            say(f"{each}valid for one {who}, for {format_duration(expires)}: on the new machine, run '{join}'")
         return 0
 
     return with_client(where, run, wait_s=START_S)
+
+
+def _join_command(role: str, where: NodeSelector) -> str:
+    """Return the command that sets up the invited node in the same way as the inviting one."""
+    from dfs_core.paths import meant_node
+    from dfs_core.system_node import system_node_in
+
+    inviter = None if role == "operator" or where.is_remote or where.control else meant_node(where.data_dir).folder
+    is_system = sys.platform == "linux" and inviter is not None and system_node_in(inviter) is not None
+    return "sudo dfs-core join INVITATION --system" if is_system else "dfs-core join INVITATION"
 
 
 def _member_change(

@@ -33,6 +33,7 @@ from dfs_core.advice import (
     MAKE_VAULT_SPACE,
     MORE_COPIES,
     OPEN_PORT,
+    REPAIR_SERVICE,
     REPLACE,
     REPLACE_DISK,
     RUN_AS,
@@ -57,6 +58,7 @@ from dfs_core.errors import ConfigError, DfsError, NodeNotRunning
 from dfs_core.limits import RESERVE_BYTES_MIN
 from dfs_core.model.fullness import is_full
 from dfs_core.model.incarnation import reworded, will_not_return
+from dfs_core.node_record import DEFAULT_SERVICE
 from dfs_core.paths import local_cluster_of, meant_node
 from dfs_core.rejection_mark import why_rejected
 from dfs_core.system_node import system_node_in
@@ -351,7 +353,9 @@ def _check_synced_folders() -> Iterator[Finding]:
         for folder in load_folders():
             state = current_state(folder)
             if state.state in ("waits", "trouble", "stopped"):
-                yield Finding("folders", "wrong", f"{folder.path}: {summary(state)}", SEE_FOLDERS())
+                yield Finding(
+                    "folders", "wrong", f"{folder.path}: {summary(state)}", SEE_FOLDERS(machine="this machine")
+                )
 
 
 def _check_mounts() -> Iterator[Finding]:
@@ -452,7 +456,7 @@ def _check_checksums(_: Path) -> Iterator[Finding]:
 
 
 def _check_services(data_dir: Path) -> Iterator[Finding]:
-    from dfs_core.local.service import services_of
+    from dfs_core.local.service import has_service_manager, services_of
 
     if why_rejected(data_dir):  # the finding about the node has the advice
         return
@@ -460,7 +464,10 @@ def _check_services(data_dir: Path) -> Iterator[Finding]:
         yield Finding("service", "note", "the node belongs to a local cluster, which does not start at boot")
         return
     services = services_of(data_dir)
-    if not services:
+    if not services and not has_service_manager():
+        text = "there is no systemd here: the container engine or another service manager must start the node"
+        yield Finding("service", "note", text)
+    elif not services:
         yield Finding("service", "note", "the node does not start at boot", INSTALL_SERVICE())
     for each in services:
         yield _service_finding(each, data_dir)
@@ -469,6 +476,11 @@ def _check_services(data_dir: Path) -> Iterator[Finding]:
 def _service_finding(service: ServiceState, data_dir: Path) -> Finding:
     from dfs_core.cli.service_report import state_text
 
+    if service.missing:
+        install = "sudo dfs-core service install --system" if system_node_in(data_dir) else "dfs-core service install"
+        install += "" if service.name == DEFAULT_SERVICE else f" --unit {service.name}"
+        text = f"{service.name} cannot start{' again' if service.pid else ''}: {service.missing}"
+        return Finding("service", "wrong", text, REPAIR_SERVICE(install=install))
     if service.state != "active":
         starts = service.state == "activating" and not service.keeps_failing
         text = f"{service.name}: {state_text(service, data_dir)}"

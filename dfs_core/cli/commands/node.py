@@ -339,7 +339,7 @@ def run_here(data_dir: Path | None, **overrides: object) -> int:
         say(f"queued uploads will not be sent until you run 'dfs-core queue': {error}")
     try:
         return run_node(NodeConfig.load(enter_data_dir(data_dir), overrides))
-    except DfsError as error:
+    except (DfsError, OSError) as error:
         notify_status(str(error))
         raise
 

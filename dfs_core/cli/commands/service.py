@@ -13,6 +13,7 @@ from pathlib import Path
 
 import click
 
+from dfs_core.advice import REPAIR_SERVICE, with_advice
 from dfs_core.cli import service_setup
 from dfs_core.cli.commands.node import data_dir_option, node
 from dfs_core.cli.options import PATH, Command, json_option
@@ -23,7 +24,7 @@ from dfs_core.cli.terminal import confirmed, out, say
 from dfs_core.errors import ConfigError, InvalidInput
 from dfs_core.local.launchd_permissions import folders_warning
 from dfs_core.local.running_services import RunningService, running_services
-from dfs_core.local.service import Service, ServicePlan, SystemdUnit, service
+from dfs_core.local.service import Service, ServicePlan, SystemdUnit, runs_node_in, service
 from dfs_core.node_record import DEFAULT_SERVICE
 from dfs_core.paths import forget_service, is_prepared, missing_node, own_node
 from dfs_core.rejection_mark import why_rejected
@@ -182,11 +183,12 @@ def _restart_sync_service() -> bool:
 
 
 def _existing_service(unit: str, system: bool, unit_dir: Path | None) -> Service:
-    """Return the service that the options name, or the system service if only that exists."""
+    """Return the service that the options name, or the system service if that runs this user's node."""
     managed = service(unit, system=system, folder=unit_dir)
-    if not (system or unit_dir or managed.is_installed() or own_node()):
-        of_system = service(unit, system=True)
-        return of_system if of_system.is_installed() else managed
+    if not (system or unit_dir or managed.is_installed()):
+        of_system, own = service(unit, system=True), own_node()
+        if of_system.is_installed() and (own is None or runs_node_in(of_system, own)):
+            return of_system
     return managed
 
 
@@ -242,6 +244,9 @@ def restart(everything: bool, system: bool, unit: str, unit_dir: Path | None) ->
 
 
 def _restart_node(managed: Service) -> int:
+    if missing := managed.state().missing:  # a running node would not come back
+        say(f"the service {managed.name} was not restarted: {_with_repair(managed, missing)}")
+        return NOT_RUNNING
     managed.restart()
     code = wait_for_node(managed)
     if code == 0:
@@ -249,6 +254,10 @@ def _restart_node(managed: Service) -> int:
     if isinstance(managed, SystemdUnit) and managed.is_outdated():
         say(f"an older release wrote {managed.path}: '{_install_command(managed)}' updates it and keeps its options")
     return code
+
+
+def _with_repair(managed: Service, missing: str) -> str:
+    return with_advice(missing, REPAIR_SERVICE(install=_install_command(managed)))
 
 
 def _running_services() -> list[RunningService]:
@@ -284,7 +293,7 @@ def _restart_all() -> int:
 def status(system: bool, unit: str, unit_dir: Path | None, as_json: bool) -> int:
     """Show whether the service is running and starts at boot. The exit code is 13 if it is not running.
 
-    If you have no node of your own, this shows the system service.
+    If you have no node of your own, or the system service runs it, this shows the system service.
     """
     managed = _existing_service(unit, system, unit_dir)
     state, plan = managed.state(), managed.installed_plan()
@@ -297,6 +306,8 @@ def status(system: bool, unit: str, unit_dir: Path | None, as_json: bool) -> int
     else:
         stops = ", and it stops when you log out" if state.ends_at_logout else ""
         at_boot = "it starts" if state.at_boot else f"it does not start{stops}; to change this: {managed.by_hand()}"
+        if state.missing:
+            at_boot = f"it cannot start: {_with_repair(managed, state.missing)}"
         options = service_setup.options_text(plan) if plan else ""
         out_fields(
             [

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import os
+import pwd
 import secrets
+from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
@@ -23,7 +25,9 @@ from dfs_core.client.tree import has_files
 from dfs_core.disk import presence
 from dfs_core.errors import FileUnusable, InvalidInput
 from dfs_core.model.ids import check_key, normal_forms
+from dfs_core.system_node import may_use, refusal, system_node_in
 from dfs_core.util.format import shell_line
+from dfs_core.util.sudo import sudo_user
 
 _OPTIONS = ("direction", "delete", "excludes", "includes", "exclude_caches", "links", "outside_links")
 _FIRST_SYNC_NOTES = {
@@ -106,6 +110,30 @@ def _continuation_of(moved: SyncedFolder, requested: SyncedFolder) -> CheckedFol
     return CheckedFolder(msgspec.structs.replace(moved, path=requested.path), note=note)
 
 
+def _check_not_through_sudo(requested: SyncedFolder) -> None:
+    """Raise InvalidInput if root, through sudo, would sync a directory of another user, or create one inside it."""
+    user, path = sudo_user(), Path(requested.path)
+    if user is None:
+        return
+    uid = next(each for each in (path, *path.parents) if presence.exists(each)).stat().st_uid
+    if uid == 0:
+        return
+    owner = str(uid)
+    with suppress(KeyError):
+        owner = pwd.getpwuid(uid).pw_name
+    key = () if requested.key == default_key(path) else (requested.key,)
+    command = shell_line(("dfs-core", "folder", "add", requested.path, *key))
+    default = new_synced_folder(path, requested.key)
+    options = " with the same options" if any(getattr(requested, n) != getattr(default, n) for n in _OPTIONS) else ""
+    how = "Run this without sudo" if uid == user.pw_uid else f"Log in as {owner}, and run this"
+    record = system_node_in(Path(requested.reach.data_dir)) if requested.reach.data_dir else None
+    admit = f". Before that: {refusal(record, owner)}" if record and not may_use(record, uid) else ""
+    raise InvalidInput(
+        f"{path} belongs to {owner}, but with sudo, the files that arrive would belong to root. {how}{options}:"
+        f" {command}{admit}"
+    )
+
+
 def _check_folder(requested: SyncedFolder) -> bool:
     """Validate the local directory and the exclude patterns, and return whether the directory exists.
 
@@ -114,6 +142,7 @@ def _check_folder(requested: SyncedFolder) -> bool:
     """
     path = Path(requested.path)
     check_no_mount(path)
+    _check_not_through_sudo(requested)
     Rules.of(requested.path, Excluded(requested.excludes, requested.exclude_caches, requested.includes))
     if not os.path.lexists(path):
         if requested.direction == "up":

@@ -1,18 +1,25 @@
 """What `dfs-core service` and `doctor` write and report, on a machine whose systemctl only prints a given state."""
 
 import os
+import pwd
+import shutil
 from pathlib import Path
 
 import pytest
 from click.testing import CliRunner, Result
 
-from dfs_core.cli import service_report
+from dfs_core.cli import service_report, service_setup
 from dfs_core.cli.main import dfs_core_command
+from dfs_core.cli.new_node import place_for_node
+from dfs_core.client.sync_service.add import examine, new_synced_folder
+from dfs_core.client.sync_service.config import NodeTarget
+from dfs_core.errors import InvalidInput
 from dfs_core.local.data_disk import mount_point_of, mount_unit
 from dfs_core.local.mount_service import installed_mounts, mount_service, plan_for
 from dfs_core.local.service import MADE_BY, ServicePlan, program, service, services_of
 from dfs_core.local.unit_file import package_unit_text
 from dfs_core.mount import mount_point
+from dfs_core.paths import meant_node, record_node
 from dfs_core.server.cluster_init import init
 
 
@@ -58,7 +65,7 @@ def test_the_unit_of_an_older_release_is_updated_with_its_directory_and_options(
     directory = (machine / "node").rename(machine / "a 100% $disk")
     unit = service("dfs", system=False).path
     unit.parent.mkdir(parents=True)
-    command = f'/old/dfs-core node --data-dir "{machine}/a 100%% $$disk" --metrics 7421'
+    command = f'/bin/sh node --data-dir "{machine}/a 100%% $$disk" --metrics 7421'
     unit.write_text(f"# {MADE_BY}\n[Unit]\n\n[Service]\nExecStart={command}\nRestart=on-failure\n")
     assert "an older release wrote" in run("service", "restart").output
     plan = installed()
@@ -76,13 +83,15 @@ def test_the_unit_of_a_package_gets_a_drop_in_and_no_copy(machine):
     found = service("dfs", system=True)
     plan = ServicePlan(Path("/mnt/a-b/dfs"), ("--metrics", "1"), "dfs", mounts=(Path("/mnt/a-b"),))
     found.install(plan)
-    (drop_in,) = (path for path in (machine / "etc").rglob("*") if path.is_file())
+    holder, drop_in = sorted(path for path in (machine / "etc").rglob("*") if path.is_file())
+    assert holder.name == "dfs-disk@.service" and "StandardInput=file:%f" in holder.read_text()
     lines = drop_in.read_text().splitlines()
     assert {"ExecStart=", "ReadWritePaths=", r"WantedBy=mnt-a\x2db.mount"} <= set(lines)
+    assert {r"BindsTo=mnt-a\x2db.mount", r"Wants=dfs-disk@mnt-a\x2db.service"} <= set(lines)
     assert f"ExecStart={' '.join(program())} node --data-dir /mnt/a-b/dfs --metrics 1" in lines
     assert not any(line.startswith(("Protect", "Type=", "User=")) for line in lines)
     assert (found.path, found.installed_plan()) == (packaged, plan)
-    assert found.remove() and not drop_in.exists() and packaged.exists()
+    assert found.remove() and not drop_in.exists() and not holder.exists() and packaged.exists()
     (machine / "state").write_text("ActiveState=inactive\nUnitFileState=disabled\n")
     assert not found.state().installed and not found.remove()
 
@@ -118,6 +127,100 @@ def test_a_service_that_does_not_keep_the_node_running_is_reported(machine, monk
     assert text in run("service", "status").output
     (line,) = (line for line in run("doctor").output.splitlines() if line.split()[1] == "service")
     assert line.startswith(finding) and text in line
+
+
+@pytest.mark.parametrize("kind", ["program", "environment file"])
+@pytest.mark.parametrize("state", ["active\nMainPID=7", "activating\nExecMainStatus=0"], ids=["running", "failing"])
+def test_a_service_whose_file_is_gone_is_reported_and_not_restarted(machine, kind, state):
+    files = {name: machine / f"the {name}" for name in ("program", "environment file")}
+    for path in files.values():
+        path.touch()
+    plan = ServicePlan(machine / "node", environment=files["environment file"], executable=files["program"])
+    service("dfs", system=False).install(plan)
+    files[kind].unlink()
+    (machine / "state").write_text(f"UnitFileState=enabled\nActiveState={state}\n")
+    for words in (("doctor",), ("service", "status"), ("service", "restart")):
+        output = " ".join(run(*words).output.split())
+        assert f"its {kind} {files[kind]} is missing" in output and "starting" not in output
+    assert "was not restarted" in output
+
+
+def test_doctor_advises_no_service_where_there_is_no_systemd(machine, monkeypatch):
+    assert "service install" in run("doctor").output
+    monkeypatch.setenv("PATH", str(machine / "node"))
+    assert "service install" not in (output := run("doctor").output) and "container" in output
+
+
+def give_system_service(data_dir: Path, user: str) -> None:
+    managed = service("dfs", system=True)
+    managed.install(ServicePlan(data_dir, user=user))
+    record_node(data_dir, system=True, service="dfs", service_file=managed.path, user=user)
+
+
+def test_a_system_service_does_not_change_to_root_or_stay_root_by_accident(machine, monkeypatch):
+    managed, copy = service("dfs", system=True), Path(shutil.copytree(machine / "node", machine / "copy"))
+    give_system_service(machine / "node", "dfs")
+    monkeypatch.setattr(service_setup, "owner_name", lambda _: "root")
+    with pytest.raises(InvalidInput, match=f"sudo chown -R dfs: {copy}.*--user root"):
+        service_setup.plan_for(managed, copy)
+    give_system_service(copy, service_setup.plan_for(managed, copy, user="root").user)
+    assert service_setup.plan_for(managed, copy).user == "root"
+    monkeypatch.setattr(service_setup, "owner_name", lambda _: "dfs")
+    assert service_setup.plan_for(managed, copy).user == "dfs"
+
+
+def test_a_node_never_has_both_a_user_service_and_a_system_service(machine, monkeypatch):
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(machine / ".config"))
+    monkeypatch.setattr(pwd, "getpwuid", lambda uid: pwd.struct_passwd(("ann", "", uid, uid, "", str(machine), "")))
+    plan = installed()
+    with pytest.raises(InvalidInput, match="of the user ann: as that user, run 'dfs-core service remove'"):
+        service_setup.install_service(service("dfs", system=True), plan)
+    run("service", "remove")
+    give_system_service(plan.data_dir, "ann")
+    assert "sudo dfs-core service remove --system" in str(run("service", "install").exception)
+    assert "sudo journalctl -u dfs" in run("service", "status").output
+
+
+@pytest.fixture
+def usual_home(machine: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """The user's usual directory for dfs, which is empty, and in which no variable selects another one."""
+    for name in ("DFS_HOME", "DFS_DATA_DIR", "XDG_DATA_HOME"):
+        monkeypatch.delenv(name, raising=False)
+    return machine / ".local/share/dfs"
+
+
+def test_beside_a_system_node_a_new_node_needs_a_chosen_place(machine, usual_home, monkeypatch):
+    give_system_service(machine / "node", "dfs")
+    monkeypatch.setattr(os, "geteuid", lambda: 1000)
+    assert "already has a system node" in str(run("init").exception) and not usual_home.exists()
+    assert place_for_node(machine / "mine", system=False, chunks=None).directory == machine / "mine"
+    monkeypatch.setenv("DFS_HOME", str(usual_home))
+    assert place_for_node(None, system=False, chunks=None).directory == usual_home / "node"
+
+
+def use_sudo(monkeypatch: pytest.MonkeyPatch, uid: int, home: Path) -> None:
+    monkeypatch.setattr(os, "geteuid", lambda: 0)
+    monkeypatch.setenv("SUDO_UID", str(uid))
+    monkeypatch.setattr(pwd, "getpwuid", lambda uid: pwd.struct_passwd(("ann", "", uid, uid, "", str(home), "")))
+
+
+def test_root_is_advised_to_leave_out_sudo_if_the_user_has_a_node(machine, usual_home, monkeypatch):
+    use_sudo(monkeypatch, 1000, machine / "ann")
+    assert "dfs-core init" in meant_node().advice
+    shutil.copytree(machine / "node", machine / "ann/.local/share/dfs/node")
+    assert meant_node().advice == "root has no node, but ann has one: run the same command without sudo"
+
+
+async def test_root_does_not_sync_the_directory_of_a_user_through_sudo(world, machine, monkeypatch):
+    (home := machine / "ann").mkdir()
+    os.chown(home, uid := os.getuid() or 1000, -1)
+    give_system_service(machine / "node", "dfs")
+    requested = new_synced_folder(home / "Music", "", reach=NodeTarget(data_dir=str(machine / "node")))
+    use_sudo(monkeypatch, uid, home)
+    with pytest.raises(InvalidInput, match=f"without sudo: dfs-core folder add {home}/Music.*usermod -aG dfs ann"):
+        await examine(world.client, requested)
+    monkeypatch.delenv("SUDO_UID")
+    assert (await examine(world.client, requested)).folder.key == "Music"
 
 
 def test_the_service_of_a_mount_keeps_its_arguments_and_is_hidden_from_another_home(machine, monkeypatch):
