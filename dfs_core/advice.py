@@ -169,7 +169,7 @@ REPAIR_SERVICE = Advice(
 SEE_SERVICE = Advice("see 'dfs-core service status'")
 MOUNT_AGAIN = Advice("run 'dfs-core unmount {directory}', then mount it again")
 START_MOUNT = Advice("'systemctl --user restart {unit}' mounts it now; 'dfs-core unmount --forget {directory}' ends it")
-SEE_FOLDERS = Advice("'dfs-core folder list' on {machine} shows which command to run", machine="that machine")
+SEE_FOLDERS = Advice("'dfs-core folder list' on {which} machine shows which command to run")
 STORE_AGAIN = Advice("fix the cause and run that command again, or drop the job: 'dfs-core queue remove {job}'")
 
 

@@ -816,7 +816,7 @@ def with_full_vault(world, node_status):
     return patch.dict(world.answers, {GetStatus: replace(node_status, peers=[*node_status.peers, vault], vaults=cover)})
 
 
-FAILED = ServiceState("dfs.service", "/etc", installed=True, state="failed")
+FAILED = ServiceState("dfs", "/etc", installed=True, state="failed")
 ON_MACHINES: dict[Advice, Callable[[World, NodeStatus], Any]] = {
     advice.CONNECT_DISK: lambda *_: patch.object(mounts, "mount_of", side_effect=OSError(5, "Input/output error")),
     advice.FASTER_DISK: lambda *_: patch.object(disk_checks, "measure_fsync", return_value=1.0),

@@ -353,9 +353,7 @@ def _check_synced_folders() -> Iterator[Finding]:
         for folder in load_folders():
             state = current_state(folder)
             if state.state in ("waits", "trouble", "stopped"):
-                yield Finding(
-                    "folders", "wrong", f"{folder.path}: {summary(state)}", SEE_FOLDERS(machine="this machine")
-                )
+                yield Finding("folders", "wrong", f"{folder.path}: {summary(state)}", SEE_FOLDERS(which="this"))
 
 
 def _check_mounts() -> Iterator[Finding]:

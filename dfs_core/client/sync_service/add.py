@@ -124,10 +124,10 @@ def _check_not_through_sudo(requested: SyncedFolder) -> None:
     key = () if requested.key == default_key(path) else (requested.key,)
     command = shell_line(("dfs-core", "folder", "add", requested.path, *key))
     default = new_synced_folder(path, requested.key)
-    options = " with the same options" if any(getattr(requested, n) != getattr(default, n) for n in _OPTIONS) else ""
+    options = ", adding the same options" if any(getattr(requested, n) != getattr(default, n) for n in _OPTIONS) else ""
     how = "Run this without sudo" if uid == user.pw_uid else f"Log in as {owner}, and run this"
     record = system_node_in(Path(requested.reach.data_dir)) if requested.reach.data_dir else None
-    admit = f". Before that: {refusal(record, owner)}" if record and not may_use(record, uid) else ""
+    admit = f" ({refusal(record, owner)})" if record and not may_use(record, uid) else ""
     raise InvalidInput(
         f"{path} belongs to {owner}, but with sudo, the files that arrive would belong to root. {how}{options}:"
         f" {command}{admit}"

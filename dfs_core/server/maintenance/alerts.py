@@ -217,7 +217,7 @@ class Alerts:
                 found[name] = Problem("", out_s, known.resolved_text, known.level)
         for machine in {machine for report in reports for machine in report.waiting}:
             name = f"folders-{blake3(machine.encode()).hexdigest(8)}"
-            text = with_advice(f"a synced folder on {machine} is waiting for confirmation", SEE_FOLDERS())
+            text = with_advice(f"a synced folder on {machine} is waiting for confirmation", SEE_FOLDERS(which="that"))
             over = f"no synced folder on {machine} is waiting for confirmation any more, or the machine is off"
             found[name] = Problem(text, out_s, over)
         drilled = seen.report.vaults.drilled

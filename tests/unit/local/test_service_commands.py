@@ -248,3 +248,10 @@ def test_a_mount_service_that_fails_is_reported_and_a_new_one_is_not_kept(machin
     assert fuse.startswith("WRONG") and "install fuse3" in fuse
     assert failing.startswith("WRONG") and "exit code 3: no such key" in failing
     assert "dfs-core mount" in run("service", "remove").output and not installed_mounts()
+
+
+async def test_a_system_node_invites_with_the_command_for_a_system_node(world, machine):
+    assert "run 'dfs-core join INVITATION'" in (await world.run("invite"))[1]
+    give_system_service(Path((await world.client.status()).data_dir), "dfs")
+    assert "run 'sudo dfs-core join INVITATION --system'" in (await world.run("invite"))[1]
+    assert "run 'dfs-core join INVITATION'" in (await world.run("invite", "--role", "operator"))[1]
