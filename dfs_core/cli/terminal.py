@@ -104,8 +104,17 @@ def _encode(text: str, stream: TextIO) -> bytes:
     return text.encode("utf-8", "surrogateescape")
 
 
+def _discard_typed_ahead() -> None:
+    """Discard a terminal's pending input, which was typed before the user could read the question. A pipe keeps it."""
+    import termios
+
+    with contextlib.suppress(OSError, ValueError, termios.error):  # the input is not a terminal
+        termios.tcflush(sys.stdin, termios.TCIFLUSH)
+
+
 def read_answer(question: str) -> str:
     """Prompt with `question`, and return the user's reply stripped and in lower case, or "" at the end of input."""
+    _discard_typed_ahead()
     sys.stderr.write(question)
     sys.stderr.flush()
     return sys.stdin.readline().strip().lower()
@@ -149,4 +158,5 @@ def confirmed(question: str) -> bool:
     """Ask the user a yes-or-no question and return the answer. Raises InvalidInput if there is no terminal."""
     if not sys.stdin.isatty():
         raise InvalidInput(_NO_TERMINAL)
+    _discard_typed_ahead()
     return click.confirm(escaped(question), default=False, err=True)

@@ -21,6 +21,7 @@ import pytest
 import dfs_core.client
 from dfs_core.local import state
 from tests.support.cli import Cli, draw_base_port
+from tests.support.keyboard import answering_yes
 from tests.support.programs import place_of
 from tests.support.shim import shim
 from tests.support.systemd import install_systemd
@@ -71,8 +72,8 @@ def run(script: str, shell: dict[str, str], work: Path) -> subprocess.CompletedP
     """Run a shell script in `work`. Its input is a terminal on which the user answers questions with yes."""
     work.mkdir()
     command = ["sh", "-c", f"set -e\n{script}"]
-    keyboard, terminal = os.openpty()
-    os.write(keyboard, b"yes\n" * 2)
+    keyboard = contextlib.ExitStack()
+    terminal = keyboard.enter_context(answering_yes())
     pipe = subprocess.PIPE
     child = subprocess.Popen(
         command, cwd=work, env=shell, stdin=terminal, stdout=pipe, stderr=pipe, text=True, start_new_session=True
@@ -81,8 +82,7 @@ def run(script: str, shell: dict[str, str], work: Path) -> subprocess.CompletedP
         output = child.communicate(timeout=300)
         return subprocess.CompletedProcess(command, child.returncode, *output)
     finally:
-        os.close(keyboard)
-        os.close(terminal)
+        keyboard.close()
         with contextlib.suppress(ProcessLookupError):
             os.killpg(child.pid, signal.SIGKILL)  # processes that the script left behind
         subprocess.run(["dfs-core", "local", "down"], env=shell, capture_output=True, timeout=60, check=False)

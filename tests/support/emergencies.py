@@ -21,6 +21,7 @@ import pytest
 
 from dfs_core.limits import CHUNK_BYTES_MIN
 from tests.support.cli import BLOCK, Cli, draw_base_port
+from tests.support.keyboard import answering_yes
 from tests.support.shim import shim
 from tests.support.systemd import install_systemd
 
@@ -101,9 +102,7 @@ class Machine:
 
     def attempt(self, command: str, **variables: object) -> tuple[int, str]:
         """Run a shell command, answer its questions with yes, and return its exit code and output."""
-        keyboard, terminal = os.openpty()
-        try:
-            os.write(keyboard, b"yes\n")
+        with answering_yes() as terminal:
             done = subprocess.run(
                 ["sh", "-uc", command],
                 cwd=self.home,
@@ -115,9 +114,6 @@ class Machine:
                 timeout=2 * WAIT_S,
                 check=False,
             )
-        finally:
-            os.close(keyboard)
-            os.close(terminal)
         print(f"{time.strftime('%X')} {self.name}$ {command}\n{done.stdout[: 0 if '--json' in command else None]}")
         assert "Traceback" not in done.stdout
         return done.returncode, done.stdout

@@ -263,3 +263,23 @@ def test_only_the_complete_word_confirms(typed, goes_on, monkeypatch, capsys):
     shown, asked = capsys.readouterr()
     assert (shown, "Continue?" in asked) == ("", bool(typed))
     assert ("add --yes" in asked) is (not typed), "the input has ended"
+
+
+@pytest.mark.parametrize("ask", [lambda: confirmed("Publish?"), lambda: confirm_with_yes([], yes=False)])
+@pytest.mark.parametrize(("early", "answer"), [(b"yes\n", b"no\n"), (b"yes", b"\n"), (b"no\n", b"yes\n")])
+def test_input_that_was_typed_before_a_question_does_not_answer_it(ask, early, answer, monkeypatch):
+    keyboard, terminal = os.openpty()
+
+    class Screen(io.StringIO):
+        def write(self, text):
+            super().write(text)
+            if "?" in text:
+                os.write(keyboard, answer)
+            return len(text)
+
+    os.write(keyboard, early)
+    os.read(keyboard, 100)  # the echo shows that the terminal has received it
+    with os.fdopen(terminal) as typed, os.fdopen(keyboard, "rb"):
+        monkeypatch.setattr(sys, "stdin", typed)
+        monkeypatch.setattr(sys, "stderr", Screen())
+        assert ask() is (answer == b"yes\n")

@@ -1,0 +1,29 @@
+"""A terminal for the standard input of commands that ask questions."""
+
+import os
+import select
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+
+@contextmanager
+def answering_yes() -> Iterator[int]:
+    """Yield a terminal on which "yes" is typed whenever no input is pending, since a question discards earlier input."""
+    keyboard, terminal = os.openpty()
+    done = threading.Event()
+
+    def type_answers() -> None:
+        while not done.wait(0.05):
+            if not select.select([terminal], [], [], 0)[0]:
+                os.write(keyboard, b"yes\n")
+
+    typist = threading.Thread(target=type_answers)
+    typist.start()
+    try:
+        yield terminal
+    finally:
+        done.set()
+        typist.join()
+        os.close(keyboard)
+        os.close(terminal)
