@@ -7,12 +7,13 @@ needs no model of S3, and the same operations work with MinIO and with dfs as th
 import json
 import random
 from collections.abc import Callable
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from botocore.exceptions import ClientError
 
-from .reader import ANONYMOUS, Reader
+from .reader import ANONYMOUS, Reader, Snapshot
 
 BUCKETS = ("photos", "ledger")
 LOCAL = "local"  # the content of files that no import stored begins with this word
@@ -194,6 +195,20 @@ def tag(user: User) -> None:
         user.call("put_object_tagging", Tagging=user.tags(), **user.version())
     else:
         user.call("delete_object_tagging", **user.version())
+
+
+def retag(user: User, imported: Snapshot) -> int:
+    """Change the tags of up to two current objects per bucket that the last import saw, and return their number.
+
+    `tag` mostly hits versions that are new or not compared, so an import that ignored changed tags would pass.
+    """
+    before = user.steps
+    for name, bucket in sorted(imported.items()):
+        user.bucket = name
+        for key in user.rng.sample(sorted(bucket.current), min(2, len(bucket.current))):
+            with suppress(Impossible):
+                user.call("put_object_tagging", Key=key, Tagging={"TagSet": [{"Key": "at", "Value": str(user.steps)}]})
+    return user.steps - before
 
 
 @operation(source=7, cluster=1)

@@ -1,13 +1,14 @@
 """One seed: rounds of random operations on both sides, each followed by an import that is checked against the laws."""
 
 import random
+import re
 import time
 from collections.abc import Callable, Iterable
 
 from tests.support.cli import Cli
 
 from . import laws
-from .operations import AT_FIRST, AT_SOURCE, IN_CLUSTER, LOCAL, User, draw_keys
+from .operations import AT_FIRST, AT_SOURCE, IN_CLUSTER, LOCAL, User, draw_keys, retag
 from .proxy import FAULT_KINDS, Fault, Proxy
 from .reader import Reader, Snapshot
 from .run import Run
@@ -57,7 +58,7 @@ class Scenario:
                 self._check_finished(options)
 
     def _operate(self, count: int) -> None:
-        self._remote.act(AT_SOURCE, count)
+        self._remote.act(AT_SOURCE, count - retag(self._remote, self._there))
         edit = self._local_edits and self._rng.random() < 0.6
         if edit:
             self._local.act(IN_CLUSTER, self._rng.randint(2, 4))
@@ -97,7 +98,7 @@ class Scenario:
         assert "Traceback" not in output and process.returncode != _USAGE
         assert not self._proxy.refused, "the import tried to change its source"
         if "--yes" in options and "--dry-run" not in options:
-            self._confirmed += [line for line in output.splitlines() if "needs confirmation" in line]
+            self._confirmed += re.findall(".*needs confirmation: (?!--delete).*", output)
         sides = (self._there, self._here, self._here)
         return Run(options, process.returncode, output, *sides, self._local.touched, self._confirmed, self._finished)
 
