@@ -198,7 +198,8 @@ class KeyWriter:
         """Start a download. If the object was overwritten after the comparison, describe and download the new one."""
         try:
             content = await self._source.content(version.listed)
-            if version.served_etag in ("", content.headers.get("etag", "")):
+            # For an encrypted folder marker, MinIO's HEAD has another ETag than its listing and its GET.
+            if not version.served_etag or content.headers.get("etag") in (version.served_etag, version.listed.etag):
                 return version, content
             content.close()
             failure = DfsError("it changed at the source during the import")

@@ -11,6 +11,7 @@ from botocore.auth import S3SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
+from tests.support import other_stores, programs
 from tests.support.buckets import objects, settings, versions
 from tests.support.other_stores import Store
 
@@ -122,6 +123,7 @@ def test_a_bucket_that_was_deleted_in_minio_is_named_and_made_private(minio, her
     there.put_bucket_policy(Bucket="site", Policy=json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
     code, output = here.import_from(minio, "s3://")
     assert code == 1 and "needs confirmation" in output and "1 copied" in output, output
+    assert "'dfs-core access import'" in output
     assert here.import_from(minio, "s3://", "--yes")[0] == 0
     there.delete_object(Bucket="site", Key="page")
     there.delete_bucket(Bucket="site")
@@ -134,6 +136,21 @@ def test_a_bucket_that_was_deleted_in_minio_is_named_and_made_private(minio, her
     time.sleep(1.1)  # the gateway caches permissions
     assert urllib3.request("GET", f"{here.url}/site/page").status == 403
     assert here.take_key(minio).get_object(Bucket="site", Key="page")["Body"].read() == b"x"
+
+
+def test_an_encrypted_bucket_with_folder_markers_is_imported_once(here, tmp_path):
+    with other_stores.minio(
+        programs.found("minio"), tmp_path / "minio", MINIO_KMS_SECRET_KEY=f"test:{'A' * 43}="
+    ) as minio:
+        there = client(minio.url, minio)
+        there.create_bucket(Bucket="vault")
+        rules = [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}]
+        there.put_bucket_encryption(Bucket="vault", ServerSideEncryptionConfiguration={"Rules": rules})
+        for key, body in {"dir/": b"", "full/": b"x", "empty": b"", "file": b"x"}.items():
+            there.put_object(Bucket="vault", Key=key, Body=body)
+        for options, summary in (([], "4 copied"), ([], "0 copied"), (["--verify"], "4 objects equal")):
+            code, output = here.import_from(minio, "s3://vault", *options)
+            assert code == 0 and summary in output, output
 
 
 def test_buckets_of_garage_are_the_same_after_the_move(garage, here):

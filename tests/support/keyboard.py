@@ -9,7 +9,7 @@ from contextlib import contextmanager
 
 @contextmanager
 def answering_yes() -> Iterator[int]:
-    """Yield a terminal on which "yes" is typed whenever no input is pending, since a question discards earlier input."""
+    """Yield a terminal on which "yes" is typed whenever no input is pending, as a question discards earlier input."""
     keyboard, terminal = os.openpty()
     done = threading.Event()
 

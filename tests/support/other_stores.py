@@ -48,14 +48,15 @@ def _running(command: list[str], folder: Path, url: str, **environment: str) -> 
 
 
 @contextmanager
-def minio(program: str, folder: Path) -> Iterator[Store]:
+def minio(program: str, folder: Path, **environment: str) -> Iterator[Store]:
     """Run a MinIO server with one drive."""
     folder.mkdir()
     with ExitStack() as open_sockets:
         port, console = (free_port(open_sockets) for _ in range(2))
     address, key = f"{HOST}:{port}", "minioadmin"
     command = [program, "server", "--quiet", "--address", address, "--console-address", f"{HOST}:{console}", "drive"]
-    with _running(command, folder, f"http://{address}/minio/health/ready", MINIO_UPDATE="off", MINIO_CI_CD="on"):
+    environment |= {"MINIO_UPDATE": "off", "MINIO_CI_CD": "on"}
+    with _running(command, folder, f"http://{address}/minio/health/ready", **environment):
         yield Store(f"http://{address}", key, key)
 
 
