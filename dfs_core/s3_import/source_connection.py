@@ -15,6 +15,7 @@ import re
 import ssl
 import time
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from email.utils import parsedate_to_datetime
 from functools import cache
 from typing import Literal, NamedTuple
@@ -147,10 +148,10 @@ class SourceConnection:
                 self._has_responded = True
                 response = await _read(raw, size_max)
             except NETWORK_ERRORS as error:
-                await self._after_network_error(error, self.endpoint_of(bucket), backoff)
+                await self._after_network_error(error, bucket, backoff)
                 continue
             if response.is_throttled or response.is_server_error:
-                await self._after_server_error(response, backoff)
+                await self._after_server_error(response, bucket, backoff)
                 continue
             self._gave_up = False
             self._note_region(bucket, response)
@@ -170,8 +171,9 @@ class SourceConnection:
         elif 300 <= response.status < 400:
             self._elsewhere.add(bucket)
 
-    async def _after_network_error(self, error: Exception, endpoint: str, backoff: Backoff) -> None:
+    async def _after_network_error(self, error: Exception, bucket: str, backoff: Backoff) -> None:
         """Wait for the next attempt, or raise DfsError if there is none."""
+        endpoint = self.endpoint_of(bucket)
         if isinstance(error, aiohttp.ClientConnectorCertificateError):
             why = getattr(error.certificate_error, "verify_message", "verification failed").rstrip(".")
             raise SourceUnusable(
@@ -180,15 +182,26 @@ class SourceConnection:
         if not await backoff.wait(patient=self._has_responded and not self._gave_up):
             self._gave_up = True
             proxy = " through the proxy" if self._proxy_for(endpoint) else ""
-            raise DfsError(f"no response from the source at {endpoint}{proxy}: {network_reason(error)}") from None
+            text = f"no response from the source at {endpoint}{proxy}: {network_reason(error)}"
+            raise await self._failure(bucket, text) from None
 
-    async def _after_server_error(self, response: Response, backoff: Backoff) -> None:
+    async def _after_server_error(self, response: Response, bucket: str, backoff: Backoff) -> None:
         """Wait for the next attempt, or raise DfsError if there is none."""
         patient = response.is_throttled and not self._gave_up
         if not await backoff.wait(patient=patient, at_least_s=_retry_after_s(response)):
             self._gave_up |= response.is_throttled
             state = "stays busy or unavailable" if response.is_throttled else "failed"
-            raise DfsError(f"the source {state}: {response.error_message}")
+            text = f"the source {state}: {response.error_message}"
+            raise await self._failure(bucket, text) if response.is_throttled else DfsError(text)
+
+    async def _failure(self, bucket: str, text: str) -> DfsError:
+        """Return the error for a request whose retries failed: SourceUnusable if another one fails too."""
+        if not self._has_responded:
+            return SourceUnusable(text)
+        with suppress(*NETWORK_ERRORS):
+            if not (await _read(await self._send("HEAD", bucket, f"/{bucket}", (), {}), 0)).is_throttled:
+                return DfsError(text)
+        return SourceUnusable(f"{text}; repeat the command once the source is back")
 
     async def _send(
         self, method: Method, bucket: str, path: str, query: Query, headers: Mapping[str, str]

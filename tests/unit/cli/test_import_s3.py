@@ -4,6 +4,7 @@ import time
 
 import pytest
 
+from dfs_core.s3_import import source_connection
 from dfs_core.store import object_url
 from tests.support.object_service import serving
 
@@ -100,3 +101,19 @@ async def test_the_service_is_asked_for_the_region_of_the_bucket(import_from):
         service.objects["a"], service.headers, service.rule = b"x", {"x-amz-bucket-region": "eu-central-1"}, note
         assert (await import_from(service, "s3://bucket")).code == 0
     assert len(asked) > 2 and all("eu-central-1" in line for line in asked[1:])
+
+
+async def test_the_import_stops_with_one_message_once_the_source_is_gone(import_from, monkeypatch):
+    monkeypatch.setattr(source_connection, "RETRY_DELAYS_S", (0.0,))
+    downloads = []
+
+    def fail_from_the_first_download(request):
+        if request.command == "GET" and request.key and "?" not in request.path:
+            downloads.append(request.key)
+        return (503, "ServiceUnavailable") if downloads else None
+
+    with serving() as service:
+        service.objects.update({f"gone/{number}": b"x" * 70_000 for number in range(20)})
+        service.rule = fail_from_the_first_download
+        ended = await import_from(service, "s3://bucket")
+    assert ended.code != 0 and ended.err.count("unavailable") == 1 and "once the source is back" in ended.err

@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 
 from dfs_core.errors import ConfigError, DfsError
 from dfs_core.s3_import import source_connection
-from dfs_core.s3_import.source import Credentials, ObjectGone, SourceBucket, SourceObject, open_source
+from dfs_core.s3_import.source import Credentials, ObjectGone, SourceBucket, SourceObject, SourceUnusable, open_source
 
 KEY = Credentials("key", "secret")
 OBJECT = SourceObject("k", 4, '"tag"', 0)
@@ -152,6 +152,18 @@ async def test_retry_after_is_the_least_delay(monkeypatch):
     async with bucket_of(lambda request: responses.pop(0)) as bucket:
         await keys(bucket.objects())
     assert waits == [7, 60, 0]
+
+
+@pytest.mark.parametrize("respond", [lambda: None, lambda: reply(PAGE, 502)])
+@pytest.mark.parametrize("failing", ["/b/k", "/"])
+async def test_the_source_is_unusable_only_if_it_answers_no_request(respond, failing):
+    broken = []
+    async with bucket_of(lambda request: respond() if request.path.startswith(tuple(broken)) else page([])) as bucket:
+        await keys(bucket.objects())
+        broken.append(failing)
+        with pytest.raises(DfsError) as raised:
+            await read(bucket)
+    assert isinstance(raised.value, SourceUnusable) == (failing == "/")
 
 
 async def test_a_service_that_stays_busy_gets_fewer_retries():
