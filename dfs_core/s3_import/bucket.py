@@ -15,12 +15,13 @@ from dfs_core.s3_import.key_writer import KeyWriter
 from dfs_core.s3_import.local_bucket import digest, settle
 from dfs_core.s3_import.provenance import FolderRecord, Records
 from dfs_core.s3_import.settings_diff import Question, SettingChange
-from dfs_core.s3_import.source import ObjectGone, SourceBucket
+from dfs_core.s3_import.source import ObjectGone, SourceBucket, SourceUnusable
 from dfs_core.s3_import.source_settings import ACL, BLOCK, CORS_ANY_ORIGIN, LABELS, LIFECYCLE, POLICY, VERSIONING
 from dfs_core.s3_import.summary import ImportStats
 from dfs_core.util.format import counted
 
 _PUBLIC_OBJECTS = "public objects"
+_MASS_REMOVAL = "mass removal"
 _PERMISSIONS = {"tags": "s3:GetObjectTagging", "ACL": "s3:GetObjectAcl and may read the bucket's settings"}
 _PAUSES = {BLOCK: "public access is blocked", LIFECYCLE: "lifecycle rules are off", VERSIONING: "versioning is enabled"}
 
@@ -155,6 +156,10 @@ class BucketImport:
                 f"{counted(count, 'object')}, such as {found.to_publish.example()}, get an ACL that lets everyone read"
             )
             questions.append(Question(_PUBLIC_OBJECTS, text))
+        if found.to_drop * 2 > found.imported:  # the bucket may have been emptied, or deleted and created again
+            verb, noun = ("permanently deletes", "version") if found.rules.every_version else ("removes", "object")
+            share = f"{found.to_drop} of {counted(found.imported, f'imported {noun}')}"
+            questions.append(Question(_MASS_REMOVAL, f"--delete {verb} {share}, which the source no longer has"))
         return [question for question in questions if question.key not in confirmed]
 
     async def _ask(self, found: Comparison, confirm: Callable[[], bool]) -> Sequence[Question]:
@@ -186,13 +191,21 @@ class BucketImport:
             if found.has_settings and not found.local_settings.exists:
                 await found.bucket.create(found.origin.created_ms)
             await self._ignore_acl_headers(found)
-            changes = [_unconfirmed(each) if each.question in declined else each for each in found.settings.changes]
+            changes = [_unconfirmed(each) if _is_declined(each, declined) else each for each in found.settings.changes]
+            if _keeps_deleted(declined):
+                found.rules = found.rules._replace(delete=False)
             if await self._set_first(found, changes) and not _stops_copying(found, declined):
-                await self._copy(found, declined)
+                try:
+                    await self._copy(found, declined)
+                except SourceUnusable:
+                    await self._name_paused(found)
+                    raise
                 await self._set_final(found, changes)
             else:
                 self._note("no objects were copied, because that is not safe with the present settings")
             self._name_remaining(found)
+            if _keeps_deleted(declined):
+                self._note("kept everything that the source no longer has")
             if declined:
                 self._note("not confirmed, so left out: repeat the command with --yes, or in a terminal")
             return found.stats, f"{self._folder}: {found.stats.import_summary()}"
@@ -225,8 +238,7 @@ class BucketImport:
         if found.stats.failed or found.unread.total():
             for change in changes:
                 self._note(f"{LABELS[change.what]}: not imported until all objects are")
-            for what in (await found.bucket.read()).paused:
-                self._note(f"{_PAUSES[what]} until an import finishes without errors")
+            await self._name_paused(found)
             return
         await found.bucket.resume()
         for change in changes:
@@ -234,6 +246,10 @@ class BucketImport:
                 self._note(f"{LABELS[ACL]}: not imported until all other settings are")
             else:
                 await self._set(found, change, change.wanted)
+
+    async def _name_paused(self, found: Comparison) -> None:
+        for what in (await found.bucket.read()).paused:
+            self._note(f"{_PAUSES[what]} until an import finishes without errors")
 
     async def _set(self, found: Comparison, change: SettingChange, value: str) -> bool:
         """Give a setting the value `value`. Returns False, and reports why, if that fails."""
@@ -276,6 +292,8 @@ class BucketImport:
         )
 
         async def apply(diff: KeyDiff) -> None:
+            if _keeps_deleted(declined):
+                diff = diff_key(diff.key, diff.source, diff.local, rules)
             try:
                 if diff.has_steps or diff.adopted:
                     await writer.apply(diff if permission else _unpublished(diff, found))
@@ -303,6 +321,15 @@ def _stops_copying(found: Comparison, declined: Sequence[Question]) -> bool:
     """Return whether objects must wait for a confirmation. Without versioning, each version would replace the last."""
     no_versioning = any(each.what == VERSIONING and each.question in declined for each in found.settings.changes)
     return any(each.stops_copying for each in declined) or (no_versioning and found.rules.every_version)
+
+
+def _keeps_deleted(declined: Sequence[Question]) -> bool:
+    return any(each.subject == _MASS_REMOVAL for each in declined)
+
+
+def _is_declined(change: SettingChange, declined: Sequence[Question]) -> bool:
+    """Return whether a change lacks its confirmation. New lifecycle rules could delete the objects that are kept."""
+    return change.question in declined or (change.what == LIFECYCLE and _keeps_deleted(declined))
 
 
 def _unconfirmed(change: SettingChange) -> SettingChange:

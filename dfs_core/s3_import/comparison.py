@@ -83,6 +83,7 @@ class Comparison:
         self.only_here = Tally()  # keys that the source does not have, by origin
         self.to_publish = Tally()  # versions that would get a public ACL
         self.foreign = Tally()  # keys with data that no import of this source stored
+        self.imported = self.to_drop = 0  # versions with data that imports stored, and those that --delete would remove
         self.stores_objects = self._lists_versions = False
         self.has_numeric_ids = False  # the gateway takes such ids of the source for its own
         self._with_older = 0
@@ -266,6 +267,9 @@ class Comparison:
         stats.equal += bool(diff.source) and not diff.differences and not refused
         stats.already_imported += diff.equal
         stats.deleted_at_source += diff.left
+        compared = diff.local.shown if self.rules.every_version else diff.local.shown[-1:]
+        self.imported += sum(not each.removed and each.author is Author.THIS_SOURCE for each in compared)
+        self.to_drop += diff.dropped
         self._with_older += self._keeps_uncompared_versions(diff)
         self.has_numeric_ids |= any(each.described.id.isdecimal() for each in diff.source)
 

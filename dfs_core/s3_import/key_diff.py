@@ -77,6 +77,7 @@ class KeyDiff:
 
     equal: int = 0  # source versions that need no append
     removed: int = 0  # versions that the steps remove because the source has deleted them
+    dropped: int = 0  # those of them that have data, unlike delete markers
     left: int = 0  # versions that only --delete would remove
     kept: str = ""  # "changed" or "deleted" if that happened in the cluster, so that the key is skipped
     kept_lock: bool = False  # a lock that was set in the cluster stays
@@ -118,6 +119,7 @@ def _compare_current(diff: KeyDiff, rules: Rules) -> None:
             if newest.author is Author.THIS_SOURCE:
                 diff.appends += [Append(_MARKER)] * rules.delete
                 diff.removed, diff.left = (1, 0) if rules.delete else (0, 1)
+                diff.dropped = diff.removed
     elif wanted.obstacle:
         diff.equal = int(same)
     elif newest is not None and same and not _aspects(newest, wanted):
@@ -237,6 +239,7 @@ class _HistoryComparison:
         elif rules.delete or (local.removed and self._hides_current(local)):
             diff.removals.append(local)
             diff.removed += 1
+            diff.dropped += not local.removed
         else:
             diff.left += 1
         diff.differs("has different versions" if self._source else _NOT_THERE)

@@ -22,6 +22,7 @@ from dfs_core.s3_import.source_settings import (
     ACL,
     BLOCK,
     CORS,
+    CORS_ANY_ORIGIN,
     LABELS,
     LIFECYCLE,
     OBJECT_LOCK,
@@ -37,6 +38,7 @@ from dfs_core.util.format import counted
 _ORDER = (POLICY, ACL, LIFECYCLE, VERSIONING, OBJECT_LOCK, "tagging", "encryption", CORS, OWNERSHIP, BLOCK)
 _ACLS = ("", PUBLIC_READ, PUBLIC_WRITE)
 _ACL_WORDS = {PUBLIC_READ: "lets everyone list the bucket", PUBLIC_WRITE: "lets everyone list, write and delete"}
+_TAKEN_OVER = "the bucket gets the source's setting"
 
 
 class Question(NamedTuple):
@@ -126,6 +128,8 @@ def diff_settings(
         assert source is not None
         if local.equals(what, wanted[what]):
             diff.equal[what] = wanted[what]
+        elif wanted[what] == CORS_ANY_ORIGIN and local.is_changed(what):
+            continue  # that rule only stands for the default of the source, and users are advised to restrict it
         elif not wanted[what] and what not in local.record and local.is_changed(what):
             diff.own.append(what)
         elif local.is_changed(what) and not replace:
@@ -169,7 +173,7 @@ def _change(what: str, wanted: str, local: LocalSettings, bystanders: Bystanders
     elif what in (BLOCK, OWNERSHIP) and here and local.public:
         effect = "changes, which may put the bucket's public permissions in force"
     elif what in (BLOCK, OWNERSHIP, VERSIONING, OBJECT_LOCK) or (what == CORS and wanted):
-        effect = {VERSIONING: f"becomes {wanted}"}.get(what, "is set as at the source") if bystanders.foreign else ""
+        effect = {VERSIONING: f"becomes {wanted}"}.get(what, _TAKEN_OVER) if bystanders.foreign else ""
     if what == VERSIONING and wanted == SUSPENDED:
         first = here
     if not effect:

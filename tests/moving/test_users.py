@@ -212,7 +212,7 @@ def test_no_imported_key_is_allowed_what_minio_denies_it(here, minio, mc, tmp_pa
     assert {name: each for name, each in gained.items() if each} == {}
     assert {name: each for name, each in lost.items() if each} == {}
 
-    assert "'dfs-core access import'" in here.import_from(minio, "s3://thumbs", "--dry-run")[1]
+    assert "'dfs-core access import'" not in here.import_from(minio, "s3://thumbs", "--dry-run")[1]
     mc("cluster", "iam", "export", "old", "--output", "again.zip")
     again = here.cli.run("access", "import", tmp_path / "again.zip", "--root-user", minio.key).stdout.decode()
     assert again.count("unchanged") == said.count("created") and "differs" not in again, again

@@ -27,7 +27,11 @@ _PROGRESS_S = 0.2  # minimum interval between progress updates
 @click.argument("folder", type=KEY, required=False, metavar="[FOLDER]")
 @click.option("--endpoint", metavar="URL", default="", help="Source service, like http://minio:9000. Default: Amazon.")
 @click.option("--versions", is_flag=True, help="Copy all versions of each object, with delete markers.")
-@click.option("--delete", is_flag=True, help="Remove previously imported objects that the source no longer has.")
+@click.option(
+    "--delete",
+    is_flag=True,
+    help="Remove imported objects that the source no longer has. With --versions, this is permanent.",
+)
 @click.option("--replace", is_flag=True, help="Also copy objects that were changed or deleted in the cluster.")
 @click.option("--verify", is_flag=True, help="Only compare both sides; the exit code is 0 if they are equal.")
 @click.option("--dry-run", is_flag=True, help="Only list what would be done.")
@@ -50,7 +54,8 @@ def import_command(
     's3://' without a bucket copies all buckets. The credentials for the source come from AWS_ACCESS_KEY_ID and
     AWS_SECRET_ACCESS_KEY, or from ~/.aws/credentials. Objects keep their content, metadata, timestamps, tags and locks,
     and buckets keep their settings. Anything that cannot be imported is listed before copying starts. Anything that
-    would become public, or would apply to other files in FOLDER, needs a confirmation.
+    would become public, or would apply to other files in FOLDER, needs a confirmation. So does a --delete that would
+    remove most of what was imported from a bucket.
 
     Repeating the command copies only objects that are new or changed at the source, so an interrupted import can be
     resumed. Files that were changed or deleted in the cluster are left alone.
@@ -81,7 +86,7 @@ def import_command(
         await client.gather()
         async with open_source(endpoint, credentials, region) as service:
             await service.find_region("" if all_buckets else location.bucket)
-            if service.is_minio and not verify:
+            if service.is_minio and not verify and not await _has_imported_users(client):
                 say("this does not import MinIO's users and service accounts; 'dfs-core access import' does")
             command = _Import(client, service, flags)
             if all_buckets:
@@ -90,6 +95,13 @@ def import_command(
             return await command.bucket(SourceBucket(service, location.bucket, prefix), folder or location.bucket)
 
     return with_client(where, run)
+
+
+async def _has_imported_users(client: Client) -> bool:
+    try:
+        return any(key.policies for key in await client.list_access())
+    except DfsError:  # an operator may lack the right to list access keys
+        return False
 
 
 class _Flags(NamedTuple):

@@ -175,3 +175,37 @@ async def test_an_object_with_a_customer_key_is_named_and_does_not_make_verify_f
     with pytest.raises(KeyNotFound):
         await moving.world.client.retrieve("new/versions")
     assert await moving.differences() == 0
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("versions", [True, False])
+async def test_removing_most_of_a_bucket_needs_a_confirmation_each_time(moving, versions):
+    await moving.ask("create_bucket", Bucket="arch")
+    await moving.ask("put_bucket_versioning", Bucket="arch", VersioningConfiguration={"Status": "Enabled"})
+    options = {"source": "arch", "versions": versions, "delete": True}
+    await moving.put("a", b"x", "arch")
+    await moving.move(**options)
+    for gone, new in (("a", "b"), ("bb", "c")):
+        await moving.ask("delete_object", Bucket="arch", Key=gone, VersionId=(await moving.ids(gone, "arch"))[0])
+        await moving.put(new, b"x", "arch")
+        done = await moving.move(**options)
+        assert (done.unconfirmed, done.removed, done.copied) == (1, 0, 1)
+        assert await moving.world.client.retrieve(f"new/{gone}") == b"x"
+        await moving.ask("delete_object", Bucket="arch", Key=new, VersionId=(await moving.ids(new, "arch"))[0])
+        await moving.put(new * 2, b"x", "arch")
+        assert (await moving.move(confirm=True, **options)).removed == 2
+
+
+@pytest.mark.slow
+async def test_a_restriction_of_the_default_cors_rule_is_no_difference(moving, monkeypatch):
+    async def allows_any_origin(bucket):
+        return True
+
+    monkeypatch.setattr(moving.service, "allows_any_origin", allows_any_origin)
+    await moving.move()
+    assert any("'mc cors' can restrict this" in line for line in moving.said)
+    rules = [{"AllowedOrigins": ["https://example.org"], "AllowedMethods": ["GET"]}]
+    await moving.ask("put_bucket_cors", Bucket="new", CORSConfiguration={"CORSRules": rules})
+    await moving.move(replace=True)
+    assert (await moving.ask("get_bucket_cors", Bucket="new"))["CORSRules"] == rules
+    assert await moving.differences() == 0
