@@ -40,7 +40,7 @@ DISTANT_S = 0.04
 LIST, SEARCH, READ = "ls -lR tree", "grep -r needle tree", "cat large"
 REQUESTS_MAX = {LIST: 25, SEARCH: 70}
 DISTANT_SHARE_MAX = {LIST: 20, SEARCH: 20, READ: 100}  # of rclone's time, in percent
-START_S_MAX, MEMORY_MIB_MAX = 2, 200
+STARTS, START_S_MAX, MEMORY_MIB_MAX = 5, 2, 200
 
 # Runs dfs-core, and appends one byte for each request to the file in its first argument. The relay cannot see into TLS.
 COUNTING = """
@@ -81,6 +81,11 @@ def mounted(command: Sequence[str | Path], environment: Mapping[str, str], direc
         finally:
             subprocess.run(["fusermount3", "-uzq", directory], check=False)
             process.terminate()
+
+
+def show(figures: Iterator[Figure]) -> None:
+    for figure in figures:
+        print(figure, flush=True)
 
 
 def make_files(top: Path, mib: int) -> None:
@@ -155,7 +160,7 @@ async def beside_rclone(work: Path, node: LocalNode, mib: int, rounds: int) -> N
     try:
         assert gateway.stdout is not None
         url = json.loads(await gateway.stdout.readline())["url"]
-        to_node, to_gateway = Relay(node.port), Relay(int(url.rpartition(":")[2]))
+        to_node, to_gateway = (Relay(int(address.rpartition(":")[2])) for address in (node.listen, url))
         servers = [await to_node.start(), await to_gateway.start()]
 
         def measure() -> None:
@@ -163,8 +168,7 @@ async def beside_rclone(work: Path, node: LocalNode, mib: int, rounds: int) -> N
             store = (*PROGRAM, "store", "-r", work / "bench", "--control", node.control)
             subprocess.run(store, check=True, capture_output=True)
             contenders = dfs_contender(work, node, to_node), rclone_contender(work, node, to_gateway)
-            for figure in compare(work, *contenders, rounds):
-                print(figure, flush=True)
+            show(compare(work, *contenders, rounds))
             assert to_node.received_bytes > 2 * rounds * mib << 20, "the mount has bypassed the relay"
 
         await asyncio.to_thread(measure)
@@ -183,12 +187,18 @@ def peak_mib(process: int) -> float:
 
 def walk(work: Path, node: LocalNode, keys: int) -> Iterator[Figure]:
     """Mount all keys and walk them with `find`. Then read the attributes of a tenth of them, which `find` does not."""
-    directory, started = work / "mounted", time.perf_counter()
+    directory = work / "mounted"
     command = (*PROGRAM, "mount", directory, "--foreground", "--control", node.control)
+    starts = []
+    for _ in range(STARTS):
+        shutil.rmtree(work / "cache", ignore_errors=True)
+        started = time.perf_counter()
+        with mounted(command, own_environment(work / "cache"), directory) as process:
+            names = sorted(directory.iterdir())
+            starts.append((time.perf_counter() - started, used_s([process])))
+    wall_s, cpu_s = map(statistics.median, zip(*starts, strict=True))
+    yield Figure(f"start until the first listing, median of {STARTS}", wall_s, "s", START_S_MAX, 1000 * cpu_s)
     with mounted(command, own_environment(work / "cache"), directory) as process:
-        names = sorted(directory.iterdir())
-        yield Figure("start, until the first listing", time.perf_counter() - started, "s", START_S_MAX)
-        yield Figure("  CPU time of the mount until then", used_s([process]), "s")
         for title, tops, tests in (("find", [directory], ()), ("find -size", names[::10], ("-size", "-1000"))):
             started = time.perf_counter()
             found = len(subprocess.check_output(("find", *tops, "-type", "f", *tests, "-printf", ".")))
@@ -204,7 +214,7 @@ async def run(words: Sequence[str]) -> None:
         try:
             if "keys" in words[:1]:
                 keys = await prepare(cluster, 3, int(words[1]) if len(words) > 1 else 1_000_000)
-                print(*await asyncio.to_thread(list, walk(work, cluster.nodes()[0], keys)), sep="\n")
+                await asyncio.to_thread(show, walk(work, cluster.nodes()[0], keys))
             else:
                 nodes = await cluster.up(3, base_port=draw_base_port())
                 await beside_rclone(work, nodes[0], *map(int, words), *DEFAULTS[len(words) :])
