@@ -1,6 +1,7 @@
 """Benchmark `dfs-core mount` beside `rclone mount`, or on a cluster with a million keys.
 
     python -m bench.mount [MIB [ROUNDS]]            defaults: a large file of 256 MiB, 3 rounds
+    python -m bench.mount large [MIB [ROUNDS]]      only the large file
     python -m bench.mount keys [KEYS [DIRECTORY]]   default: 1000000; DIRECTORY keeps the cluster for another run
 
 Three local nodes run on this machine. dfs connects as an operator with TLS, and rclone to the S3 gateway with plain
@@ -100,35 +101,35 @@ def make_files(top: Path, mib: int) -> None:
     make_large(top / "large", mib)
 
 
-def run_job(work: Path, contender: Contender, job: str) -> tuple[float, int]:
-    """Run `job` in a new mount, check its output, and return its time and the number of requests."""
+def run_job(work: Path, contender: Contender, job: str) -> tuple[float, int, float]:
+    """Run `job` in a new mount, check its output, and return its time, its requests and the mount's CPU time."""
     shutil.rmtree(work / "cache", ignore_errors=True)
-    with mounted(contender.command, contender.environment, work / "mounted"):
+    with mounted(contender.command, contender.environment, work / "mounted") as process:
         time.sleep(0.5)  # requests of the start do not belong to the job
-        before, started = contender.requests(), time.perf_counter()
+        before, cpu_s, started = contender.requests(), used_s([process]), time.perf_counter()
         output = subprocess.check_output(f"{job} | wc -{'l' if job == LIST else 'c'}", shell=True, cwd=work / "mounted")
-        result = time.perf_counter() - started, contender.requests() - before
+        result = time.perf_counter() - started, contender.requests() - before, used_s([process]) - cpu_s
     expected = subprocess.check_output(f"{job} | wc -{'l' if job == LIST else 'c'}", shell=True, cwd=work / "bench")
     assert output == expected, f"{job} has printed {output!r} instead of {expected!r}"
     return result
 
 
-def compare(work: Path, dfs: Contender, rclone: Contender, rounds: int) -> Iterator[Figure]:
+def compare(work: Path, dfs: Contender, rclone: Contender, jobs: Sequence[str], rounds: int) -> Iterator[Figure]:
     """Yield the medians of alternating rounds. Many small files at a distance take rclone minutes, so they run once."""
     for round_trip_s in (0.0, DISTANT_S):
         dfs.relay.round_trip_s = rclone.relay.round_trip_s = round_trip_s
-        for job in (LIST, SEARCH, READ):
+        for job in jobs:
             count = rounds if job == READ or not round_trip_s else 1
             results = [[run_job(work, contender, job) for contender in (dfs, rclone)] for _ in range(count)]
-            (dfs_s, dfs_requests), (rclone_s, rclone_requests) = (
+            (dfs_s, dfs_requests, dfs_cpu_s), (rclone_s, rclone_requests, rclone_cpu_s) = (
                 map(statistics.median, zip(*runs, strict=True)) for runs in zip(*results, strict=True)
             )
             name = f"{job}, {round_trip_s * 1000:g} ms"
             share_max = DISTANT_SHARE_MAX[job] if round_trip_s or job == READ else 0
             yield Figure(f"{name}: rclone", rclone_requests, "requests")
             yield Figure(f"{name}: dfs", dfs_requests, "requests", REQUESTS_MAX.get(job, 0))
-            yield Figure(f"{name}: rclone", rclone_s, "s")
-            yield Figure(f"{name}: dfs", dfs_s, "s")
+            yield Figure(f"{name}: rclone", rclone_s, "s", cpu_ms=1000 * rclone_cpu_s)
+            yield Figure(f"{name}: dfs", dfs_s, "s", cpu_ms=1000 * dfs_cpu_s)
             yield Figure(f"{name}: dfs, of rclone's time", 100 * dfs_s / rclone_s, "%", share_max)
 
 
@@ -137,7 +138,8 @@ def own_environment(home: Path) -> dict[str, str]:
 
 
 def dfs_contender(work: Path, node: LocalNode, relay: Relay) -> Contender:
-    invitation = subprocess.check_output((*PROGRAM, "invite", "--role", "operator", "--control", node.control))
+    invite = (*PROGRAM, "invite", "--role", "operator", "--control", node.control)
+    invitation = subprocess.check_output(invite, stderr=subprocess.DEVNULL)
     environment = own_environment(work / "cache") | {"DFS_OPERATOR_DIR": str(work / "operator")}
     subprocess.run((*PROGRAM, "join", invitation.strip()), env=environment, check=True, capture_output=True)
     tally = work / "requests"
@@ -154,7 +156,7 @@ def rclone_contender(work: Path, node: LocalNode, relay: Relay) -> Contender:
     return Contender(command, environment, relay, lambda: relay.http_requests)
 
 
-async def beside_rclone(work: Path, node: LocalNode, mib: int, rounds: int) -> None:
+async def beside_rclone(work: Path, node: LocalNode, jobs: Sequence[str], mib: int, rounds: int) -> None:
     serve = ("serve", "s3", "--listen", "127.0.0.1:0", "--control", node.control)
     gateway = await asyncio.create_subprocess_exec(*PROGRAM, *serve, stdout=subprocess.PIPE)
     try:
@@ -168,7 +170,7 @@ async def beside_rclone(work: Path, node: LocalNode, mib: int, rounds: int) -> N
             store = (*PROGRAM, "store", "-r", work / "bench", "--control", node.control)
             subprocess.run(store, check=True, capture_output=True)
             contenders = dfs_contender(work, node, to_node), rclone_contender(work, node, to_gateway)
-            show(compare(work, *contenders, rounds))
+            show(compare(work, *contenders, jobs, rounds))
             assert to_node.received_bytes > 2 * rounds * mib << 20, "the mount has bypassed the relay"
 
         await asyncio.to_thread(measure)
@@ -217,7 +219,8 @@ async def run(words: Sequence[str]) -> None:
                 await asyncio.to_thread(show, walk(work, cluster.nodes()[0], keys))
             else:
                 nodes = await cluster.up(3, base_port=draw_base_port())
-                await beside_rclone(work, nodes[0], *map(int, words), *DEFAULTS[len(words) :])
+                jobs, numbers = ((READ,), words[1:]) if "large" in words[:1] else ((LIST, SEARCH, READ), words)
+                await beside_rclone(work, nodes[0], jobs, *map(int, numbers), *DEFAULTS[len(numbers) :])
         finally:
             await cluster.down()
 
