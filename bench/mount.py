@@ -212,7 +212,7 @@ def walk(work: Path, node: LocalNode, keys: int) -> Iterator[Figure]:
 async def run(words: Sequence[str]) -> None:
     with tempfile.TemporaryDirectory(prefix="dfs-bench-") as name:
         work = Path(name)
-        cluster = LocalCluster(Path(words[2] if len(words) > 2 else work) / "local")
+        cluster = LocalCluster(Path(words[2] if "keys" in words[:1] and len(words) > 2 else work) / "local")
         try:
             if "keys" in words[:1]:
                 keys = await prepare(cluster, 3, int(words[1]) if len(words) > 1 else 1_000_000)
