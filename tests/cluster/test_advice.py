@@ -39,6 +39,7 @@ from dfs_core.local.service import ServiceState
 from dfs_core.local.state import ClusterRecord, NodeRecord
 from dfs_core.model.health import STATES
 from dfs_core.model.ids import Address
+from dfs_core.paths import record_node
 from dfs_core.rejection_mark import REJOINING_NAME, mark_rejected, why_rejected
 from dfs_core.replication.chunks import chunk_transfer
 from dfs_core.replication.log import rollback_detection
@@ -859,6 +860,19 @@ async def test_doctor_says_what_is_wrong_with_the_machine(own_world):
     for piece, cause in ON_MACHINES.items():
         with cause(own_world, node_status):
             await until_advice(own_world, piece, "doctor", user="the user who runs the node")
+
+
+@covers(advice.START_SERVICE, advice.MOUNT_NODE_DISK)
+async def test_a_stopped_service_is_restarted_or_its_disk_is_mounted(own_world, monkeypatch):
+    monkeypatch.setenv("DFS_HOME", str(own_world.place / "home"))
+    data_dir, unit = own_world.place / "n1", own_world.place / "dfs.service"
+    unit.touch()
+    record_node(data_dir, system=False, service="dfs", service_file=unit)
+    async with own_world.stopped():
+        await until_advice(own_world, advice.START_SERVICE, "status", sudo="", options="")
+        unmounted = data_dir.rename(own_world.place / "unmounted")
+        await until_advice(own_world, advice.MOUNT_NODE_DISK, "status", sudo="", options="")
+        unmounted.rename(data_dir)
 
 
 @covers(advice.MAKE_SPACE)
