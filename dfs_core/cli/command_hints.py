@@ -14,6 +14,8 @@ from dfs_core.util.format import shell_line
 
 TYPED_WORDS = "dfs_core.words"  # key in click's `Context.meta` for the words that follow the command's name
 
+IN_MOUNT = "dfs_core.in_mount"  # key in `Context.meta`: whether the working directory is in a mount of dfs
+
 _REMOTE_MARKS = ("dfs://", "dfs:", "s3://")  # what rclone, scp and S3 clients put before a remote path
 
 Error = TypeVar("Error", bound=Exception)

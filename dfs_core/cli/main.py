@@ -16,6 +16,7 @@ import click
 
 import dfs_core
 from dfs_core.cli.command_hints import TYPED_WORDS, with_commands
+from dfs_core.cli.keys_in_mounts import refuse_paths_in_mounts
 from dfs_core.cli.repeated_options import refuse_repeated_options
 from dfs_core.cli.run import QUEUED_ARGUMENTS, RETRYABLE_CODES, run_command
 
@@ -148,6 +149,8 @@ class LazyCommandGroup(click.Group):
         if not (word in VERBS or word in ALIASES or word.startswith("-")):
             raise click.UsageError(f"unknown command {word!r}", ctx)
         ctx.meta[TYPED_WORDS] = args[1:]
+        if not ctx.resilient_parsing:
+            refuse_paths_in_mounts(ctx, args)
         return super().resolve_command(ctx, args)
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar
 
 import click
 
+from dfs_core.cli.command_hints import IN_MOUNT, is_marked_remote, plain_key
 from dfs_core.cli.run import QUEUED_ARGUMENTS, NodeSelector, with_client
 from dfs_core.cli.terminal import say
 from dfs_core.client.timespec import parse_duration, parse_moment
@@ -109,7 +110,15 @@ def _capacity(text: str) -> int:
 def _key(text: str) -> str:
     from dfs_core.client.filename_key_mapping import typed_key  # starting a node needs no client
 
+    context = click.get_current_context(silent=True)
+    if context is not None and context.meta.get(IN_MOUNT) and _starts_at_top(text):
+        text = plain_key(text) or "/"
     return typed_key(text)
+
+
+def _starts_at_top(text: str) -> bool:
+    """Return whether `text` is a key with a leading 'dfs:' or '/', rather than a local path such as /tmp/a."""
+    return is_marked_remote(text) or (text.startswith("/") and not os.path.lexists(f"/{text.split('/')[1]}"))
 
 
 def _path_with_slash(text: str) -> str:

@@ -17,6 +17,8 @@ from dfs_core.disk.path_spelling import disk_spelling
 TABLE = Path("/proc/self/mountinfo")
 UUIDS = Path("/dev/disk/by-uuid")  # symlinks to block devices, named by file system UUID
 DFS_KIND = "fuse.dfs"  # the file system type of `dfs-core mount`
+DFS_FOLDER_LENGTH_MAX = 200  # the source of such a mount has at most this many characters of its folder
+_DFS_SOURCE = re.compile(r"dfs:(.*?)(@\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)?", re.DOTALL)
 _OCTAL = re.compile(rb"\\([0-7]{3})")
 _POOLED = frozenset(("btrfs", "zfs"))  # several file systems share one pool of space
 _QUOTA_UNIT_BYTES = 1 << 28
@@ -76,6 +78,12 @@ def mount_table() -> list[Mount]:
 def dfs_mounts() -> list[Mount]:
     """Return the mounts that `dfs-core mount` has made, of all users. Does blocking I/O, but touches none of them."""
     return [mount for mount in mount_table() if mount.kind == DFS_KIND]
+
+
+def mounted_folder(mount: Mount) -> str | None:
+    """Return the folder that a mount of dfs shows, "" for the whole cluster, or None if its name may be cut off."""
+    found = _DFS_SOURCE.fullmatch(mount.source)
+    return found[1] if found and len(found[1]) < DFS_FOLDER_LENGTH_MAX else None
 
 
 def is_network(kind: str) -> bool:

@@ -13,6 +13,7 @@ from pathlib import Path
 from dfs_core.client import Client, DfsError, InvalidInput, KeyNotFound, NodeNotRunning, NotAdmitted, PeerError
 from dfs_core.client.folders.name_mapping import find_folder
 from dfs_core.client.version_history import wall_ms
+from dfs_core.disk.mounts import DFS_FOLDER_LENGTH_MAX
 from dfs_core.mount import mount_point
 from dfs_core.mount.connection import Connect, Connection
 from dfs_core.mount.disk_cache import DiskCache
@@ -22,8 +23,6 @@ from dfs_core.mount.inodes import InodeTable
 from dfs_core.mount.listings import Listings
 from dfs_core.mount.reader import Reader
 from dfs_core.mount.tree import Folder, View
-
-_SOURCE_LENGTH_MAX = 200
 
 
 @dataclass(frozen=True)
@@ -45,7 +44,7 @@ class MountOptions:
     def source(self) -> str:
         """The mount's name in the mount table, such as "dfs:photos" or "dfs:photos@2026-12-01T18:00:00"."""
         moment = f"@{self.at.astimezone():%Y-%m-%dT%H:%M:%S}" if self.at else ""
-        return f"dfs:{self.folder[:_SOURCE_LENGTH_MAX]}{moment}"
+        return f"dfs:{self.folder[:DFS_FOLDER_LENGTH_MAX]}{moment}"
 
 
 async def run_mount(

@@ -1,0 +1,147 @@
+"""Refuse key arguments that may be meant as paths in a mount of dfs, for all commands at once.
+
+A key starts at the top of the cluster. In a mount of the folder `work`, `rm notes.txt` would therefore remove another
+file than the one that the shell shows. Only the mount table is read, so a dead mount cannot block a command.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+import click
+
+from dfs_core.cli.command_hints import IN_MOUNT, is_marked_remote, plain_key, with_commands
+from dfs_core.errors import InvalidInput
+from dfs_core.util.format import shell_line
+
+_KEY_OPTIONS = ("--key=", "--prefix=", "--only=")
+_SYMLINKS_MAX = 40
+
+Folders = Mapping[Path, str | None]  # mount point → its folder, or None if the mount table has only a part of its name
+
+
+class _Word(str):
+    """A word of the command line, which can be told from an equal one by its identity."""
+
+    __slots__ = ()
+
+
+def refuse_paths_in_mounts(ctx: click.Context, typed: Sequence[str]) -> None:
+    """Raise InvalidInput, with a command for each meaning, if a key in `typed` may stand for a path in a mount.
+
+    `typed` begins with the command's name. Sets `IN_MOUNT` if the working directory is in a mount.
+    """
+    words = [
+        _Word(part) for word in typed for part in (word.split("=", 1) if word.startswith(_KEY_OPTIONS) else [word])
+    ]
+    keys, sources = _key_words(ctx, words)
+    if not keys or not (folders := _mounted_folders()):
+        return
+    inside = ctx.meta[IN_MOUNT] = _place(".", folders) is not None
+    meant = {id(word): _key_at(word, folders) for word in keys if _is_path_in_mount(word, folders, inside=inside)}
+    # `put` would take a last argument that the mount shows for one more source.
+    unclear = [word for word in keys if id(word) in meant and (sources or not _is_same(word, meant[id(word)]))]
+    if not unclear:
+        return
+
+    def command(replaced: Mapping[int, str | None], *more: str) -> str:
+        marked = inside or bool(sources)
+        name, *rest = (_spelled(key, marked) if (key := replaced.get(id(one))) is not None else one for one in words)
+        return shell_line(["dfs-core", name, *more, *rest])
+
+    commands = {}
+    if None not in meant.values():
+        commands["use what the mount shows there"] = command(meant)
+    if inside and not any(word.startswith("/") or ".." in word.split("/") for word in unclear):
+        from_top = command({id(word): plain_key(word) for word in unclear})
+        commands |= {} if from_top in commands.values() else {"start at the top of the cluster": from_top}
+    if sources and _place(sources[0], folders):
+        commands[f"store {unclear[0]} too, at the top of the cluster"] = command({}, "--prefix", "/")
+    problem = "can be read in two ways in this mount" if len(commands) > 1 else "is a path in a mount, not a key"
+    raise with_commands(InvalidInput(f"{unclear[0]} {problem}; nothing was done"), commands)
+
+
+def _key_words(ctx: click.Context, words: Sequence[str]) -> tuple[list[str], list[str]]:
+    """Return those of `words` that name keys, and the sources of `put` if its last argument may be a key."""
+    command, rest = ctx.command, list(words)
+    while isinstance(command, click.Group):
+        found = command.get_command(ctx, rest[0]) if rest else None
+        if found is None:
+            return [], []
+        command, ctx, rest = found, click.Context(found, ctx, rest[0]), rest[1:]
+    try:
+        values = command.make_parser(ctx).parse_args(rest)[0]
+    except click.UsageError:  # click reports it later
+        return [], []
+
+    def given(name: str | None) -> list[str]:
+        value = values.get(name or "")
+        return [one for one in (value if isinstance(value, list | tuple) else [value]) if isinstance(one, _Word)]
+
+    if values.get("help") is True or command.name == "find":  # its argument is any part of a key
+        return [], []
+    if command.name == "retrieve":
+        return (given("names") if given("output") else given("names")[:-1] or given("names")), []
+    keys = [
+        word for param in command.params if getattr(param.type, "completed", "") == "keys" for word in given(param.name)
+    ]
+    if command.name == "store" and not keys and len(paths := given("paths")) > 1:
+        return paths[-1:], paths[:-1]
+    return keys, []
+
+
+def _mounted_folders() -> Folders:
+    from dfs_core.disk.mounts import dfs_mounts, mounted_folder  # only commands with keys need it
+
+    return {mount.path: mounted_folder(mount) for mount in dfs_mounts()}
+
+
+def _is_path_in_mount(word: str, folders: Folders, *, inside: bool) -> bool:
+    """Return whether `word` may be such a path. Outside a mount, a valid key keeps the meaning it has in scripts."""
+    if not word or word.startswith("b3:") or is_marked_remote(word):
+        return False
+    if inside and not word.startswith("/"):
+        return True
+    return word.startswith(("/", "./", "../")) and _place(word, folders) is not None
+
+
+def _place(text: str, folders: Folders) -> tuple[Path, tuple[str, ...]] | None:
+    """Return the mount point above the path `text` and the names below it, or None. Follows only symlinks outside."""
+    try:
+        path = Path(os.path.abspath(text))  # noqa: PTH100 - `resolve` would ask the mount
+        for _ in range(_SYMLINKS_MAX):
+            for above in (*reversed(path.parents), path):
+                if above in folders:
+                    return above, path.relative_to(above).parts
+                if above.is_symlink():
+                    path = Path(os.path.normpath(above.parent / above.readlink() / path.relative_to(above)))
+                    break
+            else:
+                break
+    except (OSError, ValueError):  # such as a working directory that was deleted
+        pass
+    return None
+
+
+def _key_at(word: str, folders: Folders) -> str | None:
+    """Return the key that a mount shows at the path `word`, or None if there is none or it is unknown."""
+    from dfs_core.client.filename_key_mapping import key_part
+
+    place = _place(word, folders)
+    if place is None or (folder := folders[place[0]]) is None:
+        return None
+    key = "/".join(filter(None, (folder, *map(key_part, place[1]))))
+    return f"{key}/" if key and word.rpartition("/")[2] in ("", ".", "..") else key
+
+
+def _is_same(word: str, key: str | None) -> bool:
+    """Return whether `word` means the same as a key and as a path, as it does at the top of the cluster."""
+    from dfs_core.client.filename_key_mapping import key_part
+
+    return key == "/".join(map(key_part, plain_key(word).split("/"))) and not word.startswith("/")
+
+
+def _spelled(key: str, marked: bool) -> str:
+    return f"dfs:{key}" if marked or key.startswith("-") else key or "/"
