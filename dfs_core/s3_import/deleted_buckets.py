@@ -5,12 +5,12 @@ Their objects stay. Users delete a bucket at the source once it has moved, and t
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Collection
+from collections.abc import Callable, Collection
 
 from dfs_core.client import Client
 from dfs_core.client.read_scope import confirmed_reads
-from dfs_core.gateway.request import page_of
 from dfs_core.s3_import.local_bucket import LocalBucket, LocalSettings
+from dfs_core.s3_import.own_folders import top_level_folders
 from dfs_core.s3_import.provenance import FROM, FolderRecord, Origin, Records
 from dfs_core.s3_import.source import SourceBucket, SourceService
 from dfs_core.s3_import.source_settings import ACL, POLICY
@@ -32,18 +32,8 @@ class DeletedBuckets:
         cluster also needs `replace`.
         """
         with confirmed_reads():
-            return sum(
-                [await self._handle(name, withdraw, replace) async for name in self._folders() if name not in listed]
-            )
-
-    async def _folders(self) -> AsyncIterator[str]:
-        after = ""
-        while True:
-            page = await page_of(self._client, "", "/", after=after)
-            for folder in page.folders:
-                yield folder[:-1]
-            if not (after := page.after):
-                return
+            folders = top_level_folders(self._client)
+            return sum([await self._handle(name, withdraw, replace) async for name in folders if name not in listed])
 
     async def _handle(self, name: str, withdraw: bool, replace: bool) -> bool:
         records, source = Records(self._client, name), SourceBucket(self._service, name)

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import hmac
-from collections.abc import AsyncIterator, Iterator
-from dataclasses import dataclass, field
+from collections.abc import AsyncIterator, Callable, Iterator
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 
 import msgspec
@@ -14,9 +14,9 @@ from dfs_core.crypto.access_keys import check_imported
 from dfs_core.model.access_rules import POLICY, AccessRules
 from dfs_core.s3_import.minio_export import Export, PolicyNames, ServiceAccount
 from dfs_core.s3_import.minio_policies import DENY_ALL, translate
+from dfs_core.s3_import.own_folders import ALLOW_ALL, denied_folders, denying, own_folders, reaches
 from dfs_core.util.format import shell_word
 
-_ALLOW_ALL = KeyStatement(True, ("*",), ("*",))
 _LOCAL_CLAIMS = {"accessKey", "exp", "parent", "sa-policy", "sessionPolicy", "sessionPolicy-extracted"}
 _EXTERNAL = "dfs has no LDAP, OpenID or temporary credentials (STS)"
 
@@ -118,7 +118,7 @@ def _parent(export: Export, entry: ServiceAccount, root_user: str) -> Account:
     if entry.parent in export.users:
         return _user(export, entry.parent)
     if root_user and entry.parent == root_user:
-        return Account(entry.parent, policies=((_ALLOW_ALL,),))
+        return Account(entry.parent, policies=((ALLOW_ALL,),))
     advice = f"if that is MinIO's root user, add --root-user {shell_word(entry.parent)}"
     return Account(entry.parent, unsupported=f"its user {entry.parent} is not in the export; {advice}")
 
@@ -130,11 +130,22 @@ def _has_own_policy(entry: ServiceAccount) -> bool:
     return text != b"null" or bytes((entry.claims or {}).get("sa-policy", b"")) != b'"inherited-policy"'
 
 
-async def import_accounts(client: Client, accounts: list[Account], *, dry_run: bool) -> AsyncIterator[AccountOutcome]:
-    """Create the missing access keys, and yield an outcome for each account. Never changes an existing key."""
+async def import_accounts(
+    client: Client, accounts: list[Account], confirm: Callable[[list[str]], bool], *, dry_run: bool
+) -> AsyncIterator[AccountOutcome]:
+    """Create the missing access keys, and yield an outcome for each account. Never changes an existing key.
+
+    If new keys would reach files that no import stored, `confirm` is first called with a sentence for each of them.
+    Unless it returns true, these keys are denied the folders of those files.
+    """
     with confirmed_reads():
         keys = {key.access_key_id: key for key in await client.list_access()}
-    names = {key.name for key in keys.values()}
+        names = {key.name for key in keys.values()}
+        new = [each for each in accounts if each.id not in keys and each.policies and not _obstacle(each, names)]
+        reached = await _reached_folders(client, new)
+    questions = [f"{name} would get access to {_described(folders)}" for name, folders in reached.items()]
+    if questions and not confirm(questions):
+        accounts = [_without(each, reached.get(each.id, [])) for each in accounts]
     for account in accounts:
         if account.id in keys and not account.unsupported:
             yield await _compare(client, account, keys[account.id])
@@ -152,6 +163,25 @@ async def import_accounts(client: Client, accounts: list[Account], *, dry_run: b
         yield AccountOutcome(
             key_id, "only here", [f"it is not in this export; if it was deleted, {_revoke(key_id)}"], True
         )
+
+
+async def _reached_folders(client: Client, accounts: list[Account]) -> dict[str, list[str]]:
+    """Return, by account id, the folders with files of the cluster's own that an account would reach."""
+    folders = await own_folders(client, [each.policies for each in accounts])
+    reached = {each.id: [folder for folder in folders if reaches(each.policies, folder)] for each in accounts}
+    return {name: found for name, found in reached.items() if found}
+
+
+def _described(folders: list[str]) -> str:
+    return f"{', '.join(f'{folder}/' for folder in folders)}, with files that no import stored"
+
+
+def _without(account: Account, folders: list[str]) -> Account:
+    """Return an account that is denied `folders`, and that says so."""
+    if not folders:
+        return account
+    loss = f"it is denied {_described(folders)}; to allow that, {_revoke(account.id)}, and repeat this command with --yes"
+    return replace(account, policies=denying(account.policies, folders), losses=[*account.losses, loss])
 
 
 def _obstacle(account: Account, names: set[str]) -> str:
@@ -177,6 +207,7 @@ async def _compare(client: Client, account: Account, key: AccessEntry) -> Accoun
     if account.inactive:
         note = f"in MinIO, {account.inactive}, but it has an access key here: {_revoke(account.id)}"
         return AccountOutcome(account.id, "differs", [note], False)
+    account = _without(account, denied_folders(key.policies, account.policies))
     differing = ["other permissions"] * (key.policies != account.policies)
     try:
         secret = (await client.find_access(account.id)).secret_access_key

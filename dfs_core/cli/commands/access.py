@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
@@ -9,12 +10,12 @@ from typing import TYPE_CHECKING, BinaryIO
 
 import click
 
-from dfs_core.cli.options import json_option, node_options, with_node
+from dfs_core.cli.options import json_option, node_options, with_node, yes_option
 from dfs_core.cli.output import out_fields, out_json, out_table
 from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.run import NodeSelector, with_client
 from dfs_core.cli.secret_input import read_secret
-from dfs_core.cli.terminal import out, printable, say
+from dfs_core.cli.terminal import confirmed, out, printable, say
 from dfs_core.client.change_preview_text import describe_access
 from dfs_core.errors import DfsError, KeyNotFound
 from dfs_core.model.access_rules import BucketScope, parse_bucket
@@ -145,23 +146,33 @@ def create(
 @click.argument("export", type=click.Path(path_type=Path))
 @click.option("--root-user", default="", help="MinIO's root user, whose service accounts are otherwise left out.")
 @click.option("--dry-run", is_flag=True, help="Only show what would be created.")
+@yes_option
 @json_option
 @node_options
-def import_(export: Path, root_user: str, dry_run: bool, as_json: bool, where: NodeSelector) -> int:
+def import_(export: Path, root_user: str, dry_run: bool, yes: bool, as_json: bool, where: NodeSelector) -> int:
     """Create an access key for each user and service account of MinIO.
 
     EXPORT is the zip file of 'mc admin cluster iam export'. Each key gets the id, the secret and the permissions that
     it had, and never more. Existing keys are only compared. The exit code is 1 if an account or a part of a policy is
     left out, or if an existing key differs.
+
+    A key that would reach files which no import stored needs a confirmation. Without one, it is denied their folders.
     """
     from dfs_core.s3_import.minio_export import read_export  # imported here for a faster start
     from dfs_core.s3_import.minio_users import accounts_of, import_accounts
 
     accounts = list(accounts_of(read_export(export), root_user, datetime.now(UTC)))
 
+    def confirm(questions: list[str]) -> bool:
+        for question in questions:
+            say(f"needs confirmation: {question}")
+        if yes or dry_run:
+            return True
+        return sys.stdin.isatty() and sys.stderr.isatty() and confirmed("Allow that? Otherwise these folders are denied.")
+
     async def run(client: Client) -> int:
         incomplete = 0
-        async for outcome in import_accounts(client, accounts, dry_run=dry_run):
+        async for outcome in import_accounts(client, accounts, confirm, dry_run=dry_run):
             incomplete += not outcome.complete
             if as_json:
                 out_json(outcome)

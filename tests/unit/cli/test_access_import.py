@@ -6,6 +6,7 @@ from datetime import UTC, datetime
 
 import pytest
 
+from dfs_core.gateway.key_mapping import IMPORTED
 from dfs_core.gateway.key_policy import allows
 from dfs_core.gateway.request import GrantedAccess, S3Request
 from dfs_core.s3_import.minio_export import read_export
@@ -80,6 +81,36 @@ async def test_an_import_names_what_it_leaves_out_and_a_repetition_names_what_ha
     code, found = await results(svcaccts=external, stsuser_mappings={"uid=bob": {"policy": "p"}})
     assert (code, found) == (1, {"anna": "unchanged"} | dict.fromkeys(("ldap", "orphan", "uid=bob"), "left out"))
     assert await own_world.client.list_access() == before
+
+
+async def test_a_key_reaches_files_that_no_import_stored_only_with_a_confirmation(own_at, own_world, tmp_path):
+    client = own_world.client
+    for key in ("moved/a", "mixed/a"):
+        await client.store(key, b"x", attributes={IMPORTED: "etag a"})
+    for key in ("taxes/2025", "mixed/own"):
+        await client.store(key, b"x")
+
+    async def run(*options, resource="*"):
+        allowed = EVERYTHING | {"Resource": [f"arn:aws:s3:::{resource}"]}
+        return await own_at("access", "import", str(export(tmp_path, allowed)), *options)
+
+    async def open_folders():
+        (key,) = await client.list_access()
+        request = S3Request("GET", "b", "k", {}, {}, GrantedAccess(policies=key.policies), None)
+        asked = (("listbucket", ""), ("deleteobject", "a"))
+        folders = ("moved", "mixed", "taxes", "taxes2")
+        return [each for each in folders if any(allows(request, action, each, name) for action, name in asked)]
+
+    for resource, is_named in (("moved/*", False), ("tax", False), ("taxes", True), ("t?xes/2*", True), ("*5", True)):
+        assert ("taxes/" in (await run("--dry-run", resource=resource)).err) == is_named, resource
+    assert "anna would get access to mixed/, taxes/, with" in (await run("--dry-run")).err
+    for result in ("created", "unchanged"):
+        ended = await run()
+        assert ended.code == 1 and f"anna: {result}\n  it is denied mixed/, taxes/" in ended.out
+        assert await open_folders() == ["moved", "taxes2"]
+    await client.revoke_access("anna")
+    assert (await run("--yes")).code == (await run()).code == 0
+    assert len(await open_folders()) == 4
 
 
 async def test_a_bad_export_gets_one_message(own_at, tmp_path):
