@@ -278,6 +278,8 @@ def _condition_value(request: S3Request, headers: Mapping[str, str], tags: Mappi
         return request.query.get(name[3:]) or _QUERY_DEFAULTS[name]
     if name == "aws:currenttime":
         return datetime.now(UTC).isoformat()
+    if name == "aws:principaltype":
+        return "User" if request.user else "Anonymous"
     if name == "aws:securetransport":
         return str(request.peer.secure).lower()
     if name == "aws:sourceip":

@@ -81,6 +81,7 @@ EXISTING_TAG, REQUEST_TAG = "s3:existingobjecttag/", "s3:requestobjecttag/"
 # Supported condition keys, each with the actions that it applies to. None means all actions.
 CONDITION_KEYS: dict[str, frozenset[str] | None] = {
     "aws:currenttime": None,
+    "aws:principaltype": None,
     "aws:referer": None,
     "aws:securetransport": None,
     "aws:sourceip": None,

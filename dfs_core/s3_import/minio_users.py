@@ -180,7 +180,9 @@ def _without(account: Account, folders: list[str]) -> Account:
     """Return an account that is denied `folders`, and that says so."""
     if not folders:
         return account
-    loss = f"it is denied {_described(folders)}; to allow that, {_revoke(account.id)}, and repeat this command with --yes"
+    loss = (
+        f"it is denied {_described(folders)}; to allow that, {_revoke(account.id)}, and repeat this command with --yes"
+    )
     return replace(account, policies=denying(account.policies, folders), losses=[*account.losses, loss])
 
 

@@ -20,6 +20,8 @@ _MINIO_IMPLIES = (
     ("s3:DeleteObject", "s3:DeleteObjectVersion"),
     ("s3:ListBucket", "s3:ListBucketVersions"),
 )
+_PRINCIPAL_TYPE = "aws:PrincipalType"  # MinIO spells it in lower case, so a statement from there never has this key
+_ONLY_ANONYMOUS = {"StringEquals": {_PRINCIPAL_TYPE: "Anonymous"}}
 
 
 class ConvertedPolicy(NamedTuple):
@@ -30,7 +32,9 @@ class ConvertedPolicy(NamedTuple):
     lost_deny: bool = False
 
 
-def convert(data: bytes, source: str, bucket: str, key_names: Collection[str], *, blocked: bool) -> ConvertedPolicy:
+def convert(
+    data: bytes, source: str, bucket: str, key_names: Collection[str], *, blocked: bool, is_minio: bool = False
+) -> ConvertedPolicy:
     """Convert the policy of the bucket `source` for the local bucket `bucket`.
 
     If a Deny statement cannot be expressed, no Allow statement is kept, since it might then allow more. With `blocked`,
@@ -39,7 +43,14 @@ def convert(data: bytes, source: str, bucket: str, key_names: Collection[str], *
     renamed = re.sub(rf'({ARN}){re.escape(source)}(?=[/"*?])', lambda found: found[1] + bucket, _text(json.loads(data)))
     document = json.loads(renamed)
     given, kept, notes, lost_deny = as_list(document.get("Statement", [])), [], [], False
-    for number, statement in enumerate(given, 1):
+    for number, original in enumerate(given, 1):
+        statement = original
+        if is_minio and _names_only_users(statement):
+            notes.append(f"statement {number} of the policy: it has no effect at MinIO, which ignores named principals")
+            continue
+        if is_minio and "*" in _named(statement) and len(_named(statement)) > 1:
+            notes.append(f"the exact text of the policy: MinIO ignores the named principals of statement {number}")
+            statement = statement | {"Principal": {"AWS": ["*"]}}
         if why := _objection(statement, bucket, key_names, blocked=blocked):
             notes.append(f"statement {number} of the policy: {why}")
             lost_deny |= not _is_allow(statement)
@@ -48,10 +59,39 @@ def convert(data: bytes, source: str, bucket: str, key_names: Collection[str], *
     if lost_deny and any(map(_is_allow, kept)):
         notes.append("the Allow statements of the policy: without the Deny, they would allow more than at the source")
         kept = [each for each in kept if not _is_allow(each)]
-    return ConvertedPolicy(renamed if kept and kept == given else policy_of(kept), tuple(notes), lost_deny)
+    policy = ConvertedPolicy(renamed if kept and kept == given else policy_of(kept), tuple(notes), lost_deny)
+    return _for_anonymous(_with_implied_actions(policy)) if is_minio else policy
 
 
-def from_minio(policy: ConvertedPolicy) -> ConvertedPolicy:
+def _named(statement: Any) -> list[str]:
+    """Return the principals in the AWS list of a statement that has not been validated yet."""
+    principal = statement.get("Principal") if isinstance(statement, dict) else None
+    return [*map(str, as_list(principal.get("AWS", [])))] if isinstance(principal, dict) else []
+
+
+def _names_only_users(statement: Any) -> bool:
+    """Return whether no principal can match the empty name, which MinIO gives to an anonymous request."""
+    names = _named(statement)
+    return bool(names) and all(name and name[0] not in "*?" for name in names)
+
+
+def _for_anonymous(policy: ConvertedPolicy) -> ConvertedPolicy:
+    """Limit a policy to anonymous requests, which are the only ones to which MinIO applies it.
+
+    The Allow statements are limited too, or any access key could use them without the Deny. A policy that allows every
+    client the same stays as it is, because an access key gains nothing that it would not get by not signing.
+    """
+    statements = _statements(policy.text)
+    if all(_is_allow(each) and _PRINCIPAL_TYPE.lower() not in _text(each.get("Condition")) for each in statements):
+        return policy
+    for statement in statements:
+        conditions = statement["Condition"] = statement.get("Condition") or {}
+        conditions.setdefault("StringEquals", {}).update(_ONLY_ANONYMOUS["StringEquals"])
+    note = "the exact text of the policy: a condition limits it to anonymous requests, so that it acts as at MinIO"
+    return policy._replace(text=policy_of(statements), notes=(*policy.notes, note))
+
+
+def _with_implied_actions(policy: ConvertedPolicy) -> ConvertedPolicy:
     """Make a policy of MinIO deny what it denies there, and name what it allows only there."""
     allowing, notes, statements = allows(policy.text), list(policy.notes), _statements(policy.text)
     for statement in statements:
@@ -165,4 +205,6 @@ def _in_words(statement: Statement) -> str:
     who = ", ".join("everyone" if each == "*" else each.rpartition("/")[2] for each in _principals(statement))
     resources = ", ".join(each.removeprefix(ARN) for each in as_list(statement["Resource"]))
     verb, condition = "allows" if _is_allow(statement) else "denies", " under a condition" * ("Condition" in statement)
+    if statement.get("Condition") == _ONLY_ANONYMOUS:
+        who, condition = f"{who} without an access key", ""
     return f"{verb} {who} {', '.join(as_list(statement['Action']))} on {resources}{condition}"

@@ -94,8 +94,8 @@ async def read_settings(client: Client, source: SourceBucket, bucket: str) -> So
         body = responses[POLICY].body
         names = [key.name for key in await client.list_access() if not key.public] if b"user/" in body else []
         blocked = controls.blocks("BlockPublicPolicy") or controls.blocks("RestrictPublicBuckets")
-        policy = policies.convert(body, source.name, bucket, names, blocked=blocked)
-        found.values[POLICY], notes, found.lost_deny = policies.from_minio(policy) if is_minio else policy
+        policy = policies.convert(body, source.name, bucket, names, blocked=blocked, is_minio=is_minio)
+        found.values[POLICY], notes, found.lost_deny = policy
         found.policy_opens_objects = policies.may_open_objects(body)
         found.notes += notes
     elif POLICY not in found.denied:

@@ -6,10 +6,12 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 from urllib.parse import quote
 
+import pytest
 import urllib3
 from botocore.auth import S3SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
+from botocore.exceptions import ClientError
 
 from tests.support import other_stores, programs
 from tests.support.buckets import objects, settings, versions
@@ -113,6 +115,29 @@ def test_buckets_of_minio_are_the_same_after_the_move(minio, here):
     now.delete_bucket_lifecycle(Bucket="photos")
     code, output = here.import_from(minio, "s3://photos", "--verify")
     assert code == 1 and "3 different" in output, output
+
+
+def test_a_deny_and_a_public_acl_mean_what_they_meant_in_minio(minio, here):
+    there, now = client(minio.url, minio), here.take_key(minio)
+    there.create_bucket(Bucket="site")
+    for key in ("page", "internal/plan"):
+        there.put_object(Bucket="site", Key=key, Body=b"x")
+    allow = {**EVERYONE, "Action": ["s3:GetObject"], "Resource": ["arn:aws:s3:::site/*"]}
+    deny = allow | {"Effect": "Deny", "Resource": ["arn:aws:s3:::site/internal/*"]}
+    there.put_bucket_policy(Bucket="site", Policy=json.dumps({"Version": "2012-10-17", "Statement": [allow, deny]}))
+    there.create_bucket(Bucket="docs")
+    for option in ("--yes", "--verify"):
+        code, output = here.import_from(minio, "s3://", option)
+        assert code == 0, output
+    limited = ("limited", "--bucket", "docs", "--key-id", "limited", "--secret-file", "-")
+    here.cli.ok("access", "create", *limited, given=b"secret of limited")
+    with pytest.raises(ClientError, match="AccessDenied"):
+        client(here.url, Store(here.url, "limited", "secret of limited")).get_object(Bucket="site", Key="internal/plan")
+    for s3, url in ((there, minio.url), (now, here.url)):
+        assert s3.get_object(Bucket="site", Key="internal/plan")["Body"].read() == b"x"
+        s3.put_object(Bucket="docs", Key="contract", Body=b"x", ACL="public-read")
+        paths = ("site/page", "site/internal/plan", "docs/contract")
+        assert [urllib3.request("GET", f"{url}/{path}").status for path in paths] == [200, 403, 403]
 
 
 def test_a_bucket_that_was_deleted_in_minio_is_named_and_made_private(minio, here):

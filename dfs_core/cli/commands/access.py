@@ -168,7 +168,9 @@ def import_(export: Path, root_user: str, dry_run: bool, yes: bool, as_json: boo
             say(f"needs confirmation: {question}")
         if yes or dry_run:
             return True
-        return sys.stdin.isatty() and sys.stderr.isatty() and confirmed("Allow that? Otherwise these folders are denied.")
+        return (
+            sys.stdin.isatty() and sys.stderr.isatty() and confirmed("Allow that? Otherwise these folders are denied.")
+        )
 
     async def run(client: Client) -> int:
         incomplete = 0

@@ -293,7 +293,7 @@ def _policies(bucket: str) -> list[list[dict[str, Any]]]:
         [read_versions, statement("Deny", "GetObject", secret, StringLike={"aws:UserAgent": [ANONYMOUS]})],
         [read_versions, statement("Deny", "GetObjectVersion", secret, StringLike={"aws:UserAgent": [ANONYMOUS]})],
         # dfs cannot express this condition, so it must not take the first statement alone.
-        [read, statement("Deny", "GetObject", secret, StringEquals={"aws:principaltype": ["Anonymous"]})],
+        [read, statement("Deny", "GetObject", secret, StringNotEquals={"aws:username": ["nobody"]})],
     ]
 
 
