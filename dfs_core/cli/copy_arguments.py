@@ -1,15 +1,23 @@
-"""Recognise arguments of `mv` and `cp` that were probably meant as in other programs.
+"""Recognise arguments of `mv`, `cp`, `sync` and `mount` that were probably meant as in other programs.
 
-Both commands work within the cluster. A command line that fails anyway gets the command that works. One that is valid
+`mv` and `cp` work within the cluster. A command line that fails anyway gets the command that works. One that is valid
 keeps its meaning in a script; on a terminal it does nothing, and the command for each meaning is shown.
 """
 
 from __future__ import annotations
 
 import os
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from dfs_core.cli.command_hints import is_marked_remote, plain_key, retyped, with_commands
+from dfs_core.cli.command_hints import (
+    is_marked_remote,
+    is_top_level_command,
+    plain_key,
+    retyped,
+    typed_arguments,
+    with_commands,
+)
 from dfs_core.cli.habits import across, upload_words
 from dfs_core.cli.key_lookup import file_entry, is_folder
 from dfs_core.cli.terminal import is_interactive, say
@@ -44,6 +52,30 @@ async def check_arguments(client: Client, old: str, new: str, *, move: bool, rec
             raise with_commands(InvalidInput("this can be read in two ways; nothing was changed"), others | literal)
         if is_local and not move:
             say(f"this copies the stored {old}, not the local one")
+
+
+async def refuse_marked_folder(client: Client, key: str) -> None:
+    """Raise InvalidInput if syncing would create a folder named like 'dfs:photos'. An existing one is accepted."""
+    if is_marked_remote(key) and not await is_folder(client, key):
+        plain = plain_key(key).rstrip("/")
+        commands = (
+            {f"sync with {plain}/": retyped(typed_arguments()[0][1], plain)} if plain and is_top_level_command() else {}
+        )
+        raise with_commands(InvalidInput(f"{key}: write the folder without a prefix; nothing was changed"), commands)
+
+
+def refuse_remote_directory(add: Sequence[str] = ()) -> None:
+    """Raise InvalidInput if the first argument, a local directory, is written like 'dfs:photos' and does not exist.
+
+    The suggested command has the arguments in the other order, and the options `add`.
+    """
+    first, *others = (text for _, text in typed_arguments())
+    if is_marked_remote(first) and not _is_on_disk(first):
+        is_local = bool(others) and not is_marked_remote(others[0])
+        commands = {"": retyped(others[0], plain_key(first), add=add)} if is_local else {}
+        raise with_commands(
+            InvalidInput(f"the local directory comes first, not {first}; nothing was changed"), commands
+        )
 
 
 def _is_on_disk(path: str) -> bool:

@@ -6,9 +6,14 @@ The translation is only printed, never run: the other program's command may diff
 from __future__ import annotations
 
 import os
-from collections.abc import Sequence
+import re
+from collections.abc import Callable, Sequence
+from itertools import islice
 
-from dfs_core.cli.command_hints import is_marked_remote, plain_key
+import click
+
+from dfs_core.cli.command_hints import is_marked_remote, plain_key, with_commands
+from dfs_core.cli.habit_options import WITH_VALUE, own_words
 from dfs_core.util.format import shell_line
 
 SYNONYMS = {  # a command of another program → the command of dfs that takes the same arguments
@@ -66,78 +71,141 @@ _WITHOUT_ARGUMENTS = {  # commands whose meaning depends on whether they have an
     "undo": ("ls --deleted", "restore"),
 }
 _FILTERS = ("head", "tail", "less", "more", "wc")  # programs that read a file from a pipe
+_CHECKSUMS = ("md5sum", "sha1sum", "sha256sum", "sha512sum", "b3sum")
+_ASKING = re.compile("-[rRfv]*[iI][rRfv]*")  # options with which rm(1) asks first
+_HOST = re.compile(r"^[\w.@-]*:(?!//)")  # what scp and rsync put before a remote path
 _FOLDER_REMOVALS = ("rmdir", "rb", "purge")
-_OPTIONS = {  # options of other programs → those of dfs; [] for an option that asks for the default behaviour
-    "--dryrun": ["--dry-run"],
-    "--human-readable": [],
-    "--max-depth": ["--depth"],
-    "--progress": [],
-    "-P": [],
-}
-_COPY_FLAGS = {"r": "r", "R": "r", "a": "r", "v": "v", "p": "", "P": "", "f": ""}  # letters of cp, scp and rclone
-_COPY_COMMANDS = ("cp", "mv", "put", "get", "store", "retrieve")
 _NODE_OPTIONS = ("--data-dir", "--control", "--connect", "--operator-dir")
+
+
+CommandFinder = Callable[[Sequence[str]], click.Context]  # returns the context of the command that the words begin with
+
+
+class _NoEquivalent(Exception):
+    """The command that would be suggested lacks one of the user's options, and might do harm without it."""
 
 
 class _Line:
     """A command line, split into its command, arguments, options that select the node, and other options."""
 
-    def __init__(self, words: Sequence[str]) -> None:
-        self.name, rest = words[0], iter(words[1:])
+    def __init__(self, words: Sequence[str], find: CommandFinder) -> None:
+        self.name, rest, self._find = words[0], iter(words[1:]), find
         self.arguments, self.options, self.node = list[str](), list[str](), list[str]()
         self.rest: list[str] = []  # the arguments and other options, in their order
         for word in rest:
             if word.partition("=")[0] in _NODE_OPTIONS:
                 self.node += [word] if "=" in word else [word, next(rest, "")]
                 continue
-            self.rest.append(word)
-            (self.options if word.startswith("-") and word != "-" else self.arguments).append(word)
+            is_option = word.startswith("-") and word != "-"
+            if self.name in ("scp", "rsync") and not is_option and not os.path.lexists(word):
+                word = _HOST.sub("dfs:", word)  # noqa: PLW2901
+            found = [word, *islice(rest, word in WITH_VALUE)]
+            self.rest += found
+            (self.options if is_option else self.arguments).extend(found)
 
     def command(self, name: str, *words: str) -> str:
+        """Return a command with the options that select the node. Raises _NoEquivalent if it lacks one in `words`."""
         end = words.index("--") if "--" in words else len(words)
+        context = self._find([*name.split(), *words])
+        try:
+            context.command.make_parser(context).parse_args(list(words))
+        except click.NoSuchOption as error:
+            raise _NoEquivalent(f"the closest command, '{context.command_path}', has no {error.option_name}") from None
+        except click.UsageError:  # such as a missing value, which the suggested command reports
+            pass
         return shell_line(["dfs-core", *name.split(), *words[:end], *self.node, *words[end:]])
 
+    def with_options(self, name: str, *words: str) -> str:
+        """Return the command `name` with `words` and all options of this line."""
+        options = own_words(self.options, self.name, name.split()[0])
+        return self.command(name, *words, *(one for one in options if one != "-r" or "-r" not in words))
 
-def meant_commands(words: Sequence[str], known: Sequence[str]) -> dict[str, str]:
-    """Return the commands, by their purpose, that do what the invalid command line `words` probably asks for.
 
-    `known` are the names of all commands. Returns {} if the line resembles no other program's.
+def add_meant_commands(error: Exception, words: Sequence[str], known: Sequence[str], find: CommandFinder) -> None:
+    """Add to `error` the commands that do what the invalid command line `words` probably asks for, if there are any.
+
+    `known` are the names of all commands. If an option has no equivalent, it is named instead.
     """
-    if words[0].startswith("-"):
-        return {}
-    if words[0] == "s3" and len(words) > 1:  # as in 'aws s3 ls'
-        return meant_commands(words[1:], known) or {"": shell_line(["dfs-core", *words[1:]])}
-    line = _Line(words)
-    if line.name in _FOLDER_REMOVALS and line.arguments:
-        keys = map(plain_key, line.arguments)
-        return {"remove a folder with everything in it": line.command("rm -r", *keys)}
-    if line.name == "undo" and not line.arguments:
-        return {"list the files that 'dfs-core restore' can bring back": line.command("ls --deleted")}
-    command = _other_form(line) or _with_own_words(line, known)
+    is_s3 = words[0] == "s3" and len(words) > 1  # as in 'aws s3 ls'
+    line = _Line(words[is_s3:], find)
+    if line.name.startswith("-"):
+        return
+    try:
+        commands = _meant_commands(line, known)
+        if is_s3 and not commands and line.name in known:
+            commands = {"": line.command(line.name, *line.rest)}
+    except _NoEquivalent as reason:
+        error.add_note(str(reason))
+    else:
+        with_commands(error, commands)
+
+
+def _meant_commands(line: _Line, known: Sequence[str]) -> dict[str, str]:
+    """Return the commands by their purpose, or {} if the line resembles no other program's."""
+    keys = [plain_key(argument) for argument in line.arguments]
+    if line.name in _FOLDER_REMOVALS and keys:
+        return {"remove a folder with everything in it": line.with_options("rm", "-r", *keys)}
+    if line.name == "undo" and not keys:
+        return {"list the files that 'dfs-core restore' can bring back": line.with_options("ls --deleted")}
+    if line.name == "rm" and keys and any(map(_ASKING.fullmatch, line.options)):
+        rest = [re.sub("[iI]", "", word) if _ASKING.fullmatch(word) else word for word in line.rest]
+        preview = line.command("rm --dry-run", *(word for word in rest if word != "-"))
+        return {"see first what would be removed": preview}
+    if line.name == "ls" and keys and line.options in (["-d"], ["-ld"], ["-dl"]):
+        return {"show a folder in one line": line.command("du -s", *keys)}
+    command = ("" if "--" in line.options else _other_form(line)) or _with_own_words(line, known)
     return {"": command} if command else {}
 
 
 def _other_form(line: _Line) -> str:
     """Return the command for a line whose arguments have to be arranged differently, or ""."""
     name, arguments = SYNONYMS.get(line.name, line.name), line.arguments
-    if name in _FILTERS and arguments:
+    if (name in _FILTERS and arguments) or (name in _CHECKSUMS and len(arguments) == 1):
         others = list(line.rest)
         others.remove(arguments[-1])
         return f"{line.command('cat', arguments[-1])} | {shell_line([name, *others])}"
-    if name == "touch" and len(arguments) == 1:  # the first command protects an existing file
+    if name == "touch" and len(line.rest) == len(arguments) == 1:  # the first command protects an existing file
         key = plain_key(arguments[0])
         return f"{line.command('stat', key)} || {line.command('put', '-', '--key', key)} < /dev/null"
-    if name == "find" and len(line.rest) in (2, 3) and line.rest[-2] in ("-name", "-iname"):
-        folder = plain_key(line.rest[0]).rstrip("/") if len(line.rest) == 3 else ""
-        return line.command("find", f"{folder}/**/{line.rest[-1]}" if folder else line.rest[-1])
-    if name in ("cp", "mv") and len(arguments) > 1 and (transfer := across(arguments[:-1], arguments[-1])):
-        return line.command(*transfer, *(one for one in line.options if one == "--dry-run"))
+    if name == "find" and len(arguments) < 2 and line.options:
+        return _find_command(line)
+    if name == "ls" and "--summarize" in line.options:
+        line.options.remove("--summarize")
+        keys = [key for key in map(plain_key, arguments) if key]
+        return f"{line.with_options('ls', *keys)} && {line.command('du -s', *keys)}"
+    if name == "rsync" and len(arguments) == 2 and (folders := _synced_folders(*arguments)):
+        return line.with_options("sync", *folders)
+    if name in ("cp", "mv", "rsync") and len(arguments) > 1 and (transfer := across(arguments[:-1], arguments[-1])):
+        return line.with_options(*transfer)
     if name in ("cp", "mv") and len(arguments) > 2 and set(line.options) <= {"-r", "-v"}:
         folder = f"{arguments[-1].rstrip('/')}/"
         return " && ".join(line.command(name, *line.options, key, folder) for key in arguments[:-1])
     if name == "remove" and arguments and (len(arguments) > 1 or {"-r", "-f", "-rf"}.intersection(line.options)):
         return line.command("rm", *line.rest)
     return ""
+
+
+def _find_command(line: _Line) -> str:
+    """Return the command for find(1) with -name or '-type f', or "" if the line has other tests."""
+    tests = dict(zip(line.options[::2], line.options[1::2], strict=False))
+    if len(tests) * 2 != len(line.options) or tests.pop("-type", "f") != "f":
+        return ""
+    folder = plain_key("".join(line.arguments)).rstrip("/")
+    if not tests:
+        return line.command("ls -R", *[f"{folder}/"] * bool(folder))
+    name = tests.pop("-name", None) or tests.pop("-iname", None)
+    return line.command("find", f"{folder}/**/{name}" if folder else name) if name and not tests else ""
+
+
+def _synced_folders(source: str, target: str) -> list[str]:
+    """Return the arguments of `sync` for those of rsync, or [] unless one is remote and the source is a folder."""
+    name = plain_key(source).rpartition("/")[2]  # as in rsync, 'src/' is the content and 'src' the folder itself
+    if is_marked_remote(target) and os.path.isdir(source):  # noqa: PTH112 - Path("") is the current directory
+        key = plain_key(f"{target}/{name}").rstrip("/")
+        return [source, key] if key else []
+    if is_marked_remote(source) and not is_marked_remote(target) and source.endswith("/") and plain_key(source):
+        return [target, plain_key(source).rstrip("/"), "--down"]
+    return []
 
 
 def _with_own_words(line: _Line, known: Sequence[str]) -> str:
@@ -150,23 +218,17 @@ def _with_own_words(line: _Line, known: Sequence[str]) -> str:
 
         candidates = [one for one in known if one != "downgrade"]  # never suggest it for 'upgrade'
         name = next(iter(get_close_matches(line.name, candidates, 1)), "")
-    rest = [own for word in line.rest for own in _own_option(word, line.name, name)]
-    if not name or (name, rest) == (line.name, line.rest):
+    rest = own_words(line.rest, line.name, name)
+    if not name or (name == line.name and _as_letters(rest) == _as_letters(line.rest)):
         return ""
     if name != line.name and name.split()[0] in ("ls", "rm", "mv", "cp", "stat", "history", "restore"):
         rest = [plain_key(word) if is_marked_remote(word) else word for word in rest]
     return line.command(name, *rest)
 
 
-def _own_option(word: str, typed_command: str, command: str) -> list[str]:
-    """Return the words that stand for `word` in `command`: none, the same, or an option of dfs."""
-    if (typed_command, word) == ("df", "-h"):
-        return []
-    if command in _COPY_COMMANDS and word.startswith("-") and word[1:] and set(word[1:]) <= _COPY_FLAGS.keys():
-        letters = "".join(dict.fromkeys(_COPY_FLAGS[letter] for letter in word[1:]))
-        return [word] if set(word[1:]) <= set("rRv") else [f"-{letters}"] * bool(letters)
-    name, equals, value = word.partition("=")
-    return [*_OPTIONS[name], *[value] * bool(equals)] if name in _OPTIONS else [word]
+def _as_letters(words: Sequence[str]) -> str:
+    """Return `words` in a form in which '-Rv' equals '-r -v'."""
+    return " ".join(words).replace("--recursive", "-r").replace(" -", "").lower()
 
 
 def across(sources: Sequence[str], target: str) -> list[str]:
@@ -181,7 +243,7 @@ def across(sources: Sequence[str], target: str) -> list[str]:
 
 def upload_words(sources: Sequence[str], target: str) -> list[str]:
     """Return the `put` command that copies the local `sources` to `target`."""
-    key = plain_key(target)
+    key = plain_key(target.removeprefix(":"))
     is_name = len(sources) == 1 and key and not key.endswith("/")
     recursive = ["-r"] * any(map(os.path.isdir, sources))
     return ["put", *recursive, *sources, *(("--key", key) if is_name else ("--prefix", key or "/"))]

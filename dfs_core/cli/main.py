@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import click
 
 import dfs_core
-from dfs_core.cli.command_hints import TYPED_WORDS, with_commands
+from dfs_core.cli.command_hints import TYPED_WORDS
 from dfs_core.cli.keys_in_mounts import refuse_paths_in_mounts
 from dfs_core.cli.repeated_options import refuse_repeated_options
 from dfs_core.cli.run import QUEUED_ARGUMENTS, RETRYABLE_CODES, run_command
@@ -184,6 +184,14 @@ def _context_for(words: Sequence[str]) -> click.Context:
     return context
 
 
+def _drop_unlikely_options(error: click.NoSuchOption) -> None:
+    """Keep only the suggestions that may correct a typo. click also offers '--recursive' for '--exclude'."""
+    from difflib import get_close_matches  # only needed after a mistake
+
+    if error.possibilities:
+        error.possibilities[:] = get_close_matches(error.option_name, error.possibilities, cutoff=0.75)
+
+
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run the command line and return its exit code. `arguments` defaults to the arguments of the process."""
     if arguments is None and "_DFS_CORE_COMPLETE" in os.environ:
@@ -209,10 +217,11 @@ def main(arguments: Sequence[str] | None = None) -> int:
                 for file in [word for word in words if word.startswith("-") and os.path.lexists(word)][:1]:
                     text = f"{error.message.rstrip('.')}; {file!r} is a file: put '--' before the file names"
                     raise click.UsageError(text, error.ctx) from None
-            from dfs_core.cli.habits import meant_commands  # only needed after a mistake
+                _drop_unlikely_options(error)
+            from dfs_core.cli.habits import add_meant_commands  # only needed after a mistake
 
-            if not hasattr(error, "__notes__"):
-                with_commands(error, meant_commands(words, [*VERBS, *ALIASES]) if words else {})
+            if words and not hasattr(error, "__notes__"):
+                add_meant_commands(error, words, [*VERBS, *ALIASES], _context_for)
             raise
 
     code = run_command(command)

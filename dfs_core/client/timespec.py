@@ -11,7 +11,7 @@ __all__ = ["parse_duration", "parse_moment"]
 
 
 def parse_moment(text: str) -> datetime:
-    """Parse a point in time: "2026-12-01 18:00:00", "2026-12-01" (midnight) or a duration such as "2d" (ago).
+    """Parse a point in time: "2026-12-01 18:00:00", "2026-12-01" (midnight) or a duration ago: "2d" or "2d-ago".
 
     Times are local unless they include a time zone. Raises InvalidInput if the text has none of these forms, or if the
     time is in the future.
@@ -21,7 +21,7 @@ def parse_moment(text: str) -> datetime:
         parsed = datetime.fromisoformat(text.strip()).astimezone()
     except (ValueError, OverflowError):
         try:
-            return now - timedelta(seconds=parse_duration(text.strip()))
+            return now - timedelta(seconds=parse_duration(text.strip().removesuffix("-ago")))
         except (InvalidInput, OverflowError):
             raise InvalidInput(
                 f"invalid time {text!r}: write for example '2026-12-01 18:00:00', 2026-12-01, or 2d for two days ago"

@@ -126,12 +126,11 @@ class Versions(Directory):
 
 def _view_named(listings: Listings, name: str) -> View:
     """Return the view for a name such as "2026-12-23" or "2d-ago". Raises ENOENT if it is no time in the past."""
-    text = name.removesuffix("-ago")
     try:
-        moment = parse_moment(text)
+        moment = parse_moment(name)
     except InvalidInput:
         raise os_error(errno.ENOENT) from None
-    if parse_moment(text) == moment:  # a duration gives a later moment each time
+    if parse_moment(name) == moment:  # a duration gives a later moment each time
         return View(listings, wall_ms(moment))
     return RelativeView(listings, round((time.time() - moment.timestamp()) * 1000))
 

@@ -10,7 +10,16 @@ from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
 
-from dfs_core.client import Client, DfsError, InvalidInput, KeyNotFound, NodeNotRunning, NotAdmitted, PeerError
+from dfs_core.client import (
+    Client,
+    DfsError,
+    InvalidInput,
+    KeyNotFound,
+    NodeNotRunning,
+    NotAdmitted,
+    NotFound,
+    PeerError,
+)
 from dfs_core.client.folders.name_mapping import find_folder
 from dfs_core.client.version_history import wall_ms
 from dfs_core.disk.mounts import DFS_FOLDER_LENGTH_MAX
@@ -123,5 +132,9 @@ async def _checked_prefix(client: Client, options: MountOptions) -> str:
         )
     prefix = f"{(await find_folder(client, options.folder))[0]}/" if options.folder else ""
     if not (await client.page_keys(prefix, limit=1, folders=True, at=options.at)).entries and prefix:
+        if options.at:
+            raise NotFound(f"there was no folder {prefix!r} at that time")
+        if (await client.page_keys(prefix, limit=1, folders=True, removed=True)).entries:
+            raise KeyNotFound(prefix, "it was removed or renamed; --at TIME mounts it as it was before")
         raise KeyNotFound(prefix)
     return prefix

@@ -225,12 +225,14 @@ def test_the_cache_is_private_survives_a_kill_and_is_verified(node, mounts):
 
 def test_the_command_returns_when_the_mount_works_and_refuses_bad_directories(node, mounts, tmp_path, monkeypatch):
     node.store("a,b/file")
+    node.store("removed/file")
+    node.run(node.client.remove("removed/file"))
     (tmp_path / "full").mkdir()
     (tmp_path / "full/file").touch()
     monkeypatch.setenv("DFS_HOME", str(tmp_path))
     with edit_folders() as folders:
         folders.append(SyncedFolder(id="1", path=str(tmp_path / "synced"), key="synced"))
-    mounts.cli.ok("mount", "outer/mounted", "a,b", *node.option, cwd=tmp_path)
+    mounts.cli.ok("mount", "outer/mounted", "dfs:a,b", *node.option, cwd=tmp_path)
     assert os.listdir(tmp_path / "outer/mounted") == ["file"]
     assert [one.source for one in dfs_mounts() if one.path.is_relative_to(tmp_path)] == ["dfs:a,b"]
     for command, code, text in (
@@ -238,12 +240,16 @@ def test_the_command_returns_when_the_mount_works_and_refuses_bad_directories(no
         ("mount full", 2, "not empty"),
         ("mount synced/inner", 2, "in the synced folder"),
         ("mount new missing", 3, "missing/"),
+        ("mount new a,b --at 2d-ago", 3, "at that time"),
+        ("mount new removed", 3, "--at TIME"),
+        (f"rm {tmp_path}/outer/mounted/file", 2, "dfs-core rm a,b/file"),
         ("mount new --at 31d", 2, "only complete since"),
         ("sync outer outer", 2, "contains the mount"),
         ("folder add outer/mounted", 2, "is in the mount"),
     ):
         done = mounts.cli.run(*command.split(), *node.option, cwd=tmp_path)
         assert (done.returncode, text in done.stderr.decode()) == (code, True), done.stderr
+    assert b"rm dfs:a,b/file" in mounts.cli.run("rm", "file", *node.option, cwd=tmp_path / "outer/mounted").stderr
     mounts.cli.environment["PATH"] = str(tmp_path)
     (line,) = mounts.cli.run("mount", tmp_path / "new", *node.option).stderr.splitlines()
     assert b"install the package fuse3" in line

@@ -67,6 +67,12 @@ def test_a_busy_mount_names_its_users_and_lazy_lets_them_finish(user, tmp_path):
     assert user.processes[directory].wait(60) == 0 and states(user.cli) == []
 
 
+def test_doctor_does_not_call_a_mount_ok_without_a_node(user, tmp_path):
+    user.start()
+    report = user.cli.run("doctor", "--control", tmp_path / "no-node").stdout
+    assert re.search(rb"(?m)^note +mounts .*only cached files", report), report
+
+
 @pytest.mark.parametrize(("number", "state"), [(signal.SIGKILL, "stale"), (signal.SIGSTOP, "unresponsive")])
 def test_a_dead_mount_is_reported_and_can_be_unmounted(user, number, state):
     directory = user.start()
@@ -75,6 +81,7 @@ def test_a_dead_mount_is_reported_and_can_be_unmounted(user, number, state):
     assert states(user.cli) == [(state, False)]
     (finding,) = findings(user.cli)
     assert finding["state"] == "wrong"
+    assert b"dfs-core rm work/notes.txt" in user.cli.run("rm", directory / "work/notes.txt").stderr
     user.cli.ok(*shlex.split(finding["advice"].split("'")[1])[1:])
     assert not user.mounted()
 

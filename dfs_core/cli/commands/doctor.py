@@ -71,6 +71,8 @@ if TYPE_CHECKING:
 
 State = Literal["ok", "note", "wrong"]
 
+_NOT_RUNNING = "the node is not running"
+
 # Tolerated clock skew. S3 requests only fail beyond 15 minutes, but the timestamps of versions become confusing much
 # earlier.
 CLOCK_SKEW_MAX_MS = 5_000
@@ -99,7 +101,9 @@ def doctor(as_json: bool, where: NodeSelector) -> int:
     Checks the clock, disk, file system, ports, versions, reachability of each node, recovery sheet, service and
     mounts. If the node is not running, only the machine is checked. The exit code is 1 if a problem is found.
     """
-    findings = [*_findings(where), *_check_queue(), *_check_synced_folders(), *_check_mounts()]
+    findings = _findings(where)
+    is_stopped = any(finding.text == _NOT_RUNNING for finding in findings)
+    findings += [*_check_queue(), *_check_synced_folders(), *_check_mounts(node_is_stopped=is_stopped)]
     for finding in findings:
         if as_json:
             out_json(finding)
@@ -128,7 +132,7 @@ def _findings(where: NodeSelector) -> list[Finding]:
     try:
         status, members, settings = with_client(where, query)
     except NodeNotRunning as error:
-        return [Finding("node", "wrong", "the node is not running", str(error)), *_check_stopped_node(where)]
+        return [Finding("node", "wrong", _NOT_RUNNING, str(error)), *_check_stopped_node(where)]
     findings = [*_check_node(status), *_check_members(status, members), *_check_compression(settings)]
     if where.is_remote:
         return findings
@@ -356,7 +360,7 @@ def _check_synced_folders() -> Iterator[Finding]:
                 yield Finding("folders", "wrong", f"{folder.path}: {summary(state)}", SEE_FOLDERS(which="this"))
 
 
-def _check_mounts() -> Iterator[Finding]:
+def _check_mounts(*, node_is_stopped: bool) -> Iterator[Finding]:
     """Yield a finding for each mount, and one if FUSE is missing, which is a problem only if a service needs it."""
     from dfs_core.cli.mount_report import advice_for, describe, mount_statuses
     from dfs_core.mount.mount_point import missing_fuse
@@ -366,6 +370,9 @@ def _check_mounts() -> Iterator[Finding]:
         yield Finding("mounts", "wrong" if any(mount.at_login for mount in mounts) else "note", missing)
     states: dict[str, State] = {"mounted": "ok", "starting": "note", "unmounted": "note"}
     for mount in mounts:
+        if node_is_stopped and mount.state == "mounted":
+            yield Finding("mounts", "note", f"{describe(mount)}; without a node, only cached files can be read")
+            continue
         yield Finding("mounts", states.get(mount.state, "wrong"), describe(mount), advice_for(mount))
 
 

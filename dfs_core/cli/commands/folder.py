@@ -12,6 +12,7 @@ from pathlib import Path
 import click
 import msgspec
 
+from dfs_core.cli.copy_arguments import refuse_marked_folder
 from dfs_core.cli.options import (
     KEY,
     PATH,
@@ -114,6 +115,7 @@ def add(
     )
 
     async def validate(client: Client) -> SyncedFolder:
+        await refuse_marked_folder(client, key)
         found = await examine(client, requested)
         if found.warning and not yes:
             say(found.warning)

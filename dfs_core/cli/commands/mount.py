@@ -15,6 +15,8 @@ from pathlib import Path
 import click
 
 from dfs_core.cli.background import run_in_background
+from dfs_core.cli.command_hints import plain_key
+from dfs_core.cli.copy_arguments import refuse_remote_directory
 from dfs_core.cli.options import KEY, PATH, SIZE, at_option, node_options
 from dfs_core.cli.run import OK, NodeSelector, connected, run_async
 from dfs_core.cli.terminal import out, printable, say
@@ -55,7 +57,9 @@ def mount(
 
     Example: dfs-core mount ~/cluster
     """
-    folder = folder.strip("/") and check_key(folder.strip("/"))
+    refuse_remote_directory()
+    folder = plain_key(folder).rstrip("/")
+    folder = folder and check_key(folder)
     directory = safe_unmount.resolve(directory)
     _make_paths_absolute(where)
     if at_login:

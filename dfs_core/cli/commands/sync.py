@@ -13,6 +13,7 @@ from typing import NoReturn
 
 import click
 
+from dfs_core.cli.copy_arguments import refuse_marked_folder, refuse_remote_directory
 from dfs_core.cli.options import (
     KEY,
     PATH,
@@ -103,6 +104,7 @@ def sync(
         raise click.UsageError("--down and --both cannot be combined")
     if watch + dry_run + queue > 1:
         raise click.UsageError("--watch, --dry-run and --queue cannot be combined")
+    refuse_remote_directory(add=() if both else ("--down",))
     direction = Direction.DOWN if down else Direction.BOTH if both else Direction.UP
     policy = sync_policy(
         direction, delete=delete, checksum=checksum, keep_links=links == "keep", outside_links=outside_links
@@ -113,6 +115,7 @@ def sync(
     path = str(folder.absolute())
 
     async def run(client: Client, options: SyncOptions = options) -> int:
+        await refuse_marked_folder(client, key)
         synchroniser = Synchroniser(client, folder, key, options, report)
         if watch:
             await _watch(synchroniser, path, report)

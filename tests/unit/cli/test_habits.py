@@ -163,6 +163,28 @@ HABITS = {
     "s3 cp s3://Docs/cv.pdf cv": ["./cv<Docs/cv.pdf"],
     "upload new.txt Docs/": ["Docs/new.txt<./new.txt"],
     "download top.txt out": ["./out/top.txt<top.txt"],
+    "cp --dryrun new.txt s3://Docs/cv.pdf": ["would store new.txt as Docs/cv.pdf"],
+    "s3 cp --recursive trip s3://t --exclude '*/y.jpg'": ["t/x.jpg<./trip/x.jpg"],
+    "cp -n new.txt dfs:top.txt": [],
+    "cp -ri trip dfs:Pics": [],
+    "copy -u new.txt dfs:top.txt": [],
+    "copy --ignore-existing new.txt dfs:top.txt": [],
+    "cp --dryrun s3://top.txt ./got": [],
+    "purge --dry-run dfs:Docs": ["would remove Docs/cv.pdf"],
+    "scp new.txt :Docs/a4.txt": ["Docs/a4.txt<./new.txt"],
+    "rsync -av trip/ dfs:rs/": [trip("rs")],
+    "rsync -az trip host:rs": [trip("rs/trip")],
+    "rsync -avn trip/ dfs:rs/": [re.compile("would")],
+    "rsync -a dfs:Pics/2024/ copy": [year("./copy")],
+    "rsync -au trip/ dfs:rs/": [],
+    "sync trip dfs:synced": [trip("synced")],
+    "put new.txt --key dfs:old/new.txt; sync trip dfs:old": trip("dfs:old"),
+    "sync dfs:Pics/2024 copy": [year("./copy")],
+    "ls --recursive --human-readable --summarize Docs/": [re.compile("11 B .* Docs/")],
+    "ls -d Docs": [re.compile("11 B .* Docs/")],
+    "rm -ri Docs": ["would remove Docs/cv.pdf"],
+    "md5sum top.txt": [re.compile("^[0-9a-f]{32} ")],
+    "find Pics/2024 -type f": ["Pics/2024/a.jpg Pics/2024/b.png"],
     "help": re.compile("^Usage: dfs-core .*\n(.*\n)+  tree "),
     "help local kill": re.compile("^Usage: dfs-core local kill"),
     "version": f"dfs-core {dfs_core.__version__}",
@@ -308,6 +330,22 @@ async def test_a_printed_command_keeps_the_options_and_quotes_the_names(world, t
     assert (refused.code, (await world.client.page_names()).names) == (5, [])
     assert (await run_line(PRINTED_COMMAND.findall(refused.err)[1])).out.startswith("{")
     assert (await world.client.page_names()).names == ["-it's $a", "plan.txt"]
+
+
+@pytest.mark.parametrize(
+    ("line", "ending"),
+    [
+        ("cp -a trip dfs:dd", "dfs-core put -r trip --key dd --links keep"),
+        ("cp -n dfs:a ./a", "dfs-core get -r a ./a --if-exists skip"),
+        ("cp --no-clobber trip dfs:dd", "'dfs-core put', has no --no-clobber"),
+        ("rm --exclude a b", "No such option '--exclude'; see 'dfs-core rm --help'"),
+        ("mount dfs:docs /mnt/docs --at 1m-ago", "dfs-core mount /mnt/docs docs --at 1m-ago"),
+    ],
+)
+async def test_a_hint_translates_each_option_or_names_it(tmp_path, monkeypatch, line, ending):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "trip").mkdir()
+    assert (await run_line(f"dfs-core {line}")).err.endswith(f"{ending}\n")
 
 
 async def test_a_queued_upload_never_takes_a_vanished_source_for_a_destination(at, world, tmp_path, monkeypatch):
