@@ -166,6 +166,10 @@ happens if the last argument resembles a missing source, if the last argument of
 already has files of the source, as after an interrupted copy. `get` replaces a local file only with `-o FILE` or
 `--if-exists replace`. `put` stores nothing if a source is missing.
 
+A command of another program, such as `rsync -a` or `cp -n`, is never run. dfs prints its own command with all your
+options translated, or names the option that it lacks. `sync` and `folder add` refuse to create a folder whose name
+begins with `dfs:` or `s3://`.
+
 **In scripts,** name the destination with `--prefix`, `--key` or `-o`, and use `store`. It never takes a missing source
 for a destination, and if any but the last source is missing, it stores the others and fails. `cp` and `mv` work only
 within the cluster. On a terminal they stop if the target is also a folder, or if `cp` finds a directory or a different
