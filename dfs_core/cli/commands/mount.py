@@ -6,6 +6,7 @@ import asyncio
 import logging
 import os
 import signal
+import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from datetime import datetime
@@ -26,6 +27,7 @@ from dfs_core.mount import mount_point, registry, safe_unmount
 from dfs_core.mount.session import MountOptions, run_mount
 from dfs_core.paths import mount_cache_dir
 from dfs_core.util.format import tilde
+from dfs_core.util.log_format import stderr_formatter
 from dfs_core.util.process_setup import end_imports
 from dfs_core.util.service_manager import notify_ready, notify_status
 
@@ -108,7 +110,9 @@ async def _serve(options: MountOptions, where: NodeSelector, detach: Callable[[]
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         if signal.getsignal(number) != signal.SIG_IGN:  # as under nohup
             asyncio.get_running_loop().add_signal_handler(number, stop.set)
-    logging.basicConfig(format="dfs-core: %(message)s")
+    logs = logging.StreamHandler(sys.stderr)
+    logs.setFormatter(stderr_formatter("dfs-core: %(message)s"))
+    logging.basicConfig(handlers=[logs])
 
     def on_ready(offline: DfsError | None) -> None:
         if offline is not None:
