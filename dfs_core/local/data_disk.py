@@ -17,10 +17,11 @@ from dfs_core.errors import StoreError
 from dfs_core.node_record import system_path
 
 _MOUNT_PARENTS = (Path("/mnt"), Path("/media"), Path("/run/media"))
+_SYSTEM_MOUNTS = {Path(path) for path in ("/", "/dev", "/dev/shm", "/run")}  # always there, and mostly without a unit
 
 
 def mount_points(directory: Path, known: Iterable[Path] = ()) -> list[Path]:
-    """Return the mount points at and above `directory`, except /, outermost first.
+    """Return the mount points at and above `directory`, except / and the kernel's own, outermost first.
 
     These are the present ones, those in /etc/fstab or with a mount unit, and those in `known`.
     """
@@ -30,7 +31,8 @@ def mount_points(directory: Path, known: Iterable[Path] = ()) -> list[Path]:
     return [
         path
         for path in reversed((real, *real.parents))
-        if path != path.parent and (path in expected or _is_mounted(path) or os.path.lexists(units / mount_unit(path)))
+        if path not in _SYSTEM_MOUNTS
+        and (path in expected or _is_mounted(path) or os.path.lexists(units / mount_unit(path)))
     ]
 
 
