@@ -97,8 +97,9 @@ async def test_an_upload_that_begins_like_a_stored_file_takes_no_reserved_space(
     await fill(own_world)
     film = os.urandom(9 * MIB)
     await own_world.client.store("film", film)
+    await status_when(own_world.client, lambda status: not status.reservations and status.room.free_bytes > 8 * MIB)
     other = asyncio.create_task(own_world.client.store_stream(parts(0), "other", size=8 * MIB))
-    await status_when(own_world.client, lambda status: status.reservations)
+    await status_when(own_world.client, lambda status: [each.key for each in status.reservations] == ["other"])
     await own_world.client.store("edited", film[:-1] + b"edit")
     with pytest.raises(NotEnoughCopies, match="the rest of the upload does not fit"):
         await own_world.client.store("mostly new", film[:MIB] + os.urandom(8 * MIB))
