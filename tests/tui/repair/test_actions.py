@@ -233,7 +233,7 @@ async def test_gateways_access_keys_and_operators_are_listed(drive):
     await drive.press("y")
     assert "Address" in drive.text
     await drive.press("escape", "tab", "y")
-    assert "dfs-core access revoke DEMOBACKUPS000000001" in drive.text
+    assert "DEMOBACKUPS000000001 --by id" in drive.text
     drive.answer(list_access=mock.AsyncMock(side_effect=SourceError("no majority")))
     await drive.press("escape")
     await drive.pass_time(POLL_S)

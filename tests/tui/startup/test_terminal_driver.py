@@ -54,14 +54,14 @@ class Terminal:
 @pytest.fixture
 def terminal():
     made = Terminal()
-    select = selectors.DefaultSelector.select
+    select = selectors.SelectSelector.select
 
     def selecting(self, timeout=None):
         if made.driver.fileno in self.get_map():
             made.waits.put(timeout)
         return select(self, timeout)
 
-    with mock.patch.object(selectors.DefaultSelector, "select", selecting):
+    with mock.patch.object(selectors.SelectSelector, "select", selecting):
         asyncio.run(made.start())
         yield made
         made.driver.disable_input()
