@@ -453,6 +453,8 @@ async def test_an_interrupted_rejoin_is_run_again(own_world):
 
 @covers(advice.MAKE_NODE, advice.START_NODE)
 async def test_without_a_node_one_is_created_and_started(own_world):
+    for name in ("new", "none"):  # a directory that does not exist may be on a missing disk, so it gets other advice
+        (own_world.place / name).mkdir()
     code, output = await own_world.run("status", folder="new")
     assert code == 13 and pattern_of(advice.MAKE_NODE).search(output), output
     _seen.add(advice.MAKE_NODE)
