@@ -1,4 +1,4 @@
-"""Recognise arguments of `mv`, `cp`, `sync` and `mount` that were probably meant as in other programs.
+"""Recognise arguments of `mv`, `cp`, `put`, `sync` and `mount` that were probably meant as in other programs.
 
 `mv` and `cp` work within the cluster. A command line that fails anyway gets the command that works. One that is valid
 keeps its meaning in a script; on a terminal it does nothing, and the command for each meaning is shown.
@@ -49,9 +49,26 @@ async def check_arguments(client: Client, old: str, new: str, *, move: bool, rec
     elif others := await _other_meanings(client, old, new, move=move, is_file=is_file):
         if is_interactive():
             literal = {f"{'move' if move else 'copy'} the key {old} to the key {new}": retyped(old, new, add=["-T"])}
-            raise with_commands(InvalidInput("this can be read in two ways; nothing was changed"), others | literal)
+            commands = others if await _creates_marked_name(client, new) else others | literal
+            problem = "this can be read in two ways" if len(commands) > 1 else f"{new}: write the key without a prefix"
+            raise with_commands(InvalidInput(f"{problem}; nothing was changed"), commands)
         if is_local and not move:
             say(f"this copies the stored {old}, not the local one")
+
+
+async def _creates_marked_name(client: Client, key: str) -> bool:
+    """Return whether storing `key` would add a name like 'dfs:photos' to the top folder."""
+    top = key.partition("/")[0]
+    return is_marked_remote(key) and not (await is_folder(client, top) or await file_entry(client, top))
+
+
+async def refuse_marked_destination(client: Client, paths: Sequence[str], key: str, prefix: str) -> None:
+    """Raise InvalidInput on a terminal if --key or --prefix would create a name like 'dfs:photos'."""
+    if is_interactive() and await _creates_marked_name(client, typed := key or prefix):
+        plain = plain_key(typed)
+        option = ("--key", plain) if key and plain else ("--prefix", plain or "/")
+        commands = {"leave out the prefix": retyped(*paths, add=option, drop=["--key"])}
+        raise with_commands(InvalidInput(f"{typed}: write the key without a prefix; nothing was stored"), commands)
 
 
 async def refuse_marked_folder(client: Client, key: str) -> None:
@@ -92,13 +109,14 @@ def _command(words: list[str]) -> str:
 
 def _local_side_error(old: str, new: str, words: list[str], *, is_invalid: bool, is_key: bool) -> DfsError:
     commands = {"store a local file" if words[0] == "put" else "retrieve a stored file": _command(words)}
-    if is_key and plain_key(new) and ".." not in f"{old}/{new}".split("/"):
+    if is_key and plain_key(new) not in ("", "-") and ".." not in f"{old}/{new}".split("/"):
         commands["stay within the cluster"] = retyped(plain_key(old), plain_key(new))
     text = "this command works within the cluster, but " + (f"{old}" if words[0] == "put" else new) + " is a local path"
     return with_commands((InvalidInput if is_invalid else NotFound)(text), commands)
 
 
 def _folder_error(old: str, new: str) -> DfsError:
+    new = new if is_marked_remote(old) or not is_marked_remote(new) else plain_key(new)
     commands = {f"name it {new.rstrip('/')}": retyped(old, new.rstrip("/"), add=["-r"])}
     commands[f"put it into {new.rstrip('/')}/"] = retyped(old, f"{new.rstrip('/')}/", add=["-r"])
     return with_commands(
@@ -114,8 +132,11 @@ async def _other_meanings(client: Client, old: str, new: str, *, move: bool, is_
         others[f"put it into the folder {new}/"] = retyped(old, f"{new}/", add=["-T"])
     if _is_on_disk(path) and (is_marked_remote(new) or (not move and (not is_file or await _differs(client, old)))):
         others[f"store the local {old}"] = _command(upload_words([path], f"{new}/" if is_into else new))
-    elif is_marked_remote(new) and not is_marked_remote(old) and plain_key(new):
-        others["leave out the prefix"] = retyped(old, plain_key(new))
+    if is_marked_remote(new) and not is_marked_remote(old) and plain_key(new):
+        plain = plain_key(new)
+        target = f"{plain.rstrip('/')}/" if is_file and await is_folder(client, plain) else plain
+        purpose = f"{'move' if move else 'copy'} the stored {old}"
+        others[purpose] = retyped(old, target, add=["-T"] * _is_on_disk(path))
     return others
 
 

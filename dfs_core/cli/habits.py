@@ -73,8 +73,11 @@ _WITHOUT_ARGUMENTS = {  # commands whose meaning depends on whether they have an
 _FILTERS = ("head", "tail", "less", "more", "wc")  # programs that read a file from a pipe
 _CHECKSUMS = ("md5sum", "sha1sum", "sha256sum", "sha512sum", "b3sum")
 _ASKING = re.compile("-[rRfv]*[iI][rRfv]*")  # options with which rm(1) asks first
-_HOST = re.compile(r"^[\w.@-]*:(?!//)")  # what scp and rsync put before a remote path
-_FOLDER_REMOVALS = ("rmdir", "rb", "purge")
+_HOST = re.compile(r"^[\w.@-]*:(?!//)")  # what scp, rsync and rclone put before a remote path
+_WITH_HOST = frozenset(  # commands of these programs
+    ("scp", "rsync", "copy", "copyto", "move", "moveto", "delete", "deletefile", "purge", "rmdir", "rmdirs", "size")
+) | {"lsd", "lsf", "lsjson", "lsl", "md5sum", "sha1sum"}
+_FOLDER_REMOVALS = ("rmdir", "rmdirs", "rb", "purge")
 _NODE_OPTIONS = ("--data-dir", "--control", "--connect", "--operator-dir")
 
 
@@ -97,7 +100,7 @@ class _Line:
                 self.node += [word] if "=" in word else [word, next(rest, "")]
                 continue
             is_option = word.startswith("-") and word != "-"
-            if self.name in ("scp", "rsync") and not is_option and not os.path.lexists(word):
+            if self.name in _WITH_HOST and not is_option and not os.path.lexists(word):
                 word = _HOST.sub("dfs:", word)  # noqa: PLW2901
             found = [word, *islice(rest, word in WITH_VALUE)]
             self.rest += found
@@ -143,6 +146,8 @@ def add_meant_commands(error: Exception, words: Sequence[str], known: Sequence[s
 def _meant_commands(line: _Line, known: Sequence[str]) -> dict[str, str]:
     """Return the commands by their purpose, or {} if the line resembles no other program's."""
     keys = [plain_key(argument) for argument in line.arguments]
+    if line.name in ("grep", "egrep", "rg"):
+        raise _NoEquivalent(f"to search the content of files, run {line.name} in a mount; see 'dfs-core mount --help'")
     if line.name in _FOLDER_REMOVALS and keys:
         return {"remove a folder with everything in it": line.with_options("rm", "-r", *keys)}
     if line.name == "undo" and not keys:
@@ -178,7 +183,7 @@ def _other_form(line: _Line) -> str:
     if name in ("cp", "mv", "rsync") and len(arguments) > 1 and (transfer := across(arguments[:-1], arguments[-1])):
         return line.with_options(*transfer)
     if name in ("cp", "mv") and len(arguments) > 2 and set(line.options) <= {"-r", "-v"}:
-        folder = f"{arguments[-1].rstrip('/')}/"
+        folder = f"{_unmarked(arguments[-1]).rstrip('/')}/"
         return " && ".join(line.command(name, *line.options, key, folder) for key in arguments[:-1])
     if name == "remove" and arguments and (len(arguments) > 1 or {"-r", "-f", "-rf"}.intersection(line.options)):
         return line.command("rm", *line.rest)
@@ -221,9 +226,15 @@ def _with_own_words(line: _Line, known: Sequence[str]) -> str:
     rest = own_words(line.rest, line.name, name)
     if not name or (name == line.name and _as_letters(rest) == _as_letters(line.rest)):
         return ""
-    if name != line.name and name.split()[0] in ("ls", "rm", "mv", "cp", "stat", "history", "restore"):
-        rest = [plain_key(word) if is_marked_remote(word) else word for word in rest]
+    if name != line.name and name.split()[0] in ("ls", "du"):
+        rest = [*filter(None, map(_unmarked, rest))]  # the top folder needs no argument
+    elif name in ("mv", "cp") or (name != line.name and name in ("rm", "mkdir", "stat", "history", "restore")):
+        rest = [*map(_unmarked, rest)]
     return line.command(name, *rest)
+
+
+def _unmarked(word: str) -> str:
+    return plain_key(word) if is_marked_remote(word) else word
 
 
 def _as_letters(words: Sequence[str]) -> str:
@@ -232,7 +243,9 @@ def _as_letters(words: Sequence[str]) -> str:
 
 
 def across(sources: Sequence[str], target: str) -> list[str]:
-    """Return the `put` or `get` command for a copy of which one side is local by its spelling, or [] if none is."""
+    """Return the `put`, `get` or `cat` command for a copy of which one side is local by its spelling, or else []."""
+    if target == "-" and all(map(is_marked_remote, sources)):
+        return ["cat", *map(plain_key, sources)]
     if all(map(_is_local, sources)) != _is_local(target) or is_marked_remote(target) != is_marked_remote(sources[0]):
         if is_marked_remote(target) or (_is_local(sources[0]) and not is_marked_remote(sources[0])):
             return upload_words(sources, target) if all(map(os.path.lexists, sources)) else []

@@ -7,8 +7,11 @@ file than the one that the shell shows. Only the mount table is read, so a dead 
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Mapping, Sequence
+from itertools import pairwise
 from pathlib import Path
+from typing import NamedTuple
 
 import click
 
@@ -18,8 +21,17 @@ from dfs_core.util.format import shell_line
 
 _KEY_OPTIONS = ("--key=", "--prefix=", "--only=")
 _SYMLINKS_MAX = 40
+_HISTORY = re.compile(r"\.history~*")
 
-Folders = Mapping[Path, str | None]  # mount point → its folder, or None if the mount table has only a part of its name
+
+class _Shown(NamedTuple):
+    """What a mount shows."""
+
+    folder: str | None  # None if the mount table has only a part of its name
+    is_past: bool
+
+
+Folders = Mapping[Path, _Shown]  # by mount point
 
 
 class _Word(str):
@@ -37,14 +49,19 @@ def refuse_paths_in_mounts(ctx: click.Context, typed: Sequence[str]) -> None:
         _Word(part) for word in typed for part in (word.split("=", 1) if word.startswith(_KEY_OPTIONS) else [word])
     ]
     keys, sources = _key_words(ctx, words)
-    if not keys or not (folders := _mounted_folders()):
+    if not (keys or sources) or not (folders := _mounted_folders()):
         return
     inside = ctx.meta[IN_MOUNT] = _place(".", folders) is not None
     meant = {id(word): _key_at(word, folders) for word in keys if _is_path_in_mount(word, folders, inside=inside)}
     # `put` would take a last argument that the mount shows for one more source.
     unclear = [word for word in keys if id(word) in meant and (sources or not _is_same(word, meant[id(word)]))]
     if not unclear:
+        if inside and sources and (not keys or _is_outside_source(keys[0], folders)):
+            _refuse_missing_destination(typed, sources[0], folders)
         return
+    is_upload = words[0] in ("put", "store")  # its key is a destination, and so cannot mean an old version
+    if not is_upload and (old := next((word for word in unclear if _is_past(word, folders)), None)):
+        raise _old_version_error(old, inside=inside)
 
     def command(replaced: Mapping[int, str | None], *more: str) -> str:
         marked = inside or bool(sources)
@@ -63,8 +80,41 @@ def refuse_paths_in_mounts(ctx: click.Context, typed: Sequence[str]) -> None:
     raise with_commands(InvalidInput(f"{unclear[0]} {problem}; nothing was done"), commands)
 
 
+def _is_outside_source(word: str, folders: Folders) -> bool:
+    """Return whether the last argument of `put` is an existing local path outside the mounts."""
+    is_path = word.startswith("/") and bool(word.strip("/"))
+    return is_path and _place(word, folders) is None and os.path.lexists(word)
+
+
+def _refuse_missing_destination(typed: Sequence[str], source: str, folders: Folders) -> None:
+    """Raise InvalidInput for a `put` without a destination, unless the working directory shows the cluster's top."""
+    here = _key_at(".", folders)
+    if here == "" or source == "-":
+        return
+    if _is_past(source, folders):
+        raise _old_version_error(source, inside=True)
+    prefixes = {f"store into {here}": f"dfs:{here}"} if here else {}
+    prefixes["store at the top of the cluster"] = "/"
+    end = typed.index("--") if "--" in typed else len(typed)
+    commands = {
+        purpose: shell_line(["dfs-core", *typed[:end], "--prefix", prefix, *typed[end:]])
+        for purpose, prefix in prefixes.items()
+    }
+    raise with_commands(InvalidInput("in this mount, the command needs a destination; nothing was stored"), commands)
+
+
+def _old_version_error(path: str, *, inside: bool) -> InvalidInput:
+    """Return the error for a path in the past. It offers no command to paste, since a key names the current file."""
+    key = _spelled("KEY", inside)
+    error = InvalidInput(f"{path} is an old version in a mount, not a key; nothing was done")
+    error.add_note("the ordinary cp copies it out of the mount")
+    error.add_note(f"'dfs-core put PATH --key {key}' stores it again")
+    error.add_note(f"'dfs-core restore {key}' with --at TIME or --version N brings it back")
+    return error
+
+
 def _key_words(ctx: click.Context, words: Sequence[str]) -> tuple[list[str], list[str]]:
-    """Return those of `words` that name keys, and the sources of `put` if its last argument may be a key."""
+    """Return those of `words` that may name keys, and the sources of `put` if no option names its destination."""
     command, rest = ctx.command, list(words)
     while isinstance(command, click.Group):
         found = command.get_command(ctx, rest[0]) if rest else None
@@ -87,15 +137,16 @@ def _key_words(ctx: click.Context, words: Sequence[str]) -> tuple[list[str], lis
     keys = [
         word for param in command.params if getattr(param.type, "completed", "") == "keys" for word in given(param.name)
     ]
-    if command.name == "store" and not keys and len(paths := given("paths")) > 1:
-        return paths[-1:], paths[:-1]
+    if command.name == "store" and not keys:
+        paths = given("paths")
+        return (paths[-1:], paths[:-1]) if len(paths) > 1 else ([], paths)
     return keys, []
 
 
 def _mounted_folders() -> Folders:
-    from dfs_core.disk.mounts import dfs_mounts, mounted_folder  # only commands with keys need it
+    from dfs_core.disk.mounts import dfs_mounts, mounted_folder, shows_past  # only commands with keys need it
 
-    return {mount.path: mounted_folder(mount) for mount in dfs_mounts()}
+    return {mount.path: _Shown(mounted_folder(mount), shows_past(mount)) for mount in dfs_mounts()}
 
 
 def _is_path_in_mount(word: str, folders: Folders, *, inside: bool) -> bool:
@@ -125,12 +176,31 @@ def _place(text: str, folders: Folders) -> tuple[Path, tuple[str, ...]] | None:
     return None
 
 
+def _is_past(word: str, folders: Folders) -> bool:
+    """Return whether the path `word` is in a mount made with --at, or in a directory of `.history`."""
+    place = _place(word, folders)
+    return place is not None and (
+        folders[place[0]].is_past
+        or any(_HISTORY.fullmatch(name) and _is_in_history(below) for name, below in pairwise(place[1]))
+    )
+
+
+def _is_in_history(name: str) -> bool:
+    """Return whether the mount's own `.history` has this name. A stored folder may also be called `.history`."""
+    from dfs_core.client import parse_moment
+
+    try:
+        return name == "versions" or bool(parse_moment(name))
+    except InvalidInput:
+        return False
+
+
 def _key_at(word: str, folders: Folders) -> str | None:
-    """Return the key that a mount shows at the path `word`, or None if there is none or it is unknown."""
+    """Return the key whose current version a mount shows at the path `word`, or None if none is known."""
     from dfs_core.client.filename_key_mapping import key_part
 
     place = _place(word, folders)
-    if place is None or (folder := folders[place[0]]) is None:
+    if place is None or (folder := folders[place[0]].folder) is None or _is_past(word, folders):
         return None
     key = "/".join(filter(None, (folder, *map(key_part, place[1]))))
     return f"{key}/" if key and word.rpartition("/")[2] in ("", ".", "..") else key

@@ -86,6 +86,12 @@ def mounted_folder(mount: Mount) -> str | None:
     return found[1] if found and len(found[1]) < DFS_FOLDER_LENGTH_MAX else None
 
 
+def shows_past(mount: Mount) -> bool:
+    """Return whether a mount of dfs was made with --at."""
+    found = _DFS_SOURCE.fullmatch(mount.source)
+    return bool(found and found[2])
+
+
 def is_network(kind: str) -> bool:
     """Return whether `kind` is a network file system type."""
     return _NETWORK.fullmatch(kind) is not None

@@ -13,7 +13,8 @@ from typing import NamedTuple
 
 import click
 
-from dfs_core.cli.command_hints import retyped, with_commands
+from dfs_core.cli.command_hints import plain_key, retyped, with_commands
+from dfs_core.cli.copy_arguments import refuse_marked_destination
 from dfs_core.cli.options import (
     KEY,
     WholeNumber,
@@ -126,7 +127,7 @@ def store(
         raise click.UsageError("--key is for one PATH; use --prefix for several")
     if key.endswith("/") and not recursive:
         into = (
-            {"store into a folder": retyped(*paths, add=("--prefix", key), drop=["--key"])}
+            {"store into a folder": retyped(*paths, add=("--prefix", plain_key(key) or "/"), drop=["--key"])}
             if STDIN not in paths
             else {}
         )
@@ -152,6 +153,7 @@ def store(
     is_put = click.get_current_context().info_name == "put"
 
     async def run(client: Client) -> int:
+        await refuse_marked_destination(client, paths, key, prefix)
         uploads = [Upload(path, key, prefix) for path in paths]
         if not (key or prefix or is_queued):
             with confirmed_reads():
