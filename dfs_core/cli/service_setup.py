@@ -15,7 +15,7 @@ from dfs_core.cli.terminal import say
 from dfs_core.disk import presence
 from dfs_core.errors import ConfigError, Expelled, InvalidInput
 from dfs_core.local import system_account
-from dfs_core.local.data_disk import check_may_create, check_mounted, mount_points
+from dfs_core.local.data_disk import check_may_create, check_mounted, missing_disk, mount_points
 from dfs_core.local.service import Service, ServicePlan, SystemdUnit, data_dir_of, program, runs_node_in
 from dfs_core.local.service_host import owner_name
 from dfs_core.local.service_plan import SYSTEM_DATA_DIR, SYSTEM_USER
@@ -78,6 +78,11 @@ def plan_for(
     is_same = os.path.realpath(before.data_dir) == os.path.realpath(data_dir)
     if not has_node(data_dir):
         check_mounted(data_dir, before.mounts)
+    elif managed.system and (point := missing_disk(data_dir)):
+        raise InvalidInput(
+            f"no disk is mounted at {point}, and mounting it would hide the node in {data_dir}: move that directory"
+            " elsewhere, mount the disk, move it back, and run this again"
+        )
     if why := why_rejected(data_dir):
         raise Expelled(why)
     if local_cluster_of(data_dir) is not None:

@@ -111,6 +111,15 @@ def test_no_node_is_created_below_the_mount_point_of_a_missing_disk(machine, mon
     assert not [*(machine / "my disk").iterdir()]
 
 
+def test_a_node_that_its_disk_would_hide_gets_no_system_service(machine, monkeypatch):
+    monkeypatch.setattr(os, "geteuid", lambda: 0)
+    for name in ("disk", "etc"):
+        (machine / name).mkdir()
+    copy = (machine / "node").rename(machine / "disk/dfs")
+    (machine / "etc/fstab").write_text(f"LABEL=data {machine}/disk ext4 nofail\n")
+    assert "would hide the node" in str(run("service", "install", "--system", "--data-dir", copy).exception)
+
+
 @pytest.mark.parametrize(
     ("state", "finding", "text"),
     [
