@@ -162,7 +162,10 @@ async def _run(
 
             if at is None:
                 examined = [] if as_json else await examine_catalogs(snapshots, compare_catalog)
-                return await _list_snapshots(snapshots, examined, next_command, as_json=as_json)
+                code = await _list_snapshots(snapshots, examined, next_command, as_json=as_json)
+                if target is not None:
+                    raise InvalidInput(f"nothing was written to {target}: choose a snapshot with --at")
+                return code
             snapshot, unusable = await snapshots.newest_until(last_ms(at))
             for why in unusable:
                 say(f"not usable: {why}")

@@ -185,6 +185,8 @@ def test_one_folder_and_one_file_of_many_can_be_chosen(run, vault, tmp_path):
     chosen = ("--at", "1s", "--only", "photos/2024", "--only", "letters/d")
     shown = run("recovery", "files", *vault.arguments, "--at", "1s")
     assert "photos/" in shown.out and "--only KEY" in shown.err
+    without_time = run("recovery", "files", *vault.arguments, "--to", str(tmp_path / "to"))
+    assert without_time.code != 0 and "nothing was written" in without_time.err
     assert run("recovery", "files", *vault.arguments, *chosen, "--to", str(tmp_path / "to")).code == 0
     assert contents(tmp_path / "to") == {"photos/2024/a": b"a", "letters/d": b"d"}
     missing = run("recovery", "files", *vault.arguments, "--at", "1s", "--only", "nothing", "--to", str(tmp_path / "x"))
