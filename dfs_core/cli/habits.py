@@ -73,7 +73,7 @@ _WITHOUT_ARGUMENTS = {  # commands whose meaning depends on whether they have an
 _FILTERS = ("head", "tail", "less", "more", "wc")  # programs that read a file from a pipe
 _CHECKSUMS = ("md5sum", "sha1sum", "sha256sum", "sha512sum", "b3sum")
 _ASKING = re.compile("-[rRfv]*[iI][rRfv]*")  # options with which rm(1) asks first
-_HOST = re.compile(r"^[\w.@-]*:(?!//)")  # what scp, rsync and rclone put before a remote path
+_HOST = re.compile(r"^(?!\d+:)[\w.@-]*:(?!//)")  # the host or remote before a path, but not the hour of a time
 _WITH_HOST = frozenset(  # commands of these programs
     ("scp", "rsync", "copy", "copyto", "move", "moveto", "delete", "deletefile", "purge", "rmdir", "rmdirs", "size")
 ) | {"lsd", "lsf", "lsjson", "lsl", "md5sum", "sha1sum"}
