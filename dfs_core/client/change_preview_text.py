@@ -111,7 +111,9 @@ def describe_access(key: AccessEntry) -> tuple[str, str]:
     """Return what an S3 access key or a public permission allows, and the bucket and prefix to which it applies."""
     if key.can == POLICY:
         resources = (one for each in key.policies[-1] if each.allows for one in each.resources)
-        return "imported policy", "within " + (", ".join(dict.fromkeys(resources)) or "nothing")
+        scope = ", ".join(dict.fromkeys(resources))
+        has_deny = any(not each.allows for policy in key.policies for each in policy)
+        return "imported policy", f"within {scope}{', with exceptions' * has_deny}" if scope else "within nothing"
     scope = ", ".join(map(str, key.buckets or [BucketScope(key.bucket or "all", key.prefix)]))
     if key.public:
         return f"EVERYONE MAY {'READ' if key.read_only else 'WRITE'}", scope

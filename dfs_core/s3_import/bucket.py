@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, closing
 
@@ -59,9 +60,19 @@ class BucketImport:
         """Compare both sides, and name what cannot be imported or read."""
         found = Comparison(self._client, self._source, self._folder, options, self._report, self._progress)
         with confirmed_reads(), closing(found.spool):
-            await found.run(self._aliases)
-            self._name_limitations(found)
-            yield found
+            try:
+                await found.run(self._aliases)
+                self._name_limitations(found)
+                yield found
+            except (asyncio.CancelledError, KeyboardInterrupt):
+                for what in sorted(found.bucket.paused):  # from memory, so that the command ends at once
+                    self._note(f"{_PAUSES[what]} until an import finishes without errors")
+                raise
+
+    async def _name_keys(self, found: Comparison) -> None:
+        """On the first import into the folder, name the access keys that were made in dfs and reach it."""
+        if found.plain_keys and not found.origin.is_at((await self._records.read(FolderRecord)).url):
+            self._note(f"these existing access keys reach this folder: {', '.join(found.plain_keys)}")
 
     def _name_limitations(self, found: Comparison) -> None:
         for note in found.notes:
@@ -125,6 +136,7 @@ class BucketImport:
     async def preview(self, show: Callable[[str], None]) -> tuple[ImportStats, str]:
         """Pass each change that `run` would make to `show`, changing nothing. Return statistics and a summary."""
         async with self._compared(self._options) as found:
+            await self._name_keys(found)
             for question in self._open_questions(found, await self._confirmed_before(found)):
                 self._note(f"needs confirmation: {question.text}")
             if found.has_settings and not found.local_settings.exists:
@@ -162,7 +174,7 @@ class BucketImport:
             questions.append(Question(_MASS_REMOVAL, f"--delete {verb} {share}, which the source no longer has"))
         return [question for question in questions if question.key not in confirmed]
 
-    async def _ask(self, found: Comparison, confirm: Callable[[], bool]) -> Sequence[Question]:
+    async def _ask(self, found: Comparison, confirm: Callable[[], bool], yes: bool) -> Sequence[Question]:
         """Ask the user about the open questions, remember the answer, and return those that were not confirmed."""
         standing = [*(change.question for change in found.settings.changes), *found.settings.exposures]
         keys = {question.key for question in standing if question}
@@ -171,8 +183,8 @@ class BucketImport:
         confirmed = await self._confirmed_before(found) & keys  # a confirmation ends with its cause
         questions = self._open_questions(found, confirmed)
         for question in questions:
-            self._note(f"needs confirmation: {question.text}")
-        if questions and confirm():
+            self._note(f"{'confirmed' if yes else 'needs confirmation'}: {question.text}")
+        if questions and (yes or confirm()):
             confirmed |= {question.key for question in questions}
             questions = []
         await self._records.write(FolderRecord(found.origin.url, confirmed))
@@ -181,13 +193,15 @@ class BucketImport:
 
     # -- applying
 
-    async def run(self, confirm: Callable[[], bool] = lambda: False) -> tuple[ImportStats, str]:
+    async def run(self, confirm: Callable[[], bool] = lambda: False, *, yes: bool = False) -> tuple[ImportStats, str]:
         """Run the import, and return its statistics and a one-line summary.
 
         `confirm` is called at most once, before any change, if the effects that were just reported need a confirmation.
+        With `yes`, they are confirmed in advance.
         """
         async with self._compared(self._options) as found:
-            declined = await self._ask(found, confirm)
+            await self._name_keys(found)
+            declined = await self._ask(found, confirm, yes)
             if found.has_settings and not found.local_settings.exists:
                 await found.bucket.create(found.origin.created_ms)
             await self._ignore_acl_headers(found)

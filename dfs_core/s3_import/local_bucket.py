@@ -77,6 +77,7 @@ class LocalBucket:
         self.locks = Objects(client, self._buckets, Listings(client, self._buckets), self._public).locks
         self._pausing = asyncio.Lock()
         self._considered: set[str] = set()  # the settings that `pause` has handled
+        self.paused: set[str] = set()  # the settings that were last known to be paused
 
     # -- reading
 
@@ -85,6 +86,7 @@ class LocalBucket:
         if bucket is None:
             return LocalSettings()
         paused, public = _paused(bucket), await self._public.permission_kinds(self.name)
+        self.paused.update(paused)
         values = {what: _stored(bucket, what) for what in LABELS} | paused
         values[ACL] = PUBLIC_WRITE if "WRITES" in public else PUBLIC_READ if "ACL" in public else ""
         try:
@@ -186,6 +188,7 @@ class LocalBucket:
             needed = asked - set(here.paused) - ({BLOCK} if here.public <= {"OBJECTS"} else set())
             if needed := {what for what in needed if here.values[what] != _WHILE_PAUSED[what]}:
                 saved = {_PAUSED + what: here.values[what] or _UNSET for what in needed}
+                self.paused |= needed
                 await self._write({what: _WHILE_PAUSED[what] for what in needed}, saved)
                 if BLOCK in needed:
                     await settle()
@@ -197,6 +200,7 @@ class LocalBucket:
         if saved := [name for name in bucket.documents if name.startswith(_PAUSED)]:
             await self._write(_paused(bucket), dict.fromkeys(saved, ""))
         self._considered.clear()
+        self.paused.clear()
 
     async def _write(self, values: Mapping[str, str], documents: Mapping[str, str]) -> None:
         others = {what: value for what, value in values.items() if what != VERSIONING}

@@ -14,7 +14,7 @@ from dfs_core.crypto.access_keys import check_imported
 from dfs_core.model.access_rules import POLICY, AccessRules
 from dfs_core.s3_import.minio_export import Export, PolicyNames, ServiceAccount
 from dfs_core.s3_import.minio_policies import DENY_ALL, translate
-from dfs_core.s3_import.own_folders import ALLOW_ALL, denied_folders, denying, own_folders, reaches
+from dfs_core.s3_import.own_folders import ALLOW_ALL, denied_folders, denying, own_folders
 from dfs_core.util.format import shell_word
 
 _LOCAL_CLAIMS = {"accessKey", "exp", "parent", "sa-policy", "sessionPolicy", "sessionPolicy-extracted"}
@@ -142,7 +142,7 @@ async def import_accounts(
         keys = {key.access_key_id: key for key in await client.list_access()}
         names = {key.name for key in keys.values()}
         new = [each for each in accounts if each.id not in keys and each.policies and not _obstacle(each, names)]
-        reached = await _reached_folders(client, new)
+        reached = await own_folders(client, {each.id: each.policies for each in new})
     questions = [f"{name} would get access to {_described(folders)}" for name, folders in reached.items()]
     if questions and not confirm(questions):
         accounts = [_without(each, reached.get(each.id, [])) for each in accounts]
@@ -165,15 +165,10 @@ async def import_accounts(
         )
 
 
-async def _reached_folders(client: Client, accounts: list[Account]) -> dict[str, list[str]]:
-    """Return, by account id, the folders with files of the cluster's own that an account would reach."""
-    folders = await own_folders(client, [each.policies for each in accounts])
-    reached = {each.id: [folder for folder in folders if reaches(each.policies, folder)] for each in accounts}
-    return {name: found for name, found in reached.items() if found}
-
-
 def _described(folders: list[str]) -> str:
-    return f"{', '.join(f'{folder}/' for folder in folders)}, with files that no import stored"
+    return (
+        f"{', '.join(f'{folder}/' for folder in folders)}, with files that no import stored under their original names"
+    )
 
 
 def _without(account: Account, folders: list[str]) -> Account:

@@ -12,8 +12,8 @@ from typing import TypeVar
 import msgspec
 from blake3 import blake3
 
-from dfs_core.client import Client, KeyNotFound
-from dfs_core.gateway.key_mapping import IMPORTED, SOURCE_VERSION_ID
+from dfs_core.client import Client, KeyEntry, KeyNotFound
+from dfs_core.gateway.key_mapping import IMPORTED, SOURCE_VERSION_ID, object_key
 from dfs_core.gateway.metadata import MODIFIED
 from dfs_core.model.ids import IMPORT_RECORDS
 from dfs_core.s3_import.description import Author, Lock
@@ -68,6 +68,13 @@ class Origin:
         if self.is_at(url):
             return Author.THIS_SOURCE
         return Author.OTHER_SOURCE if comparable else Author.UNKNOWN_SOURCE
+
+
+def has_source_name(entry: KeyEntry) -> bool:
+    """Return whether an import stored a file, and the file has the bucket and the name that it had at the source."""
+    key = entry.attributes.get(IMPORTED, "").partition(" ")[2]
+    path = entry.attributes.get(FROM, "").split("/", 3)[-1]  # BUCKET/PREFIX, without the address
+    return bool(key and path) and path + key == f"{entry.key.partition('/')[0]}/{object_key(entry.key)}"
 
 
 def lock_at_import(attributes: Mapping[str, str]) -> Lock:

@@ -165,7 +165,7 @@ def import_(export: Path, root_user: str, dry_run: bool, yes: bool, as_json: boo
 
     def confirm(questions: list[str]) -> bool:
         for question in questions:
-            say(f"needs confirmation: {question}")
+            say(f"{'confirmed' if yes else 'needs confirmation'}: {question}")
         if yes or dry_run:
             return True
         return (

@@ -156,8 +156,10 @@ class _Import:
         try:
             if flags.verify:
                 stats, summary = await importer.compare()
+            elif flags.dry_run:
+                stats, summary = await importer.preview(self._show)
             else:
-                stats, summary = await (importer.preview(self._show) if flags.dry_run else importer.run(self._confirm))
+                stats, summary = await importer.run(self._confirm, yes=flags.yes)
         finally:
             self._line.remove()
         self._show(summary)
@@ -165,7 +167,7 @@ class _Import:
         return PARTIAL if stats.has_errors or is_short else OK
 
     def _confirm(self) -> bool:
-        return self._flags.yes or (sys.stdin.isatty() and sys.stderr.isatty() and confirmed("Import it that way?"))
+        return sys.stdin.isatty() and sys.stderr.isatty() and confirmed("Import it that way?")
 
     def _show(self, text: str) -> None:
         self._line.remove()

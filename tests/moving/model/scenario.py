@@ -98,7 +98,7 @@ class Scenario:
         assert "Traceback" not in output and process.returncode != _USAGE
         assert not self._proxy.refused, "the import tried to change its source"
         if "--yes" in options and "--dry-run" not in options:
-            self._confirmed += re.findall(".*needs confirmation: (?!--delete).*", output)
+            self._confirmed += re.findall(".*: confirmed: (?!--delete).*", output)
         sides = (self._there, self._here, self._here)
         return Run(options, process.returncode, output, *sides, self._local.touched, self._confirmed, self._finished)
 

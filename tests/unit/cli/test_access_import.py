@@ -11,6 +11,7 @@ from dfs_core.gateway.key_policy import allows
 from dfs_core.gateway.request import GrantedAccess, S3Request
 from dfs_core.s3_import.minio_export import read_export
 from dfs_core.s3_import.minio_users import accounts_of
+from dfs_core.s3_import.provenance import FROM
 
 EVERYTHING = {"Effect": "Allow", "Action": ["s3:*"], "Resource": ["arn:aws:s3:::*"]}
 PARTS = ("policies", "users", "groups", "svcaccts", "user_mappings", "group_mappings", "stsuser_mappings")
@@ -86,7 +87,7 @@ async def test_an_import_names_what_it_leaves_out_and_a_repetition_names_what_ha
 async def test_a_key_reaches_files_that_no_import_stored_only_with_a_confirmation(own_at, own_world, tmp_path):
     client = own_world.client
     for key in ("moved/a", "mixed/a"):
-        await client.store(key, b"x", attributes={IMPORTED: "etag a"})
+        await client.store(key, b"x", attributes={IMPORTED: "etag a", FROM: f"http://old/{key[:-1]}"})
     for key in ("taxes/2025", "mixed/own"):
         await client.store(key, b"x")
 
@@ -108,9 +109,33 @@ async def test_a_key_reaches_files_that_no_import_stored_only_with_a_confirmatio
         ended = await run()
         assert ended.code == 1 and f"anna: {result}\n  it is denied mixed/, taxes/" in ended.out
         assert await open_folders() == ["moved", "taxes2"]
+    assert "within *, with exceptions" in (await own_at("access", "list")).out
     await client.revoke_access("anna")
-    assert (await run("--yes")).code == (await run()).code == 0
+    ended = await run("--yes")
+    assert ended.code == (await run()).code == 0 and "confirmed: anna would get" in ended.err
     assert len(await open_folders()) == 4
+
+
+async def test_a_key_is_named_only_for_the_own_or_renamed_files_that_it_reaches(own_at, own_world, tmp_path):
+    for key, source, name in (
+        ("home/anna/a", "home/", "anna/a"),
+        ("docs/hr/a", "docs/hr/", "a"),
+        ("pay-old/a", "pay/", "a"),
+        ("backups/pay/a", "pay/", "a"),
+        ("hr/a", "docs/hr/", "a"),
+    ):
+        await own_world.client.store(key, b"x", attributes={IMPORTED: f"etag {name}", FROM: f"http://old/{source}"})
+    await own_world.client.store("home/me/x", b"x")
+
+    async def asked(*statements):
+        return (await own_at("access", "import", str(export(tmp_path, *statements)), "--dry-run")).err
+
+    assert "access to backups/, home/, hr/, pay-old/, with" in await asked(EVERYTHING)
+    hers = EVERYTHING | {"Resource": ["arn:aws:s3:::home/anna/*"]}
+    lists = {"Effect": "Allow", "Action": ["s3:ListBucket"], "Resource": ["arn:aws:s3:::home"]}
+    top = {"Condition": {"StringEquals": {"s3:prefix": [""], "s3:delimiter": ["/"]}}}
+    assert not await asked(hers, lists | top, lists | {"Condition": {"StringLike": {"s3:prefix": ["anna/*"]}}})
+    assert "access to home/, with" in await asked(hers, lists)
 
 
 async def test_a_bad_export_gets_one_message(own_at, tmp_path):

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 
 import pytest
 from botocore.exceptions import ClientError
 
-from dfs_core.client import DfsError
+from dfs_core.client import DfsError, KeyStatement
 from dfs_core.s3_import import policies
 from dfs_core.s3_import.source import Response, SourceBucket
 
@@ -31,6 +32,40 @@ async def test_public_access_needs_one_confirmation(moving):
     await moving.put("more", b"x")
     assert not (await moving.move()).unconfirmed
     assert moving.questions == 2 and await moving.is_public("new/more")
+
+
+async def test_another_name_within_the_reach_of_an_imported_user_needs_a_confirmation(moving):
+    client = moving.world.client
+    for name, denied in (("frank", "old/*"), ("gina", "new/*")):
+        policy = (KeyStatement(True, ("*",), ("*",)), KeyStatement(False, ("*",), (denied,)))
+        await client.create_access(name, key_id=name, secret="a long secret", policies=(policy,))
+    await client.create_access("elsewhere", buckets=("other",))
+    done = await moving.move()
+    assert (done.unconfirmed, done.copied) == (1, 0)
+    assert any("the imported access keys frank would reach the objects in new/" in line for line in moving.said)
+    assert (await moving.importer().run(yes=True))[0].copied == 6
+    assert any(line.startswith("new: confirmed: the imported access keys") for line in moving.said)
+    assert moving.said.count("new: these existing access keys reach this folder: tests") == 1
+
+
+@pytest.mark.slow
+async def test_an_interruption_names_what_stays_off(moving, monkeypatch):
+    await moving.set_policy("old")
+    await moving.move(confirm=True)
+    await moving.put("page", b"1")
+    await moving.put("page", b"2")
+    content = SourceBucket.content
+
+    async def interrupt(self, found):
+        if found.is_latest:
+            running.cancel()
+        return await content(self, found)
+
+    monkeypatch.setattr(SourceBucket, "content", interrupt)
+    running = asyncio.ensure_future(moving.move())
+    with pytest.raises(asyncio.CancelledError):
+        await running
+    assert moving.said[-1] == "new: public access is blocked until an import finishes without errors"
 
 
 async def test_a_dry_run_prints_the_difference_and_changes_nothing(moving):
