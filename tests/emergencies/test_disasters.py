@@ -17,6 +17,8 @@ def test_every_full_node_is_lost(site):
     *full_nodes, vault = site.cluster("vault")
     desk = full_nodes[0]
     assert vault.address in desk.follow("peers")
+    laptop = site.machine("laptop")
+    laptop.run(f"dfs-core join {invitation_in(desk.run('dfs-core invite --role operator'))}")
     desk.run("dfs-core recovery snapshot")
     desk.await_output("dfs-core recovery drill sheet.txt", "OK: 1 vault and this sheet can restore 1 file")
     for machine in full_nodes:
@@ -25,6 +27,9 @@ def test_every_full_node_is_lost(site):
     assert "Type 'yes'" in new.follow_block("Every full node is lost", VAULT=vault.address)
     new.start()
     eventually(new.reads)
+    await_connected(vault, new)
+    laptop.follow("status --connect", VAULT=vault.address)
+    laptop.run(f"dfs-core stat {FILM} --connect {desk.address}")  # its usual address, which no longer responds
     for name in ("second", "third"):
         site.machine(name).join(invitation_in(new.run("dfs-core invite")))
     await_connected(vault, *site.machines[-3:])
