@@ -151,7 +151,8 @@ _SIGNS: dict[Level, tuple[str, Tone]] = {
     Level.INFO: ("done", "good"), Level.WARNING: ("attention", "warn"), Level.ERROR: ("down", "bad")
 }  # fmt: skip
 STEPS_MAX = 200
-_AWAY = frozenset((NodeState.KILLED, NodeState.FAILED, NodeState.STOPPED, NodeState.SUSPECT, NodeState.DOWN))
+_EXITED = frozenset((NodeState.KILLED, NodeState.FAILED, NodeState.STOPPED))
+_AWAY = _EXITED | {NodeState.SUSPECT, NodeState.DOWN}
 _FIRST_STEP_TEXTS: dict[NodeState, tuple[str, Tone]] = {
     NodeState.KILLED: ("was killed (SIGKILL) by you", "bad"),
     NodeState.FAILED: ("exited unexpectedly", "bad"),
@@ -262,13 +263,15 @@ class Timeline:
             was = self._states.get(row.id)
             if row.state is was or was is None:
                 continue
-            if row.state in _AWAY and was not in _AWAY:
+            is_explained = row.state in _EXITED and was not in _EXITED  # the connection can end before the exit is seen
+            if row.state in _AWAY and (was not in _AWAY or (is_explained and self.current is not None)):
                 if self.current is None:
                     self._begin(row.name)
                 text, tone = _FIRST_STEP_TEXTS[row.state]
                 sign = "stopped" if row.state is NodeState.STOPPED else "down" if tone == "bad" else "suspect"
                 self._add_step(sign, tone, f"{row.name} {text}")
-                self._reset_node(row.node)
+                if was not in _AWAY:
+                    self._reset_node(row.node)
             elif row.state is NodeState.UP and self.current is not None:
                 back = self.current.totals.returned(row.node, row.name, self._now)
                 status = "is up again: its copies are available" if back else "is up and accepts copies"

@@ -61,6 +61,15 @@ def test_a_node_that_is_out_is_replaced_only_if_another_one_can_take_its_copies(
     assert f"n3 is out: {goes_on}" in said(timeline)
 
 
+def test_a_kill_is_named_even_if_the_connection_ends_first():
+    timeline = Timeline()
+    timeline.observe(healthy(), 0.0, 0.0)
+    view = after(healthy(), 1.0, events.LinkLost("n3", "connection lost", 2.0))
+    timeline.observe(view, 1.0, 1.0)
+    timeline.observe(killed(view, 1.2), 1.2, 1.2)
+    assert (said(timeline)[0], said(timeline)[-1]) == ("n3 is not responding", "n3 was killed (SIGKILL) by you")
+
+
 def test_an_incident_is_watched_while_a_new_node_joins():
     timeline, view = of_a_killed_node()
     joining = (*view.local.values(), replace(local("n4", ProcessState.STARTING), node=""))
