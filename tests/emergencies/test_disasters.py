@@ -4,6 +4,7 @@ import os
 import shutil
 import time
 
+from dfs_core.client.operator_connection import Operator
 from dfs_core.server.maintenance.catalog_check import COMPARE_INTERVAL_S
 from tests.support.emergencies import FILM, advised, await_connected, content, eventually, follows, invitation_in
 
@@ -29,7 +30,7 @@ def test_every_full_node_is_lost(site):
     eventually(new.reads)
     await_connected(vault, new)
     laptop.follow("status --connect", VAULT=vault.address)
-    laptop.run(f"dfs-core stat {FILM} --connect {desk.address}")  # its usual address, which no longer responds
+    assert new.address in Operator.load(laptop.home / "operator").addresses()
     for name in ("second", "third"):
         site.machine(name).join(invitation_in(new.run("dfs-core invite")))
     await_connected(vault, *site.machines[-3:])
