@@ -168,7 +168,7 @@ already has files of the source, as after an interrupted copy. `get` replaces a 
 
 A command of another program, such as `rsync -a` or `cp -n`, is never run. dfs prints its own command with all your
 options translated, or names the option that it lacks. `sync` and `folder add` refuse to create a folder whose name
-begins with `dfs:` or `s3://`.
+begins with `dfs:` or `s3://`. On a terminal, so do `--key` and `--prefix`.
 
 **In scripts,** name the destination with `--prefix`, `--key` or `-o`, and use `store`. It never takes a missing source
 for a destination, and if any but the last source is missing, it stores the others and fails. `cp` and `mv` work only
