@@ -119,12 +119,12 @@ lint: $(INSTALLED_TEST)
 	$(BIN)/lint-imports
 
 docs: $(INSTALLED_TEST)
-	$(BIN)/python docs/make_cli.py
-	$(BIN)/python docs/make_client.py
-	$(BIN)/python docs/make_protocol.py
-	$(BIN)/python docs/make_rights.py
-	$(BIN)/python docs/make_settings.py
-	$(BIN)/python docs/make_sync.py
+	$(BIN)/python -m tools.manual.cli
+	$(BIN)/python -m tools.manual.python_api
+	$(BIN)/python -m tools.manual.protocol
+	$(BIN)/python -m tools.manual.permissions
+	$(BIN)/python -m tools.manual.settings
+	$(BIN)/python -m tools.manual.blocking_client_stub
 	$(BIN)/python tests/vectors/make_messages.py
 
 quick: $(INSTALLED_TEST)

@@ -160,7 +160,7 @@ OPEN_PORT = Advice(
     "no action is needed behind a home router; for a more direct route, open TCP port {port} in the router and"
     " firewall, or set the right 'advertise' in {file}"
 )
-USE_DYNAMIC_DNS = Advice("also give this node a dynamic DNS name: see 'A port that the router opens' in setting-up.md")
+USE_DYNAMIC_DNS = Advice("also give this node a dynamic DNS name: see 'A port that the router opens' in multi-site.md")
 INSTALL_SERVICE = Advice("'dfs-core service install' makes the system start the node")
 REPAIR_SERVICE = Advice(
     "put the file back, or run '{install}' again; '--without environment' drops an environment file",

@@ -6,8 +6,8 @@ its id. If that id already has an outcome, the outcome is returned and nothing i
 twice, by a retrying client or by two leaders, is therefore applied only once.
 
 **Determinism.** An outcome depends only on the rows and on the entry's index and log time: no clock, no randomness, no
-hash order, no floats, no locale, and nothing that differs between releases of Python or SQLite. docs/catalog.md lists
-the rules. An outcome must not depend on how entries are grouped into transactions either.
+hash order, no floats, no locale, and nothing that differs between releases of Python or SQLite. An outcome must not
+depend on how entries are grouped into transactions either. docs/internals/catalog.md lists the rules.
 
 **Crashes.** A *run* of consecutive entries is applied in one transaction, which also updates the log position (index,
 term) and the *digest* (a hash of all rows, which nodes compare). `synchronous=NORMAL` is enough: the entries are

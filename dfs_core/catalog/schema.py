@@ -4,7 +4,7 @@ These classes also maintain the *digest*, a hash of all rows that nodes compare 
 
 All logical tables are STRICT (values have the column's type) and WITHOUT ROWID (there is no hidden row number, and text
 and blobs sort by their bytes), and no column is NULL. Two catalogs with the same content are therefore equal row by
-row. Secondary indexes are not part of the content. docs/catalog.md describes each table.
+row. Secondary indexes are not part of the content. docs/internals/catalog.md describes each table.
 """
 
 from __future__ import annotations
@@ -255,7 +255,7 @@ COUNTERS = (
     "layout",  # log index of the last change to the members or the number of copies
     "condemned_at",  # log index of the newest deletion record
     "horizon",  # deletion records up to this log index are dropped, so an older as_of is refused
-    "level",  # the feature level (docs/catalog.md, Levels)
+    "level",  # the feature level (docs/internals/catalog.md, Levels)
     "vault_copies",  # how many copies of each chunk belong on vaults
     "locked",  # versions that have or had a lock
     "folder_copies",  # the number of rows in this table; likewise for the next three

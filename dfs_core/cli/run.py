@@ -1,7 +1,7 @@
 """Run a command: connect to a node, and turn every error into a one-line message and an exit code.
 
-Exit codes never change their meaning, because scripts depend on them. docs/cli.md lists them, and a test checks that
-list against this module.
+Exit codes never change their meaning, because scripts depend on them. docs/reference/cli.md lists them, and a test
+checks that list against this module.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The public Python API of dfs (docs/client.md).
+"""The public Python API of dfs (docs/reference/python.md).
 
 `Client` connects to a running node. The other names are the values, events and errors that it uses, and functions that
 work on whole folders. Each name is imported on first use, so that a program loads only the modules it needs.

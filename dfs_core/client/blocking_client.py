@@ -2,7 +2,7 @@
 
 Calls run on a separate event loop, in one background thread that all clients of the process share, so they also work
 where an event loop is already running. The methods are generated from those of `Client` at import time. Their type
-stubs are in `blocking_client.pyi`, which `docs/make_sync.py` writes.
+stubs are in `blocking_client.pyi`, which `tools/manual/blocking_client_stub.py` writes.
 """
 
 from __future__ import annotations

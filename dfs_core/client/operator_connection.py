@@ -3,7 +3,7 @@
 `dfs-core join` creates the operator directory from an invitation. The directory includes a list of the cluster's
 members, and a node whose public key is not in that list is rejected before anything is sent. After each connection the
 client requests a newer list and saves it. An operator who can reach only removed nodes never learns of their removal,
-and can be deceived by them (docs/crypto.md).
+and can be deceived by them (docs/internals/crypto.md).
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The encrypted record layer of a lane (a connection for chunk data), with one key for each direction.
 
-See docs/protocol.md, "Lanes".
+See docs/internals/protocol.md, "Lanes".
 
     secret   32 random bytes, exchanged under TLS, used for one connection
     key      BLAKE3 derive_key(secret), with a different context for each direction

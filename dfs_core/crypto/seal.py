@@ -20,7 +20,7 @@ equal ciphertexts and are stored once. Equal manifest parts have different ciphe
 
 A chunk's secret is stored in its manifest page; the secret of a manifest part is derived from its seed. Decryption
 errors raise SealBroken without details. The functions have no state and release the GIL for large buffers, so call them
-in threads. docs/crypto.md describes the threat model.
+in threads. docs/internals/crypto.md describes the threat model.
 """
 
 from __future__ import annotations

@@ -8,7 +8,7 @@ A request names its response class in `reply`. `senders` lists the roles that ma
 `ClientRequest`, operators and local programs); `transport/sender_authorization.py` refuses all other roles. `right` is
 the permission that an operator needs to send it (`server/members/operator_authorization.py`). Responses and events have
 no senders. The bytes of chunks and files are not part of messages: they follow as DATA frames with the id of their
-request (docs/protocol.md, "Exchanges").
+request (docs/internals/protocol.md, "Exchanges").
 
 A receiver closes the connection when it gets an unknown tag, so a link refuses to send a message whose `protocol` is
 newer than the version in the peer's HELLO. An older receiver ignores unknown fields. If that would give a wrong result,

@@ -1,7 +1,7 @@
 """The table of all message classes, by tag.
 
 The classes are collected from the modules that define them, so a new class there is automatically known to both codecs,
-to the tests of all messages, and to `docs/make_protocol.py`.
+to the tests of all messages, and to `tools/manual/protocol.py`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The history of a file across renames, and the retention policy for it (docs/decisions/0031-moves.md).
+"""The history of a file across renames, and the retention policy for it (docs/internals/decisions/0031-moves.md).
 
 A move ends a *stretch* of its source key's history, and links it to a version of the target key. A file is the
 unfinished stretch of its current key, and all stretches that lead there. They form a tree, because a move may replace

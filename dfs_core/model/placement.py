@@ -7,7 +7,7 @@ the weights do not change, a node that joins or leaves therefore moves only its 
 
 **Weights** are chosen so that a node's probability of being among the first R is its achievable share (see below).
 Equal capacities give equal weights. With unequal capacities, a layout change shifts all weights slightly and moves a
-few more copies than necessary (docs/decisions/0010-placement.md).
+few more copies than necessary (docs/internals/decisions/0010-placement.md).
 
 **Zones.** Nodes are ranked by score within their zone and ordered by (rank, score): first the best node of each zone,
 then the second best of each. The first R nodes are thus in as many zones as possible. A node without a zone is its own

@@ -1,8 +1,8 @@
 """Send signed requests to an import's source, with retries, in the region of each bucket.
 
 The service is not trusted: response sizes are limited so that it cannot exhaust memory, and redirects are not followed
-so that it cannot point this program at other machines. docs/decisions/0100-import-client.md says why this is not
-botocore.
+so that it cannot point this program at other machines. docs/internals/decisions/0100-import-client.md says why this
+is not botocore.
 """
 
 from __future__ import annotations

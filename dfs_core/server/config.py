@@ -45,7 +45,7 @@ HOLD_OFF = "off"
 
 
 def setting(default: object, meaning: str) -> Any:
-    """Declare a field of NodeConfig. docs/make_settings.py copies `meaning` into the manual."""
+    """Declare a field of NodeConfig. tools/manual/settings.py copies `meaning` into the manual."""
     factory = {"default_factory": tuple} if default == () else {"default": default}
     return field(**factory, metadata={"meaning": meaning})
 

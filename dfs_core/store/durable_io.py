@@ -2,7 +2,7 @@
 
 `Disk` provides the steps of every durable change: create, write and fsync a file; rename or link it to its final name;
 fsync the directory that contains the name. Tests subclass it to record the steps, replay every possible crash
-(docs/store.md, "Recovery after a crash or damage") and make individual steps fail.
+(docs/internals/store.md, "Recovery after a crash or damage") and make individual steps fail.
 """
 
 from __future__ import annotations

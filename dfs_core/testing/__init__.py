@@ -1,1 +1,1 @@
-"""Tests for third-party chunk store backends (see docs/store.md)."""
+"""Tests for third-party chunk store backends (see docs/internals/store.md)."""

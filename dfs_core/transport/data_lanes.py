@@ -1,4 +1,4 @@
-"""Lanes: extra connections that carry chunk data, one request at a time (docs/protocol.md, "Lanes").
+"""Lanes: extra connections that carry chunk data, one request at a time (docs/internals/protocol.md, "Lanes").
 
 Moving chunk data through the event loop would leave it little time for anything else. A lane is a blocking socket
 served by threads, so the loop only hands over complete chunks and waits for the replies. All other messages use the

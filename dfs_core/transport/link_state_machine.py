@@ -79,7 +79,7 @@ TRANSITIONS: dict[tuple[State, Input], State] = {
     **{(state, Input.LOST): State.CLOSED for state in State},
 }
 
-"""All allowed transitions; anything else is a protocol error. docs/protocol.md shows them."""
+"""All allowed transitions; anything else is a protocol error. docs/internals/protocol.md shows them."""
 
 
 def next_state(state: State, happened: Input) -> State:

@@ -1,4 +1,4 @@
-"""Relays: two members that cannot reach each other connect through a third (docs/protocol.md, "Relays").
+"""Relays: two members that cannot reach each other connect through a third (docs/internals/protocol.md, "Relays").
 
 Home routers block incoming connections, so two nodes behind such routers can only dial out. Each of them has a link to
 a third member, which forwards bytes between two exchanges to form a tunnel. Inside the tunnel the two nodes use TLS as

@@ -1,13 +1,11 @@
 """Helpers for the architecture tests: the project's Python modules and the files that git tracks."""
 
 import ast
-import importlib.util
 import re
 import subprocess
 from dataclasses import dataclass
 from functools import cache, cached_property
 from pathlib import Path
-from types import ModuleType
 
 ROOT = Path(__file__).parents[2]
 PACKAGES = ("dfs_core", "dfs_tui")
@@ -63,11 +61,3 @@ def text_of(name: str) -> str | None:
         return (ROOT / name).read_text(encoding="utf-8")
     except UnicodeDecodeError:
         return None
-
-
-def maker(what: str) -> ModuleType:
-    specification = importlib.util.spec_from_file_location(f"make_{what}", ROOT / f"docs/make_{what}.py")
-    assert specification is not None and specification.loader is not None
-    made = importlib.util.module_from_spec(specification)
-    specification.loader.exec_module(made)
-    return made

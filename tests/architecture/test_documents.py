@@ -6,8 +6,9 @@ import re
 import pytest
 
 from tests import ablations
+from tools.manual import cli, permissions, settings
 
-from .source_tree import ROOT, maker, tracked_files
+from .source_tree import ROOT, tracked_files
 
 DOCUMENTS = ["DEVELOPERS.md", *sorted(path.relative_to(ROOT).as_posix() for path in (ROOT / "docs").rglob("*.md"))]
 
@@ -16,13 +17,13 @@ def text_of(name: str) -> str:
     return (ROOT / name).read_text(encoding="utf-8")
 
 
-@pytest.mark.parametrize("what", ["settings", "rights", "cli"])
-def test_generated_pages_on_settings_permissions_and_commands_are_up_to_date(what):
-    assert text_of(f"docs/{what}.md") == maker(what).document(), f"run `python docs/make_{what}.py`"
+@pytest.mark.parametrize("generator", [settings, permissions, cli], ids=lambda generator: generator.PLACE.name)
+def test_generated_pages_on_settings_permissions_and_commands_are_up_to_date(generator):
+    assert generator.PLACE.read_text(encoding="utf-8") == generator.document(), "run `make docs`"
 
 
 def test_generated_page_on_json_fields_is_up_to_date():
-    assert text_of("docs/json.md") == maker("cli").json_document(), "run `python docs/make_cli.py`"
+    assert text_of("docs/reference/json.md") == cli.json_document(), "run `make docs`"
 
 
 def test_the_manual_has_the_commands_that_make_systemd_runs():

@@ -1,4 +1,4 @@
-"""The public Python API matches docs/client.md and follows its conventions."""
+"""The public Python API matches docs/reference/python.md and follows its conventions."""
 
 import contextlib
 import inspect
@@ -14,10 +14,11 @@ from dfs_core import errors
 from dfs_core.client import Client
 from dfs_core.encoding import admin_messages, control_messages
 from dfs_core.encoding.messages import declared_in
+from tools.manual import python_api
 
-from .source_tree import ROOT, maker, tracked_files
+from .source_tree import ROOT, tracked_files
 
-SECTIONS = re.split(r"^## ", (ROOT / "docs/client.md").read_text(encoding="utf-8"), flags=re.MULTILINE)
+SECTIONS = re.split(r"^## ", (ROOT / "docs/reference/python.md").read_text(encoding="utf-8"), flags=re.MULTILINE)
 
 
 def named_in(section: str) -> set[str]:
@@ -41,7 +42,7 @@ def test_every_exported_name_exists():
 
 
 def test_every_method_of_a_client_is_documented():
-    assert (ROOT / "docs/client.md").read_text(encoding="utf-8") == maker("client").document(), "run `make docs`"
+    assert (ROOT / "docs/reference/python.md").read_text(encoding="utf-8") == python_api.document(), "run `make docs`"
     methods = [value for name, value in inspect.getmembers(Client) if callable(value) and not name.startswith("_")]
     assert [method.__qualname__ for method in methods if not inspect.getdoc(method)] == []
 

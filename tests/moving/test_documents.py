@@ -1,4 +1,4 @@
-"""The migration commands in docs/gateways.md work with real servers, both to and from dfs."""
+"""The migration commands in docs/migrating.md work with real servers, both to and from dfs."""
 
 import json
 import os
@@ -14,7 +14,7 @@ from tests.support.programs import PROGRAMS, ended_well, found
 
 from .conftest import Here, client
 
-DOCUMENT = (Path(__file__).parents[2] / "docs" / "gateways.md").read_text(encoding="utf-8")
+DOCUMENT = (Path(__file__).parents[2] / "docs" / "migrating.md").read_text(encoding="utf-8")
 EXAMPLES = {  # the document's placeholders for the access key, the secret and the URL
     "minio": ("minioadmin", "minioadmin", "http://127.0.0.1:9000"),
     "garage": ("GK…", "…", "http://127.0.0.1:3900"),

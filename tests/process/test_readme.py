@@ -34,7 +34,7 @@ linux = place_of("linux")  # on macOS, the documented commands would install rea
 
 ROOT = Path(__file__).parents[2]
 
-CLIENT = (ROOT / "docs/client.md").read_text(encoding="utf-8").partition("<!-- Generated")[0]
+CLIENT = (ROOT / "docs/reference/python.md").read_text(encoding="utf-8").partition("<!-- Generated")[0]
 README = (ROOT / "README.md").read_text(encoding="utf-8")
 
 RUNNABLE = re.findall(r"<!-- run -->\n```console\n(.*?)```", README, re.DOTALL)
@@ -49,7 +49,8 @@ FIRST, OTHER, INSTALL = ON_MACHINES.findall((ROOT / "docs/installing.md").read_t
 
 ALL = re.findall(r"```console\n(.*?)```", README, re.DOTALL)
 
-OPERATING = "".join((ROOT / "docs" / name).read_text(encoding="utf-8") for name in ("setting-up.md", "operating.md"))
+GUIDES = ("multi-site.md", "folders.md", "operating.md", "upgrading.md")
+OPERATING = "".join((ROOT / "docs" / name).read_text(encoding="utf-8") for name in GUIDES)
 
 
 def commands(block: str) -> list[str]:
@@ -309,7 +310,7 @@ async def test_the_examples_of_the_python_api_run(cluster, home, tmp_path, monke
         await client.store_path("video.mkv", "video.mkv")
         names = {name: getattr(dfs_core.client, name) for name in dfs_core.client.__all__} | {"client": client}
         for example in examples:
-            code = compile(example, "docs/client.md", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT)
+            code = compile(example, "docs/reference/python.md", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT)
             running = asyncio.ensure_future(FunctionType(code, names)())
             if "client.watch()" not in example:
                 await running

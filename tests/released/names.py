@@ -27,7 +27,7 @@ import msgspec
 from .program import LAST_COMMIT, run_here_or_there
 
 PACKAGES = ("dfs_core.client", "dfs_core.local", "dfs_core.server")
-# Names that release 0.8.0 documented by an inner path: in docs/client.md, and in the docstring of `dfs_core.server`.
+# Names that release 0.8.0 documented by an inner path: in its manual, and in the docstring of `dfs_core.server`.
 INNER_PATHS = (
     "dfs_core.client.connecting.Connecting",
     "dfs_core.client.excluding.Excluded",

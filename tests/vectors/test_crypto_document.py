@@ -1,4 +1,4 @@
-"""docs/crypto.md against the code: its statements have tests, and the markers and contexts that it prints exist."""
+"""crypto.md against the code: its statements have tests, and the markers and contexts that it prints exist."""
 
 import re
 from pathlib import Path
@@ -7,7 +7,7 @@ from dfs_core.crypto import identity, invitation, recovery, seal, secrets, signe
 from dfs_core.model import manifest
 
 ROOT = Path(__file__).parents[2]
-TEXT = " ".join((ROOT / "docs" / "crypto.md").read_text().split())
+TEXT = " ".join((ROOT / "docs/internals/crypto.md").read_text().split())
 
 
 CHECKED = {  # section of the document → the tests of what it states

@@ -1,4 +1,4 @@
-"""docs/protocol.md says what the code does: its tables are compared with the classes and tables they describe."""
+"""protocol.md says what the code does: its tables are compared with the classes and tables they describe."""
 
 import re
 
@@ -13,9 +13,10 @@ from dfs_core.errors import RemoteProtocolError
 from dfs_core.transport.hello import Hello
 from dfs_core.transport.link_state_machine import TRANSITIONS, Input, State
 from dfs_core.transport.sender_authorization import RECOVERY
-from tests.architecture.source_tree import ROOT, maker
+from tests.architecture.source_tree import ROOT
+from tools.manual.protocol import document
 
-DOCUMENT = (ROOT / "docs/protocol.md").read_text(encoding="utf-8")
+DOCUMENT = (ROOT / "docs/internals/protocol.md").read_text(encoding="utf-8")
 
 
 def rows(heading: str) -> dict[str, list[str]]:
@@ -33,7 +34,7 @@ LIFE = rows("State")
 
 
 def test_the_tables_of_messages_are_those_of_the_classes():
-    assert maker("protocol").document() == DOCUMENT, "run `python docs/make_protocol.py`"
+    assert document() == DOCUMENT, "run `make docs`"
     assert set(rows("Tag")) == {f"`{tag_of(kind)}`" for kind in ALL_MESSAGES}
 
 

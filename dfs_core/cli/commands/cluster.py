@@ -664,11 +664,7 @@ async def _report_who_can_join(client: Client) -> None:
             for peer in others
             if (public := [*filterfalse(is_private_address, peer.addresses)])
         ]
-        elsewhere = (
-            f"run 'dfs-core invite' on {better[0]}"
-            if better
-            else "see 'Several homes' in setting-up.md of the documentation"
-        )
+        elsewhere = f"run 'dfs-core invite' on {better[0]}" if better else "see multi-site.md of the documentation"
         say(
             f"this invitation works on the same network or VPN, where {', '.join(addresses)} reaches this node; "
             f"for other machines, {elsewhere}"

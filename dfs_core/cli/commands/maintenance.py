@@ -261,7 +261,7 @@ async def _restore_chunks(client: Client, key: str, source: Path, version: int, 
         say(
             f"version {entry.version} needs a lost chunk of an older version{numbers}. Pass the copies that you have"
             " of older versions with --from and --version, oldest first. If the version is gone, see 'Compression' in"
-            " docs/operating.md"
+            " docs/space.md"
         )
     say(f"if you have no other copy, 'dfs-core lost --give-up' deletes the damaged version {entry.version}")
     return PARTIAL

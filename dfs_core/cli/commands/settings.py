@@ -38,7 +38,8 @@ _SWITCH_VALUES = {"off": 0, "no": 0, "false": 0, "0": 0, "on": 1, "yes": 1, "tru
 _COMPRESSION_WARNING = (
     "new versions will be compressed and stored as deltas; stored files stay as they are. Releases before 0.10.0 can "
     "then no longer run this cluster. A vault can recognise a compressible file that it already knows by the sizes of "
-    "its chunks. Text that was deleted from a file can stay in the cluster until the file is purged (docs/crypto.md)"
+    "its chunks. Text that was deleted from a file can stay in the cluster until the file is purged "
+    "(docs/internals/crypto.md)"
 )
 
 

@@ -1,8 +1,8 @@
 """Serve a node's metrics over HTTP at `GET /metrics`, in the Prometheus text format.
 
 The metrics contain what `dfs-core status` and `dfs-core workers` show, and no key names. There is no authentication, so
-the server listens on loopback unless another address is configured. Each connection serves one request. docs/metrics.md
-lists the metrics, and a test compares it with METRICS.
+the server listens on loopback unless another address is configured. Each connection serves one request.
+docs/reference/metrics.md lists the metrics, and a test compares it with METRICS.
 """
 
 from __future__ import annotations

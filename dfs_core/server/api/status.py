@@ -562,7 +562,7 @@ class LinksApi:
     """Handles clients' requests to disconnect, ban and unban a peer of this node, on full nodes and on vaults.
 
     A ban applies only to this node and is kept in memory. It ends when it expires, with `dfs-core peers allow`, or when
-    the process exits. docs/decisions/0063 gives the reasons.
+    the process exits. docs/internals/decisions/0063 gives the reasons.
     """
 
     def __init__(self, context: NodeContext) -> None:

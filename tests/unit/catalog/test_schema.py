@@ -36,7 +36,7 @@ from dfs_core.encoding.commands import (
 from dfs_core.model.layout import FEATURE_LEVEL
 from dfs_core.model.raft_types import CONFIGURATION, Configuration, LogEntry
 
-DOCUMENT = Path(__file__).parents[3] / "docs" / "catalog.md"
+DOCUMENT = Path(__file__).parents[3] / "docs/internals/catalog.md"
 
 
 @pytest.fixture

@@ -12,8 +12,8 @@ import pytest
 
 from dfs_core.client import Client, KeyNotFound, SyncClient
 from dfs_core.client.blocking_client import run
-from docs import make_sync
 from tests.world import World
+from tools.manual import blocking_client_stub
 
 
 @pytest.fixture(scope="module")
@@ -116,4 +116,4 @@ def test_every_method_of_the_client_exists_with_current_types():
             made = getattr(SyncClient, name)
             assert inspect.signature(made) == inspect.signature(method)
             assert not asyncio.iscoroutinefunction(made)
-    assert make_sync.PLACE.read_text(encoding="utf-8") == make_sync.stub(), "run: python docs/make_sync.py"
+    assert blocking_client_stub.PLACE.read_text(encoding="utf-8") == blocking_client_stub.stub(), "run: make docs"
