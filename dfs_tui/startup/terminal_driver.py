@@ -15,13 +15,14 @@ import selectors
 import signal
 import time
 from codecs import getincrementaldecoder
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import partial
 from typing import IO, Any
 
 from textual._xterm_parser import XTermParser
 from textual.app import App
 from textual.drivers.linux_driver import LinuxDriver
+from textual.message import Message
 
 from dfs_tui.startup.shutdown import hang_up
 from dfs_tui.startup.terminal_capabilities import Capabilities
@@ -133,8 +134,7 @@ class BlockingDriver(LinuxDriver):
 
         def feed(text: str) -> None:
             if text:  # empty in the middle of a multi-byte character; the parser would take that for EOF
-                for event in parser.feed(text):
-                    self.process_message(event)
+                self._deliver(parser.feed(text))
 
         with selectors.SelectSelector() as selector:  # the kqueue of macOS refuses /dev/tty
             selector.register(self.fileno, selectors.EVENT_READ)
@@ -154,5 +154,19 @@ class BlockingDriver(LinuxDriver):
                     feed(detector.filter_input(decode(data)) if detector.awaits_reply else decode(data))
                 elif detector.may_hold_key:
                     feed(detector.release())
-                for event in parser.tick():
-                    self.process_message(event)
+                self._deliver(parser.tick())
+
+    def _deliver(self, events: Iterable[Message]) -> None:
+        """Send the events of one read to the app together, with one time of arrival.
+
+        A dropped path is recognised by the short pauses between its keys. On a busy machine, this thread can be
+        suspended between two keys, and the rest of the path would then trigger key bindings.
+        """
+        if batch := list(events):
+            for event in batch:
+                event.time = batch[-1].time
+            self._loop.call_soon_threadsafe(self._process_batch, batch)
+
+    def _process_batch(self, batch: list[Message]) -> None:
+        for event in batch:
+            self.process_message(event)

@@ -30,7 +30,11 @@ class Terminal:
     def __init__(self):
         self.keyboard, follower = pty.openpty()
         tty.setraw(follower)
-        with mock.patch("asyncio.get_running_loop"), mock.patch("sys.__stderr__", io.StringIO()):
+        self.loop = mock.Mock(**{"call_soon_threadsafe.side_effect": lambda call, *arguments: call(*arguments)})
+        with (
+            mock.patch("asyncio.get_running_loop", return_value=self.loop),
+            mock.patch("sys.__stderr__", io.StringIO()),
+        ):
             self.driver = BlockingDriver(App(), mouse=False)
         self.driver.fileno = follower
         self.driver.capabilities = self.capabilities = Capabilities("auto", {})
@@ -79,6 +83,15 @@ def test_keys_and_pastes_are_passed_on(terminal):
     assert terminal.heard().text == "/tmp/a b"
     terminal.type("\x1b")
     assert terminal.key() == "escape"
+
+
+def test_keys_of_one_read_reach_the_app_together_and_with_one_time(terminal):
+    """Otherwise a busy machine splits a path that the terminal types for a dropped file."""
+    terminal.type("/tmp/a b")
+    keys = [terminal.heard() for _ in "/tmp/a b"]
+    assert len({key.time for key in keys}) == 1
+    calls = terminal.loop.call_soon_threadsafe.call_args_list
+    assert any(call.args[1:] == (keys,) for call in calls)
 
 
 def test_a_character_received_in_two_parts_is_joined(terminal):
