@@ -1,8 +1,7 @@
-"""Run the commands in the runnable code blocks of README.md and the operations manual exactly as written."""
+"""Run the commands in the runnable code blocks of README.md exactly as written."""
 
 import ast
 import asyncio
-import contextlib
 import os
 import re
 import shlex
@@ -19,11 +18,8 @@ from types import FunctionType
 import pytest
 
 import dfs_core.client
-from dfs_core.local import state
-from tests.support.cli import Cli, draw_base_port
-from tests.support.keyboard import answering_yes
+from tests.support.manual import choose_free_ports, commands, connect, run, shell_environment
 from tests.support.programs import place_of
-from tests.support.shim import shim
 from tests.support.systemd import install_systemd
 
 pytestmark = pytest.mark.timeout(360)  # some scripts start and stop nodes for minutes on a busy machine
@@ -49,51 +45,11 @@ FIRST, OTHER, INSTALL = ON_MACHINES.findall((ROOT / "docs/installing.md").read_t
 
 ALL = re.findall(r"```console\n(.*?)```", README, re.DOTALL)
 
-GUIDES = ("multi-site.md", "folders.md", "operating.md", "upgrading.md")
-OPERATING = "".join((ROOT / "docs" / name).read_text(encoding="utf-8") for name in GUIDES)
-
-
-def commands(block: str) -> list[str]:
-    return [line[2:] for line in block.splitlines() if line.startswith("$ ")]
-
 
 @pytest.fixture
 def shell(tmp_path: Path) -> Iterator[dict[str, str]]:
-    """An environment in which `dfs-core` runs this source tree with a separate DFS_HOME."""
-    programs = tmp_path / "bin"
-    programs.mkdir()
-    environment = dict(Cli(tmp_path / "home").environment)
-    environment["PATH"] = f"{programs}{os.pathsep}{environment['PATH']}"
-    environment["XDG_CONFIG_HOME"] = str(tmp_path)
-    with shim(programs / "dfs-core"):
+    with shell_environment(tmp_path) as environment:
         yield environment
-
-
-def run(script: str, shell: dict[str, str], work: Path) -> subprocess.CompletedProcess[str]:
-    """Run a shell script in `work`. Its input is a terminal on which the user answers questions with yes."""
-    work.mkdir()
-    command = ["sh", "-c", f"set -e\n{script}"]
-    keyboard = contextlib.ExitStack()
-    terminal = keyboard.enter_context(answering_yes())
-    pipe = subprocess.PIPE
-    child = subprocess.Popen(
-        command, cwd=work, env=shell, stdin=terminal, stdout=pipe, stderr=pipe, text=True, start_new_session=True
-    )
-    try:
-        output = child.communicate(timeout=300)
-        return subprocess.CompletedProcess(command, child.returncode, *output)
-    finally:
-        keyboard.close()
-        with contextlib.suppress(ProcessLookupError):
-            os.killpg(child.pid, signal.SIGKILL)  # processes that the script left behind
-        subprocess.run(["dfs-core", "local", "down"], env=shell, capture_output=True, timeout=60, check=False)
-
-
-def choose_free_ports(shell: dict[str, str]) -> None:
-    """Make 'local up' use free ports, because other tests would share its default ones."""
-    root = Path(shell["DFS_HOME"], "local")
-    root.mkdir(parents=True)
-    state.change(root, lambda _: state.ClusterRecord(base_port=draw_base_port()))
 
 
 @pytest.mark.parametrize("block", RUNNABLE, ids=lambda block: commands(block)[0])
@@ -105,37 +61,6 @@ def test_a_code_block_of_the_readme_runs(block, shell, tmp_path):
     done = run("\n".join([*lines, f"{sys.executable} ../example.py", last]), shell, tmp_path / "work")
     assert done.returncode == 0, done.stderr
     assert "buy milk" in done.stdout
-    assert "Traceback" not in done.stderr
-
-
-def machine(number: int) -> str:
-    """Return shell commands that switch to another simulated machine, with a separate home and a free port."""
-    home = f"$PWD/machine-{number}"
-    return f"mkdir {home}\nexport HOME={home} DFS_HOME={home} XDG_CONFIG_HOME={home} DFS_LISTEN=127.0.0.1:0\n"
-
-
-HOMES = re.findall(r"<!-- run (?:on the rented machine|in each home) -->\n```console\n(.*?)```", OPERATING, re.DOTALL)
-
-
-def connect(blocks: list[str]) -> str:
-    """Return a script that runs each block on a separate simulated machine and waits until the nodes connect."""
-    address = f"127.0.0.1:{draw_base_port()}"
-    script = f"trap 'kill $(cat machine-*/pid*); wait' EXIT\n{machine(0)}export DFS_LISTEN={address}\n"
-    for number, block in enumerate(blocks):
-        script += machine(number) if number else ""
-        for command in commands(block.replace("203.0.113.7:7420", address)):
-            command = command.replace("dfs1-…", f"$(sed -n {number}p lines)")
-            if command.endswith("&"):
-                script += f"{command[:-1]}> said.{number} &\necho $! > machine-{number}/pid\n"
-            else:
-                script += f"{command}{' > lines' if 'invite' in command else ''}\n"
-    up = f"[ $(dfs-core status --json | grep -o '\"up\"' | wc -l) = {len(blocks) - 1} ]"
-    return f"{script}until {up}; do kill -0 $(cat machine-*/pid*); sleep 0.3; done\n"
-
-
-def test_the_code_blocks_for_several_homes_connect_the_nodes(shell, tmp_path):
-    done = run(connect(HOMES), shell, tmp_path / "work")
-    assert done.returncode == 0, done.stderr
     assert "Traceback" not in done.stderr
 
 
@@ -167,37 +92,6 @@ until cmp machine-0/Pictures/two.jpg ~/Pictures/two.jpg; do sleep 0.3; done
     done = run(script, shell, tmp_path / "work")
     assert done.returncode == 0, done.stderr
     assert "Traceback" not in done.stderr
-
-
-# Three nodes with a file, and a vault that joins them and runs as a service. OLD is the last of the three.
-CLUSTER = """
-dfs-core local up --json > nodes
-export DFS_DATA_DIR=$DFS_HOME/local/n1/data
-OLD=$(sed -n 's/.*"node_id": *"\\([0-9a-f]*\\)".*/\\1/p' nodes | tail -n 1)
-mkdir photos
-head -c 3000000 /dev/urandom > photos/one.jpg
-dfs-core store -r photos
-dfs-core join "$(dfs-core invite --role vault)" --data-dir vault --listen 127.0.0.1:0
-trap "systemctl --user stop dfs" EXIT
-dfs-core service install --data-dir vault
-dfs-core recovery snapshot
-"""
-
-
-def test_the_commands_of_the_operations_manual_work_in_order(linux, shell, tmp_path):
-    install_systemd(tmp_path / "bin")
-    (tmp_path / "bin/pip").write_text("#!/bin/sh\n")  # it would change the tests' environment; `make systemd` runs it
-    (tmp_path / "bin/pip").chmod(0o755)
-    choose_free_ports(shell)
-    script = CLUSTER
-    for block in re.findall(r"<!-- run -->\n```console\n(.*?)```", OPERATING, re.DOTALL):
-        for command in commands(block):
-            waits = command.startswith(("dfs-core health", "dfs-core recovery drill"))  # until copies are made
-            script += f"until {command}; do sleep 0.5; done\n" if waits else f"{command}\n"
-    done = run(script, shell, tmp_path / "work")
-    assert done.returncode == 0, done.stderr
-    assert "Traceback" not in done.stderr
-    assert (tmp_path / "work" / "backup" / "one.jpg").stat().st_size == 3_000_000
 
 
 def test_only_make_and_sudo_blocks_are_not_run():
