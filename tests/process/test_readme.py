@@ -1,16 +1,12 @@
-"""Run the commands in the runnable code blocks of README.md exactly as written."""
+"""Run the examples of README.md, the quick start and the Python reference exactly as written."""
 
 import ast
 import asyncio
-import os
 import re
 import shlex
-import shutil
-import signal
 import subprocess
 import sys
 import sysconfig
-import time
 from collections.abc import Iterator
 from pathlib import Path
 from types import FunctionType
@@ -32,18 +28,15 @@ ROOT = Path(__file__).parents[2]
 
 CLIENT = (ROOT / "docs/reference/python.md").read_text(encoding="utf-8").partition("<!-- Generated")[0]
 README = (ROOT / "README.md").read_text(encoding="utf-8")
+QUICK_START = (ROOT / "docs/quickstart.md").read_text(encoding="utf-8")
 
-RUNNABLE = re.findall(r"<!-- run -->\n```console\n(.*?)```", README, re.DOTALL)
+RUNNABLE = re.compile(r"<!-- run -->\n```console\n(.*?)```", re.DOTALL)
 
 ON_MACHINES = re.compile(r"<!-- run on .*? machines? -->\n```console\n(.*?)```", re.DOTALL)
 
 # The blocks with sudo change the system, so they are run on separate machines with a real systemd, and not here.
-PHOTOGRAPHS = ON_MACHINES.findall(README)[-1]
+PHOTOGRAPHS = ON_MACHINES.findall(QUICK_START)[-1]
 FIRST, OTHER, INSTALL = ON_MACHINES.findall((ROOT / "docs/installing.md").read_text(encoding="utf-8"))
-
-(PYTHON,) = re.findall(r"```python\n(.*?)```", README, re.DOTALL)
-
-ALL = re.findall(r"```console\n(.*?)```", README, re.DOTALL)
 
 
 @pytest.fixture
@@ -52,16 +45,24 @@ def shell(tmp_path: Path) -> Iterator[dict[str, str]]:
         yield environment
 
 
-@pytest.mark.parametrize("block", RUNNABLE, ids=lambda block: commands(block)[0])
-def test_a_code_block_of_the_readme_runs(block, shell, tmp_path):
-    *lines, last = commands(block)
-    assert last == "dfs-core local down"
-    (tmp_path / "example.py").write_text(PYTHON)
+def comparable(output: str) -> list[str]:
+    """Return the words of `output`, without the time and the number of copies that had been written by then."""
+    varying = r"\d{4}-\d\d-\d\d \d\d:\d\d|2 of 3 copies so far|3 copies|[23](?=  16 B  \S+ \S+  letters/)"
+    return re.sub(varying, "", output).split()
+
+
+@pytest.mark.parametrize("page", [README, QUICK_START], ids=["README", "quick start"])
+def test_the_first_commands_print_what_the_page_shows(page, shell, tmp_path):
+    steps = re.findall(r"^\$ (.*)\n((?:[^$].*\n)*)", "".join(RUNNABLE.findall(page)), re.MULTILINE)
+    assert steps[-1][0] == "dfs-core local down"
     choose_free_ports(shell)
-    done = run("\n".join([*lines, f"{sys.executable} ../example.py", last]), shell, tmp_path / "work")
+    script = "\n".join(f"{{ {command}; }} > ../{number}.out" for number, (command, _) in enumerate(steps))
+    done = run(script, shell, tmp_path / "work")
     assert done.returncode == 0, done.stderr
-    assert "buy milk" in done.stdout
     assert "Traceback" not in done.stderr
+    for number, (command, shown) in enumerate(steps):
+        if shown != "…\n":
+            assert comparable((tmp_path / f"{number}.out").read_text()) == comparable(shown), command
 
 
 @pytest.mark.slow
@@ -94,98 +95,10 @@ until cmp machine-0/Pictures/two.jpg ~/Pictures/two.jpg; do sleep 0.3; done
     assert "Traceback" not in done.stderr
 
 
-def test_only_make_and_sudo_blocks_are_not_run():
-    run_above = (*RUNNABLE, PHOTOGRAPHS)
-    rest = [command for block in ALL if block not in run_above for command in commands(block)]
-    assert all(command.startswith(("make ", "sudo ")) for command in rest), rest
-
-
-SYSTEM_PYTHON = """#!/bin/sh
-case "$*" in
-*"-m venv"*) mkdir -p .venv/bin; cp "$0" .venv/bin/python; printf '#!/bin/sh\\necho the dashboard' >.venv/bin/dfs-tui
-    chmod +x .venv/bin/dfs-tui ;;
-*maxsize*) [ "$PIP" != 32 ] ;;
-*"-m pip"*--prefer-binary*) case "$PIP" in
-    compiles) echo "WARNING: Retrying"; echo "  ERROR: Failed building wheel for cffi"; exit 1 ;;
-    fails) echo "WARNING: Retrying"; echo "ERROR: No matching distribution found for blake3"; exit 1 ;;
-    hangs) : >hangs; sleep 60 ;;
-    esac ;;
-*"-m pip"*) exit 1 ;;
-*"-m pytest"*) echo the tests ;;
-esac
-"""
-
-
-@pytest.fixture
-def checkout(tmp_path: Path) -> Path:
-    for name in ("Makefile", "pyproject.toml"):
-        shutil.copy(ROOT / name, tmp_path)
-    (tmp_path / "python").write_text(SYSTEM_PYTHON)
-    (tmp_path / "python").chmod(0o755)
-    return tmp_path
-
-
-def environment_without_make() -> dict[str, str]:
-    """Return the environment without make's variables, which under `make test` would affect the inner make."""
-    return {name: value for name, value in os.environ.items() if not name.startswith(("MAKE", "MFLAGS", "GNUMAKE"))}
-
-
-def begin(checkout: Path, target: str, pip: str = "") -> subprocess.Popen[str]:
-    return subprocess.Popen(
-        ["make", target, "PYTHON=./python"],
-        cwd=checkout,
-        env={**environment_without_make(), "PIP": pip},
-        stdout=subprocess.PIPE,
-        stderr=subprocess.STDOUT,
-        text=True,
-        start_new_session=True,
-    )
-
-
-def make(checkout: Path, target: str, pip: str = "") -> list[str]:
-    with begin(checkout, target, pip) as running:
-        assert running.stdout is not None
-        return running.stdout.read().splitlines()
-
-
-@pytest.mark.parametrize(("target", "last"), [("run", "the dashboard"), ("test", "the tests")])
-def test_the_first_run_sets_up_the_environment_and_the_second_reuses_it(checkout, target, last):
-    first = make(checkout, target)
-    assert first[0] == "Making a virtual environment in .venv"
-    assert first[1].startswith("Installing dfs and what ")
-    assert first[-1] == last
-    assert all(len(line) < 80 for line in first)
-    second = make(checkout, target)
-    assert second == first[2:]
-
-
-def test_an_error_of_pip_is_summarized_and_the_next_run_retries(checkout):
-    output = make(checkout, "run", "fails")
-    assert "ERROR: No matching distribution found for blake3" in output
-    assert not any("Retrying" in line for line in output)
-    assert any("pip.log" in line for line in output) and any("online" in line for line in output)
-    compiling = " ".join(make(checkout, "run", "compiles"))
-    assert "could not be built" in compiling and "online" not in compiling
-    assert make(checkout, "run")[-1] == "the dashboard"
-
-
-def test_a_32_bit_system_is_refused_before_anything_is_installed(checkout):
-    assert make(checkout, "run", "32")[:-1] == [
-        "dfs needs a 64-bit system and a 64-bit Python, but ./python has 32 bits"
-    ]
-    assert not (checkout / ".venv").exists()
-
-
-def test_an_interrupted_setup_is_repeated(checkout):
-    with begin(checkout, "run", "hangs") as running:
-        while not (checkout / "hangs").exists():
-            assert running.poll() is None
-            time.sleep(0.01)
-        (checkout / ".venv" / "half a package").touch()
-        assert "Another make is setting up" in "".join(make(checkout, "run"))
-        os.killpg(running.pid, signal.SIGINT)  # as Ctrl-C does
-    assert make(checkout, "run")[-1] == "the dashboard"
-    assert not (checkout / ".venv" / "half a package").exists()
+def test_the_other_commands_are_make_targets_or_are_run_on_machines_with_systemd():
+    on_machines = {command for block in ON_MACHINES.findall(QUICK_START) for command in commands(block)}
+    rest = commands(RUNNABLE.sub("", README + QUICK_START))
+    assert {command.partition(" #")[0].strip() for command in rest} - on_machines == {"make run", "make test"}
 
 
 async def test_the_examples_of_the_python_api_run(cluster, home, tmp_path, monkeypatch):

@@ -31,7 +31,8 @@ def command_after(words: str, text: str) -> str:
     return found[1]
 
 
-INSTALL, FIRST_MACHINE, OTHER_MACHINE, ADMIT_USER, ADD_FOLDER = scripts(section(ROOT / "README.md", "Three machines"))
+_QUICK_START = section(ROOT / "docs/quickstart.md", "Three machines")
+INSTALL, FIRST_MACHINE, OTHER_MACHINE, ADMIT_USER, ADD_FOLDER = scripts(_QUICK_START)
 
 _INSTALLING = ROOT / "docs/installing.md"
 _PACKAGE = section(_INSTALLING, "The Debian package")

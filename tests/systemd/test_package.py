@@ -1,4 +1,4 @@
-"""Install the Debian package on three machines as README.md says, and keep the cluster through a machine's life.
+"""Install the Debian package on three machines as the quick start says, and follow them through their life.
 
 The tests share the machines, and each leaves the cluster healthy. They take a minute or less each, and mostly wait for
 systemd and apt.
@@ -41,7 +41,7 @@ def install(machine: Machine, command: str = manual.INSTALL, directory: str = SH
 
 @pytest.fixture(scope="module")
 def installation(network: Network) -> tuple[Cluster, dict[Machine, str]]:
-    """The cluster of README.md, and the warnings that each machine has logged during its installation."""
+    """The cluster of the quick start, and the warnings that each machine has logged during its installation."""
     cluster = Cluster(
         network.boot("server", DEBIAN_12), network.boot("laptop", DEBIAN_13), network.boot("nas", DEBIAN_12)
     )
