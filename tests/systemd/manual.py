@@ -46,4 +46,4 @@ ACTIVATE = scripts(_ENVIRONMENT)[0].splitlines()[1]
 UPGRADE_ENVIRONMENT = command_after("To upgrade, run", _ENVIRONMENT)
 RESTART = command_after("in a copy of the new release, and then", _ENVIRONMENT)
 (MOVE_TO_PACKAGE,) = scripts(section(_INSTALLING, "Moving to the Debian package"))
-RENEW_UNIT = command_after("installed the service, run", section(ROOT / "docs/upgrading.md", "Upgrading"))
+RENEW_UNIT = command_after("installed the service, run", section(ROOT / "docs/upgrading.md", "0.10.0"))
