@@ -48,6 +48,23 @@ def test_files_named_in_documents_exist():
     assert not wrong, "\n".join(wrong)
 
 
+def test_the_diagrams_of_the_design_name_existing_modules_and_messages():
+    diagrams = re.findall(r"^```mermaid\n(.*?)^```", text_of("docs/internals/design.md"), re.MULTILINE | re.DOTALL)
+    assert len(diagrams) >= 2, "the write path and the read path"
+    sources = [file for file in tracked_files() if file.startswith("dfs_core/") and file.endswith(".py")]
+    classes = {name for file in sources for name in re.findall(r"^class (\w+)", text_of(file), re.MULTILINE)}
+    for diagram in diagrams:
+        modules = {f"dfs_core/{path}" for path in re.findall(r"[\w/]+\.py", diagram)}
+        assert modules
+        assert modules - {*sources} == set()
+        assert {*re.findall(r"\b(?:[A-Z][a-z]+){2,}\b", diagram)} - classes == set()
+
+
+def test_the_index_of_decisions_lists_every_decision():
+    listed = re.findall(r"\]\((\d{4}-[^)]+)\)", text_of("docs/internals/decisions/README.md"))
+    assert listed == sorted(path.name for path in (ROOT / "docs/internals/decisions").glob("0*.md"))
+
+
 def test_links_between_documents_resolve():
     wrong = []
     for name in (*DOCUMENTS, *(file for file in tracked_files() if file in ("README.md", "CHANGELOG.md"))):
