@@ -107,14 +107,15 @@ until dfs-core check Documents Documents; do sleep 0.3; done
 
 def gateway(protocol: str) -> str:
     """Return a script that makes the node start a gateway, and that creates and exports an access key."""
-    use_key = documented("gateways.md", "run to use a key")
+    use_key = documented("gateways.md", "run to use a key").replace("=ID", "=$ID").replace("=SECRET", "=$SECRET")
     return f"""
 cat >> $DFS_HOME/local/n1/data/node.toml <<END
 {blocks("gateways.md", f"node.toml for {protocol}")}END
 dfs-core local down
 dfs-core local up
 {documented("gateways.md", "run to create a key")} > key
-{use_key.replace("=ID", "=$(awk '/^access/ {print $NF}' key)").replace("=SECRET", "=$(awk '/^secret/ {print $NF}' key)")}
+ID=$(awk '/^access/ {{print $NF}}' key) SECRET=$(awk '/^secret/ {{print $NF}}' key)
+{use_key}
 dfs-core store -r photos
 until {documented("gateways.md", "run to share")}; do sleep 0.3; done  # fails until the gateway runs
 """
