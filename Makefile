@@ -43,7 +43,7 @@ help:
 	@echo "                  FORMATS=archive only one format, and FAST=1 compresses less"
 	@echo "make test-packages  build the archive, install it outside the checkout and run nodes from it"
 	@echo "make bench        run the benchmarks; results are printed and saved in bench/results/"
-	@echo "make screenshots  take screenshots of the dashboard on a real cluster"
+	@echo "make screenshots  take the manual's pictures of the dashboard; ALL=1 adds other views in screenshots/all/"
 	@echo "make clean        remove what the other targets created (never your data)"
 
 # While $(VENV) is being set up, $(SETTING_UP) holds the id of the process that does it. If that process is gone
@@ -120,6 +120,7 @@ lint: $(INSTALLED_TEST)
 
 docs: $(INSTALLED_TEST)
 	$(BIN)/python -m tools.manual.cli
+	$(BIN)/python -m tools.manual.json_page
 	$(BIN)/python -m tools.manual.python_api
 	$(BIN)/python -m tools.manual.protocol
 	$(BIN)/python -m tools.manual.permissions
@@ -189,8 +190,7 @@ bench: $(INSTALLED_TEST)
 	$(BIN)/python -m bench
 
 screenshots: $(INSTALLED_TEST)
-	$(BIN)/python -m pip install --quiet --disable-pip-version-check --editable '.[test,screenshots]'
-	$(BIN)/python screenshots/make.py
+	$(BIN)/python -m screenshots.make $(if $(ALL),--all)
 
 clean:
 	rm -rf $(VENV) dist build *.egg-info .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache bench/results

@@ -6,7 +6,7 @@ import re
 import pytest
 
 from tests import ablations
-from tools.manual import cli, permissions, settings
+from tools.manual import cli, json_page, permissions, settings
 
 from .source_tree import ROOT, tracked_files
 
@@ -17,13 +17,9 @@ def text_of(name: str) -> str:
     return (ROOT / name).read_text(encoding="utf-8")
 
 
-@pytest.mark.parametrize("generator", [settings, permissions, cli], ids=lambda generator: generator.PLACE.name)
-def test_generated_pages_on_settings_permissions_and_commands_are_up_to_date(generator):
+@pytest.mark.parametrize("generator", [settings, permissions, cli, json_page], ids=lambda generator: generator.PLACE.name)
+def test_generated_pages_are_up_to_date(generator):
     assert generator.PLACE.read_text(encoding="utf-8") == generator.document(), "run `make docs`"
-
-
-def test_generated_page_on_json_fields_is_up_to_date():
-    assert text_of("docs/reference/json.md") == cli.json_document(), "run `make docs`"
 
 
 def test_the_manual_has_the_commands_that_make_systemd_runs():
@@ -73,6 +69,16 @@ def test_links_between_documents_resolve():
             if not place.exists() or (heading and heading not in anchors(place.read_text(encoding="utf-8"))):
                 wrong.append(f"{name}: {target}#{heading}")
     assert not wrong, "\n".join(wrong)
+
+
+def test_the_committed_pictures_are_exactly_those_that_the_documents_show():
+    shown = {
+        ((ROOT / name).parent / target).resolve()
+        for name in ("README.md", *DOCUMENTS)
+        for target in re.findall(r"!\[[^]]*\]\(([^):]+)\)", text_of(name))
+    }
+    pictures = [file for file in tracked_files() if file.startswith("screenshots/") and not file.endswith(".py")]
+    assert {(ROOT / file).resolve() for file in pictures} == shown
 
 
 def anchors(text: str) -> set[str]:

@@ -106,13 +106,13 @@ def aliases() -> str:
         f"| `{name}` | `{_MODULE.sub('', str(kind))}` |\n".replace(" | None", " \\| None")
         for name, kind in kinds.items()
     )
-    return "\n| Name | |\n|---|---|\n" + "".join(rows)
+    return "\n| Name | Type |\n|---|---|\n" + "".join(rows)
 
 
 def fields_of(kind: type) -> str:
     """Return the names of a struct's fields, an enum's members, or another class's methods."""
     if issubclass(kind, msgspec.Struct) and len(kind.__struct_fields__) > EXPLAINED:
-        return f"{len(kind.__struct_fields__)} fields, explained in [json.md](json.md)"
+        return f"{len(kind.__struct_fields__)} fields, as in the [output of `--json`](json.md)"
     if issubclass(kind, msgspec.Struct):
         names: Iterable[str] = kind.__struct_fields__
     elif issubclass(kind, Enum):
@@ -127,11 +127,11 @@ def fields_of(kind: type) -> str:
 def table(kinds: Iterable[type], *, fields: bool = True) -> str:
     """Return a table with one row for each class."""
     if not fields:
-        return "\n| Name | |\n|---|---|\n" + "".join(
+        return "\n| Name | Meaning |\n|---|---|\n" + "".join(
             f"| `{kind.__name__}` | {first_paragraph(kind)} |\n" for kind in kinds
         )
     rows = (f"| `{kind.__name__}` | {first_paragraph(kind)} | {fields_of(kind)} |\n" for kind in kinds)
-    return "\n| Name | | Fields |\n|---|---|---|\n" + "".join(rows)
+    return "\n| Name | Meaning | Fields |\n|---|---|---|\n" + "".join(rows)
 
 
 def generated() -> str:

@@ -1,0 +1,1 @@
+"""Take the pictures of the dashboard that the manual shows: `make screenshots`."""

@@ -1,0 +1,107 @@
+"""Drive a headless dashboard on a real local cluster, and capture its screen."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import re
+import socket
+import tempfile
+import time
+from collections.abc import AsyncIterator, Callable
+from pathlib import Path
+
+from textual import events
+from textual._context import visible_screen_stack
+from textual.pilot import Pilot
+
+from dfs_core.local import LocalCluster
+from dfs_tui.app.dashboard import DfsApp
+from dfs_tui.app.event_bridge import Bridge
+from dfs_tui.cluster import connect
+from dfs_tui.cluster.source import SystemClock
+from dfs_tui.cluster.state import Connection
+from dfs_tui.widgets.cells import UNICODE
+
+from .rendering import Screen
+
+NODES = 3
+TIMEOUT_S = 180.0
+BASE_PORT = int(os.environ.get("BASE_PORT", "3000"))
+
+
+class Camera:
+    """The keyboard and the screen of a dashboard."""
+
+    def __init__(self, app: DfsApp, pilot: Pilot[None]) -> None:
+        self.app, self._pilot = app, pilot
+
+    @property
+    def healthy(self) -> bool:
+        """Whether the cluster is HEALTHY and accepts uploads."""
+        newest = self.app.bridge.view.freshest
+        return newest is not None and newest.report.health == "HEALTHY" and self.app.bridge.view.can_store
+
+    @property
+    def transferring(self) -> bool:
+        return any(not transfer.ended for transfer in self.app.bridge.transfers.values())
+
+    async def press(self, *keys: str) -> None:
+        for key in keys:
+            await self._pilot.press(key)
+            await asyncio.sleep(0.1)
+
+    async def until(self, condition: Callable[[], object]) -> None:
+        """Wait until `condition` is true. After TIMEOUT_S, fail with the text of the screen."""
+        deadline = time.monotonic() + TIMEOUT_S
+        while not condition():
+            if time.monotonic() > deadline:
+                raise TimeoutError(f"the dashboard still shows:\n{self._text()}")
+            await asyncio.sleep(0.2)
+
+    async def until_shown(self, text: str) -> None:
+        await self.until(lambda: text in self._text())
+
+    async def until_no_message(self) -> None:
+        await self.until(lambda: self.app.status.notices.at(self.app.bridge.now()) is None)
+
+    async def drop(self, *paths: Path) -> None:
+        """Drop files on the window, and wait until the dialog offers to store them."""
+        await self.until(lambda: self.healthy and self.app.bridge.view.connection is Connection.LIVE)
+        self.app.post_message(events.Paste(" ".join(f"~/{path.relative_to(Path.home())}" for path in paths)))
+        await self.until_shown("enter Store")
+        await asyncio.sleep(1.0)
+
+    async def capture(self) -> Screen:
+        """Return the screen, once the dashboard has had time to draw it. Fail if it reveals this machine."""
+        await asyncio.sleep(0.5)
+        text = self._text()
+        for private in (f"{tempfile.gettempdir()}/", str(Path(__file__).parents[1]), socket.gethostname()):
+            if ("/" in private and private in text) or re.search(rf"[(@]{re.escape(private)}\b", text):
+                raise ValueError(f"the screen shows {private}:\n{text}")
+        return self._screen()
+
+    def _screen(self) -> Screen:
+        visible_screen_stack.set(self.app._background_screens)  # needed to render the screens behind a dialog
+        return self.app.screen._compositor.render_strips()
+
+    def _text(self) -> str:
+        return "\n".join(line.text for line in self._screen())
+
+
+@contextlib.asynccontextmanager
+async def open_dashboard(size: tuple[int, int], *, new_user: bool = False) -> AsyncIterator[Camera]:
+    """Start a cluster in DFS_HOME and a dashboard of this size, and stop both afterwards."""
+    clock = SystemClock()
+    app = DfsApp(Bridge(connect.local(clock, nodes=NODES, base_port=BASE_PORT), clock), UNICODE)
+    if new_user:
+        app.preferences.load(Path.home() / "dashboard.json")
+    try:
+        async with app.run_test(size=size) as pilot:
+            camera = Camera(app, pilot)
+            await camera.until(lambda: len(app.bridge.view.reports) == NODES and not app.bridge.keys.loading)
+            await camera.until(lambda: camera.healthy)
+            yield camera
+    finally:
+        await LocalCluster().down()
