@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-import re
 import socket
 import tempfile
 import time
@@ -66,10 +65,10 @@ class Camera:
     async def until_no_message(self) -> None:
         await self.until(lambda: self.app.status.notices.at(self.app.bridge.now()) is None)
 
-    async def drop(self, *paths: Path) -> None:
-        """Drop files on the window, and wait until the dialog offers to store them."""
+    async def drop(self, path: Path) -> None:
+        """Drop a path on the window, and wait until the dialog offers to store it."""
         await self.until(lambda: self.healthy and self.app.bridge.view.connection is Connection.LIVE)
-        self.app.post_message(events.Paste(" ".join(f"~/{path.relative_to(Path.home())}" for path in paths)))
+        self.app.post_message(events.Paste(f"~/{path.relative_to(Path.home())}"))
         await self.until_shown("enter Store")
         await asyncio.sleep(1.0)
 
@@ -77,8 +76,8 @@ class Camera:
         """Return the screen, once the dashboard has had time to draw it. Fail if it reveals this machine."""
         await asyncio.sleep(0.5)
         text = self._text()
-        for private in (f"{tempfile.gettempdir()}/", str(Path(__file__).parents[1]), socket.gethostname()):
-            if ("/" in private and private in text) or re.search(rf"[(@]{re.escape(private)}\b", text):
+        for private in (f"{tempfile.gettempdir()}/", str(Path(__file__).parents[1]), f"({socket.gethostname()})"):
+            if private in text:
                 raise ValueError(f"the screen shows {private}:\n{text}")
         return self._screen()
 

@@ -32,10 +32,8 @@ def write_files(home: Path, files: dict[str, list[tuple[str, int]]]) -> None:
 
 
 def content(name: str, size: int) -> bytes:
-    """Return `size` bytes for the file `name`: a generated JPEG of hills at sunset for *.jpg, otherwise random
-    bytes.
-    """
-    rng = random.Random(name)
+    """Return `size` bytes for the file `name`: a JPEG of hills at sunset for *.jpg, and otherwise random bytes."""
+    rng = random.Random(f"{name} {size}")
     if not name.endswith(".jpg"):
         return rng.randbytes(size)
     width, height = 1500, 1000

@@ -28,7 +28,8 @@ async def capture_views(screens: Screens, others: Screens | None) -> None:
     write_files(home, FILES)
     async with open_dashboard(SIZE) as camera:
         await _run("recovery", "confirm")
-        await _store(camera, home / "photos", home / "backups", home / "music")
+        for name in ("backups", "music", "photos"):
+            await _store(camera, home / name)
         await _upload(camera, screens)
         await _files(camera, screens)
         await _sync(camera, screens)
@@ -62,8 +63,8 @@ async def _running(*arguments: str) -> AsyncIterator[None]:
         await process.wait()
 
 
-async def _store(camera: Camera, *paths: Path) -> None:
-    await camera.drop(*paths)
+async def _store(camera: Camera, path: Path) -> None:
+    await camera.drop(path)
     await _confirm_upload(camera)
     await camera.until(lambda: not camera.transferring)
 
@@ -94,8 +95,11 @@ async def _upload(camera: Camera, screens: Screens) -> None:
 
 
 async def _files(camera: Camera, screens: Screens) -> None:
-    await camera.press("4", "G", "enter", "g", "j", "enter", "j", "j")
+    await camera.press("4", "G", "enter")
+    await camera.until_shown("Files ▸ photos/")
+    await camera.press("g", "j", "enter")
     await camera.until_shown("alps-008.jpg")
+    await camera.press("j", "j")
     await camera.until_shown("▀▀▀▀")  # the preview
     screens["files"] = await camera.capture()
 
@@ -107,7 +111,8 @@ async def _sync(camera: Camera, screens: Screens) -> None:
     async with _running("folder", "run"):
         await camera.press("8")
         await camera.until(lambda: "Notes/recipes.odt" in camera.app.bridge.keys.entries)
-        await asyncio.sleep(5)  # the dashboard polls the state of the folders
+        await camera.until_shown("3 on both sides")
+        await asyncio.sleep(3)  # for the state of the second folder
         screens["sync"] = await camera.capture()
 
 
@@ -124,8 +129,7 @@ async def _sharing(camera: Camera, screens: Screens) -> None:
 async def _space(camera: Camera, screens: Screens) -> None:
     await _run("rm", "films/birthday.mp4")
     await camera.press("u")
-    await camera.until_shown("n3")
-    await asyncio.sleep(5)  # the nodes measure their directories
+    await camera.until_shown("measured at")
     screens["space"] = await camera.capture()
 
 

@@ -17,7 +17,9 @@ def text_of(name: str) -> str:
     return (ROOT / name).read_text(encoding="utf-8")
 
 
-@pytest.mark.parametrize("generator", [settings, permissions, cli, json_page], ids=lambda generator: generator.PLACE.name)
+@pytest.mark.parametrize(
+    "generator", [settings, permissions, cli, json_page], ids=lambda generator: generator.PLACE.name
+)
 def test_generated_pages_are_up_to_date(generator):
     assert generator.PLACE.read_text(encoding="utf-8") == generator.document(), "run `make docs`"
 
