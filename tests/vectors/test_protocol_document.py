@@ -95,5 +95,5 @@ def test_the_states_are_drawn_as_they_are():
     ],
 )
 def test_a_number_in_the_text_is_the_one_in_force(words, value):
-    assert words in DOCUMENT
+    assert words in " ".join(DOCUMENT.split())
     assert value
