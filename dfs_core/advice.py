@@ -29,7 +29,8 @@ class Advice:
 MAKE_NODE = Advice("create one with 'dfs-core init' or 'dfs-core join'")
 START_NODE = Advice("start it with 'dfs-core {command}'")
 START_SERVICE = Advice(
-    "'dfs-core service status{options}' shows why, and '{sudo}dfs-core service restart{options}' starts it"
+    "'dfs-core service status{options}' shows why, and '{sudo}dfs-core service {verb}{options}' starts it",
+    verb="restart",
 )
 MOUNT_NODE_DISK = Advice("mount its disk; if the node no longer exists, run '{sudo}dfs-core service remove{options}'")
 
@@ -161,7 +162,10 @@ OPEN_PORT = Advice(
     " firewall, or set the right 'advertise' in {file}"
 )
 USE_DYNAMIC_DNS = Advice("also give this node a dynamic DNS name: see 'A port that the router opens' in multi-site.md")
-INSTALL_SERVICE = Advice("'dfs-core service install' makes the system start the node")
+INSTALL_SERVICE = Advice(
+    "'{sudo}dfs-core service install{options}' makes the system start the node", sudo="", options=""
+)
+KEEP_RUNNING = Advice("to keep it running, run 'sudo loginctl enable-linger {account}'")
 REPAIR_SERVICE = Advice(
     "put the file back, or run '{install}' again; '--without environment' drops an environment file",
     install="dfs-core service install",

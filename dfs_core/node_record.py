@@ -51,6 +51,15 @@ def system_path(path: str) -> Path:
     return Path(os.environ.get("DFS_SYSTEM_ROOT") or "/", path.lstrip("/"))
 
 
+def is_disabled(service_file: Path, *, system: bool) -> bool:
+    """Return whether `service_file` is a systemd unit that can start at boot, but is not enabled."""
+    with suppress(OSError, ValueError, IndexError):
+        units = system_path("/etc/systemd/system") if system else _service_files(system)[0].parent
+        is_unit = service_file.suffix == ".service" and "\nWantedBy=" in service_file.read_text()
+        return is_unit and not any(units.glob(f"*.target.wants/{service_file.name}"))
+    return False
+
+
 def system_record_path() -> Path:
     return system_path("/etc/dfs") / RECORD_NAME
 

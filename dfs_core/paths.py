@@ -29,6 +29,7 @@ from dfs_core.node_record import (
     DEFAULT_SERVICE,
     RECORD_NAME,
     RecordedNode,
+    is_disabled,
     read_record,
     record_of_service,
     system_record_path,
@@ -363,18 +364,23 @@ def _how_to_start_recorded(record: RecordedNode) -> str:
     if why := why_rejected(record.directory):
         return why
     if record.has_service:
-        return START_SERVICE(**_service_words(record))
+        return START_SERVICE(verb=_start_verb(record), **_service_words(record))
     if not record.user:
         return ""
     return f"start it with 'sudo dfs-core service install --system --data-dir {_quoted(record.data_dir)}'"
 
 
 def service_restart(data_dir: Path) -> str:
-    """Return the command that restarts the service of the node in `data_dir`, or "" if it has no service."""
+    """Return the command that starts the service of the node in `data_dir`, or "" if it has no service."""
     record = _record_naming(data_dir)
     if record is None or not record.has_service:
         return ""
-    return "{sudo}dfs-core service restart{options}".format(**_service_words(record))
+    return "{sudo}dfs-core service {verb}{options}".format(verb=_start_verb(record), **_service_words(record))
+
+
+def _start_verb(record: RecordedNode) -> str:
+    """Return the subcommand of `service` that starts the node now and at each boot. `restart` enables no service."""
+    return "install" if is_disabled(Path(record.service_file), system=bool(record.user)) else "restart"
 
 
 def is_prepared(data_dir: Path) -> bool:

@@ -1,4 +1,4 @@
-"""Who may use the system node, the node that `service install --system` runs for the whole machine.
+"""Decide who may use the system node, the node that `service install --system` runs for the whole machine.
 
 Root and the node's own account use the control socket in the data directory. Members of the group dfs cannot enter
 that directory, so the node also listens on a shared socket in its service's runtime directory. Anybody can open that
@@ -47,16 +47,16 @@ def shared_socket(record: RecordedNode) -> Path:
     return system_path("/run") / (record.service or DEFAULT_SERVICE) / "control.sock"
 
 
-def account_of(record: RecordedNode) -> int | None:
-    """Return the user id that the system node runs as, or None if the account no longer exists."""
+def uid_of(user: str) -> int | None:
+    """Return the id of the user with the name or number `user`, or None if no account has that name."""
     with suppress(KeyError):
-        return int(record.user) if record.user.isdecimal() else pwd.getpwnam(record.user).pw_uid
+        return int(user) if user.isdecimal() else pwd.getpwnam(user).pw_uid
     return None
 
 
 def is_administrator(record: RecordedNode, uid: int) -> bool:
     """Return whether the user can read the system node's data directory, and so its secrets."""
-    return uid in (0, account_of(record))
+    return uid in (0, uid_of(record.user))
 
 
 def may_use(record: RecordedNode, uid: int) -> bool:

@@ -1,4 +1,4 @@
-"""Choose where `init` and `join` create a node, and set up its system service if it is the system node."""
+"""Choose where `init`, `join` and `restore` create a node, and set up its system service if it is the system node."""
 
 from __future__ import annotations
 
@@ -19,7 +19,8 @@ from dfs_core.local.environment_file import read_variables
 from dfs_core.local.service import Service, ServicePlan, SystemdUnit, service
 from dfs_core.local.system_account import acting_as
 from dfs_core.node_record import DEFAULT_SERVICE
-from dfs_core.paths import is_prepared, node_data_dir, own_node
+from dfs_core.paths import is_prepared, missing_node, node_data_dir, own_node
+from dfs_core.system_node import system_node
 from dfs_core.util.format import shell_word
 
 
@@ -89,6 +90,13 @@ def place_for_node(data_dir: Path | None, *, system: bool, chunks: str | None) -
     return NodePlace(directory, (managed, plan))
 
 
+def awaits_system_node(data_dir: Path | None) -> bool:
+    """Return whether `init` would create the first system node of this machine, given the value of --data-dir."""
+    if not _means_system_node(data_dir) or ((record := system_node()) and not record.prepared):
+        return False
+    return not service_setup.has_node(data_dir or service_setup.default_data_dir(service(DEFAULT_SERVICE, system=True)))
+
+
 def _means_system_node(data_dir: Path | None) -> bool:
     """Return whether root has the package or a prepared system service, and has chosen no other place."""
     if os.geteuid() != 0 or shutil.which("systemctl") is None:
@@ -99,6 +107,19 @@ def _means_system_node(data_dir: Path | None) -> bool:
     if data_dir is None and not (os.environ.get("DFS_HOME") or own_node()):
         return True
     return os.path.realpath(data_dir or node_data_dir()) == os.path.realpath(service_setup.service_data_dir(unit))
+
+
+def system_service_command(directory: Path) -> str:
+    """Return the quoted command that makes the node in `directory` the system node, or "" if that is not advisable.
+
+    It is advisable if the machine has the package or a system service, and no other system node.
+    """
+    record = system_node()
+    if record is None:
+        is_vacant = SystemdUnit(DEFAULT_SERVICE, system=True).path.exists()
+    else:
+        is_vacant = record.names(directory) or bool(missing_node(record.directory))
+    return _install_command(directory) if is_vacant else ""
 
 
 def _install_command(directory: Path) -> str:

@@ -73,7 +73,7 @@ def wait_for_node(managed: Service) -> int:
         now = time.monotonic()
         if state.state == "deactivating" and now < began + _STOP_S:
             stopped_at = now
-        if state.state in ("failed", "inactive") or state.keeps_failing or now >= stopped_at + START_S:
+        if state.has_failed or now >= stopped_at + START_S:
             text = state_text(state, data_dir, plan.mounts if plan else ())
             say(f"the node has not started: {text}; see {managed.logs()}")
             if advice := start_advice():

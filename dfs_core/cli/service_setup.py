@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import pwd
 import sys
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -16,12 +16,13 @@ from dfs_core.disk import presence
 from dfs_core.errors import ConfigError, Expelled, InvalidInput
 from dfs_core.local import system_account
 from dfs_core.local.data_disk import check_may_create, check_mounted, missing_disk, mount_points
+from dfs_core.local.outdated_copy import is_outdated_copy
 from dfs_core.local.service import Service, ServicePlan, SystemdUnit, data_dir_of, program, runs_node_in
 from dfs_core.local.service_host import owner_name
 from dfs_core.local.service_plan import SYSTEM_DATA_DIR, SYSTEM_USER
 from dfs_core.local.systemd import user_units
 from dfs_core.node_record import DEFAULT_SERVICE, system_path
-from dfs_core.paths import MARKER_NAME, local_cluster_of, node_data_dir, own_node, record_node, recorded_node
+from dfs_core.paths import MARKER_NAME, home, local_cluster_of, node_data_dir, own_node, record_node, recorded_node
 from dfs_core.rejection_mark import why_rejected
 from dfs_core.store.data_dir import marker_of
 from dfs_core.system_node import system_node, system_node_in
@@ -85,6 +86,7 @@ def plan_for(
         )
     if why := why_rejected(data_dir):
         raise Expelled(why)
+    _check_not_outdated(data_dir, before.data_dir)
     if local_cluster_of(data_dir) is not None:
         raise InvalidInput(
             "this node belongs to a local cluster, so it cannot run as a service: start it with 'dfs-core local up'"
@@ -96,6 +98,19 @@ def plan_for(
     if managed.system and not user:
         user = _default_user(managed, data_dir, before.user if is_same else "")
     return with_directories(ServicePlan(data_dir, options, user, environment))
+
+
+def _check_not_outdated(data_dir: Path, installed: Path) -> None:
+    """Raise InvalidInput if `data_dir` is an outdated copy of the service's node, or of another one of this machine."""
+    known = [installed]
+    with suppress(ConfigError):
+        known += filter(None, [(record := system_node()) and record.directory, own_node(), home() / "node"])
+    for current in dict.fromkeys(known):
+        if is_outdated_copy(data_dir, current, current_runs=is_running(current)):
+            raise InvalidInput(
+                f"{data_dir} is an outdated copy of the node in {current}, which has run since the copy was made;"
+                f" nothing was changed. To move the node, stop it, and replace the copy with a new one of {current}"
+            )
 
 
 def _default_user(managed: Service, data_dir: Path, kept: str) -> str:
@@ -157,6 +172,13 @@ def _check_environment(path: Path) -> None:
         raise InvalidInput(
             f"there is no file {path}: give the file of variables with --environment, or add '--without environment'"
         )
+
+
+def check_settings(data_dir: Path, options: Mapping[str, object]) -> None:
+    """Raise ConfigError if the node would reject a value in `options`, the parsed options of 'dfs-core node'."""
+    from dfs_core.server.config import NodeConfig
+
+    NodeConfig.load(data_dir, {name: options[name] for name in ("listen", "advertise", "bootstrap", "metrics")})
 
 
 def options_text(plan: ServicePlan) -> str:

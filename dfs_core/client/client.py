@@ -1027,6 +1027,11 @@ def _is_replaceable(path: Path | str) -> bool:
     return os.path.isfile(path) or (os.path.islink(path) and not os.path.exists(path))  # noqa: PTH110, PTH113, PTH114
 
 
+async def connect_to_selected(find: Callable[[], SelectedNode]) -> Client:
+    """Connect to the node that `find` selects. It is called in a thread, and again before each reconnect."""
+    return await Client._reach(await asyncio.to_thread(find), find)
+
+
 async def connect_again(client: Client) -> Client:
     """Return a second client with its own connection, which is chosen as for a reconnect. The caller closes it.
 

@@ -16,6 +16,7 @@ from pathlib import Path
 from dfs_core.local.service_host import run_program
 from dfs_core.local.service_plan import is_this_program, program
 from dfs_core.local.system_account import run_as
+from dfs_core.local.systemd import user_units
 from dfs_core.node_record import system_path
 
 _COMMAND = re.compile(r"^ExecStart=\{ path=(.*?) ; argv\[\]=(.*?) ; ignore_errors=", re.MULTILINE)
@@ -24,7 +25,7 @@ _DAEMONS = ("node", "folder run", "serve", "mount")  # other commands, such as a
 
 @dataclass(frozen=True, slots=True)
 class RunningService:
-    """A unit that runs or is starting. `account` is the user whose systemd runs it, or None for a system service."""
+    """A unit of this installation. `account` is the user whose systemd runs it, or None for a system service."""
 
     unit: str
     account: pwd.struct_passwd | None
@@ -58,6 +59,16 @@ def running_services() -> list[RunningService]:
     Needs root.
     """
     return [found for account in (None, *_users_with_systemd()) for found in _services_of(account)]
+
+
+def disabled_clients(account: pwd.struct_passwd) -> list[RunningService]:
+    """Return the sync services and mounts of `account` that have a unit file, but are disabled."""
+    return [
+        RunningService(unit.path.name, account, command)
+        for unit in user_units(account)
+        for prefix, command in (("dfs-folders", "folder run"), ("dfs-mount-", "mount"))
+        if unit.name.startswith(prefix) and not any(unit.path.parent.glob(f"*.wants/{unit.path.name}"))
+    ]
 
 
 def _users_with_systemd() -> Iterator[pwd.struct_passwd]:

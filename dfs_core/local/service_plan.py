@@ -1,4 +1,4 @@
-"""What a service runs and the state that it is in, independent of the service manager."""
+"""The configuration and the state of a service, independent of the service manager."""
 
 from __future__ import annotations
 
@@ -105,3 +105,8 @@ class ServiceState(msgspec.Struct, frozen=True):
     def keeps_failing(self) -> bool:
         """Whether the last run failed, and the service manager is waiting to try again."""
         return self.state == "activating" and not self.pid and (self.exit_code > 0 or bool(self.missing))
+
+    @property
+    def has_failed(self) -> bool:
+        """Whether the service neither runs nor is on its way to running."""
+        return self.state in ("failed", "inactive") or self.keeps_failing

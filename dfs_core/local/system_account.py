@@ -16,15 +16,16 @@ from dfs_core.local.service_host import COMMAND_TIMEOUT_S, owner_name, run_progr
 from dfs_core.local.service_plan import SYSTEM_USER
 from dfs_core.node_record import system_path
 from dfs_core.store.data_dir import MARKER_NAME, check_unused
+from dfs_core.system_node import uid_of
 from dfs_core.util.format import shell_word
 
 
 def account_of(user: str) -> pwd.struct_passwd:
     """Return the account with the name or number `user`. Raises InvalidInput if there is none."""
-    try:
-        return pwd.getpwuid(int(user)) if user.isdigit() else pwd.getpwnam(user)
-    except KeyError:
-        raise InvalidInput(f"this machine has no user {user!r}") from None
+    with suppress(KeyError):
+        if (uid := uid_of(user)) is not None:
+            return pwd.getpwuid(uid)
+    raise InvalidInput(f"this machine has no user {user!r}")
 
 
 def ensure_account(user: str) -> pwd.struct_passwd:

@@ -14,7 +14,7 @@ from dfs_core.encoding.alert_messages import AddAlert
 from dfs_core.encoding.control_messages import Invite
 from dfs_core.errors import NotAllowed, StoreError
 from dfs_core.node_record import RecordedNode
-from dfs_core.system_node import account_of, may_use, shared_socket, system_node_in
+from dfs_core.system_node import may_use, shared_socket, system_node_in, uid_of
 from dfs_core.transport.exchange import Exchange, Handler
 from dfs_core.transport.fd_passing import PassedFiles
 from dfs_core.transport.listener import ControlListener
@@ -25,7 +25,7 @@ _log = logging.getLogger(__name__)
 def own_record(data_dir: Path) -> RecordedNode | None:
     """Return the record of the system node if this process is that node, or else None. Does blocking I/O."""
     record = system_node_in(data_dir)
-    return record if record is not None and account_of(record) == os.getuid() else None
+    return record if record is not None and uid_of(record.user) == os.getuid() else None
 
 
 async def listen_for_members(record: RecordedNode, handler: Handler, files: PassedFiles) -> ControlListener | None:

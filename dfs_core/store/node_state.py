@@ -58,6 +58,21 @@ class _Backup(msgspec.Struct):
     invitations: list[tuple[bytes, str, float]] = []  # hash of the secret, role, running time at which it expires
 
 
+def _read_backup(path: Path) -> _Backup | None:
+    try:
+        data = read_small(path, _BACKUP_BYTES_MAX)
+        backup = msgspec.msgpack.decode(data[_CHECK_BYTES:], type=_Backup)
+    except (OSError, msgspec.DecodeError):
+        return None
+    return backup if data[:_CHECK_BYTES] == blake3(data[_CHECK_BYTES:]).digest(_CHECK_BYTES) else None
+
+
+def saved_incarnation(data_dir: Path) -> int:
+    """Return how often the node in `data_dir` has started, or 0 if unknown. The node may be running."""
+    backup = _read_backup(data_dir / COPY_NAME)
+    return backup.boot if backup else 0
+
+
 def _needs_backup(document: str) -> bool:
     names = ("members", "name", "recovery", "fence", "witness", "rejoin")
     return document in names or document.startswith("worker ")
@@ -135,12 +150,8 @@ class NodeState:
 
         Returns the content of that file, or an empty backup if the file is missing or damaged.
         """
-        try:
-            data = read_small(self._backup_path, _BACKUP_BYTES_MAX)
-            backup = msgspec.msgpack.decode(data[_CHECK_BYTES:], type=_Backup)
-        except (OSError, msgspec.DecodeError):
-            return _Backup()
-        if data[:_CHECK_BYTES] != blake3(data[_CHECK_BYTES:]).digest(_CHECK_BYTES):
+        backup = _read_backup(self._backup_path)
+        if backup is None:
             return _Backup()
         with self.file.writing() as connection:
             (boot,) = connection.execute("SELECT boot FROM life").fetchone()

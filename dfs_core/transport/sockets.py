@@ -27,7 +27,7 @@ from dfs_core.errors import NodeNotRunning, NotAllowed, PeerUnreachable, RemoteP
 from dfs_core.limits import ADDRESSES_MAX, HELLO_BYTES_MAX, SEND_QUEUE_BYTES_MAX
 from dfs_core.macos_privacy import network_note
 from dfs_core.node_record import RecordedNode
-from dfs_core.system_node import account_of, may_use, refusal, shared_socket, system_node
+from dfs_core.system_node import may_use, refusal, shared_socket, system_node, uid_of
 from dfs_core.transport.control_socket import find_control_socket
 from dfs_core.transport.link_state_machine import Connection, Event, Piece
 
@@ -373,7 +373,7 @@ async def open_local(path: Path | str, *, timeout_s: float) -> tuple[asyncio.Tra
     try:
         async with awake_timeout(timeout_s):
             connected = await _connect_unix(str(path))
-            expected = os.getuid() if system is None else account_of(system)
+            expected = os.getuid() if system is None else uid_of(system.user)
             if (uid := peer_uid(connected)) not in (expected, os.getuid()):  # that user would get our files
                 connected.close()
                 user, wanted = user_name(uid), user_name(os.getuid() if expected is None else expected)

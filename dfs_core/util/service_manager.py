@@ -1,4 +1,4 @@
-"""What a process sends to the systemd that runs it: its readiness (sd_notify(3)) and the priorities of its log lines.
+"""Report a process's readiness (sd_notify(3)) and the priorities of its log lines to the systemd that runs it.
 
 Without systemd, nothing here has an effect.
 """

@@ -66,7 +66,7 @@ def node_target(location: str, operator_folder: str) -> NodeTarget:
     path = expand_home(location).absolute()
     if own is not None and path == own.absolute():
         return NodeTarget()
-    return NodeTarget(data_dir=str(path)) if path == default_node() or path.is_dir() else NodeTarget(control=str(path))
+    return NodeTarget.of_directory(path) if path == default_node() or path.is_dir() else NodeTarget(control=str(path))
 
 
 async def check_folder(path: str, location: str, operator_folder: str) -> CheckedFolder:

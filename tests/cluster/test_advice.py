@@ -12,7 +12,7 @@ import shutil
 import subprocess
 from collections import Counter
 from collections.abc import AsyncGenerator, Callable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, contextmanager
 from functools import wraps
 from random import Random
 from typing import Any
@@ -819,6 +819,19 @@ def with_full_vault(world, node_status):
     return patch.dict(world.answers, {GetStatus: replace(node_status, peers=[*node_status.peers, vault], vaults=cover)})
 
 
+@contextmanager
+def without_lingering(*_):
+    """Give the user a synced folder, whose service ends with the login."""
+    state = ServiceState("dfs-folders", "/etc", installed=True, state="active", ends_at_logout=True)
+    with (
+        ON_MACHINES[advice.SEE_FOLDERS](),
+        patch("dfs_core.local.service.has_service_manager", return_value=True),
+        patch("dfs_core.local.systemd.run_program", return_value=None),
+        patch("dfs_core.local.systemd.SystemdUnit.state", return_value=state),
+    ):
+        yield
+
+
 FAILED = ServiceState("dfs", "/etc", installed=True, state="failed")
 ON_MACHINES: dict[Advice, Callable[[World, NodeStatus], Any]] = {
     advice.CONNECT_DISK: lambda *_: patch.object(mounts, "mount_of", side_effect=OSError(5, "Input/output error")),
@@ -845,6 +858,7 @@ ON_MACHINES: dict[Advice, Callable[[World, NodeStatus], Any]] = {
     advice.SEE_FOLDERS: lambda *_: patch(
         "dfs_core.client.sync_service.config.load_folders", return_value=[SyncedFolder("1", "/srv/letters", "letters")]
     ),
+    advice.KEEP_RUNNING: without_lingering,
     advice.REPAIR_SERVICE: lambda *_: patch(
         "dfs_core.local.service.services_of", return_value=[replace(FAILED, missing="its program is missing")]
     ),

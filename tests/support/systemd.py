@@ -23,7 +23,10 @@ start)  # as if `service install` had been run with no options
     echo $! > pid.$2.service ;;
 stop)
     end ${2%.service}.service ;;
+enable)
+    mkdir -p $units/default.target.wants && ln -sf ../$2 $units/default.target.wants ;;
 disable)
+    rm -f $units/default.target.wants/$3
     end $3 ;;
 show)
     [ -e pid.$2 ] && kill -0 $(cat pid.$2) && echo "ActiveState=active" || echo "ActiveState=inactive"

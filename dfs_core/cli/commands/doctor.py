@@ -28,6 +28,7 @@ from dfs_core.advice import (
     HOLD,
     INSTALL_APSW,
     INSTALL_SERVICE,
+    KEEP_RUNNING,
     KEEP_SHEET,
     LET_VOTE,
     MAKE_VAULT_SPACE,
@@ -358,6 +359,18 @@ def _check_synced_folders() -> Iterator[Finding]:
             state = current_state(folder)
             if state.state in ("waits", "trouble", "stopped"):
                 yield Finding("folders", "wrong", f"{folder.path}: {summary(state)}", SEE_FOLDERS(which="this"))
+        if load_folders():
+            yield from _check_sync_service()
+
+
+def _check_sync_service() -> Iterator[Finding]:
+    from dfs_core.local.folder_service import folder_service
+    from dfs_core.local.service_host import user_name
+
+    with suppress(DfsError):  # there is no systemd, or it cannot be reached, as after `su`
+        if folder_service().state().ends_at_logout:
+            text = "syncing stops when you log out, and does not start at boot"
+            yield Finding("folders", "note", text, KEEP_RUNNING(account=user_name()))
 
 
 def _check_mounts(*, node_is_stopped: bool) -> Iterator[Finding]:
@@ -473,7 +486,8 @@ def _check_services(data_dir: Path) -> Iterator[Finding]:
         text = "there is no systemd here: the container engine or another service manager must start the node"
         yield Finding("service", "note", text)
     elif not services:
-        yield Finding("service", "note", "the node does not start at boot", INSTALL_SERVICE())
+        words = {"sudo": "sudo ", "options": " --system"} if system_node_in(data_dir) else {}
+        yield Finding("service", "note", "the node does not start at boot", INSTALL_SERVICE(**words))
     for each in services:
         yield _service_finding(each, data_dir)
 

@@ -148,7 +148,7 @@ def _node_target(where: NodeSelector) -> NodeTarget:
     data_dir = where.data_dir or (node_data_dir() if os.environ.get("DFS_DATA_DIR") else None)
     if data_dir is None and own_node() is None:  # stay with the system node, also if the user creates a node later
         data_dir = default_node()
-    return NodeTarget(data_dir=str(data_dir.absolute()) if data_dir else "")
+    return NodeTarget.of_directory(data_dir) if data_dir else NodeTarget()
 
 
 def _keep_running() -> int:

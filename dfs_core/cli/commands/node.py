@@ -372,10 +372,15 @@ def _checked_capacity(data_dir: Path, capacity: int | None, chunks: str | None) 
 
 def how_to_start(data_dir: Path | None) -> str:
     """Return a hint with the commands that start the node. `data_dir` is the value of --data-dir, if one was given."""
+    from dfs_core.cli.new_node import system_service_command
+
     if (directory := data_dir or default_node()) and (command := service_restart(directory.absolute())):
         return f"start it: '{command}'"
     dir_argument = f" --data-dir {shell_word(str(data_dir))}" if data_dir else ""
-    return f"start it: 'dfs-core service install{dir_argument}', or in this terminal 'dfs-core node{dir_argument}'"
+    install = f"'dfs-core service install{dir_argument}'"
+    if directory and (command := system_service_command(directory.absolute())):
+        install = f"as this machine's system service {command}"
+    return f"start it: {install}, or in this terminal 'dfs-core node{dir_argument}'"
 
 
 def _listen_error(data_dir: Path, listen: str | None) -> ConfigError | None:

@@ -43,6 +43,7 @@ from dfs_core.local.recovery_sheet_builder import BYTES_MAX, QUIET_ZONE, qr_code
 from dfs_core.util.format import counted, format_duration, format_size, short_id
 
 if TYPE_CHECKING:
+    from dfs_core.cli.new_node import NodePlace
     from dfs_core.client import Client
     from dfs_core.crypto.recovery import RecoverySheet
     from dfs_core.server.recovery.restore import ClusterAlive, DrillResult, RestoreResult, SnapshotSummary
@@ -227,13 +228,21 @@ def restore(
     node. Full nodes that do not respond are removed permanently. If the only change in the newest snapshot is that many
     files were removed, the snapshot before it is restored. Use --at to choose a different one.
 
+    With sudo, on a machine that has the package or a prepared system service, the new node is the system node, and its
+    service is started.
+
     If the data directory already contains a node whose secrets are lost or damaged, only the secrets are restored.
     """
+    from dfs_core.cli.new_node import NodePlace, awaits_system_node, place_for_node
     from dfs_core.server.recovery.restore import is_data_dir, restore_secrets
     from dfs_core.server.recovery.restore import restore as restore_cluster
 
     sheet = read_sheet(words)  # first, since the owner of the data directory may not be able to read it
-    directory = enter_data_dir(data_dir)
+    if awaits_system_node(data_dir):
+        place = place_for_node(data_dir, system=True, chunks=None)
+    else:
+        place = NodePlace(enter_data_dir(data_dir))
+    directory = place.directory
     if is_data_dir(directory):
         restored = restore_secrets(sheet, directory)
         unchanged = f"nothing was restored: {directory} already contains a node with intact secrets"
@@ -243,27 +252,35 @@ def restore(
     def agree(found: SnapshotSummary) -> bool:
         return confirm_with_yes(_describe_snapshot(found), yes=yes)
 
-    result = restore_cluster(
-        sheet,
-        directory,
-        addresses,
-        agree=agree,
-        listen=listen,
-        zone=zone,
-        capacity=capacity,
-        at_ms=last_ms(at) if at else None,
-        ignores_full_nodes=ignore_full_nodes,
-        progress=PeriodicProgress("earlier snapshot", "examined"),
-    )
-    return _report_restore(result, data_dir, as_json)
+    with place.creating():
+        result = restore_cluster(
+            sheet,
+            directory,
+            addresses,
+            agree=agree,
+            listen=listen,
+            zone=zone,
+            capacity=capacity,
+            at_ms=last_ms(at) if at else None,
+            ignores_full_nodes=ignore_full_nodes,
+            progress=PeriodicProgress("earlier snapshot", "examined"),
+        )
+    return _report_restore(result, place, data_dir, as_json)
 
 
-def _report_restore(result: RestoreResult | ClusterAlive, data_dir: Path | None, as_json: bool) -> int:
+def _report_restore(
+    result: RestoreResult | ClusterAlive, place: NodePlace, data_dir: Path | None, as_json: bool
+) -> int:
     from dfs_core.server.recovery.restore import ClusterAlive
 
     if isinstance(result, ClusterAlive):
         say(f"the full node {short_id(result.node)} is running, so no restore is needed; this machine can join it:")
-        out(f"dfs-core join {result.line}" if not as_json else json.dumps({"join": result.line, "node": result.node}))
+        sudo = "sudo " if place.is_system else ""
+        out(
+            f"{sudo}dfs-core join {result.line}"
+            if not as_json
+            else json.dumps({"join": result.line, "node": result.node})
+        )
         say("if the voters have no majority any more, first run 'dfs-core recovery force-quorum' on that node")
         say("if that node is compromised, restore without it: add --ignore-full-nodes")
         return 0
@@ -274,10 +291,11 @@ def _report_restore(result: RestoreResult | ClusterAlive, data_dir: Path | None,
     else:
         out(f"cluster {result.cluster_id} continues with node {short_id(result.node_id)} in {result.data_dir}")
         out(f"it is restored from {_snapshot_time_text(result.snapshot)}; later changes are lost")
-    say(how_to_start(data_dir))
+    if not place.is_system:
+        say(how_to_start(data_dir))
     say("the vaults that you named will connect automatically")
     say(REPEAT_REVOCATIONS)
-    return 0
+    return place.start_service() if place.is_system else 0
 
 
 @recovery.command()

@@ -14,7 +14,7 @@ from pathlib import Path
 import click
 
 from dfs_core.advice import REPAIR_SERVICE, with_advice
-from dfs_core.cli import service_setup
+from dfs_core.cli import service_setup, user_services
 from dfs_core.cli.commands.node import data_dir_option, node
 from dfs_core.cli.options import PATH, Command, json_option
 from dfs_core.cli.output import out_fields, out_json
@@ -25,7 +25,7 @@ from dfs_core.errors import ConfigError, InvalidInput
 from dfs_core.local.launchd_permissions import folders_warning
 from dfs_core.local.running_services import RunningService, running_services
 from dfs_core.local.service import Service, ServicePlan, SystemdUnit, runs_node_in, service
-from dfs_core.node_record import DEFAULT_SERVICE
+from dfs_core.node_record import DEFAULT_SERVICE, is_disabled
 from dfs_core.paths import forget_service, is_prepared, missing_node, own_node
 from dfs_core.rejection_mark import why_rejected
 from dfs_core.system_node import system_node
@@ -88,7 +88,8 @@ def install(
     """Install the node's service. It starts the node now, at each boot, and after a failure.
 
     Each OPTION after '--' is passed to 'dfs-core node'. Run this command again to change an existing service: it keeps
-    the data directory and the options that you do not give again.
+    the data directory and the options that you do not give again. If a running node fails with the new options, it
+    gets the earlier ones back.
 
     A user service needs a node ('dfs-core init' or 'dfs-core join'). It keeps running without a login only if systemd
     lingering is enabled, which this command requests.
@@ -115,6 +116,7 @@ def install(
     # A misspelt or repeated option is reported now, not in the log.
     context = node.make_context("dfs-core node", list(plan.options))
     refuse_repeated_options(context, ["--data-dir", str(plan.data_dir), *plan.options])
+    service_setup.check_settings(directory, context.params)
     if not (system or service_setup.has_node(directory)):
         raise InvalidInput(
             f"there is no node in {directory}: create one with 'dfs-core init' or 'dfs-core join', or give its "
@@ -147,14 +149,22 @@ def _prepare(managed: Service, plan: ServicePlan) -> int:
 
 def _install(managed: Service, plan: ServicePlan) -> int:
     is_new = not managed.is_installed()
+    working = managed.installed_plan() if managed.state().state == "active" else None
     service_setup.install_service(managed, plan)
     code = wait_for_node(managed)
+    if code and working and working != plan and managed.state().has_failed:
+        service_setup.install_service(managed, working)
+        runs = "" if wait_for_node(managed) else ", and the node runs again"
+        say(f"the change was undone: the service {managed.name} has its earlier options{runs}")
+        return code
     does = "is installed for" if code else "runs"
     out(f"the service {managed.name} {does} the node in {plan.data_dir}; its log: {managed.logs()}")
     if options := service_setup.options_text(plan):
         out(f"its options: {options}")
     if managed.system and is_new and isinstance(managed, SystemdUnit):
         say(service_setup.how_to_admit())
+        if managed.name == DEFAULT_SERVICE and os.geteuid() == 0:
+            user_services.enable_clients()
     if not managed.start_at_boot():
         _offer_lingering(managed)
     return code
@@ -251,6 +261,8 @@ def _restart_node(managed: Service) -> int:
     code = wait_for_node(managed)
     if code == 0:
         out(f"the service {managed.name} was restarted")
+    if isinstance(managed, SystemdUnit) and is_disabled(managed.path, system=managed.system):
+        say(f"the service is disabled, so it does not start at boot: '{_install_command(managed)}' enables it")
     if isinstance(managed, SystemdUnit) and managed.is_outdated():
         say(f"an older release wrote {managed.path}: '{_install_command(managed)}' updates it and keeps its options")
     return code
@@ -348,7 +360,7 @@ def remove(system: bool, unit: str, unit_dir: Path | None) -> int:
     else:
         out(f"the service {unit} is removed; the node's data is kept")
         if system and unit == DEFAULT_SERVICE and not unit_dir:
-            _end_services_of_users()
+            user_services.disable_clients(_running_services())
     if isinstance(managed, SystemdUnit) and not unit_dir and (command := managed.end_lingering()):
         say(f"your services still run without a login; if you no longer need that: {command}")
     return 0
@@ -361,19 +373,3 @@ def _end_own_sync_service() -> None:
     if load_folders():
         end()
         out("folders are no longer synced; 'dfs-core folder resume' starts syncing again")
-
-
-def _end_services_of_users() -> None:
-    """End the sync service and mounts of the user who runs sudo, and name those of others, who may use another node."""
-    for found in _running_services():
-        if not (found.is_client and found.account):
-            continue
-        if str(found.account.pw_uid) == os.environ.get("SUDO_UID", "0") and found.control("disable", "--now"):
-            user = found.account.pw_name
-            out(
-                f"the folders of {user} are no longer synced; 'dfs-core folder resume' starts again"
-                if found.syncs_folders
-                else f"{found} is disabled; 'dfs-core mount DIR --at-login' mounts its directory again"
-            )
-        else:
-            say(f"{found} is still running; that user can remove it with 'dfs-core service remove'")

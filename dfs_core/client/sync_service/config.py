@@ -21,6 +21,7 @@ from dfs_core.disk import presence
 from dfs_core.disk.fsync import fsync_path
 from dfs_core.errors import ConfigError, InvalidInput, NotFound
 from dfs_core.paths import home
+from dfs_core.system_node import system_node_in
 from dfs_core.util.format import shell_word
 
 LIST_NAME, LOCK_NAME, PID_FILE_NAME = "folders.json", "lock", "runner"
@@ -31,13 +32,20 @@ ID_PREFIX_MIN = 4  # minimum length of an id prefix; a shorter one could be the 
 class NodeTarget(msgspec.Struct, frozen=True):
     """The node that a synced folder connects to, as given by the command line options.
 
-    If all fields are empty, the machine's default node is used.
+    If all fields are empty, the machine's default node is used. With `system`, `data_dir` was the directory of the
+    system node, and the folder follows that node if it moves.
     """
 
     data_dir: str = ""
     control: str = ""
     connect: str = ""
     operator_dir: str = ""
+    system: bool = False
+
+    @classmethod
+    def of_directory(cls, data_dir: Path) -> NodeTarget:
+        """Return the target for the node in `data_dir`. Does blocking I/O."""
+        return cls(data_dir=str(data_dir.absolute()), system=system_node_in(data_dir) is not None)
 
 
 class FolderRequest(msgspec.Struct, frozen=True):

@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Callable
 
-from dfs_core.client.client import WATCH_S_MAX, Client
+from dfs_core.client.client import WATCH_S_MAX, Client, connect_to_selected
 from dfs_core.client.sync_service.config import NodeTarget
 from dfs_core.encoding.control_messages import EventsDropped, KeyChanged
 from dfs_core.encoding.message_base import Message
 from dfs_core.errors import DfsError
-from dfs_core.paths import operator_dir
+from dfs_core.paths import SelectedNode, meant_node, operator_dir
+from dfs_core.system_node import system_node
 
 
 class Connection:
@@ -88,4 +89,22 @@ async def connect(target: NodeTarget) -> Client:
     """
     if target.connect or target.operator_dir:
         return await Client.connect_tls(target.operator_dir or operator_dir(), target.connect, moves=True)
+    if target.system:
+        return await connect_to_selected(await asyncio.to_thread(_system_node_finder, target.data_dir))
     return await Client.connect(target.control or None, data_dir=target.data_dir or None)
+
+
+def _system_node_finder(fallback: str) -> Callable[[], SelectedNode]:
+    """Return a function that locates the system node, or the directory `fallback` if there is no such node.
+
+    A folder checks the cluster only when it starts, so a reconnect must not lead to the node of another cluster.
+    """
+    first = system_node()
+
+    def find() -> SelectedNode:
+        record = system_node()
+        if first and first.cluster and (record is None or record.cluster != first.cluster):
+            record = first
+        return meant_node(record.directory if record else fallback)
+
+    return find

@@ -5,9 +5,9 @@ import sys
 
 import pytest
 
-from tests.world import world, world_of_file
+from tests.world import own_world, world, world_of_file
 
-__all__ = ("world", "world_of_file")
+__all__ = ("own_world", "world", "world_of_file")
 
 SLEEPER = [sys.executable, "-c", "import time; print(flush=True); time.sleep(600)"]
 

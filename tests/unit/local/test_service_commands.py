@@ -1,5 +1,6 @@
 """What `dfs-core service` and `doctor` write and report, on a machine whose systemctl only prints a given state."""
 
+import asyncio
 import os
 import pwd
 import shutil
@@ -9,18 +10,23 @@ import pytest
 from click.testing import CliRunner, Result
 
 from dfs_core.cli import service_report, service_setup
+from dfs_core.cli.commands.node import how_to_start
 from dfs_core.cli.main import dfs_core_command
 from dfs_core.cli.new_node import place_for_node
 from dfs_core.client.sync_service.add import examine, new_synced_folder
 from dfs_core.client.sync_service.config import NodeTarget
+from dfs_core.client.sync_service.connections import connect
 from dfs_core.errors import InvalidInput
 from dfs_core.local.data_disk import mount_point_of, mount_unit
 from dfs_core.local.mount_service import installed_mounts, mount_service, plan_for
-from dfs_core.local.service import MADE_BY, ServicePlan, program, service, services_of
+from dfs_core.local.running_services import RunningService
+from dfs_core.local.service import MADE_BY, ServicePlan, data_dir_of, program, service, services_of
 from dfs_core.local.unit_file import package_unit_text
 from dfs_core.mount import mount_point
 from dfs_core.paths import meant_node, record_node
 from dfs_core.server.cluster_init import init
+from dfs_core.server.recovery.restore import RestoreResult, SnapshotSummary
+from dfs_core.system_node import system_node
 
 
 @pytest.fixture
@@ -188,6 +194,114 @@ def test_a_node_never_has_both_a_user_service_and_a_system_service(machine, monk
     give_system_service(plan.data_dir, "ann")
     assert "sudo dfs-core service remove --system" in str(run("service", "install").exception)
     assert "sudo journalctl -u dfs" in run("service", "status").output
+
+
+async def test_an_outdated_copy_of_the_node_does_not_replace_its_service(own_world, machine):
+    current = own_world.place / "n1"
+
+    def copy(name: str) -> Path:
+        return Path(shutil.copytree(current, machine / name, ignore=shutil.ignore_patterns("*.sock", "tmp", "chunks")))
+
+    def check_refused(outdated: Path) -> None:
+        refusal = run("service", "install", "--data-dir", outdated).exception
+        assert f"{outdated} is an outdated copy of the node in {current}" in str(refusal)
+        assert installed_dir() == current
+
+    def installed_dir() -> Path | None:
+        return data_dir_of(service("dfs", system=False))
+
+    async with own_world.stopped():
+        installed("--data-dir", current)
+        before_start = copy("before the start")
+    while_running = copy("while it ran")
+    await asyncio.to_thread(check_refused, while_running)
+    await own_world.put("later")
+    async with own_world.stopped():
+        check_refused(before_start)
+        check_refused(while_running)
+        assert installed("--data-dir", copy("moved")).data_dir == machine / "moved"
+        assert installed("--data-dir", machine / "node").data_dir == machine / "node", "another node"
+
+
+def test_bad_options_leave_the_service_as_it_was(machine, monkeypatch):
+    """This systemctl reports a failure while the unit has a certain option."""
+    monkeypatch.setattr(service_report, "is_running", lambda _: True)
+    unit = service("dfs", system=False).path
+    (machine / "systemctl").write_text(
+        f"#!/bin/sh\ngrep -q 7999 {unit} && echo ActiveState=failed || echo ActiveState=active\n"
+    )
+    service("dfs", system=False).install(ServicePlan(machine / "node"))
+    installed("--", "--metrics", "7421")
+    before = unit.read_text()
+    for options in (("--bad-option",), ("--listen", "a:b"), ("--metrics", "x"), ("--bootstrap", "a:99999")):
+        assert run("service", "install", "--", *options).exception is not None
+        assert unit.read_text() == before
+    failed = run("service", "install", "--", "--metrics", "7999")
+    assert failed.return_value == 13 and "undone" in failed.output and "runs again" in failed.output
+    assert unit.read_text() == before
+
+
+def test_the_advice_for_a_disabled_service_enables_it(machine):
+    give_system_service(machine / "node", "root")
+    assert "'sudo dfs-core service install --system' starts it" in meant_node(machine / "node").advice
+    assert how_to_start(machine / "node") == "start it: 'sudo dfs-core service install --system'"
+    (link := machine / "etc/systemd/system/multi-user.target.wants/dfs.service").parent.mkdir()
+    link.symlink_to("../dfs.service")
+    assert "'sudo dfs-core service restart --system' starts it" in meant_node(machine / "node").advice
+
+
+def test_a_new_node_is_told_how_to_become_the_system_node_if_there_is_none(machine):
+    command = f"sudo dfs-core service install --system --data-dir {machine}/node"
+    assert command not in how_to_start(None)
+    (packaged := machine / "usr/lib/systemd/system/dfs.service").parent.mkdir(parents=True)
+    packaged.write_text(package_unit_text())
+    assert command in how_to_start(None)
+    give_system_service(Path(shutil.copytree(machine / "node", machine / "other")), "dfs")
+    assert command not in how_to_start(None)
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="a system service needs root")
+def test_a_cluster_is_restored_as_the_node_of_a_prepared_system_service(machine, monkeypatch):
+    directory = machine / "var/lib/dfs"
+    shutil.rmtree(machine / "node")
+
+    def restore(_sheet, data_dir, *_, **__) -> RestoreResult:
+        made = init(data_dir, listen="127.0.0.1:0", capacity=1 << 30)
+        return RestoreResult(
+            made.node_id, made.cluster_id, made.data_dir, SnapshotSummary(1, 1, 1, 0, 1, (), (), (), 1)
+        )
+
+    monkeypatch.setattr("dfs_core.server.recovery.restore.restore", restore)
+    assert run("service", "install", "--system", "--user", "root").return_value == 0
+    sheet = init(machine / "lost", capacity=1 << 30).recovery_sheet
+    restored = run("recovery", "restore", *sheet.split(), "--data-dir", directory)
+    assert "usermod -aG dfs" in restored.output and system_node().cluster and not system_node().prepared
+
+
+def test_a_new_system_service_enables_the_sync_service_that_its_removal_disabled(machine, monkeypatch):
+    use_sudo(monkeypatch, 1000, machine / "ann")
+    monkeypatch.setattr(service_setup, "install_service", lambda *_: None)
+    controlled = []
+    monkeypatch.setattr(RunningService, "control", lambda self, verb, *_: not controlled.append((verb, self.unit)))
+    units = machine / "ann/.config/systemd/user"
+    (units / "default.target.wants").mkdir(parents=True)
+    for name in ("dfs-folders", "dfs-mount-a", "default.target.wants/dfs-mount-a", "other"):
+        (units / f"{name}.service").touch()
+    output = run("service", "install", "--system", "--data-dir", machine / "node").output
+    assert "the folders of ann are synced again" in output and controlled == [("enable", "dfs-folders.service")]
+
+
+async def test_a_synced_folder_follows_the_system_node_to_another_directory(own_world, machine):
+    old, new = machine / "old", own_world.place / "n1"
+    old.symlink_to(new)
+    give_system_service(old, str(os.getuid()))
+    target = NodeTarget.of_directory(old)
+    async with await connect(target) as running:
+        async with own_world.stopped():
+            old.unlink()
+            give_system_service(new, str(os.getuid()))
+        async with await connect(target) as restarted:
+            assert (await running.status()).data_dir == (await restarted.status()).data_dir == str(new)
 
 
 @pytest.fixture
