@@ -102,9 +102,9 @@ def plan_for(
 
 def _check_not_outdated(data_dir: Path, installed: Path) -> None:
     """Raise InvalidInput if `data_dir` is an outdated copy of the service's node, or of another one of this machine."""
-    known = [installed]
+    known = [installed, *([record.directory] if (record := system_node()) else [])]
     with suppress(ConfigError):
-        known += filter(None, [(record := system_node()) and record.directory, own_node(), home() / "node"])
+        known += filter(None, [own_node(), home() / "node"])
     for current in dict.fromkeys(known):
         if is_outdated_copy(data_dir, current, current_runs=is_running(current)):
             raise InvalidInput(

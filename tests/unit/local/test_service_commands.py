@@ -260,10 +260,12 @@ def test_a_new_node_is_told_how_to_become_the_system_node_if_there_is_none(machi
     assert command not in how_to_start(None)
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="a system service needs root")
 def test_a_cluster_is_restored_as_the_node_of_a_prepared_system_service(machine, monkeypatch):
     directory = machine / "var/lib/dfs"
     shutil.rmtree(machine / "node")
+    for name in ("geteuid", "setgroups", "setegid", "seteuid"):  # pretend to be root
+        monkeypatch.setattr(os, name, lambda *_: 0)
+    monkeypatch.setattr("dfs_core.local.system_account.check_can_run", lambda *_: None)
 
     def restore(_sheet, data_dir, *_, **__) -> RestoreResult:
         made = init(data_dir, listen="127.0.0.1:0", capacity=1 << 30)
@@ -272,7 +274,7 @@ def test_a_cluster_is_restored_as_the_node_of_a_prepared_system_service(machine,
         )
 
     monkeypatch.setattr("dfs_core.server.recovery.restore.restore", restore)
-    assert run("service", "install", "--system", "--user", "root").return_value == 0
+    assert run("service", "install", "--system", "--user", str(os.getuid())).return_value == 0
     sheet = init(machine / "lost", capacity=1 << 30).recovery_sheet
     restored = run("recovery", "restore", *sheet.split(), "--data-dir", directory)
     assert "usermod -aG dfs" in restored.output and system_node().cluster and not system_node().prepared
