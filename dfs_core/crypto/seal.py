@@ -111,7 +111,7 @@ def open_chunk(
 ) -> memoryview:
     """Decrypt a chunk, and return its `length` bytes without padding.
 
-    `secret` is the chunk's own secret, not the cluster's. The caller must have checked that `data` matches its address.
+    `secret` is the chunk's own secret, not the cluster's. Decryption authenticates `data`.
     Raises SealBroken if the secret, epoch, cluster or length is wrong, or the data was modified.
     """
     if len(secret) != SECRET_BYTES or not 0 < length <= CHUNK_BYTES_MAX:

@@ -30,8 +30,10 @@ COMMANDS = dict(commands(dfs_core_command))
 
 
 @pytest.mark.parametrize("words", COMMANDS, ids=" ".join)
-def test_every_command_and_option_has_a_help_text(run, words):
+def test_every_command_and_option_has_a_help_text(run, words, monkeypatch):
     command = COMMANDS[words]
+    # click caches the help option with the names of the first context, which another test may have made without -h.
+    monkeypatch.setattr(command, "_help_option", None, raising=False)
     assert command.help and command.help[0].isupper()
     for param in command.params:
         if isinstance(param, click.Option):

@@ -201,7 +201,9 @@ async def test_a_new_cluster_has_the_settings_given_to_init(tmp_path):
     how = {"zone": "attic", "capacity": GIB, "copies": 2, "settings": {"out_ms": 15_000}}
     founded = await asyncio.to_thread(init, tmp_path, listen="127.0.0.1:0", **how)
     async with Node(NodeConfig.load(tmp_path)) as node, Client.connect(str(node.ready_line["control"])) as client:
-        (only,) = (await client.layout()).nodes
+        while (layout := await client.layout()).stale:  # the node has not elected itself yet
+            await asyncio.sleep(0.05)
+        (only,) = layout.nodes
         assert (str(node.cluster), only.node) == (founded.cluster_id, founded.node_id)
         assert (only.role, only.zone, only.capacity) == ("full", "attic", GIB)
         settings = {one.name: one.value for one in (await client.settings()).settings}
