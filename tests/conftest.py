@@ -31,7 +31,7 @@ GROUP_SIZE = (
     30  # tests of one file per xdist group: they share fixtures, and each group costs messages between processes
 )
 IO_BOUND = ("process", "released", "browser")  # these wait for other processes two thirds of the time
-LONG = ("test_survival", "test_readme", "test_terminal_dashboard", "test_space")
+LONG = ("test_survival", "test_readme", "test_guides", "test_terminal_dashboard", "test_space")
 
 
 def pytest_configure(config: pytest.Config) -> None:

@@ -1,11 +1,13 @@
 """Run the console blocks of the guides to setting up and operating a cluster exactly as printed."""
 
 import re
+import textwrap
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
+from tests.support.emergencies import Machine, await_connected, eventually, invitation_in
 from tests.support.manual import choose_free_ports, commands, connect, run, shell_environment
 from tests.support.programs import place_of
 from tests.support.systemd import install_systemd
@@ -36,11 +38,10 @@ def test_the_code_blocks_for_several_homes_connect_the_nodes(shell, tmp_path):
     assert "Traceback" not in done.stderr
 
 
-# Three nodes with a file, and a vault that joins them and runs as a service. OLD is the last of the three.
+# Three nodes with a file, and a vault that joins them and runs as a service.
 CLUSTER = """
-dfs-core local up --json > nodes
+dfs-core local up
 export DFS_DATA_DIR=$DFS_HOME/local/n1/data
-OLD=$(sed -n 's/.*"node_id": *"\\([0-9a-f]*\\)".*/\\1/p' nodes | tail -n 1)
 mkdir photos
 head -c 3000000 /dev/urandom > photos/one.jpg
 dfs-core store -r photos
@@ -65,3 +66,107 @@ def test_the_commands_of_the_operations_manual_work_in_order(linux, shell, tmp_p
     assert done.returncode == 0, done.stderr
     assert "Traceback" not in done.stderr
     assert (tmp_path / "work" / "backup" / "one.jpg").stat().st_size == 3_000_000
+
+
+def blocks_under(page: str, heading: str) -> list[list[str]]:
+    """Return the commands of each console block between `heading` and the next heading."""
+    text = (ROOT / "docs" / page).read_text(encoding="utf-8")
+    (section,) = re.findall(rf"^#+ {re.escape(heading)}\n(.*?)(?=^#+ |\Z)", text, re.MULTILINE | re.DOTALL)
+    return [commands(textwrap.dedent(block)) for block in re.findall(r"```console\n(.*?)```", section, re.DOTALL)]
+
+
+def follow(machine: Machine, block: list[str], invitation: str = "", **variables: str) -> str:
+    """Run a block on `machine` and return its output.
+
+    `join --system` and `usermod` would change this computer, so `make systemd` runs them. Here, the node belongs to the
+    user who runs the tests.
+    """
+    output = ""
+    for printed in block:
+        command = printed.replace("dfs1-…", invitation)
+        if command == "dfs-core health":
+            output += machine.await_health()
+        elif command.endswith(" --system"):
+            output += machine.run(command.removesuffix(" --system"))
+            machine.start()
+        elif not command.startswith("sudo usermod"):
+            output += machine.run(command, **variables)
+    return output
+
+
+@pytest.mark.slow
+def test_a_dead_machine_and_a_working_one_are_replaced(linux, site):
+    """Takes long, because five nodes start and the cluster must notice that one is gone."""
+    invite, join, peers, remove, health, folders = blocks_under("operating.md", "If the machine is dead")
+    drain, remove_drained = blocks_under("operating.md", "If the machine still works")
+    desk, attic, cellar, shed, porch = map(site.machine, ("desk", "attic", "cellar", "shed", "porch"))
+    desk.run("dfs-core init --name desk > /dev/null")
+    desk.start()
+    for machine in (attic, cellar):
+        machine.join(invitation_in(desk.run("dfs-core invite")))
+    eventually(lambda: len(desk.status()["voters"]) == 3)
+    desk.store("Pictures/one.jpg")
+    desk.await_health()
+
+    attic.crash()
+    follow(shed, join, invitation_in(follow(desk, invite)))
+    await_connected(desk, cellar, shed)
+    assert "attic" in follow(desk, peers)
+    follow(desk, remove + health, OLD="attic")
+    try:
+        follow(shed, folders, USER="me")
+        eventually((shed.home / "Pictures/one.jpg").exists)
+    finally:
+        shed.run("systemctl --user stop dfs-folders")
+    assert shed.has("Pictures/one.jpg", "Pictures/one.jpg")
+
+    follow(porch, join, invitation_in(follow(desk, invite)))
+    await_connected(desk, cellar, shed, porch)
+    follow(desk, drain + remove_drained, OLD="cellar")
+    assert not re.search("attic|cellar", follow(desk, peers))
+    desk.stop()
+    shed.stop()
+    assert porch.reads("Pictures/one.jpg"), "the newest machine has its own copy"
+
+
+@pytest.mark.slow
+def test_a_laptop_and_a_nas_get_a_vault_and_a_witness(linux, site):
+    """Takes long, because it runs the blocks of four guides on three nodes."""
+    nas, laptop, vault, witness = map(site.machine, ("nas", "laptop", "vault", "witness"))
+    (init, service, *on_nas), on_laptop = blocks_under("setting-up.md", "One laptop and one NAS")
+    follow(nas, [init, service])
+    invitation = invitation_in(follow(nas, on_nas))
+    (laptop.home / "Documents").mkdir()
+    (laptop.home / "Documents/letter.txt").write_text("a letter")
+    try:
+        follow(laptop, [command.replace("nas:7420", nas.address) for command in on_laptop], invitation)
+        nas.await_output("dfs-core cat Documents/letter.txt", "a letter")
+    finally:
+        laptop.run("systemctl --user stop dfs-folders")
+
+    invite, join = blocks_under("vaults.md", "Adding a vault")
+    follow(vault, join, invitation_in(follow(nas, invite)))
+    await_connected(nas, vault)
+    two_copies, invite, join = blocks_under("setting-up.md", "Two machines and a witness")
+    follow(witness, join, invitation_in(follow(nas, two_copies + invite)))
+    await_connected(nas, vault, witness)
+
+    node = nas.status()["node"]
+    for machine, page, heading in (
+        (nas, "setting-up.md", "Operators"),
+        (nas, "setting-up.md", "Zones"),
+        (nas, "setting-up.md", "Quiet hours"),
+        (nas, "vaults.md", "Keeping the recovery sheet"),
+        (vault, "vaults.md", "Deleting held chunks early"),
+        (nas, "space.md", "Freeing space"),
+        (nas, "space.md", "Compression"),
+        (nas, "space.md", "Copies for each folder"),
+    ):
+        for block in blocks_under(page, heading):
+            follow(machine, block, NODE=node)
+    assert "cellar" in nas.run("dfs-core layout")
+
+    ((doctor, health),) = blocks_under("troubleshooting.md", "Start with `doctor` and `health`")
+    _, findings = nas.attempt(doctor)  # it fails if the temporary directory is in memory
+    assert "the sheet is in a safe place" in findings
+    follow(nas, [health])
