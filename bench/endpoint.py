@@ -19,7 +19,8 @@ import sys
 import tempfile
 import time
 from collections import defaultdict
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 
 from bench import small_objects
@@ -109,8 +110,9 @@ def table(mib: int) -> str:
     return "\n".join(lines)
 
 
-def all_rounds(folder: Path, nodes: Sequence[LocalNode], mib: int, rounds: int) -> None:
-    """Start the S3 gateway, run all rounds with a file of `mib` MiB, and stop the gateway."""
+@contextmanager
+def gateway_of(nodes: Sequence[LocalNode]) -> Iterator[tuple[int, str, dict[str, str]]]:
+    """Run an S3 gateway in front of the first node, and yield its process id, its URL and a new access key."""
     control = ("--control", nodes[0].control)
     command = (*PROGRAM, "serve", "s3", "--listen", "127.0.0.1:0", *control)
     with subprocess.Popen(command, stdout=subprocess.PIPE) as serving:
@@ -118,30 +120,27 @@ def all_rounds(folder: Path, nodes: Sequence[LocalNode], mib: int, rounds: int) 
             assert serving.stdout is not None
             url = json.loads(serving.stdout.readline())["url"]
             created = subprocess.check_output((*PROGRAM, "access", "create", "bench", "--json", *control))
-            make_large(folder / "large", mib)
-            for _ in range(rounds):
-                one_round(folder, nodes, serving.pid, url, json.loads(created))
+            yield serving.pid, url, json.loads(created)
         finally:
             serving.terminate()
+
+
+def all_rounds(folder: Path, nodes: Sequence[LocalNode], mib: int, rounds: int) -> None:
+    """Run all rounds with a file of `mib` MiB."""
+    make_large(folder / "large", mib)
+    with gateway_of(nodes) as gateway:
+        for _ in range(rounds):
+            one_round(folder, nodes, *gateway)
 
 
 def small(folder: Path, nodes: Sequence[LocalNode], seconds: float, rounds: int, size: int) -> None:
     """Start the S3 gateway, and SeaweedFS if it is installed, and run the small-object benchmark against both."""
-    control = ("--control", nodes[0].control)
-    command = (*PROGRAM, "serve", "s3", "--listen", "127.0.0.1:0", *control)
-    with subprocess.Popen(command, stdout=subprocess.PIPE) as serving:
-        try:
-            assert serving.stdout is not None
-            url = json.loads(serving.stdout.readline())["url"]
-            made = json.loads(subprocess.check_output((*PROGRAM, "access", "create", "bench", "--json", *control)))
-            pids = [serving.pid, *(node.pid for node in nodes)]
-            with small_objects.seaweed(folder) as others:
-                services = [Service("dfs", url, made["access_key_id"], made["secret_access_key"], pids), *others]
-                services = [service._replace(object_bytes=size) for service in services]
-                print(f"{size} bytes, {rounds} rounds of {seconds:g} s, {os.cpu_count()} cores\n")
-                print(small_objects.measure(services, seconds, rounds))
-        finally:
-            serving.terminate()
+    with gateway_of(nodes) as (gateway, url, key), small_objects.seaweed(folder) as others:
+        pids = [gateway, *(node.pid for node in nodes)]
+        services = [Service("dfs", url, key["access_key_id"], key["secret_access_key"], pids), *others]
+        services = [service._replace(object_bytes=size) for service in services]
+        print(f"{size} bytes, {rounds} rounds of {seconds:g} s, {os.cpu_count()} cores\n")
+        print(small_objects.measure(services, seconds, rounds))
 
 
 async def measure(work: Callable[[Path, Sequence[LocalNode]], None]) -> None:

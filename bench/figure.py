@@ -1,8 +1,9 @@
-"""Format a measured value as a line of a benchmark report, and read the memory use of a process."""
+"""Format measured values as lines or tables of a benchmark report, and read the memory use of a process."""
 
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -29,8 +30,23 @@ class Figure:
         return line.rstrip()
 
 
+def table(columns: Sequence[str], rows: Mapping[str, Sequence[str]]) -> str:
+    """Format a Markdown table. `rows` maps the title of each row to its cells."""
+    lines = [("", *columns), ["---"] * (len(columns) + 1), *((name, *cells) for name, cells in rows.items())]
+    return "\n".join(f"| {' | '.join(line)} |" for line in lines).replace("|  |", "| |")
+
+
 def resident_mib(process: int | str = "self") -> float:
     """Return the current resident memory of a process in MiB. Linux only."""
-    found = re.search(r"VmRSS:\s+(\d+)", Path(f"/proc/{process}/status").read_text())
+    return _status_mib(process, "VmRSS")
+
+
+def peak_mib(process: int) -> float:
+    """Return the highest resident memory that a process has had, in MiB. Linux only."""
+    return _status_mib(process, "VmHWM")
+
+
+def _status_mib(process: int | str, field: str) -> float:
+    found = re.search(rf"{field}:\s+(\d+)", Path(f"/proc/{process}/status").read_text())
     assert found is not None
     return int(found[1]) / 1024

@@ -13,7 +13,6 @@ from __future__ import annotations
 import asyncio
 import json
 import os
-import re
 import shutil
 import statistics
 import subprocess
@@ -28,7 +27,7 @@ from typing import NamedTuple
 
 from bench.dashboard_at_scale import prepare
 from bench.endpoint import PROGRAM, rclone_environment
-from bench.figure import Figure
+from bench.figure import Figure, peak_mib, table
 from bench.relay import Relay
 from bench.transfers import make_large, used_s
 from dfs_core.local import LocalCluster, LocalNode
@@ -84,7 +83,7 @@ def mounted(command: Sequence[str | Path], environment: Mapping[str, str], direc
             process.terminate()
 
 
-def show(figures: Iterator[Figure]) -> None:
+def show(figures: Iterator[Figure | str]) -> None:
     for figure in figures:
         print(figure, flush=True)
 
@@ -114,8 +113,12 @@ def run_job(work: Path, contender: Contender, job: str) -> tuple[float, int, flo
     return result
 
 
-def compare(work: Path, dfs: Contender, rclone: Contender, jobs: Sequence[str], rounds: int) -> Iterator[Figure]:
-    """Yield the medians of alternating rounds. Many small files at a distance take rclone minutes, so they run once."""
+def compare(work: Path, dfs: Contender, rclone: Contender, jobs: Sequence[str], rounds: int) -> Iterator[Figure | str]:
+    """Yield the medians of alternating rounds, and then the same as a Markdown table.
+
+    Many small files at a distance take rclone minutes, so they run once.
+    """
+    rows: dict[str, list[str]] = {job: [] for job in jobs}
     for round_trip_s in (0.0, DISTANT_S):
         dfs.relay.round_trip_s = rclone.relay.round_trip_s = round_trip_s
         for job in jobs:
@@ -131,6 +134,15 @@ def compare(work: Path, dfs: Contender, rclone: Contender, jobs: Sequence[str], 
             yield Figure(f"{name}: rclone", rclone_s, "s", cpu_ms=1000 * rclone_cpu_s)
             yield Figure(f"{name}: dfs", dfs_s, "s", cpu_ms=1000 * dfs_cpu_s)
             yield Figure(f"{name}: dfs, of rclone's time", 100 * dfs_s / rclone_s, "%", share_max)
+            rows[job] += [] if round_trip_s else [f"{dfs_requests:,.0f}", f"{rclone_requests:,.0f}"]
+            rows[job] += [f"{dfs_s:.1f} s", f"{rclone_s:.1f} s"]
+    titles = {
+        LIST: f"`ls -lR`, {FOLDERS * FILES_PER_FOLDER} files in {FOLDERS} folders",
+        SEARCH: "`grep -r` in them",
+        READ: f"read {(work / 'bench/large').stat().st_size >> 20} MiB",
+    }
+    columns = ("requests: dfs", "rclone", "time: dfs", "rclone", f"at a round trip of {DISTANT_S * 1000:g} ms: dfs")
+    yield "\n" + table((*columns, "rclone"), {titles[job]: cells for job, cells in rows.items()})
 
 
 def own_environment(home: Path) -> dict[str, str]:
@@ -179,12 +191,6 @@ async def beside_rclone(work: Path, node: LocalNode, jobs: Sequence[str], mib: i
     finally:
         gateway.terminate()
         await gateway.wait()
-
-
-def peak_mib(process: int) -> float:
-    found = re.search(r"VmHWM:\s+(\d+)", Path(f"/proc/{process}/status").read_text())
-    assert found is not None
-    return int(found[1]) / 1024
 
 
 def walk(work: Path, node: LocalNode, keys: int) -> Iterator[Figure]:

@@ -28,6 +28,7 @@ from urllib.parse import urlsplit
 
 import aiohttp
 
+from bench.figure import table
 from bench.transfers import used_s
 from dfs_core.gateway.signing import ALGORITHM, UNSIGNED, sign, signing_key
 
@@ -167,12 +168,6 @@ def measure(services: Sequence[Service], seconds: float, rounds: int) -> str:
             table(processes, {load.name: parts(load) for load in LOADS}),
         )
     )
-
-
-def table(columns: Sequence[str], rows: Mapping[str, Sequence[str]]) -> str:
-    """Format a Markdown table. `rows` maps the title of each row to its cells."""
-    lines = [("", *columns), ["---"] * (len(columns) + 1), *((name, *cells) for name, cells in rows.items())]
-    return "\n".join(f"| {' | '.join(line)} |" for line in lines)
 
 
 @contextmanager

@@ -31,6 +31,7 @@ from random import Random
 import psutil
 from blake3 import blake3
 
+from bench.figure import peak_mib
 from dfs_core.crypto.seal import seal
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.limits import (
@@ -165,8 +166,7 @@ class Bench:
 
     def peak_mib(self) -> float:
         """Return the sum of the peak resident memory of all nodes, in MiB."""
-        lines = [line for node in self._nodes for line in Path(f"/proc/{node.pid}/status").read_text().splitlines()]
-        return sum(int(line.split()[1]) for line in lines if line.startswith("VmHWM:")) / 1024
+        return sum(peak_mib(node.pid) for node in self._nodes)
 
 
 def used_s(processes: Iterable[int]) -> float:

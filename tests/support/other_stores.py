@@ -1,9 +1,9 @@
-"""Run a private MinIO or Garage server on 127.0.0.1 for a test. For SeaweedFS, see `seaweed`."""
+"""Run private MinIO or Garage servers for a test or a benchmark. For SeaweedFS, see `seaweed`."""
 
 import os
 import subprocess
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import NamedTuple
@@ -11,6 +11,8 @@ from typing import NamedTuple
 from tests.support.seaweed import HOST, START_S, answers, free_port
 
 GARAGE_KEY, GARAGE_SECRET = "GK" + "ab" * 12, "cd" * 32
+MINIO_KEY = "minioadmin"
+MINIO_SETTINGS = {"MINIO_UPDATE": "off", "MINIO_CI_CD": "on"}  # the second accepts drives on the root file system
 
 
 class Store(NamedTuple):
@@ -24,27 +26,24 @@ class Store(NamedTuple):
 
 
 @contextmanager
-def _running(command: list[str], folder: Path, url: str, **environment: str) -> Iterator[None]:
-    """Start a server, wait until it responds at `url`, and kill it when the block ends."""
-    log = folder / "log.txt"
-    with log.open("wb") as output:
-        process = subprocess.Popen(
-            command,
-            stdout=output,
-            stderr=output,
-            cwd=folder,
-            env={"HOME": str(folder), "PATH": os.defpath, **environment},
-        )
+def _running(commands: Sequence[Sequence[str]], folder: Path, urls: Sequence[str], **variables: str) -> Iterator[None]:
+    """Start servers, wait until they respond at all `urls`, and kill them when the block ends."""
+    log, environment = folder / "log.txt", {"HOME": str(folder), "PATH": os.defpath, **variables}
+    with log.open("ab") as output:
+        processes = [
+            subprocess.Popen(command, stdout=output, stderr=output, cwd=folder, env=environment) for command in commands
+        ]
     try:
         deadline = time.monotonic() + START_S
-        while not answers(url):
-            if process.poll() is not None or time.monotonic() > deadline:
+        while not all(map(answers, urls)):
+            if any(process.poll() is not None for process in processes) or time.monotonic() > deadline:
                 raise AssertionError(log.read_text()[-3000:])
             time.sleep(0.1)
         yield
     finally:
-        process.kill()
-        process.wait()
+        for process in processes:
+            process.kill()
+            process.wait()
 
 
 @contextmanager
@@ -53,24 +52,33 @@ def minio(program: str, folder: Path, **environment: str) -> Iterator[Store]:
     folder.mkdir()
     with ExitStack() as open_sockets:
         port, console = (free_port(open_sockets) for _ in range(2))
-    address, key = f"{HOST}:{port}", "minioadmin"
+    address = f"{HOST}:{port}"
     command = [program, "server", "--quiet", "--address", address, "--console-address", f"{HOST}:{console}", "drive"]
-    environment |= {"MINIO_UPDATE": "off", "MINIO_CI_CD": "on"}
-    with _running(command, folder, f"http://{address}/minio/health/ready", **environment):
-        yield Store(f"http://{address}", key, key)
+    with _running([command], folder, [f"http://{address}/minio/health/ready"], **environment | MINIO_SETTINGS):
+        yield Store(f"http://{address}", MINIO_KEY, MINIO_KEY)
 
 
 @contextmanager
-def garage(program: str, folder: Path) -> Iterator[Store]:
-    """Run a one-node Garage cluster with an access key that may create buckets."""
+def minio_cluster(program: str, folder: Path, host: str) -> Iterator[Store]:
+    """Run four MinIO nodes with one drive each. They refuse 127.0.0.1, so `host` needs a private network namespace."""
     folder.mkdir()
-    with ExitStack() as open_sockets:
-        rpc, s3, admin = (free_port(open_sockets) for _ in range(3))
+    addresses = [f"{host}:{port}" for port in range(9000, 9004)]
+    drives = [f"http://{address}{folder}/drive{number}" for number, address in enumerate(addresses)]
+    commands = [[program, "server", "--quiet", "--address", address, *drives] for address in addresses]
+    urls = [f"http://{address}/minio/health/cluster" for address in addresses]
+    with _running(commands, folder, urls, MINIO_BROWSER="off", **MINIO_SETTINGS):
+        yield Store(f"http://{addresses[0]}", MINIO_KEY, MINIO_KEY)
+
+
+def _configure_garage(folder: Path, copies: int, engine: str, open_sockets: ExitStack) -> str:
+    """Write the configuration of one Garage node to `folder`, and return the URL of its S3 API."""
+    folder.mkdir(parents=True)
+    rpc, s3, admin = (free_port(open_sockets) for _ in range(3))
     (folder / "garage.toml").write_text(f"""
 metadata_dir = "{folder}/meta"
 data_dir = "{folder}/data"
-db_engine = "sqlite"
-replication_factor = 1
+db_engine = "{engine}"
+replication_factor = {copies}
 rpc_bind_addr = "{HOST}:{rpc}"
 rpc_public_addr = "{HOST}:{rpc}"
 rpc_secret = "{"ab" * 32}"
@@ -82,14 +90,28 @@ api_bind_addr = "{HOST}:{s3}"
 [admin]
 api_bind_addr = "{HOST}:{admin}"
 """)
-    manage = (program, "-c", str(folder / "garage.toml"))
+    return f"http://{HOST}:{s3}"
 
-    def run(*arguments: str) -> str:
-        return subprocess.run([*manage, *arguments], capture_output=True, text=True, check=True, timeout=60).stdout
 
-    with _running([*manage, "server"], folder, f"http://{HOST}:{s3}", RUST_LOG="garage=warn"):
-        run("layout", "assign", "-z", "here", "-c", "1G", run("node", "id", "-q").partition("@")[0])
+@contextmanager
+def garage(program: str, folder: Path, *, nodes: int = 1, engine: str = "sqlite") -> Iterator[Store]:
+    """Run a Garage cluster with a copy on each node, and with an access key that may create buckets."""
+    places = [folder / f"node{number}" for number in range(nodes)]
+    with ExitStack() as open_sockets:
+        urls = [_configure_garage(place, nodes, engine, open_sockets) for place in places]
+    manage = [(program, "-c", str(place / "garage.toml")) for place in places]
+
+    def run(*arguments: str, node: int = 0) -> str:
+        command = [*manage[node], *arguments]
+        return subprocess.run(command, capture_output=True, text=True, check=True, timeout=60).stdout
+
+    with _running([[*each, "server"] for each in manage], folder, urls, RUST_LOG="garage=warn"):
+        for node in range(nodes):
+            address = run("node", "id", "-q", node=node).strip()
+            if node:
+                run("node", "connect", address)
+            run("layout", "assign", "-z", f"zone{node}", "-c", "1G", address.partition("@")[0])
         run("layout", "apply", "--version", "1")
         run("key", "import", GARAGE_KEY, GARAGE_SECRET, "--yes", "-n", "tests")
         run("key", "allow", "--create-bucket", GARAGE_KEY)
-        yield Store(f"http://{HOST}:{s3}", GARAGE_KEY, GARAGE_SECRET, "garage", manage)
+        yield Store(urls[0], GARAGE_KEY, GARAGE_SECRET, "garage", manage[0])

@@ -24,9 +24,9 @@ def find_weed() -> str | None:
 class Seaweed:
     """A SeaweedFS server with its S3 API. Its data stays in `folder` while it is stopped."""
 
-    def __init__(self, program: str, folder: Path, *, copies: int = 1) -> None:
+    def __init__(self, program: str, folder: Path, *, copies: int = 1, volume_mib: int = 64) -> None:
         """Keep `copies` copies of each object, on separate volume servers. The first runs in the main process."""
-        self._program, self._folder, self._copies = program, folder, copies
+        self._program, self._folder, self._copies, self._volume_mib = program, folder, copies, volume_mib
         folder.mkdir()
         with ExitStack() as open_sockets:  # keep all sockets open, so that the ports differ
             ports = [free_port(open_sockets) for _ in range(2 * (len(SERVICES) + copies - 1))]
@@ -35,6 +35,8 @@ class Seaweed:
         self._grpc_ports = {name: port for name, (_, port) in zip(SERVICES, pairs, strict=False)}
         self._further_ports = pairs[len(SERVICES) :]
         self.url = f"http://{HOST}:{self._ports['s3']}"
+        self.filer_url = f"http://{HOST}:{self._ports['filer']}"
+        self.filer_grpc_port = self._grpc_ports["filer"]
         self._access = folder / "s3.json"
         permissions = ["Admin", "Read", "Write", "List", "Tagging"]
         user = {"name": "test", "credentials": [{"accessKey": KEY, "secretKey": SECRET}], "actions": permissions}
@@ -48,7 +50,8 @@ class Seaweed:
     def start(self) -> None:
         options = [f"-{name}.port={self._ports[name]}" for name in SERVICES]
         options += [f"-{name}.port.grpc={self._grpc_ports[name]}" for name in SERVICES]
-        options += ["-master.volumeSizeLimitMB=64", f"-master.defaultReplication=00{self._copies - 1}"]
+        options += [f"-master.volumeSizeLimitMB={self._volume_mib}"]
+        options += [f"-master.defaultReplication=00{self._copies - 1}"]
         options += ["-master.telemetry=false"]  # how 'weed server' spells -telemetry=false
         options += ["-volume.max=40", "-volume.preStopSeconds=0", "-filer", "-s3", f"-s3.config={self._access}"]
         self._run("server", "data", *self._without_other_ports(), *options)

@@ -1,0 +1,1 @@
+"""Compare dfs with SeaweedFS, MinIO and Garage on one machine."""

@@ -1,0 +1,175 @@
+"""The systems that are compared: how each one is started, and how its users upload and download a directory."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import re
+import shutil
+import subprocess
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+import psutil
+
+from bench.endpoint import PROGRAM, gateway_of, rclone_environment
+from dfs_core.local import LocalCluster, LocalNode
+from tests.support import other_stores
+from tests.support.cli import draw_base_port
+from tests.support.other_stores import Store
+from tests.support.seaweed import KEY, SECRET, Seaweed
+
+COPIES, TRANSFERS = 3, "16"
+MINIO_HOST = "10.99.0.1"  # exists only in the benchmark's network namespace
+
+
+@dataclass(frozen=True)
+class System:
+    """A running system. Each function starts a new client process.
+
+    `upload(source)` stores a directory under its name. `download(source, target)` fetches it again into `target`.
+    `names(source)` lists its files.
+    """
+
+    name: str
+    servers: Sequence[int]
+    upload: Callable[[Path], object]
+    download: Callable[[Path, Path], object]
+    names: Callable[[Path], list[str]] | None = None
+
+
+Start = Callable[[Path], AbstractContextManager[System]]
+
+
+def run(*command: str | Path, environment: Mapping[str, str] | None = None, given: str = "") -> str:
+    """Run a client and return its output. End the benchmark if it fails."""
+    done = subprocess.run(command, env=environment, input=given, capture_output=True, text=True, check=False)
+    if done.returncode:
+        raise SystemExit(f"{' '.join(map(str, command))} has failed:\n{done.stderr[-2000:]}")
+    return done.stdout
+
+
+def version(*command: str) -> str:
+    """Return the version in the first line that `command` prints: a date, a number, or else a git commit."""
+    line = run(*command).splitlines()[0]
+    found = re.search(r"\d{4}-\d\d-\d\d|\d+\.\d+(\.\d+)?|(?<=git:)\w+", line)
+    return found[0] if found else line
+
+
+def path_of(program: str) -> str:
+    return shutil.which(program) or program
+
+
+def servers_in(folder: Path) -> list[int]:
+    """Return the ids of the child processes that run in `folder`."""
+    return [child.pid for child in psutil.Process().children() if Path(child.cwd()) == folder]
+
+
+def files_below(top: Path) -> list[str]:
+    return sorted(str(Path(place, name).relative_to(top)) for place, _, names in os.walk(top) for name in names)
+
+
+@contextmanager
+def dfs_nodes(folder: Path) -> Iterator[Sequence[LocalNode]]:
+    cluster = LocalCluster(folder)
+    try:
+        yield asyncio.run(cluster.up(COPIES, base_port=draw_base_port()))
+    finally:
+        asyncio.run(cluster.down())
+
+
+def with_dfs_core(name: str, nodes: Sequence[LocalNode], ways: Sequence[Sequence[str | Path]]) -> System:
+    """`ways` has the options that reach each node. Downloads use another node than uploads."""
+    return System(
+        name,
+        [node.pid for node in nodes if node.pid],
+        lambda source: run(*PROGRAM, "store", "-r", source, *ways[0]),
+        lambda source, target: run(*PROGRAM, "retrieve", "-r", source.name, "-o", target, *ways[1]),
+    )
+
+
+@contextmanager
+def dfs_local(folder: Path) -> Iterator[System]:
+    with dfs_nodes(folder) as nodes:
+        yield with_dfs_core("dfs, local client", nodes, [("--control", node.control) for node in nodes])
+
+
+@contextmanager
+def dfs_remote(folder: Path) -> Iterator[System]:
+    with dfs_nodes(folder) as nodes:
+        invitation = json.loads(run(*PROGRAM, "invite", "--role", "operator", "--json", "--control", nodes[0].control))
+        run(*PROGRAM, "join", invitation["line"], "--data-dir", folder / "operator")
+        ways = [("--connect", node.listen, "--operator-dir", folder / "operator") for node in nodes]
+        yield with_dfs_core("dfs, client over TLS", nodes, ways)
+
+
+@contextmanager
+def seaweed_servers(folder: Path) -> Iterator[tuple[str, Seaweed]]:
+    server = Seaweed(path_of("weed"), folder, copies=COPIES, volume_mib=1024)
+    try:
+        server.start()
+        yield f"SeaweedFS {version('weed', 'version')}", server
+    finally:
+        server.stop()
+
+
+@contextmanager
+def seaweed(folder: Path) -> Iterator[System]:
+    """SeaweedFS has no command that downloads a directory, so curl is given the names and need not list them."""
+    with seaweed_servers(folder) as (name, server):
+
+        def upload(source: Path) -> None:
+            run("weed", "filer.copy", "-c", TRANSFERS, source, f"{server.filer_url}.{server.filer_grpc_port}/bench/")
+
+        def download(source: Path, target: Path) -> None:
+            url = f"{server.filer_url}/bench/{source.name}"
+            wanted = "".join(f'url = "{url}/{file}"\noutput = "{target}/{file}"\n' for file in files_below(source))
+            run("curl", "-sSf", "--create-dirs", "--parallel", "--parallel-max", TRANSFERS, "-K", "-", given=wanted)
+
+        yield System(name, server.pids, upload, download)
+
+
+def with_rclone(name: str, servers: Sequence[int], store: Store, provider: str = "Other") -> System:
+    environment = rclone_environment(store.url, {"access_key_id": store.key, "secret_access_key": store.secret})
+    environment |= {"RCLONE_CONFIG_S3_PROVIDER": provider, "RCLONE_CONFIG_S3_REGION": store.region}
+
+    def rclone(*words: str | Path) -> str:
+        options = ("--transfers", TRANSFERS, "--checkers", TRANSFERS, "--fast-list", "--s3-no-check-bucket")
+        return run("rclone", *options, *words, environment=environment)
+
+    run("rclone", "mkdir", "--retries", "10", "s3:bench", environment=environment)
+    return System(
+        name,
+        servers,
+        lambda source: rclone("copy", "--no-check-dest", "--s3-no-head", source, f"s3:bench/{source.name}"),
+        lambda source, target: rclone("copy", "--no-check-dest", f"s3:bench/{source.name}", target),
+        lambda source: rclone("lsf", "-R", "--files-only", f"s3:bench/{source.name}").splitlines(),
+    )
+
+
+@contextmanager
+def dfs_s3(folder: Path) -> Iterator[System]:
+    with dfs_nodes(folder) as nodes, gateway_of(nodes) as (gateway, url, key):
+        store = Store(url, key["access_key_id"], key["secret_access_key"])
+        yield with_rclone("dfs", [gateway, *(node.pid for node in nodes if node.pid)], store)
+
+
+@contextmanager
+def minio(folder: Path) -> Iterator[System]:
+    with other_stores.minio_cluster(path_of("minio"), folder, MINIO_HOST) as store:
+        yield with_rclone(f"MinIO {version('minio', '--version')}", servers_in(folder), store, "Minio")
+
+
+@contextmanager
+def garage(folder: Path) -> Iterator[System]:
+    with other_stores.garage(path_of("garage"), folder, nodes=COPIES, engine="lmdb") as store:
+        yield with_rclone(f"Garage {version('garage', '--version')}", servers_in(folder), store)
+
+
+@contextmanager
+def seaweed_s3(folder: Path) -> Iterator[System]:
+    with seaweed_servers(folder) as (name, server):
+        yield with_rclone(name, server.pids, Store(server.url, KEY, SECRET))
