@@ -94,6 +94,11 @@ def follow(machine: Machine, block: list[str], invitation: str = "", **variables
     return output
 
 
+def stop_sync_service(machine: Machine) -> None:
+    for unit in (machine.home / "systemd/user").glob("dfs-folders*.service"):
+        machine.run(f"systemctl --user stop {unit.name}")
+
+
 @pytest.mark.slow
 def test_a_dead_machine_and_a_working_one_are_replaced(linux, site):
     """Takes long, because five nodes start and the cluster must notice that one is gone."""
@@ -117,7 +122,7 @@ def test_a_dead_machine_and_a_working_one_are_replaced(linux, site):
         follow(shed, folders, USER="me")
         eventually((shed.home / "Pictures/one.jpg").exists)
     finally:
-        shed.run("systemctl --user stop dfs-folders")
+        stop_sync_service(shed)
     assert shed.has("Pictures/one.jpg", "Pictures/one.jpg")
 
     follow(porch, join, invitation_in(follow(desk, invite)))
@@ -142,7 +147,7 @@ def test_a_laptop_and_a_nas_get_a_vault_and_a_witness(linux, site):
         follow(laptop, [command.replace("nas:7420", nas.address) for command in on_laptop], invitation)
         nas.await_output("dfs-core cat Documents/letter.txt", "a letter")
     finally:
-        laptop.run("systemctl --user stop dfs-folders")
+        stop_sync_service(laptop)
 
     invite, join = blocks_under("vaults.md", "Adding a vault")
     follow(vault, join, invitation_in(follow(nas, invite)))
