@@ -24,7 +24,13 @@ from dfs_core.catalog import folder_target_copies as copies
 from dfs_core.catalog.apply_context import find_outcome
 from dfs_core.catalog.folder_copies_queries import chunked_versions_at, paths_with_files, sample_versions
 from dfs_core.catalog.folder_queries import FolderSum, changes, count_hidden, sum_folders
-from dfs_core.catalog.listing import key_range, rows_with_delimiter, select_versions, stale_multipart_parts
+from dfs_core.catalog.listing import (
+    key_range,
+    prefix_upper_bound,
+    rows_with_delimiter,
+    select_versions,
+    stale_multipart_parts,
+)
 from dfs_core.catalog.moves import Moves, not_moved
 from dfs_core.catalog.schema import (
     GIVEN_UP_BEFORE,
@@ -206,6 +212,18 @@ class CatalogReader:
                 return frozenset()
             query = "SELECT number FROM locked WHERE hold = 1 OR ends_ms > ?"
             return frozenset(number for (number,) in connection.execute(query, (counter(connection, "log_ms"),)))
+
+    def has_locked(self, prefix: str) -> bool:
+        """Return whether Object Lock currently protects a version of a key that begins with `prefix`."""
+        with self._borrowed() as connection:
+            if not counter(connection, "locked"):
+                return False
+            query = (
+                "SELECT 1 FROM version CROSS JOIN locked USING (number)"
+                " WHERE key >= ? AND key < ? AND (hold = 1 OR ends_ms > ?) LIMIT 1"
+            )
+            bounds = (prefix, prefix_upper_bound(prefix), counter(connection, "log_ms"))
+            return bool(connection.execute(query, bounds).fetchall())
 
     def access_keys(self, key_id: str = "") -> list[AccessKeyRecord]:
         """Return all S3 access keys ordered by name or, if `key_id` is given, only the one with that id."""

@@ -14,6 +14,7 @@ from dfs_core.server.api.dispatch import Dispatcher
 from dfs_core.server.api.file_transfers import FilesApi
 from dfs_core.server.api.folder_moves import FolderMovesApi
 from dfs_core.server.api.key_operations import KeysApi
+from dfs_core.server.api.locked_buckets import LockedBuckets
 from dfs_core.server.api.node_names import NamesApi
 from dfs_core.server.api.s3 import S3Api
 from dfs_core.server.api.settings import SettingsApi
@@ -91,9 +92,14 @@ async def build_dispatcher(parts: NodeParts, forwarded: Callable[[], tuple[str, 
 def _file_handlers(parts: NodeParts, full: FullParts) -> list[object]:
     """Return a full node's handlers for files, keys and versions."""
     context, writer, reader, lookup, levels = full.context, full.writer, full.reader, full.lookup, full.levels
-    object_lock = full.object_lock
+    object_lock, locked_buckets = full.object_lock, LockedBuckets(reader)
     folder_moves = FolderMovesApi(
-        context, writer=writer, levels=levels, space=full.copy_space, running=parts.local.info.moving
+        context,
+        writer=writer,
+        levels=levels,
+        space=full.copy_space,
+        running=parts.local.info.moving,
+        locked_buckets=locked_buckets,
     )
     return [
         folder_moves,
@@ -120,6 +126,7 @@ def _file_handlers(parts: NodeParts, full: FullParts) -> list[object]:
             lock_new=object_lock.lock_new,
             moving_file=folder_moves.moving_file,
             levels=levels,
+            locked_buckets=locked_buckets,
         ),
         S3Api(
             context,

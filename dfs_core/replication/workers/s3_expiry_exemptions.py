@@ -60,6 +60,10 @@ class BucketVersions:
         found = visible(spans, [(row.number, row.removed) for row in rows])
         return found | {entry} if rest == FOLDER_PART else found
 
+    def has_versioning(self, bucket: str) -> bool:
+        """Return whether S3 shows older versions in `bucket`."""
+        return bool(self._read_spans(bucket)[0])
+
     def default_lock(self, bucket: str) -> DefaultLock | None:
         """Return the default Object Lock retention for new versions in `bucket`, or None if it has none.
 

@@ -27,6 +27,7 @@ from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.api.copy_space import CopySpace
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.key_operations import catch_up_or_fail
+from dfs_core.server.api.locked_buckets import LockedBuckets
 from dfs_core.server.api.unfinished_moves import MOVES_MAX, move_id
 from dfs_core.transport.exchange import Exchange
 
@@ -45,10 +46,12 @@ class FolderMovesApi:
         levels: FeatureLevels,
         space: CopySpace,
         running: list[str],
+        locked_buckets: LockedBuckets,
     ) -> None:
         """`running` receives the `move_id` of each move that a client of this node is carrying out."""
         self._context, self._catalog, self._writer = context, context.catalog, writer
         self._levels, self._space, self._running = levels, space, running
+        self._locked_buckets = locked_buckets
 
     @answers(AnnounceFolderMove)
     async def _announce(self, exchange: Exchange, request: AnnounceFolderMove) -> None:
@@ -65,6 +68,8 @@ class FolderMovesApi:
         source, target = request.source, request.target
         check_folders(source, target)
         await catch_up_or_fail(self._context.consensus)
+        if request.move:
+            await self._locked_buckets.check_removal([f"{source}/{FOLDER_PART}"])
         before = await asyncio.to_thread(self._numbers)
         moved = _at_or_below(before, source) if request.move else []
         carried = await asyncio.to_thread(self._carried, before, moved, source, target)

@@ -78,6 +78,7 @@ from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.member_list import MemberList
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.api.dispatch import answers
+from dfs_core.server.api.locked_buckets import LockedBuckets
 from dfs_core.store.blocking_io import InlineRunner
 from dfs_core.transport.exchange import Exchange
 from dfs_core.util.batcher import Batcher
@@ -612,6 +613,7 @@ class KeysApi(KeyListings):
         lock_new: Callable[[FileStored], Awaitable[None]],
         moving_file: Callable[[str, str], contextlib.AbstractAsyncContextManager[None]],
         levels: FeatureLevels,
+        locked_buckets: LockedBuckets,
     ) -> None:
         """`lock_new(stored)` applies the bucket's default Object Lock retention to a new version.
 
@@ -620,6 +622,7 @@ class KeysApi(KeyListings):
         super().__init__(log=context.consensus, catalog=context.catalog, lookup=lookup, describer=describer)
         self._copier, self._remover, self._token = copier, remover, context.token
         self._lock_new, self._moving_file, self._levels = lock_new, moving_file, levels
+        self._locked_buckets = locked_buckets
         self._newest_two = Batcher[str, list[Version]](lambda keys: self._inline.run(self._catalog.newest_two, keys))
 
     @answers(RemoveKeys)
@@ -637,6 +640,7 @@ class KeysApi(KeyListings):
         else:
             found, missing = [await self._to_remove(key) for key in keys], []
         found = list(dict.fromkeys(found))
+        await self._locked_buckets.check_removal(found)
         if not request.purge:
             removed, absent = await self._remover.remove(found)
             await exchange.respond(KeysRemoved(removed, missing + absent))
@@ -714,6 +718,8 @@ class KeysApi(KeyListings):
         opened = await self._with_acl_of_copy(opened, target)
         if request.move and opened.version.key == target:
             raise InvalidInput(f"nothing to move: the source key is already called {target!r}")
+        if request.move:
+            await self._locked_buckets.check_removal([opened.version.key])
         if request.move and not is_hidden(target):
             await self._levels.raise_if_supported(LEVEL_MOVES)
         async with self._moving_file(opened.version.key, target) if request.move else contextlib.nullcontext():
