@@ -11,14 +11,18 @@ import msgspec
 
 from dfs_core.client import AccessEntry, Client, InvalidInput, KeyPolicy, KeyStatement, NotAllowed, confirmed_reads
 from dfs_core.crypto.access_keys import check_imported
+from dfs_core.gateway.key_policy import ALLOW_ALL
 from dfs_core.model.access_rules import POLICY, AccessRules
 from dfs_core.s3_import.minio_export import Export, PolicyNames, ServiceAccount
 from dfs_core.s3_import.minio_policies import DENY_ALL, translate
-from dfs_core.s3_import.own_folders import ALLOW_ALL, denied_folders, denying, own_folders
+from dfs_core.s3_import.own_folders import denied_folders, denying, own_folders
+from dfs_core.s3_import.provenance import AccountRecord, Records
 from dfs_core.util.format import shell_word
 
 _LOCAL_CLAIMS = {"accessKey", "exp", "parent", "sa-policy", "sessionPolicy", "sessionPolicy-extracted"}
 _EXTERNAL = "dfs has no LDAP, OpenID or temporary credentials (STS)"
+_RECREATE = "Create these access keys again?"
+_REVOKED = "its access key was revoked here; to create it again, repeat this command with --yes, or in a terminal"
 
 
 @dataclass
@@ -34,7 +38,7 @@ class Account:
 
 
 class AccountOutcome(msgspec.Struct, frozen=True):
-    """What happened to an account. `complete` is false if something was left out, or differs here."""
+    """The result of importing an account. `complete` is false if something was left out, or differs here."""
 
     id: str
     result: str
@@ -131,23 +135,37 @@ def _has_own_policy(entry: ServiceAccount) -> bool:
 
 
 async def import_accounts(
-    client: Client, accounts: list[Account], confirm: Callable[[list[str]], bool], *, dry_run: bool
+    client: Client, accounts: list[Account], confirm: Callable[[list[str], str], bool], *, dry_run: bool
 ) -> AsyncIterator[AccountOutcome]:
     """Create the missing access keys, and yield an outcome for each account. Never changes an existing key.
 
-    If new keys would reach files that no import stored, `confirm` is first called with a sentence for each of them.
-    Unless it returns true, these keys are denied the folders of those files.
+    `confirm` is called with a sentence for each key, and a question. Unless it returns true, keys that were revoked
+    since an earlier import are not created again, and new keys are denied the folders with files that no import stored.
     """
+    records = Records(client, "")
     with confirmed_reads():
         keys = {key.access_key_id: key for key in await client.list_access()}
         names = {key.name for key in keys.values()}
         new = [each for each in accounts if each.id not in keys and each.policies and not _obstacle(each, names)]
-        reached = await own_folders(client, {each.id: each.policies for each in new})
+        known = {each.id for each in accounts if (await records.read(AccountRecord, each.id)).had_key}
+    revoked = [each.id for each in new if each.id in known]
+    if revoked and confirm([f"{name} was revoked here, and would be created again" for name in revoked], _RECREATE):
+        revoked = []
+    with confirmed_reads():
+        reached = await own_folders(client, {each.id: each.policies for each in new if each.id not in revoked})
     questions = [f"{name} would get access to {_described(folders)}" for name, folders in reached.items()]
-    if questions and not confirm(questions):
+    if questions and not confirm(questions, "Allow that? Otherwise these folders are denied."):
         accounts = [_without(each, reached.get(each.id, [])) for each in accounts]
+
+    async def remember(account: Account) -> None:
+        if not dry_run and account.id not in known:
+            await records.write(AccountRecord(had_key=True), account.id)
+
     for account in accounts:
-        if account.id in keys and not account.unsupported:
+        if account.id in revoked:
+            yield AccountOutcome(account.id, "left out", [_REVOKED], False)
+        elif account.id in keys and not account.unsupported:
+            await remember(account)
             yield await _compare(client, account, keys[account.id])
         elif account.inactive:
             yield AccountOutcome(account.id, "skipped", [account.inactive, *account.losses], not account.losses)
@@ -158,6 +176,7 @@ async def import_accounts(
                 await client.create_access(
                     account.id, key_id=account.id, secret=account.secret, policies=account.policies
                 )
+            await remember(account)
             yield _imported(account, "would be created" if dry_run else "created")
     for key_id in sorted({key.access_key_id for key in keys.values() if key.can == POLICY} - {a.id for a in accounts}):
         yield AccountOutcome(
@@ -214,7 +233,9 @@ async def _compare(client: Client, account: Account, key: AccessEntry) -> Accoun
             return AccountOutcome(account.id, "exists", ["its secret can be compared only on a node's machine"], False)
     if not differing:
         return _imported(account, "unchanged")
-    note = f"the access key here has {' and '.join(differing)}: {_revoke(account.id)}, and repeat this command"
+    note = (
+        f"the access key here has {' and '.join(differing)}: {_revoke(account.id)}, and repeat this command with --yes"
+    )
     return AccountOutcome(account.id, "differs", [note], False)
 
 

@@ -7,19 +7,18 @@ imported under another name count as the cluster's own, because the policies wer
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterable, Mapping
+from collections.abc import AsyncIterator, Mapping, Sequence
 from functools import cache
 
 from dfs_core.client import Client, KeyPolicy, KeyStatement
 from dfs_core.client.filename_key_mapping import to_nfc
 from dfs_core.gateway.key_mapping import object_key
-from dfs_core.gateway.key_policy import KNOWN_ACTIONS, LIST_BUCKETS
+from dfs_core.gateway.key_policy import KNOWN_ACTIONS, LIST_BUCKETS, withheld_folders, withholding
 from dfs_core.gateway.policy import wildcard_match
 from dfs_core.gateway.request import page_of
 from dfs_core.s3_import.local_bucket import LocalBucket
 from dfs_core.s3_import.provenance import has_source_name
 
-ALLOW_ALL = KeyStatement(True, ("*",), ("*",))
 Policies = tuple[KeyPolicy, ...]
 _LIST_ACTIONS = frozenset(("listbucket", "listbucketversions"))
 _OBJECT_ACTIONS = frozenset(each for each in KNOWN_ACTIONS if "bucket" not in each and "configuration" not in each)
@@ -129,14 +128,12 @@ def _may_cover(pattern: str, folder: str) -> bool:
     return pattern == folder or wildcard_match(head[: len(path)] + star, path)
 
 
-def denying(policies: Policies, folders: Iterable[str]) -> Policies:
+def denying(policies: Policies, folders: Sequence[str]) -> Policies:
     """Return `policies` with a further one that denies everything in `folders`."""
-    resources = tuple(f"{folder}/*" for folder in folders)
-    return (*policies, (ALLOW_ALL, KeyStatement(False, ("*",), resources))) if resources else policies
+    return (*policies, withholding(folders)) if folders else policies
 
 
 def denied_folders(policies: Policies, original: Policies) -> list[str]:
     """Return the folders for which `denying` turned `original` into `policies`, or [] if it did not."""
-    last = policies[-1] if policies else ()
-    folders = [each.removesuffix("/*") for each in last[-1].resources] if last else []
+    folders = withheld_folders(policies)
     return folders if denying(original, folders) == policies else []

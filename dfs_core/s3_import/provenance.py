@@ -106,7 +106,13 @@ class FolderRecord(msgspec.Struct):
     withdrawn: bool = False
 
 
-Record = TypeVar("Record", KeyRecord, FolderRecord)
+class AccountRecord(msgspec.Struct):
+    """Whether an import of users has created or found an account's access key. If that is gone, it was revoked."""
+
+    had_key: bool = False
+
+
+Record = TypeVar("Record", KeyRecord, FolderRecord, AccountRecord)
 
 
 class Records:
@@ -122,7 +128,7 @@ class Records:
         except (KeyNotFound, msgspec.DecodeError):
             return kind()
 
-    async def write(self, record: KeyRecord | FolderRecord, key: str = "") -> None:
+    async def write(self, record: KeyRecord | FolderRecord | AccountRecord, key: str = "") -> None:
         await self._client.store(self._prefix + _digest(key), msgspec.json.encode(record))
 
 

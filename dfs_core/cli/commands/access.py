@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
@@ -17,7 +18,7 @@ from dfs_core.cli.run import NodeSelector, with_client
 from dfs_core.cli.secret_input import read_secret
 from dfs_core.cli.terminal import confirmed, out, printable, say
 from dfs_core.client.change_preview_text import describe_access
-from dfs_core.errors import DfsError, KeyNotFound
+from dfs_core.errors import DfsError, InvalidInput, KeyNotFound
 from dfs_core.model.access_rules import BucketScope, parse_bucket
 from dfs_core.model.ids import FOLDER_PART
 from dfs_core.util.format import format_wall, shell_word
@@ -34,6 +35,17 @@ async def _bucket_exists(client: Client, bucket: str) -> bool:
         await client.stat(f"{bucket}/{FOLDER_PART}", holders=False)
         return True
     return bool((await client.page_names(f"{bucket}/", limit=1)).names)
+
+
+async def _refuse_lists(client: Client, scopes: Sequence[BucketScope]) -> None:
+    """Raise InvalidInput for a name like 'a,b', unless that folder exists. S3 allows no comma in a new bucket."""
+    for scope in scopes:
+        if "," in scope.bucket and not await _bucket_exists(client, scope.bucket):
+            names = filter(None, map(str.strip, scope.bucket.split(",")))
+            options = " ".join(f"--bucket {shell_word(name)}" for name in names) or "--bucket A --bucket B"
+            raise InvalidInput(
+                f"there is no bucket {scope.bucket!r}; for several buckets, repeat the option: {options}"
+            )
 
 
 async def _warn_about(client: Client, scope: BucketScope, *, restricted: bool, as_option: bool) -> None:
@@ -114,6 +126,7 @@ def create(
     secret = read_secret(secret_file) if secret_file else ""
 
     async def run(client: Client) -> int:
+        await _refuse_lists(client, scopes)
         request = client.create_access(
             name,
             read_only,
@@ -157,20 +170,19 @@ def import_(export: Path, root_user: str, dry_run: bool, yes: bool, as_json: boo
     left out, or if an existing key differs.
 
     A key that would reach files which no import stored needs a confirmation. Without one, it is denied their folders.
+    A key that you revoked after an earlier import is created again only with a confirmation.
     """
     from dfs_core.s3_import.minio_export import read_export  # imported here for a faster start
     from dfs_core.s3_import.minio_users import accounts_of, import_accounts
 
     accounts = list(accounts_of(read_export(export), root_user, datetime.now(UTC)))
 
-    def confirm(questions: list[str]) -> bool:
-        for question in questions:
-            say(f"{'confirmed' if yes else 'needs confirmation'}: {question}")
+    def confirm(effects: list[str], question: str) -> bool:
+        for effect in effects:
+            say(f"{'confirmed' if yes else 'needs confirmation'}: {effect}")
         if yes or dry_run:
             return True
-        return (
-            sys.stdin.isatty() and sys.stderr.isatty() and confirmed("Allow that? Otherwise these folders are denied.")
-        )
+        return sys.stdin.isatty() and sys.stderr.isatty() and confirmed(question)
 
     async def run(client: Client) -> int:
         incomplete = 0

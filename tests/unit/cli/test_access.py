@@ -62,3 +62,10 @@ async def test_an_empty_bucket_is_not_reported_as_missing(own_at, own_world):
     for bucket in ("empty", "missing"):
         ended = await own_at("access", "create", bucket, "--read-only", "--bucket", bucket)
         assert ("does not exist" in ended.err) == (bucket == "missing")
+
+
+async def test_a_list_of_buckets_is_not_taken_for_one_name(own_at, own_world):
+    ended = await own_at("access", "create", "k", "--bucket", "a,b")
+    assert ended.code and "--bucket a --bucket b" in ended.err and not await own_world.client.list_access()
+    await own_world.client.store("a,b/file", b"")
+    assert (await own_at("access", "create", "k", "--bucket", "a,b")).code == 0

@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 import pytest
 
 from dfs_core.gateway.key_mapping import IMPORTED
-from dfs_core.gateway.key_policy import allows
+from dfs_core.gateway.key_policy import allows, shows_bucket
 from dfs_core.gateway.request import GrantedAccess, S3Request
 from dfs_core.s3_import.minio_export import read_export
 from dfs_core.s3_import.minio_users import accounts_of
@@ -84,6 +84,23 @@ async def test_an_import_names_what_it_leaves_out_and_a_repetition_names_what_ha
     assert await own_world.client.list_access() == before
 
 
+async def test_a_revoked_key_returns_only_with_a_confirmation(own_at, own_world, tmp_path):
+    command = ("access", "import", str(export(tmp_path, EVERYTHING)))
+    await own_at(*command, "--dry-run")
+    assert (await own_at(*command)).code == 0
+    await own_world.client.revoke_access("anna")
+    ended = await own_at(*command)
+    assert ended.code == 1 and "needs confirmation: anna was revoked here" in ended.err
+    assert not await own_world.client.list_access()
+    assert (await own_at(*command, "--yes")).out == "anna: created\n"
+
+
+def test_a_bucket_that_minio_denied_is_still_listed_as_it_was_there(tmp_path):
+    denies = {"Effect": "Deny", "Action": ["s3:*"], "Resource": ["arn:aws:s3:::taxes/*"]}
+    (anna,) = accounts_of(read_export(export(tmp_path, EVERYTHING, denies)), "", datetime.now(UTC))
+    assert shows_bucket(S3Request("GET", "", "", {}, {}, GrantedAccess(policies=anna.policies), None), "taxes")
+
+
 async def test_a_key_reaches_files_that_no_import_stored_only_with_a_confirmation(own_at, own_world, tmp_path):
     client = own_world.client
     for key in ("moved/a", "mixed/a"):
@@ -100,7 +117,9 @@ async def test_a_key_reaches_files_that_no_import_stored_only_with_a_confirmatio
         request = S3Request("GET", "b", "k", {}, {}, GrantedAccess(policies=key.policies), None)
         asked = (("listbucket", ""), ("deleteobject", "a"))
         folders = ("moved", "mixed", "taxes", "taxes2")
-        return [each for each in folders if any(allows(request, action, each, name) for action, name in asked)]
+        found = [each for each in folders if any(allows(request, action, each, name) for action, name in asked)]
+        assert found == [each for each in folders if shows_bucket(request, each)]
+        return found
 
     for resource, is_named in (("moved/*", False), ("tax", False), ("taxes", True), ("t?xes/2*", True), ("*5", True)):
         assert ("taxes/" in (await run("--dry-run", resource=resource)).err) == is_named, resource
