@@ -174,10 +174,13 @@ def test_the_journal_tells_warnings_from_other_lines(cluster):
 
 
 def assert_waits_for_the_disk(machine: Machine) -> None:
-    """Check that the node is not running, names the reason, and has written nothing below the mount point."""
+    """Check that the node is not running, names the reason, and has written nothing below the mount point.
+
+    Nobody logs in here, because at each login systemd mounts the available disks of /etc/fstab again.
+    """
     assert process_of(machine, "dfs") == 0
-    for command in ("sudo dfs-core service status", "dfs-core status"):
-        failed = machine.attempt(command, ADMIN, login=True)
+    for command, user in (("dfs-core service status", "root"), ("dfs-core status", ADMIN)):
+        failed = machine.attempt(command, user)
         assert failed.returncode != 0
         assert "/mnt/data" in failed.stdout + failed.stderr and "mount" in failed.stdout + failed.stderr
         assert "dfs-core init" not in failed.stdout + failed.stderr
