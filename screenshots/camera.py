@@ -62,6 +62,9 @@ class Camera:
     async def until_shown(self, text: str) -> None:
         await self.until(lambda: text in self._text())
 
+    async def until_gone(self, text: str) -> None:
+        await self.until(lambda: text not in self._text())
+
     async def until_no_message(self) -> None:
         await self.until(lambda: self.app.status.notices.at(self.app.bridge.now()) is None)
 

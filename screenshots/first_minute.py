@@ -9,7 +9,7 @@ from pathlib import Path
 from .camera import Camera, open_dashboard
 from .rendering import Screen, save_gif
 
-SIZE = (100, 30)
+SIZE = (120, 32)
 LAPSE_FRAMES, LAPSE_FRAME_S = 10, 0.35  # a time lapse has at most this many frames, however slow the machine is
 
 
@@ -43,7 +43,7 @@ async def record(path: Path) -> None:
         await film.show(2.5)
         await film.show(1.5, "s")
         await camera.press("enter")
-        await camera.until_shown("enter Store")  # the sample files have been generated
+        await camera.until_shown("and 39 more")  # the sample files have been generated
         await film.show(2.0)
         await film.show(1.0, "enter")
         await camera.until(lambda: app.bridge.keys.entries)
@@ -58,6 +58,10 @@ async def record(path: Path) -> None:
         await film.show(4.0)
         await film.show(0.5, "S")
         await film.time_lapse(lambda: app.preferences.guide.step >= 6 and camera.healthy and not camera.transferring)
-        await camera.until_shown("Nothing was lost")
+        await camera.until_shown("6 of 6 connections up")
+        await camera.until_shown("All 40 files have 3 copies")
+        await asyncio.sleep(3)  # chunks move back to the node that has returned
+        await camera.until_gone("to repair")
+        await camera.until(lambda: app.bridge.keys.by_copies and min(app.bridge.keys.by_copies) >= 3)
         await film.show(4.0)
     save_gif(film.frames, path)

@@ -128,6 +128,8 @@ async def _sharing(camera: Camera, screens: Screens) -> None:
 
 async def _space(camera: Camera, screens: Screens) -> None:
     await _run("rm", "films/birthday.mp4")
+    await camera.until(lambda: "films/birthday.mp4" not in camera.app.bridge.keys.entries)
+    await asyncio.sleep(3)  # otherwise the view says that its figures are out of date
     await camera.press("u")
     await camera.until_shown("measured at")
     screens["space"] = await camera.capture()

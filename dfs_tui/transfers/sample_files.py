@@ -7,11 +7,12 @@ import math
 import random
 from pathlib import Path
 
-from PIL import Image, ImageDraw, ImageOps
+from PIL import Image, ImageChops, ImageDraw, ImageOps
 
 PICTURES = 40
 WIDTH, HEIGHT = 1200, 800  # uncompressed, an image has 2.7 MiB and fits into one chunk
 RIDGES = 5
+GRAIN = 16  # number of brightness levels of the noise
 
 Colour = tuple[int, int, int]
 
@@ -24,9 +25,16 @@ def make_pictures(directory: Path) -> Path:
     made = directory / "practice"
     made.mkdir(exist_ok=True)
     rng = random.Random()
+    grain = _grain(rng)
     for number in range(1, PICTURES + 1):
-        _landscape(rng).save(made / f"evening-{number:02}.ppm")
+        ImageChops.add(_landscape(rng), grain).save(made / f"evening-{number:02}.ppm")
     return made
+
+
+def _grain(rng: random.Random) -> Image.Image:
+    """Return noise. Without it, an image would be compressed to a few KiB, and a repair would show no traffic."""
+    noise = Image.frombytes("RGB", (WIDTH, HEIGHT), rng.randbytes(WIDTH * HEIGHT * 3))
+    return noise.point(lambda value: value % GRAIN)
 
 
 def _landscape(rng: random.Random) -> Image.Image:

@@ -47,12 +47,13 @@ denies the operation. A ✓ means that an access key with that restriction may u
 MESSAGES = """
 ## Nodes, operators and programs
 
-The table below lists who may send each request of the [protocol](../internals/protocol.md). There are four kinds of
-sender:
+The table below lists who may send each request of the [protocol](../internals/protocol.md). The senders are:
 
 - `local` is a program that runs on a node's machine as the node's user.
 - `full` is a full node, which has the cluster's secrets.
 - `vault` is a node that stores only encrypted chunks.
+- `joiner` is a machine that is redeeming an invitation.
+- `recovery` is a program that has the recovery sheet, such as `dfs-core recovery restore`.
 - An operator is a client on another machine. It has the permission `read`, `store` or `manage`, and each of these
   includes the ones before it.
 
