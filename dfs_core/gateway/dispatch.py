@@ -18,6 +18,7 @@ from dfs_core.gateway.key_mapping import SIGNER, TOP_LEVEL
 from dfs_core.gateway.lifecycle import Lifecycle
 from dfs_core.gateway.listing import Listings
 from dfs_core.gateway.multipart import MultipartUploads
+from dfs_core.gateway.null_markers import NullMarkers
 from dfs_core.gateway.object_lock import LOCK_ENABLED, enables_locks
 from dfs_core.gateway.objects import Objects
 from dfs_core.gateway.operation_table import ACTIONS, BUCKET, OBJECT, SETTABLE
@@ -39,7 +40,7 @@ class S3Dispatcher:
         scoped = scoped_client(client)
         self._listings = Listings(scoped, buckets)
         self._public_access = PublicAccess(client, buckets)
-        self._objects = Objects(scoped, buckets, self._listings, self._public_access)
+        self._objects = Objects(scoped, buckets, self._listings, self._public_access, NullMarkers(client))
         self._uploads = MultipartUploads(scoped, buckets, self._objects)
         self._authorizer = Authorizer(buckets, self._public_access, self._objects.find, self._uploads.initial_headers)
         self.operations = {  # each requires the policy action listed in `ACTIONS`

@@ -29,6 +29,7 @@ from dfs_core.gateway.delete_version import delete_version
 from dfs_core.gateway.errors import S3Error, not_implemented
 from dfs_core.gateway.key_mapping import IMPORTED, SOURCE_VERSION_ID, dfs_key, new_key, uploads_prefix
 from dfs_core.gateway.listing import Listings
+from dfs_core.gateway.null_markers import NullMarkers
 from dfs_core.gateway.object_lock import ObjectLocks, may_bypass, requested_lock
 from dfs_core.gateway.public_access import PublicAccess
 from dfs_core.gateway.request import S3Request, S3Response, access_denied, s3_error, with_failover
@@ -46,9 +47,11 @@ _SHORT_BYTES = 64 * 1024
 class Objects:
     """Handles the S3 operations that read, write, copy and delete objects."""
 
-    def __init__(self, client: Client, buckets: Buckets, listings: Listings, public_access: PublicAccess) -> None:
+    def __init__(
+        self, client: Client, buckets: Buckets, listings: Listings, public_access: PublicAccess, markers: NullMarkers
+    ) -> None:
         self._client, self._buckets, self._listings = client, buckets, listings
-        self._public_access = public_access
+        self._public_access, self._markers = public_access, markers
         self.locks = ObjectLocks(client, buckets, self.find)
         self._replay_buffer = ReplayBuffer()
 
@@ -99,7 +102,13 @@ class Objects:
         """
         versions = await self._listings.visible_versions(bucket, key)
         own = [entry for entry in versions if not bucket.has_id(entry.version)]
-        imported = [entry for entry in versions if entry.attributes.get(SOURCE_VERSION_ID) == NULL]
+        has_markers = any(entry.removed and bucket.has_id(entry.version) for entry in versions)
+        marker = await self._markers.read(dfs_key(bucket.name, key)) if has_markers else 0
+        imported = [
+            entry
+            for entry in versions
+            if (entry.version == marker if entry.removed else entry.attributes.get(SOURCE_VERSION_ID) == NULL)
+        ]
         return own + [entry for entry in imported if not own or entry.version < own[0].version]
 
     # -- reading

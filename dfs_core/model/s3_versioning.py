@@ -9,6 +9,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
+from blake3 import blake3
+
+from dfs_core.model.ids import IMPORT_RECORDS
+
 STATUS, SPANS, CREATED = "dfs-versioning", "dfs-versioned", "dfs-created"  # attribute names of the bucket's entry
 DOCUMENT = "dfs-document-"  # prefix of attributes with other bucket configuration, such as policy and lifecycle rules
 ENABLED = "Enabled"
@@ -55,3 +59,8 @@ def visible(spans: Spans, versions: Iterable[tuple[int, bool]]) -> set[int]:
             if not removed or (spans and number > spans[0][0]):  # deletions before versioning leave no delete marker
                 found.add(number)
     return found
+
+
+def null_marker_key(key: str) -> str:
+    """Return the hidden key that records which imported delete marker of `key` had the id "null" at its source."""
+    return f"{IMPORT_RECORDS}null-markers/{blake3(key.encode()).hexdigest()[:32]}"

@@ -11,14 +11,14 @@ from dfs_core.client.read_scope import confirmed_reads
 from dfs_core.gateway.acls import PUBLIC_READ
 from dfs_core.gateway.errors import S3Error
 from dfs_core.s3_import.comparison import Comparison, Options, for_each
-from dfs_core.s3_import.key_diff import IN_CLUSTER, KeyDiff, diff_key
+from dfs_core.s3_import.key_diff import CHANGED, IN_CLUSTER, KeyDiff, diff_key
 from dfs_core.s3_import.key_writer import KeyWriter
 from dfs_core.s3_import.local_bucket import digest, settle
 from dfs_core.s3_import.provenance import FolderRecord, Records
 from dfs_core.s3_import.settings_diff import Question, SettingChange
 from dfs_core.s3_import.source import ObjectGone, SourceBucket, SourceUnusable
 from dfs_core.s3_import.source_settings import ACL, BLOCK, CORS_ANY_ORIGIN, LABELS, LIFECYCLE, POLICY, VERSIONING
-from dfs_core.s3_import.summary import ImportStats
+from dfs_core.s3_import.summary import ImportStats, verify_advice
 from dfs_core.util.format import counted
 
 _PUBLIC_OBJECTS = "public objects"
@@ -112,7 +112,7 @@ class BucketImport:
     def _name_kept(self, found: Comparison, diff: KeyDiff) -> None:
         if diff.kept:
             found.stats.kept_local += 1
-            self._report(f"{found.name_of(diff)}: was {diff.kept} in the cluster, so it is skipped")
+            self._report(f"{found.name_of(diff)}: {diff.kept}, so it is skipped")
         if diff.kept_lock:
             self._report(f"{found.name_of(diff)}: keeps a retention or legal hold that was set in the cluster")
 
@@ -130,7 +130,7 @@ class BucketImport:
             found.stats.different += len(texts)
             for diff in found.spool.diffs():
                 if diff.differences:
-                    self._report(f"{found.name_of(diff)}: {'; '.join(diff.differences)}")
+                    self._report(f"{found.name_of(diff)}: {'; '.join([*diff.differences, *verify_advice(diff)])}")
             return found.stats, f"{self._folder}: {found.stats.verify_summary()}"
 
     async def preview(self, show: Callable[[str], None]) -> tuple[ImportStats, str]:
@@ -314,7 +314,7 @@ class BucketImport:
             except VersionChanged:
                 if rules.every_version:  # the history may be half written
                     raise DfsError("it changed in the cluster during the import") from None
-                diff.kept = "changed"
+                diff.kept = CHANGED
             except ObjectGone:
                 if rules.every_version or diff.local.shown:
                     raise

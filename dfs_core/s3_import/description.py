@@ -117,7 +117,11 @@ class LocalHistory(NamedTuple):
     """The versions of a local key that are visible through S3, oldest first.
 
     `newest` is the last of them, or the removal of a key in a bucket without versioning, which S3 does not show.
+    `null_marker` is the number of the delete marker that is recorded as having the id `null` at the source, or 0.
+    `was_imported` says that an import stored some version in the key's history, visible or not.
     """
 
     shown: tuple[LocalVersion, ...] = ()
     newest: LocalVersion | None = None
+    null_marker: int = 0
+    was_imported: bool = False

@@ -22,6 +22,7 @@ from dfs_core.s3_import.provenance import FOLLOWS, FROM
 from dfs_core.s3_import.source import SourceObject
 
 IN_CLUSTER = "the cluster"
+CHANGED = "was changed in the cluster"
 _MARKER = SourceVersion(Version(removed=True), SourceObject("", 0, "", 0, removed=True))
 _MISSING, _NOT_THERE = "is missing in the cluster", "does not exist at the source"
 _LOCKED_LEFTOVER = "the removal of versions that are locked in compliance mode in the cluster"
@@ -74,19 +75,21 @@ class KeyDiff:
     appends: list[Append] = field(default_factory=list)
     removals: list[LocalVersion] = field(default_factory=list)
     adopted: list[LocalVersion] = field(default_factory=list)  # markers and locks to record as imported
+    null_marker: int | None = None  # a new value for `LocalHistory.null_marker`
 
     equal: int = 0  # source versions that need no append
     removed: int = 0  # versions that the steps remove because the source has deleted them
     dropped: int = 0  # those of them that have data, unlike delete markers
     left: int = 0  # versions that only --delete would remove
-    kept: str = ""  # "changed" or "deleted" if that happened in the cluster, so that the key is skipped
+    kept: str = ""  # says what has happened to the key in the cluster, if it is skipped for that reason
     kept_lock: bool = False  # a lock that was set in the cluster stays
     own_marker: bool = False  # a delete marker stays that no import is known to have added
+    own_versions: list[LocalVersion] = field(default_factory=list)  # no import of this source stored or removes them
     foreign: str = ""  # set if the key has data that no import of this source stored; says where it is from
 
     @property
     def has_steps(self) -> bool:
-        return bool(self.locks or self.appends or self.removals)
+        return bool(self.locks or self.appends or self.removals) or self.null_marker is not None
 
     @property
     def has_leftovers(self) -> bool:
@@ -126,9 +129,9 @@ def _compare_current(diff: KeyDiff, rules: Rules) -> None:
         diff.equal = 1
         _compare_lock(diff, rules, newest, wanted, newest.own_lock)
     else:
-        diff.differs(_describe(newest, wanted))
+        diff.differs(_describe(diff.local, wanted))
         if newest is not None and _is_local_change(newest, wanted) and not rules.replace:
-            diff.kept = "deleted" if newest.removed else "changed"
+            diff.kept = _local_change(diff.local)
         else:
             copies = [newest] if newest is not None and same else []
             diff.appends.append(_append(wanted, copies, [newest] if newest else []))
@@ -183,8 +186,8 @@ class _HistoryComparison:
     def run(self) -> None:
         diff, source, newest = self._diff, self._source, self._diff.local.newest
         if newest is not None and source and not self._rules.replace and self._is_changed_here(newest):
-            diff.kept = "deleted" if newest.removed else "changed"
-            diff.differs(_describe(newest, source[-1]))
+            diff.kept = _local_change(diff.local)
+            diff.differs(_describe(diff.local, source[-1]))
         if missing := range(len(self._matched), len(source)):
             first, copies = source[missing[0]], self._copies[missing[0]]
             exists = any(not each.removed for each in self._shown)
@@ -201,6 +204,7 @@ class _HistoryComparison:
             elif not missing:
                 self._fix_current()
         self._compare_locks()
+        self._compare_null_marker()
         diff.equal = len(self._matched)
         gone = {each.number for each in diff.removals}
         diff.removals = [each for each in self._shown if each.number in gone]
@@ -226,6 +230,7 @@ class _HistoryComparison:
             return  # it hides a version that cannot be removed
         if not local.removed and local.author is not Author.THIS_SOURCE:
             _note_foreign(diff, [local])
+            diff.own_versions.append(local)
         elif local.removed and not self._is_imported(local):
             if rules.replace and (self._source or (rules.delete and self._all_imported)) and not local.hides_own:
                 diff.removals.append(local)
@@ -284,6 +289,17 @@ class _HistoryComparison:
         elif top is not newest or (self._rules.delete and top.author is Author.THIS_SOURCE):
             diff.differs(_NOT_THERE)
             diff.appends.append(Append(_MARKER))
+
+    def _compare_null_marker(self) -> None:
+        """Compare which of the delete markers that stay has the id `null`."""
+        wanted = recorded = 0
+        for local, there in zip(self._matched, self._source, strict=False):
+            if local.removed and not local.is_null:
+                wanted = local.number if there.listed.version_id == NULL else wanted
+                recorded = local.number if local.number == self._diff.local.null_marker else recorded
+        if wanted != recorded:
+            self._diff.null_marker = wanted
+            self._diff.differs(_differs_in(["version id"]))
 
     def _compare_locks(self) -> None:
         """Compare the locks of the versions that stay. A version that is appended gets its lock with that step."""
@@ -346,12 +362,23 @@ def _aspects(local: LocalVersion, wanted: SourceVersion) -> list[str]:
     return [aspect for aspect, differs in differing.items() if differs]
 
 
-def _describe(local: LocalVersion | None, wanted: SourceVersion) -> str:
+def _local_change(history: LocalHistory) -> str:
+    """Return in words what has happened in the cluster to a key that an import must not overwrite."""
+    assert history.newest is not None
+    if history.newest.removed:
+        return "was deleted in the cluster"
+    if history.newest.author is Author.OTHER_SOURCE:
+        return "was imported from another source"
+    return CHANGED if history.was_imported else "was stored in the cluster, not by an import"
+
+
+def _describe(history: LocalHistory, wanted: SourceVersion) -> str:
     """Say how the local current version differs from that of the source."""
+    local = history.newest
     if local is None or local.removed:
         return _MISSING
     if local.author is Author.LOCAL:
-        return "was changed in the cluster"
+        return _local_change(history)
     if local.described.is_same(wanted.described):
         return _differs_in(_aspects(local, wanted) or ["its versions"])
     return _differs_in(["mtime" if local.described.has_content_of(wanted.described) else "content"])

@@ -11,7 +11,9 @@ from datetime import UTC, datetime
 from dfs_core.client import Client, DfsError, FileStored, FileVersion, NotFound, VersionChanged
 from dfs_core.gateway import checksums
 from dfs_core.gateway.acls import PUBLIC_READ
+from dfs_core.gateway.buckets import NULL
 from dfs_core.gateway.metadata import imported_attributes, mtime_of
+from dfs_core.gateway.null_markers import NullMarkers
 from dfs_core.gateway.object_lock import RequestedLock
 from dfs_core.gateway.tags import TAGGING, written_tags
 from dfs_core.model.object_acl import ACL, ACL_PERMISSION
@@ -62,6 +64,8 @@ class KeyWriter:
                 record.locks[each.number] = [each.described.lock]
         try:
             await self._change_locks(diff, record)
+            if diff.null_marker is not None:
+                await NullMarkers(self._client).write(diff.key, diff.null_marker)
             await self._append_all(diff, record)
         finally:
             if uses_record:
@@ -129,6 +133,8 @@ class KeyWriter:
                 await self._client.mark_removed(diff.key, current)
                 follows, current = await self._newest_number(diff.key), 0
                 record.markers.add(follows)
+                if step.version.listed.version_id == NULL:
+                    await NullMarkers(self._client).write(diff.key, follows)
                 self._stats.copied += bool(step.version.listed.key)
             else:
                 store = self._download if step.content is None else self._rewrite

@@ -25,6 +25,7 @@ from dfs_core.gateway.dispatch import S3Dispatcher
 from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.key_mapping import FOLDER_PART
 from dfs_core.gateway.listing import Listings
+from dfs_core.gateway.null_markers import NullMarkers
 from dfs_core.gateway.object_lock import RequestedLock, requested_lock
 from dfs_core.gateway.objects import Objects
 from dfs_core.gateway.operation_table import BUCKET
@@ -74,7 +75,8 @@ class LocalBucket:
         self._gateway = S3Dispatcher(client)
         self._buckets = self._gateway.buckets
         self._public = PublicAccess(client, self._buckets)
-        self.locks = Objects(client, self._buckets, Listings(client, self._buckets), self._public).locks
+        listings = Listings(client, self._buckets)
+        self.locks = Objects(client, self._buckets, listings, self._public, NullMarkers(client)).locks
         self._pausing = asyncio.Lock()
         self._considered: set[str] = set()  # the settings that `pause` has handled
         self.paused: set[str] = set()  # the settings that were last known to be paused

@@ -9,6 +9,7 @@ from dfs_core.client import Client, KeyEntry, KeyNotFound
 from dfs_core.gateway.acls import PUBLIC_READ
 from dfs_core.gateway.key_mapping import FOLDER_PART, IMPORTED, SOURCE_VERSION_ID, object_key
 from dfs_core.gateway.metadata import MODIFIED
+from dfs_core.gateway.null_markers import NullMarkers
 from dfs_core.gateway.tags import TAGGING, tags_of
 from dfs_core.model.object_acl import ACL, has_public_acl
 from dfs_core.model.s3_versioning import has_id, visible
@@ -81,7 +82,9 @@ class LocalDescriber:
             if not entry.removed:
                 version = await self._with_details(version, locks[entry.version], record)
             found.append(self._with_hidden(version, entries, authors))
-        return LocalHistory(tuple(each for each in found if each.number in numbers), found[-1])
+        shown = tuple(each for each in found if each.number in numbers)
+        null_marker = await NullMarkers(self._client).read(key) if any(each.removed for each in shown) else 0
+        return LocalHistory(shown, found[-1], null_marker, set(authors.values()) != {Author.LOCAL})
 
     async def _entries(self, key: str) -> list[KeyEntry]:
         """Return all versions and removals of `key`, oldest first.

@@ -6,8 +6,28 @@ from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
+from dfs_core.gateway.buckets import NULL
 from dfs_core.s3_import.key_diff import KeyDiff
 from dfs_core.util.format import counted, format_size
+
+_IDS_SHOWN = 5
+
+
+def verify_advice(diff: KeyDiff) -> Iterator[str]:
+    """Yield advice for the differences of a key that a plain repetition of the import would leave."""
+    if diff.kept:
+        yield "an import with --replace overwrites that"
+    elif diff.own_versions and diff.source:
+        ids = [NULL if each.is_null else str(each.number) for each in diff.own_versions]
+        listed = ", ".join(ids[:_IDS_SHOWN]) + ", …" * (len(ids) > _IDS_SHOWN)
+        yield (
+            f"no import removes the {counted(len(ids), 'version')} that only the cluster has;"
+            f" if you do not need that data, use an S3 client to delete version id {listed}"
+        )
+    elif diff.own_marker:
+        yield "an import with --delete --replace removes the delete marker from the cluster"
+    if diff.left:
+        yield "an import with --delete removes what the source no longer has"
 
 
 class Tally:
@@ -82,7 +102,8 @@ class ImportStats:
             parts.append(f"{self.removed} {removed}")
         if self.kept_local:
             parts.append(
-                f"{self.kept_local} skipped because they were changed in the cluster: --replace overwrites them"
+                f"{self.kept_local} skipped because they were stored or changed in the cluster:"
+                " --replace overwrites them"
             )
         if self.failed:
             parts.append(f"{self.failed} failed: repeat the command")

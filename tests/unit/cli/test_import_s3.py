@@ -42,7 +42,8 @@ async def test_reimport_copies_source_changes_and_keeps_local_changes(import_fro
         assert ended.code == 0
         after = await versions(here)
         assert dict(after.items() - before.items()).keys() == {"f/changed there", "f/new"}
-        assert "2 copied (10 B), 1 already imported, 4 skipped because they were changed in the cluster" in ended.out
+        assert "2 copied (10 B), 1 already imported, 4 skipped because they were stored or changed" in ended.out
+        assert "changed here: was changed in" in ended.err and "own: was stored in the cluster, not by an" in ended.err
         assert "deleted: was deleted in the cluster" in ended.err
         assert (await import_from(there, "s3://bucket", "--replace")).code == 0
         replaced = dict((await versions(here)).items() - after.items())

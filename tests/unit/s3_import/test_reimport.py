@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import re
 from datetime import UTC, datetime, timedelta
 
 import pytest
+from botocore.exceptions import ClientError
 from msgspec.structs import replace
 
 from dfs_core.client import KeyNotFound, KeyPage, NoMajority
 from dfs_core.gateway.key_mapping import IMPORTED, SOURCE_VERSION_ID
+from dfs_core.gateway.null_markers import NullMarkers
 from dfs_core.s3_import.source import Response, SourceBucket
 
 from .moving import RULES
@@ -208,4 +211,37 @@ async def test_a_restriction_of_the_default_cors_rule_is_no_difference(moving, m
     await moving.ask("put_bucket_cors", Bucket="new", CORSConfiguration={"CORSRules": rules})
     await moving.move(replace=True)
     assert (await moving.ask("get_bucket_cors", Bucket="new"))["CORSRules"] == rules
+    assert await moving.differences() == 0
+
+
+@pytest.mark.slow
+async def test_a_null_delete_marker_is_found_by_its_old_id(moving):
+    await moving.ask("create_bucket", Bucket="paused")
+    for status in ("Enabled", "Suspended"):
+        await moving.ask("put_bucket_versioning", Bucket="paused", VersioningConfiguration={"Status": status})
+        await moving.put("a", status.encode(), "paused")
+    await moving.ask("delete_object", Bucket="paused", Key="a")
+    await moving.move(source="paused")
+    with pytest.raises(ClientError, match="MethodNotAllowed"):
+        await moving.ask("get_object", Bucket="new", Key="a", VersionId="null")
+    assert not (await moving.importer("paused").compare())[0].different
+    await NullMarkers(moving.world.client).write("new/a", 0)  # as after an import by an older release
+    assert (await moving.importer("paused").compare())[0].different == 1
+    await moving.move(source="paused")
+    for bucket in ("paused", "new"):
+        with pytest.raises(ClientError, match="MethodNotAllowed"):
+            await moving.ask("get_object", Bucket=bucket, Key="a", VersionId="null")
+        assert (await moving.ask("delete_object", Bucket=bucket, Key="a", VersionId="null"))["DeleteMarker"]
+        assert await moving.world.client.retrieve(f"{bucket}/a") == b"Enabled"
+
+
+@pytest.mark.slow
+async def test_a_comparison_says_how_to_remove_a_replaced_version(moving):
+    await moving.move()
+    await moving.put("versions", b"own", "new")
+    assert await moving.differences() == 1 and "--replace" in moving.said[-1]
+    await moving.move(replace=True)
+    assert await moving.differences() == 1
+    (version,) = re.findall(r"version id (\d+)", moving.said[-1])
+    await moving.ask("delete_object", Bucket="new", Key="versions", VersionId=version)
     assert await moving.differences() == 0
