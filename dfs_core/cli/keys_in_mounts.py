@@ -25,7 +25,7 @@ _HISTORY = re.compile(r"\.history~*")
 
 
 class _Shown(NamedTuple):
-    """What a mount shows."""
+    """The folder that a mount shows, and whether it shows a past state."""
 
     folder: str | None  # None if the mount table has only a part of its name
     is_past: bool

@@ -40,7 +40,7 @@ _SIMILAR = 0.8  # the share of equal characters from which a name counts as a ty
 
 
 class Role(Enum):
-    """What the last argument stands for."""
+    """The meaning of the last argument."""
 
     INTO = auto()  # a folder or directory, in which the sources keep their names
     AS = auto()  # the new name of the only source
@@ -48,7 +48,7 @@ class Role(Enum):
 
 
 class LastArgument(NamedTuple):
-    """What is known about the last argument. `is_folder` and `is_file` describe the receiving side."""
+    """The facts about the last argument. `is_folder` and `is_file` describe the receiving side."""
 
     sources: int  # number of files and folders that the other arguments name
     says_folder: bool  # by its spelling
@@ -142,7 +142,8 @@ def _is_directory(path: str) -> bool:
     return os.path.isdir(path)  # noqa: PTH112 - Path("") is the current directory
 
 
-def _exists(path: str) -> bool:
+def is_on_disk(path: str) -> bool:
+    """Return whether `path` exists, also as a broken symlink. It blocks, which a command line can afford."""
     return os.path.lexists(path)
 
 
@@ -150,7 +151,7 @@ async def _is_source(client: Client, sources: Sequence[str], last: str, *, recur
     """Return whether the last argument is certainly a source: a local file or directory that can be stored."""
     if not last:  # an unset shell variable, which is reported as a missing file
         return True
-    if not _exists(last) or not last.strip("/") or STREAM in sources:
+    if not is_on_disk(last) or not last.strip("/") or STREAM in sources:
         return False
     if not _is_directory(last):
         return len(sources) > 1 or _last_part(last) != _last_part(sources[0])
@@ -169,7 +170,7 @@ async def _may_be_source(client: Client, sources: Sequence[str], last: str, *, r
     is_far = last.startswith("/") and _is_directory(last if parent == "/" else parent)  # such as ~/Documents
     if _says_folder(last) and not recursive:
         return is_far
-    if _exists(last):
+    if is_on_disk(last):
         return True
     if _last_part(last) in map(_last_part, sources):  # as a source, it would get the key of another one
         return False
@@ -196,7 +197,7 @@ def _similar_path(path: str, others: Collection[str]) -> str:
 def refuse_queued_destination(words: Sequence[str]) -> None:
     """Raise FileUnusable if the last argument is not a local path. A queued command must not decide that later."""
     *sources, last = words
-    if sources and not _exists(last):
+    if sources and not is_on_disk(last):
         found = possible_roles(LastArgument(len(sources), _says_folder(last), False, False, False, may_be_source=True))
         raise _uncertain_upload(sources, last, found)
 
@@ -210,8 +211,8 @@ def _uncertain_upload(sources: Sequence[str], last: str, found: Sequence[Role]) 
         commands[f"store {sources[0]} as {key}"] = retyped(*sources, add=("--key", key))
     if Role.SOURCE in found:
         commands |= _as_source(sources, last)
-    if Role.SOURCE in found and (not _exists(last) or _is_directory(last)):
-        problem = "is a local directory" if _exists(last) else "no such file or directory"
+    if Role.SOURCE in found and (not is_on_disk(last) or _is_directory(last)):
+        problem = "is a local directory" if is_on_disk(last) else "no such file or directory"
         return with_commands(FileUnusable(last, f"{problem}, and may be the destination; nothing was stored"), commands)
     return with_commands(InvalidInput(f"{last} can be read in two ways; nothing was stored"), commands)
 
@@ -219,7 +220,7 @@ def _uncertain_upload(sources: Sequence[str], last: str, found: Sequence[Role]) 
 def _as_source(sources: Sequence[str], last: str) -> dict[str, str]:
     if _is_directory(last):
         return {f"store {last} too": retyped(*sources, last, add=("-r", "--prefix", "/"))}
-    if _exists(last):
+    if is_on_disk(last):
         return {"store both under their paths": one_by_one([*sources, last])}
     if similar := _similar_path(last, sources):
         return {f"store {similar} too": retyped(*sources, similar, add=["-r"] * _is_directory(similar))}
@@ -283,7 +284,9 @@ async def _plan_with_destination(
         return [Download(source.key, STREAM, source.is_folder) for source in sources]
     path, only = str(expand_path(last)), sources[0]
     is_key = await _is_key(client, sources, last, options)
-    if is_key and not _exists(path) and await is_pattern(client, await meant_key(client, typed_key(last))):
+    if is_marked_remote(last) and not is_key and not is_on_disk(last.partition("/")[0]):
+        raise _remote_destination_error(words, last, sources)
+    if is_key and not is_on_disk(path) and await is_pattern(client, await meant_key(client, typed_key(last))):
         return await plan_download(client, [*words, last], "./", options)
     is_repeat = is_named and only.is_folder and await _have_common_entry(client, only.key, path, options.at)
     count = 1 if is_named else max(2, len(sources))  # a pattern stands for several files, however many match today
@@ -295,12 +298,21 @@ async def _plan_with_destination(
     return _into(sources, path) if found == [Role.INTO] else [Download(only.key, path, only.is_folder)]
 
 
+def _remote_destination_error(words: Sequence[str], last: str, sources: Sequence[_Source]) -> DfsError:
+    key, commands = plain_key(last), {}
+    if key and len(sources) == 1:
+        commands["copy within the cluster"] = retyped(sources[0].key, key, command="cp")
+    commands["retrieve into this directory"] = retyped(*words, ".")
+    problem = f"the destination must be a local path, not {last} (write ./{last} for that name); nothing was retrieved"
+    return with_commands(InvalidInput(problem), commands)
+
+
 def _uncertain_download(words: Sequence[str], last: str, found: Sequence[Role], *, is_key: bool) -> DfsError:
     commands, path = {}, str(expand_path(last))
     if Role.INTO in found:
         commands[f"retrieve into the directory {last}"] = retyped(*words, _as_directory(Path(path)))
     if Role.AS in found:
-        verb = "replace the local" if _exists(path) and not _is_directory(path) else "write it as"
+        verb = "replace the local" if is_on_disk(path) and not _is_directory(path) else "write it as"
         commands[f"{verb} {last}"] = retyped(*words, add=("-o", path))
     if Role.SOURCE in found:
         others = retyped(*words, *[last] * is_key, ".")
@@ -364,7 +376,7 @@ async def _require_file(client: Client, key: str, options: KeyOptions) -> None:
 
 def _into(sources: Sequence[_Source], directory: str) -> list[Download]:
     """Return the downloads that put `sources` into `directory`. Raises InvalidInput if two have the same name."""
-    if _exists(directory.rstrip("/")) and not _is_directory(directory):
+    if is_on_disk(directory.rstrip("/")) and not _is_directory(directory):
         raise FileUnusable(directory, "is not a directory; nothing was retrieved")
     downloads, by_name = [], dict[str, str]()
     for source in dict.fromkeys(sources):

@@ -36,10 +36,11 @@ from dfs_core.mount.tree import Folder, View
 
 @dataclass(frozen=True)
 class MountOptions:
-    """What to mount where. `directory` is a real path, and `folder` is a key without a final slash, or "" for all.
+    """The options of a mount.
 
-    `node` is any text that identifies the choice of node. A mount that starts without a connection uses it to find the
-    cluster's entries in the cache.
+    `directory` is a real path, and `folder` is a key without a final slash, or "" for all. `node` is any text that
+    identifies the choice of node. A mount that starts without a connection uses it to find the cluster's entries in the
+    cache.
     """
 
     directory: Path

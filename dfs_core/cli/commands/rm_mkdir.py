@@ -46,7 +46,7 @@ class RemoveOptions(NamedTuple):
 
 
 class Selection(NamedTuple):
-    """What `rm` removes: the keys that were typed, and the files and folders that `patterns` match."""
+    """The targets of `rm`: the keys that were typed, and the files and folders that `patterns` match."""
 
     named: list[str]
     patterns: list[str]

@@ -151,23 +151,25 @@ def store(
             raise FileUnusable(path, "no such file or directory")
     is_queued = queue or QUEUED_FOR in os.environ
     is_put = click.get_current_context().info_name == "put"
+    return with_client(where, lambda client: _store(client, paths, options, is_put=is_put, is_queued=is_queued))
 
-    async def run(client: Client) -> int:
-        await refuse_marked_destination(client, paths, key, prefix)
-        uploads = [Upload(path, key, prefix) for path in paths]
-        if not (key or prefix or is_queued):
-            with confirmed_reads():
-                uploads = await plan_upload(client, paths, recursive=recursive, is_put=is_put)
-        if uploads[0].path == STDIN:
-            return await _store_stdin(client, options._replace(key=check_key(uploads[0].key)))
-        # A backup script must store the other files if one has vanished.
-        goes_on = is_queued or not (is_put or is_interactive() or len(uploads) < len(paths))
-        roots, problems = _roots(uploads, options)
-        if problems and not goes_on:
-            return _refuse_sources(uploads, problems)
-        return await _store_roots(client, roots, problems, options)
 
-    return with_client(where, run)
+async def _store(client: Client, paths: Sequence[str], options: StoreOptions, *, is_put: bool, is_queued: bool) -> int:
+    """Decide what `paths` mean, store them, and return the exit code."""
+    key, prefix = options.key, options.prefix
+    await refuse_marked_destination(client, paths, key, prefix)
+    uploads = [Upload(path, key, prefix) for path in paths]
+    if not (key or prefix or is_queued):
+        with confirmed_reads():
+            uploads = await plan_upload(client, paths, recursive=options.recursive, is_put=is_put)
+    if uploads[0].path == STDIN:
+        return await _store_stdin(client, options._replace(key=check_key(uploads[0].key)))
+    # A backup script must store the other files if one has vanished.
+    goes_on = is_queued or not (is_put or is_interactive() or len(uploads) < len(paths))
+    roots, problems = _roots(uploads, options)
+    if problems and not goes_on:
+        return _refuse_sources(uploads, problems, recursive=options.recursive)
+    return await _store_roots(client, roots, problems, options)
 
 
 def _roots(uploads: Sequence[Upload], options: StoreOptions) -> tuple[list[Root], list[Problem]]:
@@ -190,14 +192,14 @@ def _roots(uploads: Sequence[Upload], options: StoreOptions) -> tuple[list[Root]
     return roots, problems
 
 
-def _refuse_sources(uploads: Sequence[Upload], problems: Sequence[Problem]) -> int:
+def _refuse_sources(uploads: Sequence[Upload], problems: Sequence[Problem], *, recursive: bool) -> int:
     """Report the arguments that cannot be stored, and the command that works. Return the exit code."""
     for problem in problems:
         say(problem.text)
     directories = {problem.name for problem in problems if os.path.isdir(problem.name)}  # noqa: PTH112 - "" is none
     unusable = {problem.name for problem in problems} - directories
     paths = [upload.path for upload in uploads if upload.path not in unusable]
-    if paths and not (directories and click.get_current_context().params["recursive"]):
+    if paths and not (directories and recursive):
         key, prefix = uploads[0].key, uploads[0].prefix
         target = ("--key", key) if key else ("--prefix", prefix or "/") if prefix or len(paths) > 1 else ()
         command = retyped(*paths, add=[*["-r"] * bool(directories), *target])
