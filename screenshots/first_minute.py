@@ -61,7 +61,7 @@ async def record(path: Path) -> None:
         await camera.until_shown("6 of 6 connections up")
         await camera.until_shown("All 40 files have 3 copies")
         await asyncio.sleep(3)  # chunks move back to the node that has returned
-        await camera.until_gone("to repair")
+        await camera.until_gone("repair speed")
         await camera.until(lambda: app.bridge.keys.by_copies and min(app.bridge.keys.by_copies) >= 3)
         await film.show(4.0)
     save_gif(film.frames, path)
