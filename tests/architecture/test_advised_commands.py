@@ -1,4 +1,4 @@
-"""Every `'dfs-core …'` that a message of the program suggests is an existing command with valid options."""
+"""Every `'dfs-core …'` that a message or the manual suggests is an existing command with valid options."""
 
 import ast
 import re
@@ -36,7 +36,7 @@ def is_a_command(line: str) -> bool:
     command: click.Command = dfs_core_command
     words = line.split()
     context = click.Context(command)
-    while isinstance(command, click.Group) and words and words[0].islower():
+    while isinstance(command, click.Group) and words and words[0].islower() and not words[0].startswith("-"):
         found = command.get_command(context, words.pop(0))
         if found is None:
             return False
@@ -51,13 +51,20 @@ def test_commands_suggested_in_messages_exist():
     assert [line for line in sorted(lines) if not is_a_command(line)] == []
 
 
-def test_commands_and_metrics_of_the_operations_manual_exist():
-    pages = ("setting-up.md", "operating.md", "emergencies.md")
-    manual = "".join((ROOT / "docs" / name).read_text(encoding="utf-8") for name in pages)
-    lines = re.findall(r"^ *(?:\$ (?:sudo )?|ExecStart=\S*/)dfs-core (.*)$", manual, re.MULTILINE)
-    assert [line for line in lines if not is_a_command(line.partition(" || ")[0])] == []
-    figures = {f"{name}_total" if figure.is_counter else name for name, figure in METRICS.items()}
-    assert set(re.findall(r"\bdfs_\w+", manual)) <= figures
+def test_commands_of_the_manual_exist():
+    """This includes commands in running text, and those that no test can run because they need an outside service."""
+    manual = "".join(page.read_text(encoding="utf-8") for page in (ROOT / "README.md", *ROOT.glob("docs/**/*.md")))
+    blocks = re.findall(r"^ *\$ (?:sudo )?dfs-core (.*)$", manual, re.MULTILINE)
+    inline = re.findall(r"`(?:sudo )?dfs-core ([^`]+)`", manual)
+    assert len(blocks) > 100 and len(inline) > 100
+    lines = {re.split(r" (?:\|+|&&|--|COMMAND)(?: |$)", f" {line}")[0] for line in (*blocks, *inline)}
+    assert [line for line in sorted(lines) if not is_a_command(line)] == []
+
+
+def test_metrics_in_the_alerting_rules_exist():
+    named = set(re.findall(r"\bdfs_\w+", (ROOT / "docs/operating.md").read_text(encoding="utf-8")))
+    assert named
+    assert named <= {f"{name}_total" if figure.is_counter else name for name, figure in METRICS.items()}
 
 
 @pytest.mark.parametrize(

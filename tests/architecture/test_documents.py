@@ -2,13 +2,14 @@
 
 import importlib
 import re
+from pathlib import Path
 
 import pytest
 
 from tests import ablations
 from tools.manual import cli, json_page, permissions, settings
 
-from .source_tree import ROOT, tracked_files
+from .source_tree import ROOT, sources_with, tracked_files
 
 DOCUMENTS = ["DEVELOPERS.md", *sorted(path.relative_to(ROOT).as_posix() for path in (ROOT / "docs").rglob("*.md"))]
 
@@ -56,6 +57,43 @@ def test_the_diagrams_of_the_design_name_existing_modules_and_messages():
         assert modules
         assert modules - {*sources} == set()
         assert {*re.findall(r"\b(?:[A-Z][a-z]+){2,}\b", diagram)} - classes == set()
+
+
+def test_the_index_of_the_manual_lists_every_page():
+    listed = {f"docs/{page}" for page in re.findall(r"^\| \[.*?\]\((.*?\.md)\)", text_of("docs/README.md"), re.M)}
+    pages = {name for name in DOCUMENTS if name.startswith("docs/") and "/decisions/" not in name}
+    assert listed - {"docs/internals/decisions/README.md"} == pages - {"docs/README.md"}
+
+
+def test_pages_and_headings_that_the_source_names_exist():
+    pages = {name: Path(name).name for name in DOCUMENTS}
+    found = [
+        (source.path, heading, page)
+        for source in sources_with(r"\.md\b")
+        if source.path.startswith("dfs_core/")
+        for heading, page in re.findall(r"(?:'([A-Z][^'\n]+)' in[\s\"]+)?([\w/-]+\.md)\b", source.text)
+    ]
+    assert sum(bool(heading) for _, heading, _ in found) >= 4
+    for path, heading, page in found:
+        (document,) = [name for name in pages if page in (name, pages[name])] or pytest.fail(f"{path}: no {page}")
+        assert not heading or f"# {heading}\n" in text_of(document), f"{path}: {page} has no heading {heading!r}"
+
+
+def table_cells(text: str) -> dict[tuple[str, str], str]:
+    """Return the cells of all tables in `text`, by the first cell of their row and the heading of their column."""
+    cells = {}
+    for table in re.findall(r"(?:^\|.*\n)+", text, re.MULTILINE):
+        head, _, *rows = ([cell.strip() for cell in line.split("|")[1:-1]] for line in table.splitlines())
+        cells |= {(row[0], column): cell for row in rows for column, cell in zip(head[1:], row[1:], strict=True)}
+    return cells
+
+
+def test_the_figures_of_the_readme_are_those_of_the_performance_page():
+    speed = text_of("README.md").partition("\n## Speed\n")[2].partition("\n## ")[0]
+    headline = table_cells(speed)
+    assert headline
+    assert headline.items() <= table_cells(text_of("docs/performance.md")).items()
+    assert not re.search(r"^[^|\n]*(?<!S)\d", speed, re.MULTILINE), "figures outside the tables would not be checked"
 
 
 def test_the_index_of_decisions_lists_every_decision():

@@ -32,7 +32,7 @@ async def test_a_vault_does_not_report_that_there_are_no_keys_and_no_leader(at, 
     ("own", "other", "said"),
     [
         (["203.0.113.7:7420"], [], "on the same network or VPN"),  # an address for documentation leads nowhere
-        (["192.168.1.5:7420", "100.101.102.103:7420"], [], "see 'Several homes'"),
+        (["192.168.1.5:7420", "100.101.102.103:7420"], [], "see multi-site.md"),
         (["192.168.1.5:7420"], ["10.0.0.1:7420", "9.9.9.9:7420"], "run 'dfs-core invite' on friend (9.9.9.9:7420)"),
         (["[fd00::5]:7420"], [], "on the same network or VPN, where [fd00::5]:7420 reaches"),
         (["192.168.1.5:7420", "home.example.net:7420"], [], "other machines reach home.example.net:7420\n"),
