@@ -18,7 +18,7 @@ unexport PYTHONDONTWRITEBYTECODE
 help:
 	@echo "make run          start three local nodes and open the dashboard"
 	@echo "make test         run all tests except the slow ones (five minutes on two cores)"
-	@echo "make slow         run the slow tests: random searches, recovery scenarios and real S3 programs"
+	@echo "make slow         run the slow tests: random searches, long scenarios and real S3 programs (15 minutes)"
 	@echo "make quick        run the tests closest to the changes since the last commit, or since BASE=main (30 s)"
 	@echo "make check        check format, lint, types and import layers, and run the fast test suites (three minutes)"
 	@echo "make newest       run a selection of tests on the newest Python; WITH=3.13 picks one, and TESTS=tests runs all"

@@ -39,6 +39,7 @@ async def check_foreign_page(browser: Browser, own_url: str) -> None:
 
 
 @pytest.mark.timeout(300)
+@pytest.mark.slow
 async def test_the_link_opens_the_dashboard_for_its_own_page_and_a_retrieved_file_is_a_download(tmp_path, monkeypatch):
     monkeypatch.setenv("DFS_HOME", str(tmp_path))
     (tmp_path / "dashboard.json").write_text(state_to_json(SavedState(view="keys", flat=True, welcomed=True)))

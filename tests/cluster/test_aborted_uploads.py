@@ -51,6 +51,7 @@ def test_without_checking_pins_the_cleanup_fails_a_concurrent_upload(monkeypatch
         run_race(fail_during_another_upload)
 
 
+@pytest.mark.slow
 def test_a_failed_upload_leaves_nothing_on_any_node():
     async def work(steps: RaceSteps) -> None:
         def stored() -> list[set[Address]]:

@@ -40,6 +40,7 @@ def test_random_runs_delete_every_unused_chunk_and_no_used_one():
             break
 
 
+@pytest.mark.slow
 def test_a_returning_node_ends_up_with_reused_chunks_and_without_condemned_ones():
     async def work(steps: RaceSteps) -> None:
         first, second, third = steps.cluster.nodes
@@ -57,6 +58,7 @@ def test_a_returning_node_ends_up_with_reused_chunks_and_without_condemned_ones(
     run_race(work)
 
 
+@pytest.mark.slow
 def test_the_checker_notices_a_chunk_deleted_outside_the_cluster(monkeypatch):
     monkeypatch.setattr(gc_simulation, "FAULT_PHASE_S", 4.0)
     check = GcSimulation.check_copies
@@ -187,6 +189,7 @@ def test_the_scenario_loses_data_without_the_safeguard(safeguard):
             safeguard.scenario()
 
 
+@pytest.mark.slow
 def test_pending_repairs_of_a_damaged_chunk_in_a_deletion_hold_are_dropped():
     async def work(steps: RaceSteps) -> None:
         first, second, _, vault = steps.cluster.nodes

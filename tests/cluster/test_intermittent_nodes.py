@@ -37,6 +37,7 @@ async def store_alone(cluster: SimCluster, min_copies: int = 0) -> None:
     await RaceSteps(cluster).store(first, "key", DATA, min_copies=min_copies)
 
 
+@pytest.mark.slow
 def test_if_intermittent_nodes_voted_nothing_could_be_stored_while_they_are_offline(tmp_path, monkeypatch):
     def all_full(members: Sequence[Member], now: object) -> list[Member]:
         return [member for member in members if member.holds_secrets]
@@ -91,6 +92,7 @@ def test_without_its_own_timeout_an_intermittent_node_would_be_marked_out(tmp_pa
         simulated(tmp_path, sleep_and_return, nodes=3, intermittent=1)
 
 
+@pytest.mark.slow
 def test_with_a_write_quorum_of_two_a_node_with_a_witness_would_store_nothing_alone(tmp_path):
     simulated(tmp_path / "with the rule", store_alone, nodes=2, witness=True)
 

@@ -67,6 +67,7 @@ def crash_during_an_upload(free: Callable[[SimCluster], Awaitable[None]], *, of_
 
 
 @pytest.mark.parametrize("of_leader", [pytest.param(False, marks=pytest.mark.slow), True])
+@pytest.mark.slow
 def test_an_upload_that_needs_the_space_gets_it_at_once(of_leader):
     async def make_room(cluster: SimCluster) -> None:
         leader = leader_of(cluster)

@@ -130,6 +130,7 @@ WINDOW_BYTES = 8 * CHUNK_BYTES_MIN
 CONTENT = Random(5).randbytes(60 * CHUNK_BYTES_MIN)
 
 
+@pytest.mark.slow
 def test_a_slow_node_delays_its_own_transfers_and_not_the_cluster(tmp_path):
     async def work(cluster: SimCluster) -> None:
         first, _, slow = cluster.nodes
@@ -182,6 +183,7 @@ def store_where_others_are_full_and_lose_the_disk(folder: Path, *, copies: int) 
     return run_scenario(1, folder, work)
 
 
+@pytest.mark.slow
 def test_an_upload_acknowledged_with_one_copy_is_lost_with_one_disk(tmp_path):
     with pytest.raises(NotEnoughCopies):
         store_where_others_are_full_and_lose_the_disk(tmp_path / "with the rule", copies=0)

@@ -63,6 +63,7 @@ def test_without_the_hold_files_are_lost(tmp_path, scenario):
         run_attack(1, tmp_path / "off", scenario, hold="off")
 
 
+@pytest.mark.slow
 def test_if_a_vault_recorded_only_the_newest_snapshot_files_would_be_lost(tmp_path, monkeypatch):
     add = DeletionHoldIndex.add_root
 
@@ -77,6 +78,7 @@ def test_if_a_vault_recorded_only_the_newest_snapshot_files_would_be_lost(tmp_pa
 
 
 @pytest.mark.parametrize("seed", [1, 2, 314])  # seed 314 sends an access key with an unknown permission
+@pytest.mark.slow
 def test_random_requests_delete_nothing_from_a_vault(seed):
     attack(seed)
 

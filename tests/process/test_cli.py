@@ -57,6 +57,7 @@ def interrupt(running):
     assert b"Traceback" not in running.before
 
 
+@pytest.mark.slow
 def test_a_long_upload_shows_a_bar_with_rate_and_time_left_and_ctrl_c_ends_it(cli, tmp_path):
     with (tmp_path / "interrupted").open("wb") as file:
         file.truncate(8 * 2**30)
@@ -68,6 +69,7 @@ def test_a_long_upload_shows_a_bar_with_rate_and_time_left_and_ctrl_c_ends_it(cl
     assert cli.run("stat", "interrupted").returncode == 3
 
 
+@pytest.mark.slow
 async def test_text_typed_at_the_terminal_is_stored_after_eof_and_not_after_ctrl_c(cluster, cli):
     typing = in_terminal(cli, "store", "-", "--key", "half")
     typing.sendline(b"half a line")

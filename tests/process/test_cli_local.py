@@ -23,6 +23,7 @@ from .helpers import eventually
 FIELDS = {"name", "node_id", "pid", "state", "listen", "control", "data_dir", "rejection"}
 
 
+@pytest.mark.slow
 def test_nodes_outlive_the_command_and_start_again_with_their_files(make_cluster, tmp_path):
     own = Cli(tmp_path)
 

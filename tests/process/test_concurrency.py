@@ -21,6 +21,7 @@ from .helpers import NAMES, client_of, clients_of, content, everywhere, keys_of,
 pytestmark = pytest.mark.xdist_group("concurrency")
 
 
+@pytest.mark.slow
 async def test_concurrent_uploads_to_one_key_make_separate_versions_and_all_nodes_agree(cluster):
     for size in (1000, 2 * MIB):
         key = f"contested/{size}"

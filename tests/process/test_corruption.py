@@ -94,6 +94,7 @@ def quarantined(cluster: LocalCluster, name: str) -> set[str]:
     return {path.name.partition(".")[0] for path in folder.iterdir()}
 
 
+@pytest.mark.slow
 async def test_damaged_copies_on_one_node_are_never_returned_but_reported_and_replaced(cluster):
     data = content("damaged", (len(DAMAGES) + 4) * CHUNK)
     addresses = await store(cluster, "damaged", data)
@@ -154,6 +155,7 @@ async def test_damaged_packs_are_found_by_a_scrub_and_replaced(cluster, cli, dam
     await eventually(intact, lambda found: found == addresses)
 
 
+@pytest.mark.slow
 async def test_a_chunk_with_only_damaged_copies_is_not_returned_and_a_new_upload_repairs_it(cluster, cli, tmp_path):
     data = content("no copy left", 2 * CHUNK)
     addresses = await store(cluster, "none/left", data)

@@ -207,6 +207,7 @@ async def test_packs_are_compacted_on_a_disk_without_a_free_block(mount, size):
     await store.close()
 
 
+@pytest.mark.slow
 async def test_free_compacts_the_packs_of_all_nodes(tmp_path):
     """A tenth of the data is deleted, which is too little for the nodes to compact by themselves."""
     async with AsyncExitStack() as running:

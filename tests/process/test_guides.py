@@ -32,6 +32,7 @@ def shell(tmp_path: Path) -> Iterator[dict[str, str]]:
         yield environment
 
 
+@pytest.mark.slow
 def test_the_code_blocks_for_several_homes_connect_the_nodes(shell, tmp_path):
     done = run(connect(HOMES), shell, tmp_path / "work")
     assert done.returncode == 0, done.stderr

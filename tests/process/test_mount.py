@@ -92,6 +92,7 @@ def shell(script, place):
     return ended_well(["sh", "-ec", script], os.environ, place)
 
 
+@pytest.mark.slow
 def test_copies_of_a_mount_agree_with_retrieve(node, mounts, tmp_path):
     node.store("tree/script", b"#!/bin/sh\necho ran\n", mode=0o755, mtime_ns=1_234_567_890_123_456_789)
     node.store("tree/private/large", content(1, 700 * KIB), mode=0o600)
@@ -117,6 +118,7 @@ def test_copies_of_a_mount_agree_with_retrieve(node, mounts, tmp_path):
     assert error_of((mounted / "tree/script").write_bytes, b"") == error_of((mounted / "new").mkdir) == errno.EROFS
 
 
+@pytest.mark.slow
 def test_walking_and_reading_a_tree_takes_few_requests(node, mounts, tmp_path):
     files = {f"many/d{n // 20}/f{n}": b"needle %d\n" % n * 50 for n in range(500)}
     node.store_many(files)
@@ -126,6 +128,7 @@ def test_walking_and_reading_a_tree_takes_few_requests(node, mounts, tmp_path):
     assert {key: (mounted / key.removeprefix("many/")).read_bytes() for key in files} == files
 
 
+@pytest.mark.slow
 def test_changes_appear_and_an_open_file_keeps_its_version(node, mounts):
     old, new = content("old", 2 * MIB), content("new", MIB)
     for key, data in (("live/file", old), ("live/purged", old), ("live/gone/deep/file", b"x")):
@@ -164,6 +167,7 @@ def test_changes_whose_events_are_lost_appear(node, mounts, monkeypatch, gap):
     wait_until(lambda: os.listdir(mounted) == ["first", "second"])
 
 
+@pytest.mark.slow
 def test_history_shows_points_in_time_and_versions(node, mounts):
     for key in ("past/notes.txt", "past/sub/removed.txt"):
         node.store(key, b"first")
@@ -197,6 +201,7 @@ def test_history_shows_points_in_time_and_versions(node, mounts):
     assert {error_of(os.listdir, history / name) for name in ("2999-01-01", "soon", "versions/no")} == {errno.ENOENT}
 
 
+@pytest.mark.slow
 def test_the_cache_is_private_survives_a_kill_and_is_verified(node, mounts):
     data = content("cached", 8 * MIB)
     node.store("cached/file", data)
@@ -223,6 +228,7 @@ def test_the_cache_is_private_survives_a_kill_and_is_verified(node, mounts):
     assert fetched_to_read(mounts.start("cached", *node.option)) == 256 * KIB
 
 
+@pytest.mark.slow
 def test_the_command_returns_when_the_mount_works_and_refuses_bad_directories(node, mounts, tmp_path, monkeypatch):
     node.store("a,b/file")
     node.store("removed/file")

@@ -92,6 +92,7 @@ async def test_acknowledged_uploads_survive_a_power_cut_of_all_nodes(cluster):
             assert await clients[number % 3].retrieve(key) == data
 
 
+@pytest.mark.slow
 async def test_a_node_killed_while_it_starts_can_be_started(cluster):
     await cluster.stop("n2")
     for _ in range(3):

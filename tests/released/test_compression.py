@@ -46,6 +46,7 @@ def test_below_level_9_its_pages_and_its_setting_have_the_outcomes_of_0_9_0(tmp_
     assert outcomes(tmp_path / "raised", 9)[:5] == [": "] * 5
 
 
+@pytest.mark.slow
 async def test_the_frames_and_deltas_of_0_10_0_are_intact(tmp_path):
     """Starts one node."""
     cluster = LocalCluster(await asyncio.to_thread(unpacked, "compressed", tmp_path) / "local")

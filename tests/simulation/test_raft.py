@@ -68,6 +68,7 @@ def test_a_seed_gives_the_same_trace_in_every_process():
 # The seed determines the whole run, and the cluster converges after the faults.
 
 
+@pytest.mark.slow
 def test_seeds_differ_in_faults_and_cluster_size():
     chosen = {tuple(sorted({action.__name__ for action in RaftChaos(seed).actions})) for seed in range(20)}
     assert len(chosen) > 10

@@ -54,6 +54,7 @@ async def test_no_hint_names_a_disabled_key_in_any_view_and_state():
     assert seen > 50
 
 
+@pytest.mark.slow
 async def test_ended_nodes_and_banned_links_name_no_disabled_key():
     async with dashboard(keys=0) as drive:
         drive.app.read_only = True

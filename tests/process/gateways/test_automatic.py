@@ -25,6 +25,7 @@ def lifecycle(client: Client) -> Lifecycle:
     return Lifecycle(client, buckets, Listings(client, buckets))
 
 
+@pytest.mark.slow
 def test_lifecycle_rules_delete_by_age_even_if_the_nodes_were_offline(cluster, endpoint, monkeypatch):
     s3 = endpoint.client()
     s3.create_bucket(Bucket="aging")

@@ -86,6 +86,7 @@ def test_the_node_reads_parts_again_only_if_the_gateway_has_not_hashed_them(clus
     asyncio.run(check())
 
 
+@pytest.mark.slow
 def test_an_object_that_is_copied_in_ranges_is_neither_read_nor_written(cluster, endpoint):
     body = os.urandom(3 * PART + 5)
 
@@ -133,6 +134,7 @@ def test_a_wrong_hash_harms_only_the_file_that_was_made_with_it(cluster, tmp_pat
     asyncio.run(work())
 
 
+@pytest.mark.slow
 def test_an_aborted_upload_rejects_further_parts(endpoint):
     s3 = endpoint.client()
     s3.create_bucket(Bucket="aborted")

@@ -35,6 +35,7 @@ async def test_a_command_that_names_a_node_or_a_key_asks_the_same_question(drive
     await drive.sees("There is no file no such key")
 
 
+@pytest.mark.slow
 async def test_an_invalid_command_is_reported_and_can_be_corrected(drive):
     await drive.command("fly")
     await drive.sees("There is no command 'fly'")
@@ -51,6 +52,7 @@ async def test_an_invalid_command_is_reported_and_can_be_corrected(drive):
     await drive.sees("There is no cluster moon")
 
 
+@pytest.mark.slow
 async def test_tab_completes_and_up_recalls_earlier_commands(tmp_path):
     path = tmp_path / "state.json"
     async with dashboard(state=path) as drive:
@@ -73,6 +75,7 @@ async def test_tab_completes_and_up_recalls_earlier_commands(tmp_path):
         await drive.until(lambda: drive.app.view_name == "nodes")
 
 
+@pytest.mark.slow
 async def test_commands_limit_repair_and_verify_a_key(drive):
     await drive.command("repair 80M")
     await drive.sees("Repair is limited to 80.0 MiB/s")
@@ -106,6 +109,7 @@ async def test_a_command_accepts_a_pattern_of_keys_and_a_target(tmp_path, drive)
     await drive.sees("[skip]")
 
 
+@pytest.mark.slow
 async def test_a_command_stores_a_path_completed_from_the_disk_into_a_given_folder(tmp_path, drive):
     make_tree(tmp_path)
     await drive.press("colon")
@@ -117,6 +121,7 @@ async def test_a_command_stores_a_path_completed_from_the_disk_into_a_given_fold
     await drive.sees("holiday/pics/a b.raw")
 
 
+@pytest.mark.slow
 async def test_an_address_opens_a_view_of_another_cluster_or_a_tab(drive):
     drive.offer()
     await drive.command("transfers failed")
@@ -131,6 +136,7 @@ async def test_an_address_opens_a_view_of_another_cluster_or_a_tab(drive):
     await drive.sees("There is no cluster moon")
 
 
+@pytest.mark.slow
 async def test_up_starts_stopped_nodes_and_adds_missing_ones(drive):
     drive.cluster.kill("n2")
     await drive.pass_time(1.0)
@@ -152,6 +158,7 @@ async def to_activity(drive: Drive, line: str) -> None:
     await drive.look()
 
 
+@pytest.mark.slow
 async def test_repeating_a_dangerous_action_asks_again(drive):
     await drive.press("2")
     drive.app.pane.main_table().select("n2")
@@ -181,6 +188,7 @@ async def test_an_action_can_be_repeated_from_its_details(drive):
     await drive.until(lambda: [action.line for action in actions.values()] == [f"dfs-core verify {key}"] * 2)
 
 
+@pytest.mark.slow
 async def test_an_action_that_cannot_be_repeated_shows_the_reason(drive):
     await drive.press("at", "r")
     assert "No action is selected" in drive.message
@@ -196,6 +204,7 @@ async def test_an_action_that_cannot_be_repeated_shows_the_reason(drive):
     assert "r repeats it" not in drive.text
 
 
+@pytest.mark.slow
 async def test_a_command_never_acts_on_another_file_than_it_names(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     async with dashboard(folders=True, keys=0) as drive:

@@ -49,6 +49,7 @@ async def retrieve(source, key, path, moved):
     return await source.call(lambda client: client.retrieve_path(key, path, progress=moved), wait_s=None)
 
 
+@pytest.mark.slow
 async def test_all_keys_are_listed_when_the_link_comes_up(world):
     wanted = [world.key(f"k{number:04}") for number in range(1200)]
     for some in (wanted[:500], wanted[500:1000], wanted[1000:]):

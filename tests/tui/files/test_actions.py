@@ -31,6 +31,7 @@ def with_a_past(drive: Drive) -> str:
 
 
 @pytest.mark.parametrize("looked_up", [True, False])
+@pytest.mark.slow
 async def test_undo_and_redo_include_versions_stored_while_the_delete_dialog_was_open(looked_up, monkeypatch, drive):
     if not looked_up:
         monkeypatch.setattr(key_module, "LOOKED_UP_MAX", 0)
@@ -52,6 +53,7 @@ async def test_undo_and_redo_include_versions_stored_while_the_delete_dialog_was
     await drive.until(lambda: key not in drive.cluster.keys)
 
 
+@pytest.mark.slow
 async def test_undo_waits_for_a_deletion_that_runs(monkeypatch, drive):
     go_on = asyncio.Event()
     remove = GeneratedClient.remove
@@ -78,6 +80,7 @@ async def test_undo_waits_for_a_deletion_that_runs(monkeypatch, drive):
     assert first not in drive.cluster.keys
 
 
+@pytest.mark.slow
 async def test_a_key_may_be_deleted_while_a_command_is_typed(drive):
     await drive.press("4", "colon")
     await drive.until(lambda: isinstance(drive.app.screen, PromptDialog))
@@ -117,6 +120,7 @@ async def test_an_older_version_is_compared_retrieved_and_after_a_question_resto
     assert drive.cluster.keys[key].entry.version > before
 
 
+@pytest.mark.slow
 async def test_changing_the_copies_of_a_folder_shows_the_cost_first():
     async with dashboard(folders=True) as drive:
         await drive.press("4")
@@ -137,6 +141,7 @@ async def test_changing_the_copies_of_a_folder_shows_the_cost_first():
         await drive.until(lambda: not drive.cluster.copies_chosen)
 
 
+@pytest.mark.slow
 async def test_the_detail_follows_the_cursor_and_the_cluster(drive):
     await drive.press("4")
     first, second = sorted(drive.cluster.keys)[:2]
@@ -149,6 +154,7 @@ async def test_the_detail_follows_the_cursor_and_the_cluster(drive):
     await drive.sees("2 of 3 complete")
 
 
+@pytest.mark.slow
 async def test_on_a_narrow_screen_enter_opens_the_details_and_escape_closes_them():
     async with dashboard(size=(80, 24)) as drive:
         await drive.press("4")
@@ -160,6 +166,7 @@ async def test_on_a_narrow_screen_enter_opens_the_details_and_escape_closes_them
         assert drive.app.view_name == "keys"
 
 
+@pytest.mark.slow
 async def test_the_content_of_a_key_is_read_once_the_cursor_rests_on_it_and_again_after_a_failure(monkeypatch, drive):
     monkeypatch.setattr(inspector, "DEBOUNCE_S", 3600.0)
     answers, look = iter(["no answer within 30 s"]), drive.app.bridge.files.preview
@@ -224,6 +231,7 @@ async def test_a_filter_by_node_asks_which_keys_it_holds_and_counts_those_that_a
     assert "40 files" in drive.text
 
 
+@pytest.mark.slow
 async def test_folders_are_opened_and_left_and_the_flat_list_is_a_key_away():
     async with dashboard(folders=True) as drive:
         await drive.press("4")
@@ -265,6 +273,7 @@ async def test_folders_are_opened_and_left_and_the_flat_list_is_a_key_away():
         assert "Only files have a history" in drive.message
 
 
+@pytest.mark.slow
 async def test_folders_are_sorted_filtered_copied_retrieved_and_deleted_like_keys(tmp_path):
     async with dashboard(folders=True) as drive:
         await drive.press("4")
@@ -341,6 +350,7 @@ async def test_the_keys_of_an_earlier_point_in_time_are_listed_and_retrieved(tmp
         await drive.sees("may be missing: their versions have expired")
 
 
+@pytest.mark.slow
 async def test_keys_and_folders_are_renamed_in_place():
     async with dashboard(folders=True) as drive:
         keys = drive.cluster.keys
@@ -366,6 +376,7 @@ async def test_keys_and_folders_are_renamed_in_place():
 
 
 @pytest.mark.parametrize("verb", ["M", "C"])
+@pytest.mark.slow
 async def test_a_rename_can_be_undone_and_replaces_a_file_only_after_a_question(verb, drive):
     for key in ("a/one", "a/two"):
         drive.cluster.hold(key, 1 + len(key) * (key == "a/two"), "")
@@ -436,6 +447,7 @@ async def open_text(drive: Drive, opened: list[Path]) -> str:
     return key
 
 
+@pytest.mark.slow
 async def test_a_changed_file_is_offered_for_storing_once_its_cluster_is_shown_and_can_store(
     opened, monkeypatch, drive
 ):
@@ -458,6 +470,7 @@ async def test_a_changed_file_is_offered_for_storing_once_its_cluster_is_shown_a
     await drive.sees("1 file")
 
 
+@pytest.mark.slow
 async def test_without_a_desktop_a_file_is_opened_in_the_users_editor(opened, tmp_path, monkeypatch, drive):
     editor = tmp_path / "editor"
     editor.write_text('#!/bin/sh\necho "$1: a line more" >> "$2"\n')
@@ -477,6 +490,7 @@ async def test_without_a_desktop_a_file_is_opened_in_the_users_editor(opened, tm
     assert not opened
 
 
+@pytest.mark.slow
 async def test_unstored_changes_of_an_opened_file_and_files_written_beside_it_survive_the_dashboard(opened):
     async with dashboard() as drive:
         await open_text(drive, opened)
@@ -495,6 +509,7 @@ async def test_unstored_changes_of_an_opened_file_and_files_written_beside_it_su
     assert [path.read_text() for path in unstored] == ["a line more", "exported"]
 
 
+@pytest.mark.slow
 async def test_the_list_has_the_focus_after_a_dialog_that_opened_behind_another_window(opened, drive):
     await open_text(drive, opened)
     table = drive.app.keys.pane.table
@@ -512,6 +527,7 @@ async def test_the_list_has_the_focus_after_a_dialog_that_opened_behind_another_
     assert "There is nothing to redo." in drive.message
 
 
+@pytest.mark.slow
 async def test_a_folder_is_not_deleted_or_copied_until_the_listing_has_passed_it(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     async with dashboard(keys=0, folders=True) as drive:

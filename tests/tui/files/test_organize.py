@@ -123,6 +123,7 @@ async def test_the_details_of_a_renamed_file_list_its_earlier_versions(world):
     assert f"renamed from {world.key('draft')}" in text and "1 B" in text.partition("HISTORY")[2]
 
 
+@pytest.mark.slow
 async def test_a_search_result_leads_to_its_folder_which_is_shown_between_its_parent_and_a_preview():
     async with dashboard(folders=True, keys=0) as drive:
         for key in ("oslo/a.txt", "rome/day 1/b.txt", "rome/forum.jpg"):

@@ -272,6 +272,7 @@ async def test_every_shell_command_of_the_dashboard_runs(own_world, tmp_path, mo
 
 
 @pytest.mark.asyncio(loop_scope="module")
+@pytest.mark.slow
 async def test_a_copied_command_selects_the_cluster_on_screen(world):
     await world.client.store("a.txt", b"a")
     clock, directory = ClockOnTheWall(), str(world.place / "n1")

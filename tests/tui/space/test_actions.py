@@ -2,10 +2,13 @@
 
 import asyncio
 
+import pytest
+
 from dfs_core.client import FreeableFound, SpaceAccount
 from dfs_tui.cluster.events import SpaceMeasured
 
 
+@pytest.mark.slow
 async def test_freeing_space_can_be_limited_to_what_loses_no_file_and_the_view_follows(drive):
     await drive.command("free")
     await drive.sees("Free up space?")
@@ -17,6 +20,7 @@ async def test_freeing_space_can_be_limited_to_what_loses_no_file_and_the_view_f
     assert "Unused data" not in drive.text
 
 
+@pytest.mark.slow
 async def test_only_the_selected_row_is_freed(drive):
     await drive.press("u")
     await drive.sees("after 30 d")
@@ -29,6 +33,7 @@ async def test_only_the_selected_row_is_freed(drive):
     assert drive.cluster.freed == {"versions"}
 
 
+@pytest.mark.slow
 async def test_old_versions_are_purged_only_after_a_typed_confirmation(drive):
     await drive.command("free")
     await drive.sees("Free up space?")

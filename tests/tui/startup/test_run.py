@@ -19,6 +19,7 @@ MOUSE, FIRST = b"\x1b[?1006h", b"Opening"
     [(signal.SIGTERM, FIRST), (signal.SIGHUP, b"HEALTHY"), (signal.SIGINT, MOUSE)],
     ids=["SIGTERM at once", "SIGHUP", "SIGINT while it draws first"],
 )
+@pytest.mark.slow
 def test_a_signal_restores_the_terminal(tmp_path, number, moment):
     terminal = Terminal([], {"DFS_HOME": str(tmp_path)}, module="tests.tui.generated")
     before = termios.tcgetattr(terminal.child.child_fd)
@@ -35,6 +36,7 @@ def test_a_signal_restores_the_terminal(tmp_path, number, moment):
     assert b"Traceback" not in terminal.raw
 
 
+@pytest.mark.slow
 def test_the_mouse_can_be_left_to_the_terminal(tmp_path):
     (tmp_path / "dashboard.toml").write_text("mouse = false")
     terminal = Terminal([], {"DFS_HOME": str(tmp_path)}, module="tests.tui.generated")

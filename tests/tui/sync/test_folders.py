@@ -36,6 +36,7 @@ def keep(path: Path | str, direction: str = "both", **state: object) -> SyncedFo
     return made
 
 
+@pytest.mark.slow
 async def test_a_folder_that_needs_confirmation_is_reported_and_can_be_confirmed(drive):
     keep("/srv/letters", state="waits", questions=(ASKED,))
     await drive.until(lambda: "needs your confirmation to sync: press 8" in drive.message)
@@ -62,6 +63,7 @@ async def test_the_question_about_a_restored_folder_offers_versions_instead_of_a
     await drive.until(lambda: load_folders()[0].wish.act == "remove")
 
 
+@pytest.mark.slow
 async def test_what_is_pending_and_each_conflict_are_shown_with_both_versions_side_by_side(home):
     copy = home / "letters/tea.conflict-20261224-180000-laptop.txt"
     copy.parent.mkdir()
@@ -118,6 +120,7 @@ def test_a_question_about_a_disk_does_not_speak_of_a_deletion(question, offered)
     assert "Deleted" not in "".join(prompt.paragraphs)
 
 
+@pytest.mark.slow
 async def test_a_conflict_marks_the_tab_and_a_download_only_folder_cannot_keep_the_copy(home):
     copy = home / "letters/tea.conflict-20261224-180000-laptop.txt"
     copy.parent.mkdir()

@@ -22,6 +22,7 @@ async def begin(drive: Drive, folder: Path) -> None:
     await drive.sees("%")
 
 
+@pytest.mark.slow
 async def test_an_upload_shows_durable_bytes_and_details_and_continues_after_a_pause(tmp_path, drive):
     await begin(drive, tmp_path)
     await drive.until(lambda: "▰▬" in drive.text and "▬▭" in drive.text)
@@ -37,6 +38,7 @@ async def test_an_upload_shows_durable_bytes_and_details_and_continues_after_a_p
     assert "big.raw" in drive.cluster.keys
 
 
+@pytest.mark.slow
 async def test_a_failed_transfer_keeps_its_reason_and_can_be_retried_once(tmp_path, drive):
     await begin(drive, tmp_path)
     (transfer,) = drive.cluster.transfers.values()
@@ -86,6 +88,7 @@ async def queue(drive: Drive, folder: Path, names: str) -> None:
         await drive.look()
 
 
+@pytest.mark.slow
 async def test_a_prioritised_transfer_runs_next_and_shows_it(tmp_path, drive):
     await queue(drive, tmp_path, "xy")
     assert [transfer.key for transfer in drive.cluster.transfers.values()] == [f"many/{number}" for number in range(4)]
@@ -140,6 +143,7 @@ async def retrieve(drive: Drive, downloads: dict[str, Path]) -> tuple[str, Path]
     return downloads.popitem()
 
 
+@pytest.mark.slow
 async def test_in_a_browser_r_downloads_the_file_without_a_dialog_and_leaves_none(downloads, monkeypatch, drive):
     key, file = await retrieve(drive, downloads)
     assert "stands for the demo's" in file.read_text()
@@ -172,6 +176,7 @@ def opened(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     return paths
 
 
+@pytest.mark.slow
 async def test_enter_opens_a_retrieved_file_but_a_program_only_after_a_question(tmp_path, opened, drive):
     await drive.press("4", "r")
     await drive.enter(f"{tmp_path}/", instead=True)

@@ -13,6 +13,7 @@ from dfs_tui.transfers.actions import default_download_dir
 from tests.tui.app_driver import dashboard, make_tree
 
 
+@pytest.mark.slow
 async def test_a_typed_path_is_completed_confirmed_and_stored(tmp_path, drive):
     (tmp_path / "holiday.raw").write_bytes(b"x" * 60_000_000)
     await drive.press("s")
@@ -32,6 +33,7 @@ async def test_a_typed_path_is_completed_confirmed_and_stored(tmp_path, drive):
     assert "holiday.raw" in drive.text.splitlines()[4]
 
 
+@pytest.mark.slow
 async def test_files_with_unchanged_content_are_skipped(tmp_path, drive):
     folder = make_tree(tmp_path)
     await drive.paste(str(folder))
@@ -97,6 +99,7 @@ def test_files_are_retrieved_to_the_downloads_folder_if_it_exists(tmp_path, monk
     assert default_download_dir() == "~/Downloads/"
 
 
+@pytest.mark.slow
 async def test_a_store_confirmed_during_the_scan_starts_afterwards_or_says_why_not(drive, tmp_path, monkeypatch):
     may_end, scan = asyncio.Event(), scanning.scan
 

@@ -3,6 +3,7 @@
 import asyncio
 import threading
 
+import pytest
 from textual import events
 
 from dfs_core.client.excludes import Excluded
@@ -107,6 +108,7 @@ async def test_the_needed_space_follows_the_cluster_while_the_dialog_is_open(mon
         await dialog.sees("9.00 MiB x 3 copies = 27.0 MiB of 1.00 TiB free")
 
 
+@pytest.mark.slow
 async def test_an_unreadable_path_is_reported_and_can_be_replaced_by_typing_or_in_a_browser():
     async with shown(dialog_of) as dialog:
         await dialog.write("/slow")

@@ -37,6 +37,7 @@ async def test_a_presigned_url_is_signed_as_browsers_request_it(share, own_world
     assert "also serves any file that is later stored as 'My Photos #1?/ä b.jpg'" in ended.err
 
 
+@pytest.mark.slow
 async def test_a_presigned_url_points_to_a_gateway_that_other_machines_can_reach(share):
     here, anywhere, there = "http://127.0.0.1:1", "https://0.0.0.0:7480", "https://10.0.0.5:7480"
     assert (await share([here, anywhere, there], "b/k")).out.startswith(f"{there}/b/k?")

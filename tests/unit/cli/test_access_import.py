@@ -101,6 +101,7 @@ def test_a_bucket_that_minio_denied_is_still_listed_as_it_was_there(tmp_path):
     assert shows_bucket(S3Request("GET", "", "", {}, {}, GrantedAccess(policies=anna.policies), None), "taxes")
 
 
+@pytest.mark.slow
 async def test_a_key_reaches_files_that_no_import_stored_only_with_a_confirmation(own_at, own_world, tmp_path):
     client = own_world.client
     for key in ("moved/a", "mixed/a"):
@@ -157,6 +158,7 @@ async def test_a_key_is_named_only_for_the_own_or_renamed_files_that_it_reaches(
     assert "access to home/, with" in await asked(hers, lists)
 
 
+@pytest.mark.slow
 async def test_a_bad_export_gets_one_message(own_at, tmp_path):
     for parts, why in (
         ({"groups": None}, "it lacks iam-assets/groups.json"),

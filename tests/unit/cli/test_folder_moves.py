@@ -39,6 +39,7 @@ async def unfinished(world):
     return [move for move in (await world.client.status()).unfinished_moves if move.source.startswith(world.key())]
 
 
+@pytest.mark.slow
 async def test_numbers_are_set_at_the_target_before_the_first_file_and_removed_after_the_last(at, world):
     await world.put("a/x", "a/sub/y", "a/z", "ab/x")
     await set_numbers(world, {"a": 4, "a/sub": 1, "a/z": 2, "ab": 5})
@@ -208,6 +209,7 @@ async def test_a_directory_that_is_renamed_in_a_synced_folder_keeps_its_number(w
     assert "k/b now has a target of 3 copies instead of 4" in note
 
 
+@pytest.mark.slow
 async def test_a_copy_into_a_folder_with_more_copies_is_as_durable_as_an_upload_or_is_refused(own_world, own_at):
     """Takes seconds: it starts three nodes, and the leader waits for free space before it refuses."""
     world, client = own_world, own_world.client

@@ -25,6 +25,7 @@ def import_from(at, monkeypatch):
     return run
 
 
+@pytest.mark.slow
 async def test_reimport_copies_source_changes_and_keeps_local_changes(import_from, world):
     here = world.client
     with serving() as there:
@@ -71,6 +72,7 @@ async def test_an_object_may_take_longer_than_a_chunk(import_from, world, monkey
     assert await world.client.retrieve("f/video") == b"long"
 
 
+@pytest.mark.slow
 async def test_folders_that_a_console_has_created_are_imported_once(import_from, world):
     with serving() as service:
         service.objects.update({"vault/": b"", "vault/2024/": b"", "vault/empty": b"", "vault/x": b"x"})

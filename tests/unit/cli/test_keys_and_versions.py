@@ -181,6 +181,7 @@ async def test_restoring_a_version_of_a_database_names_the_journal_beside_it(at,
     assert ended.err.count("may belong") == 1 and f"{first.key}-wal may belong to another version" in ended.err
 
 
+@pytest.mark.slow
 async def test_the_command_that_the_dashboard_shows_for_a_move_has_the_same_result(at, world):
     """This starts a dashboard. Its `mv` merges two folders, where `dfs-core mv -r` with these slashes would nest."""
     async with dashboard(folders=True, keys=0) as drive:

@@ -31,6 +31,7 @@ async def is_confirmed(world):
     return (await world.client.status()).recovery_confirmed
 
 
+@pytest.mark.slow
 async def test_a_sheet_is_confirmed_when_the_user_says_so(own_at, own_world, monkeypatch):
     assert "dfs recovery sheet" in (await own_at("recovery", "show")).out
     assert not await is_confirmed(own_world), "a pipe has not kept it"
@@ -41,6 +42,7 @@ async def test_a_sheet_is_confirmed_when_the_user_says_so(own_at, own_world, mon
         assert await is_confirmed(own_world) == confirms
 
 
+@pytest.mark.slow
 async def test_a_typed_sheet_is_checked(own_at, own_world, tmp_path, monkeypatch):
     assert (await own_at("recovery", "show", "--confirm")).code == 0
     assert await is_confirmed(own_world)

@@ -51,6 +51,7 @@ def test_equal_values_and_operands_are_no_conflict(line):
     parse(*line.split())
 
 
+@pytest.mark.slow
 async def test_an_option_before_the_subcommand_overrides_the_environment(at, world, monkeypatch, tmp_path):
     monkeypatch.setenv("DFS_DATA_DIR", str(tmp_path))
     assert (await at("layout", "show")).code != 0

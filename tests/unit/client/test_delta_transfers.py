@@ -93,6 +93,7 @@ def small(world, name, content):
 
 
 @pytest.mark.parametrize("probes", [False, True])
+@pytest.mark.slow
 async def test_content_that_the_cluster_has_is_not_sent(world, laptop, file, monkeypatch, probes):
     monkeypatch.setattr(delta_upload, "PROBE_BYTES_MIN", 0 if probes else 2 * SIZE)
     file.chmod(0o640)
@@ -128,6 +129,7 @@ async def test_a_batch_sends_only_new_bytes(world, laptop):
     assert {name: await world.client.retrieve(world.key(name)) for name in contents} == contents
 
 
+@pytest.mark.slow
 async def test_new_text_travels_compressed(world, laptop, tmp_path):
     client, content, path = laptop.client, text(Random(4), SIZE), tmp_path / "text"
     path.write_bytes(content)

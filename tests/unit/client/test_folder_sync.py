@@ -94,6 +94,7 @@ def sent(world, *kinds):
     return sum(len(world.asked(kind)) for kind in kinds)
 
 
+@pytest.mark.slow
 async def test_sync_up_copies_local_changes_to_the_cluster(world, folder):
     for name in ("a", "d/b", "empty"):
         write(folder / name, name * 5000 if name == "a" else "" if name == "empty" else name)
@@ -108,6 +109,7 @@ async def test_sync_up_copies_local_changes_to_the_cluster(world, folder):
     assert (await synchronise(world, folder, delete=True)).acts == []
 
 
+@pytest.mark.slow
 async def test_a_new_file_takes_little_memory_until_it_is_stored(world, folder, monkeypatch):
     for number in range(2000):
         (folder / f"{number:04}").touch()
@@ -153,6 +155,7 @@ async def test_a_dry_run_lists_the_same_actions_and_changes_nothing(world, folde
     assert [act for act in done.acts if act not in conflicts] == planned.acts
 
 
+@pytest.mark.slow
 async def test_a_renamed_file_moves_no_bytes(world, folder):
     write(folder / "large", os.urandom(100_000))
     write(folder / "small", "small")
@@ -247,6 +250,7 @@ async def test_names_that_change_only_in_case_are_followed_where_case_is_ignored
     assert on_disk(folder).keys() == {"img_1.jpg", "Photos/a", "Photos/b", "other"}
 
 
+@pytest.mark.slow
 async def test_names_that_change_only_in_case_cost_no_listing_for_each_file(world, folder, monkeypatch):
     """A folder may have 100,000 photos."""
     listings = []
@@ -326,6 +330,7 @@ async def test_an_unwritable_sync_base_causes_a_warning_that_files_come_back(wor
     assert [str(own_record.parent) in note and "come back" in note for note in came_back.notes] == [True]
 
 
+@pytest.mark.slow
 async def test_files_that_were_deleted_while_they_were_excluded_come_back(world, folder):
     """To save space here. In one direction, nothing can bring them back, so they are only kept in the store."""
     for direction in (UP, BOTH):
@@ -345,6 +350,7 @@ async def test_files_that_were_deleted_while_they_were_excluded_come_back(world,
     assert (await synchronise(world, folder, BOTH, delete=True)).acts == ["remove raw/1"]
 
 
+@pytest.mark.slow
 async def test_read_only_folders_are_updated_and_stay_so(world, folder, monkeypatch):
     """As in Go's module cache. Killed on the way, the next run does not take the open folder for a change."""
     access = disk.access
@@ -404,6 +410,7 @@ async def test_a_file_that_vanishes_or_moves_meanwhile_is_no_failure(world, fold
     assert await in_store(world) == {"a": b"a", "0": b"z"}
 
 
+@pytest.mark.slow
 async def test_a_folder_that_was_missing_catches_up_when_it_returns(world, folder, tmp_path):
     """An empty one has stood in for it, as a mount point does."""
     names, other = [str(number) for number in range(10)], tmp_path / "other"
@@ -430,6 +437,7 @@ async def test_a_folder_that_was_missing_catches_up_when_it_returns(world, folde
 
 
 @pytest.mark.parametrize("size", [10, 3 * MIB])
+@pytest.mark.slow
 async def test_a_file_that_grows_while_it_is_stored_is_in_no_conflict_with_itself(world, folder, size):
     """As one that is being copied into the folder, or a log."""
     film, read = folder / "film", upload.open_file_blocking
@@ -485,6 +493,7 @@ async def test_a_folder_that_is_moved_during_a_run_removes_nothing(world, folder
     assert (await in_store(world)).keys() == {"a", "b", "d/c"}
 
 
+@pytest.mark.slow
 async def test_another_disk_at_the_same_place_does_not_remove_the_files_of_the_first(world, folder, monkeypatch):
     """Part of a disk's files may be deleted without a question."""
     monkeypatch.setattr(guarding, "mounts_of", lambda _: [Mount(Path("/"), ""), Mount(folder / "disk", "")])
@@ -629,6 +638,7 @@ async def test_a_file_is_read_once_and_then_known_by_its_ctime(world, folder, mo
                 assert (await synchronise(world, folder, direction)).acts == []
 
 
+@pytest.mark.slow
 async def test_permissions_and_times_alone_move_no_bytes(world, folder):
     write(folder / "a", os.urandom(9000))
     await synchronise(world, folder)
@@ -730,6 +740,7 @@ async def test_a_locked_file_in_the_way_of_a_folder_does_not_stop_the_others(wor
     assert on_disk(folder) == {"a": b"a", "b": b"new", "c": b"c", "notes": b"notes"}
 
 
+@pytest.mark.slow
 async def test_files_that_cannot_have_their_names_on_this_disk_are_synchronised(world, folder):
     """A Mac allows 255 characters, Linux 255 bytes. And a key may be a file and a folder."""
     long = "ж" * 200
@@ -1160,6 +1171,7 @@ def test_what_nobody_deleted_is_still_there_and_both_sides_become_the_same():
         all_of()
 
 
+@pytest.mark.slow
 async def test_a_file_that_a_restored_node_has_lost_is_stored_again_even_if_the_sync_began_before_the_election(
     own_world, tmp_path
 ):

@@ -78,6 +78,7 @@ async def settle(world, *machines):
 
 
 @pytest.mark.parametrize("ignore_file", ["p/.dfsignore", ".dfsignore"])
+@pytest.mark.slow
 async def test_excluded_files_follow_a_renamed_directory(world, a, b, ignore_file):
     await share_project(a, b, ignore_file)
     (a / "p").rename(a / "q")
@@ -87,6 +88,7 @@ async def test_excluded_files_follow_a_renamed_directory(world, a, b, ignore_fil
     assert not any(path.exists() for path in (a / "p", b / "p", a / "q/private"))
 
 
+@pytest.mark.slow
 async def test_excluded_files_follow_a_directory_whose_keys_move_one_by_one(world, a, b):
     await share_project(a, b)
     for name in ("main", ".dfsignore", "src/code"):
@@ -97,6 +99,7 @@ async def test_excluded_files_follow_a_directory_whose_keys_move_one_by_one(worl
     assert not (b / "p").exists()
 
 
+@pytest.mark.slow
 async def test_excluded_files_do_not_follow_to_where_they_would_be_synced(world, a, b):
     await share_project(a, b, ".dfsignore", "/p/**/.env\nmodules/\n")
     (a / "p").rename(a / "q")
@@ -104,6 +107,7 @@ async def test_excluded_files_do_not_follow_to_where_they_would_be_synced(world,
     assert b.files() - a.files() == {"p/.env", "p/private/.env", "q/modules/m"}
 
 
+@pytest.mark.slow
 async def test_excluded_files_do_not_follow_files_into_an_older_directory(world, a, b):
     fill(a.path, "q/own")
     await share_project(a, b, ".dfsignore")
@@ -114,6 +118,7 @@ async def test_excluded_files_do_not_follow_files_into_an_older_directory(world,
     assert b.files() - a.files() == {"p/.env", "p/modules/m", "p/private/.env"}
 
 
+@pytest.mark.slow
 async def test_excluded_files_of_a_deleted_directory_stay_excluded_without_the_sync_base(world, a, b, own_record):
     await share_project(a, b)
     shutil.rmtree(a / "p")
@@ -133,6 +138,7 @@ async def test_excluded_files_of_a_deleted_directory_stay_excluded_without_the_s
 
 
 @pytest.mark.parametrize("case", ["edited on b", "interrupted rm -r", "replaced", "emptied"])
+@pytest.mark.slow
 async def test_a_directory_that_outlives_its_deletion_keeps_its_rules(world, a, b, case):
     await share_project(a, b)
     if case == "interrupted rm -r":
@@ -154,6 +160,7 @@ async def test_a_directory_that_outlives_its_deletion_keeps_its_rules(world, a, 
 @pytest.mark.parametrize(
     ("ignore_file", "patterns"), [("p/.dfsignore", ".env\nmodules/\n"), (".dfsignore", "/p/**/.env\n/p/modules/\n")]
 )
+@pytest.mark.slow
 async def test_a_directory_with_only_excluded_files_gives_way_to_a_file(world, a, b, ignore_file, patterns):
     await share_project(a, b, ignore_file, patterns)
     write(b / "p/[ä] #\\/.env", "secret")
@@ -167,6 +174,7 @@ async def test_a_directory_with_only_excluded_files_gives_way_to_a_file(world, a
     assert list(on_disk(b / "p-excluded").values()).count(b"secret") == 4
 
 
+@pytest.mark.slow
 async def test_a_directory_without_excluded_files_leaves_nothing_when_a_file_replaces_it(world, a, b):
     fill(a.path, "other", "p/main", "p/.dfsignore")
     await settle(world, a, b)
@@ -177,6 +185,7 @@ async def test_a_directory_without_excluded_files_leaves_nothing_when_a_file_rep
     assert {path.name for path in b.path.iterdir()} == {"other", "p"}
 
 
+@pytest.mark.slow
 async def test_temporary_files_that_no_download_can_use_are_deleted(world, a, b):
     fill(a.path, "other", "p/deep/main")
     await settle(world, a, b)
@@ -197,6 +206,7 @@ async def test_temporary_files_that_no_download_can_use_are_deleted(world, a, b)
     assert not (a / "p").exists()
 
 
+@pytest.mark.slow
 async def test_an_ignore_file_stays_if_it_cannot_be_kept(world, a, b, monkeypatch):
     await share_project(a, b)
     shutil.rmtree(a / "p")
@@ -209,6 +219,7 @@ async def test_an_ignore_file_stays_if_it_cannot_be_kept(world, a, b, monkeypatc
 
 
 @pytest.mark.parametrize("how", ["edited", "deleted", "moved"])
+@pytest.mark.slow
 async def test_a_pattern_that_a_user_removes_ends_on_all_machines(world, a, b, how):
     await share_project(a, b)
     if how == "edited":
@@ -239,6 +250,7 @@ async def test_an_arriving_ignore_file_applies_before_anything_is_uploaded(world
     assert (await b.sync(*events)).acts == ["retrieve p/.dfsignore", "store p/new"]
 
 
+@pytest.mark.slow
 async def test_both_versions_of_an_ignore_file_in_conflict_apply(world, a, b):
     await share_project(a, b)
     write(a / "p/.dfsignore", "!.env\n")
@@ -303,6 +315,7 @@ async def test_an_invalid_line_stops_uploads_and_deletes_nothing_until_it_is_cor
 
 
 @pytest.mark.parametrize("answer", ["no question", "confirm", "bring back"])
+@pytest.mark.slow
 async def test_a_restored_ignore_file_exposes_nothing_on_any_machine(world, a, b, answer):
     names = [".dfsignore", *([] if answer == "no question" else "123")]
     fill(a.path, *names[1:], "same")
@@ -332,6 +345,7 @@ async def test_a_restored_ignore_file_exposes_nothing_on_any_machine(world, a, b
 
 
 @pytest.mark.parametrize("restored", ["new mtime", "missing"])
+@pytest.mark.slow
 async def test_an_ignore_file_in_a_confirmed_restore_exposes_nothing_on_any_machine(world, a, b, restored):
     fill(a.path, *"1234")
     if restored == "new mtime":
@@ -395,6 +409,7 @@ async def test_removing_a_new_pattern_is_no_restore(world, a):
     assert (await a.sync()).acts == ["store .dfsignore", "store film", "store letter"]
 
 
+@pytest.mark.slow
 async def test_bringing_back_newer_files_deletes_none_that_the_cluster_excludes(world, a):
     fill(a.path, *"123", ".env", "private/key", "deleted")
     await a.sync()

@@ -16,6 +16,7 @@ async def listed(items):
     return [item async for item in items]
 
 
+@pytest.mark.slow
 async def test_every_read_is_tracked_and_can_be_confirmed(world, tmp_path):
     key, missing = world.key("a"), world.key("missing")
     version = (await world.client.store(key, b"x")).version
@@ -68,6 +69,7 @@ async def test_every_read_is_tracked_and_can_be_confirmed(world, tmp_path):
                 assert await are_stale() == {False}
 
 
+@pytest.mark.slow
 async def test_a_confirmed_read_moves_to_a_node_that_has_a_leader(own_world, monkeypatch):
     await own_world.put("a")
     other = await own_world.join("full")

@@ -49,6 +49,7 @@ def make_tree(folder: Path, count: int) -> dict[str, bytes]:
     return files
 
 
+@pytest.mark.slow
 async def test_a_folder_tree_is_stored_under_its_names_with_few_files_at_once(client, world, each_version, tmp_path):
     is_old = each_version == "0.1.0"
     kind, most = (StoreFile, FILES_IN_FLIGHT) if is_old else (StoreFiles, BATCHES_IN_FLIGHT)
@@ -166,6 +167,7 @@ async def test_an_error_that_concerns_all_files_ends_the_run(client, world, each
     assert watcher.done == []
 
 
+@pytest.mark.slow
 async def test_a_second_run_sends_only_missing_files(client, world, tmp_path):
     files = make_tree(tmp_path / "tree", 1000)
     first, second = Watcher(), Watcher()
@@ -259,6 +261,7 @@ def edit(path: Path, how: str, number: int) -> None:
 @pytest.mark.parametrize("record", ["counts", "is too young", "is lost"])
 @settings(max_examples=6, suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(rounds=st.lists(st.lists(st.sampled_from(EDITS), min_size=4, max_size=4), min_size=1, max_size=4))
+@pytest.mark.slow
 async def test_after_any_edits_the_stored_tree_equals_the_folder(client, world, record, rounds):
     with tempfile.TemporaryDirectory() as place, pytest.MonkeyPatch.context() as monkeypatch:
         folder = Path(place)
@@ -351,6 +354,7 @@ async def test_a_tree_is_not_written_through_a_link(client, put, tmp_path):
     assert [type(problem.error) for problem in watcher.problems] == [InvalidInput]
 
 
+@pytest.mark.slow
 async def test_all_keys_removed_below_a_folder_are_restored_and_failures_reported(client, world):
     removed = [f"d/{number:04}" for number in range(300)]
     await put_all(client, dict.fromkeys((*removed, "d", "da", "d/there"), b"x"))

@@ -42,6 +42,7 @@ def is_same(state):
     return state.state == "same"
 
 
+@pytest.mark.slow
 async def test_a_listed_folder_stays_in_sync_through_restarts_and_a_lost_node(machine, world, folder, caplog):
     machine.add(folder, excludes=("*.tmp",))
     (folder / "a").write_text("a")
@@ -62,6 +63,7 @@ async def test_a_listed_folder_stays_in_sync_through_restarts_and_a_lost_node(ma
     assert f"{folder} is not being synced: {state.problem}" in caplog.messages
 
 
+@pytest.mark.slow
 async def test_what_looks_like_a_missing_disk_waits_for_an_answer_while_all_else_goes_on(machine, world, folder):
     machine.add(folder)
     for name in "abc":
@@ -104,6 +106,7 @@ async def test_a_folder_that_is_gone_is_neither_made_nor_emptied_and_may_come_ba
 
 
 @pytest.mark.parametrize("direction", ["both", "up", "down"])
+@pytest.mark.slow
 async def test_only_deletions_made_while_a_folder_was_listed_are_propagated(machine, world, folder, direction):
     reach = NodeTarget(control=str(world.control))
     (folder / "own").write_text("own")
@@ -139,6 +142,7 @@ def empty(folder):
         path.unlink()
 
 
+@pytest.mark.slow
 async def test_an_answer_is_given_once_whatever_happens_to_the_state_and_the_clock(machine, world, folder, monkeypatch):
     machine.add(folder)
     fill_three(folder, "a")
@@ -171,6 +175,7 @@ async def test_requesting_a_comparison_confirms_no_deletion(machine, world, fold
 
 
 @pytest.mark.parametrize("act", ["remove", "keep"])
+@pytest.mark.slow
 async def test_an_answer_that_waits_for_the_cluster_is_for_the_shown_files_only(machine, world, folder, act):
     machine.add(folder)
     names = [str(number) for number in range(20)]

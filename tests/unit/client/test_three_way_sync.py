@@ -94,6 +94,7 @@ async def test_a_node_without_checkpoints_deletes_no_file_that_it_may_have_lost(
 
 
 @pytest.mark.parametrize("lookups_max", [0, 100], ids=["listed", "looked up"])
+@pytest.mark.slow
 async def test_an_unnoticed_rollback_loses_no_file(own_world, folder, other, monkeypatch, lookups_max):
     monkeypatch.setattr(sync_checkpoint, "SINGLE_LOOKUPS_MAX", lookups_max)
     monkeypatch.setattr(NumberSkip, "entry", lambda _: b"")  # as after a disk image: the version numbers do not jump
@@ -124,6 +125,7 @@ async def test_an_unnoticed_rollback_loses_no_file(own_world, folder, other, mon
     assert set(on_disk(folder).values()) == {b"EDITED", b"edited elsewhere", b"only copy", b"same", b"same too"}
 
 
+@pytest.mark.slow
 async def test_a_touch_or_chmod_neither_beats_an_edit_nor_undoes_a_deletion(world, folder, other):
     fill(folder, "1", "2", "3", "4", "5", "6")
     await both(world, folder, other)
@@ -145,6 +147,7 @@ async def test_a_touch_or_chmod_neither_beats_an_edit_nor_undoes_a_deletion(worl
     assert await both(world, other, folder) == []
 
 
+@pytest.mark.slow
 async def test_permissions_that_no_user_changed_stay_on_their_machine(world, folder, other):
     fill(folder, "diary", "new/deep/page", "known/a")
     fill(other, "diary", "known/a")
@@ -314,6 +317,7 @@ async def test_the_sync_service_brings_back_the_newer_files_of_a_restored_folder
     assert list(on_disk(folder).values()).count(b"older") == 3, "content that the cluster never had is kept"
 
 
+@pytest.mark.slow
 async def test_a_restored_git_branch_waits_for_an_answer_but_git_commands_do_not(world, folder, other):
     def git(*words):
         command = ["git", "-c", "user.name=a", "-c", "user.email=a@example.org", *words]
@@ -372,6 +376,7 @@ async def test_one_run_deletes_all_hard_links_of_a_file(world, folder, other):
     assert set(on_disk(folder)) == {"same"}
 
 
+@pytest.mark.slow
 async def test_a_file_that_is_renamed_back_is_not_replaced_by_a_new_file_with_that_name(world, folder, other):
     fill(folder, "first", "same")
     await both(world, folder)
@@ -384,6 +389,7 @@ async def test_a_file_that_is_renamed_back_is_not_replaced_by_a_new_file_with_th
 
 
 @pytest.mark.parametrize("excluded", [[], ["d/x.env"]], ids=["created again", "stays"])
+@pytest.mark.slow
 async def test_a_new_directory_does_not_get_the_permissions_of_a_deleted_one(world, folder, other, excluded):
     fill(folder, "d/old", "same", *excluded)
     write(folder / ".dfsignore", "*.env")

@@ -51,6 +51,7 @@ async def test_a_key_with_several_buckets_reaches_each_within_its_prefix(store, 
     assert await ask("PUT", "/two/open/b", by="app", x_amz_acl="public-read") == 403
 
 
+@pytest.mark.slow
 async def test_a_write_only_key_uploads_and_does_nothing_else(store, ask, answer):
     await create(store, "drop", buckets=["one"], write_only=True)
     assert await ask("PUT", "/one/b", b"x", by="drop") == 200
@@ -87,6 +88,7 @@ async def test_a_write_only_key_uploads_and_does_nothing_else(store, ask, answer
         await create(store, "neither", read_only=True, write_only=True)
 
 
+@pytest.mark.slow
 async def test_uploads_with_a_public_acl_stay_private_if_the_key_or_the_bucket_came_from_minio(store, ask):
     await create(store, "app", policies=[(KeyStatement(True, ("putobject", "createbucket"), ("*",)),)])
     await LocalBucket(store, "two", managed=True).ignore_acl_headers()

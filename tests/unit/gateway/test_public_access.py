@@ -47,6 +47,7 @@ async def test_revoked_files_stay_private_when_another_file_is_made_public(store
     assert await public(ask, "a", "b", "old") == ["a", "b"]
 
 
+@pytest.mark.slow
 async def test_copying_moving_and_restoring_make_nothing_public(store, owner, ask, own_world):
     await owner("PUT", "/pub?versioning", VERSIONED)
     await owner("PUT", "/pub/a", b"y", x_amz_acl="public-read")

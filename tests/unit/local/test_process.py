@@ -197,6 +197,7 @@ async def test_a_successful_command_returns_its_output_and_logs_its_messages(tmp
     assert (tmp_path / "n1").stat().st_mode & 0o077 == 0
 
 
+@pytest.mark.slow
 async def test_a_failed_command_is_reported_with_its_own_message(tmp_path):
     with pytest.raises(NodeFailed, match=r"n1: .*no invitation") as caught:
         await run(plan(tmp_path), ["join", "-"], {}, given=AsyncMock(return_value="\n"))

@@ -196,6 +196,7 @@ def test_a_node_never_has_both_a_user_service_and_a_system_service(machine, monk
     assert "sudo journalctl -u dfs" in run("service", "status").output
 
 
+@pytest.mark.slow
 async def test_an_outdated_copy_of_the_node_does_not_replace_its_service(own_world, machine):
     current = own_world.place / "n1"
 

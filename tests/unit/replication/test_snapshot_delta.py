@@ -33,6 +33,7 @@ async def decoded(delta, base):
     return b"".join([segment async for segment in decode_delta(reader(delta), reader(base))])
 
 
+@pytest.mark.slow
 async def test_a_delta_has_only_the_new_bytes_however_far_they_move_the_rest():
     random = Random(1)
     base, added = random.randbytes(10 * MIB), random.randbytes(7 * MIB)

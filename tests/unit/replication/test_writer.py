@@ -74,6 +74,7 @@ async def test_an_upload_that_fails_after_its_first_page_is_abandoned(files):
     assert files.catalog.uploads() == []
 
 
+@pytest.mark.slow
 async def test_a_failed_upload_leaves_no_unhandled_exception(files):
     lost = []
     asyncio.get_running_loop().set_exception_handler(lambda loop, context: lost.append(context))

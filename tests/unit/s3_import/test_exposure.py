@@ -23,6 +23,7 @@ async def lifecycle_of(moving, bucket):
         return []
 
 
+@pytest.mark.slow
 async def test_public_access_needs_one_confirmation(moving):
     await moving.set_policy("old")
     done = await moving.move()
@@ -34,6 +35,7 @@ async def test_public_access_needs_one_confirmation(moving):
     assert moving.questions == 2 and await moving.is_public("new/more")
 
 
+@pytest.mark.slow
 async def test_another_name_within_the_reach_of_an_imported_user_needs_a_confirmation(moving):
     client = moving.world.client
     for name, denied in (("frank", "old/*"), ("gina", "new/*")):
@@ -68,6 +70,7 @@ async def test_an_interruption_names_what_stays_off(moving, monkeypatch):
     assert moving.said[-1] == "new: public access is blocked until an import finishes without errors"
 
 
+@pytest.mark.slow
 async def test_a_dry_run_prints_the_difference_and_changes_nothing(moving):
     await moving.set_policy("old")
     shown: list[str] = []

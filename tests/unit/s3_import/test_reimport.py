@@ -35,6 +35,7 @@ async def test_versions_are_imported_in_order_and_only_once(moving):
     assert await moving.differences() == 0
 
 
+@pytest.mark.slow
 async def test_reimport_keeps_local_changes(moving):
     await moving.move()
     await moving.put("versions", b"own", "new")
@@ -47,6 +48,7 @@ async def test_reimport_keeps_local_changes(moving):
     assert await moving.differences() == 3
 
 
+@pytest.mark.slow
 async def test_versions_deleted_at_the_source_are_removed_on_request(moving):
     await moving.move()
     listed = await moving.ask("list_object_versions", Bucket="old", Prefix="versions")
@@ -68,6 +70,7 @@ async def test_a_version_is_found_by_its_old_id(moving):
     assert answer["Body"].read() == b"3"
 
 
+@pytest.mark.slow
 async def test_reimport_adds_the_metadata_that_release_0_7_0_omitted(moving):
     """Release 0.7.0 copied neither `Expires` nor the modification time that S3 clients see."""
     await moving.put("a", b"x", Expires=datetime(2030, 1, 1, tzinfo=UTC))
@@ -80,6 +83,7 @@ async def test_reimport_adds_the_metadata_that_release_0_7_0_omitted(moving):
     assert (here["ExpiresString"], here["LastModified"]) == (there["ExpiresString"], there["LastModified"])
 
 
+@pytest.mark.slow
 async def test_neither_an_import_nor_a_comparison_succeeds_on_a_stale_listing(moving, monkeypatch):
     """The source is a gateway of the same node. It keeps working, because it needs no page of keys for a known user."""
     monkeypatch.setattr("dfs_core.gateway.server.ACCESS_CACHE_TTL_S", 3600.0)

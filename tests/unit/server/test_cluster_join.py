@@ -76,6 +76,7 @@ async def test_a_joined_node_has_what_its_role_needs_and_its_settings_stay(world
         await joined(await invited(world), vault)
 
 
+@pytest.mark.slow
 async def test_a_vault_takes_chunks_regardless_of_entries_applied_since_it_joined(own_world):
     """It reads no log; what full nodes applied meanwhile must not count against it, nor is it asked for the log."""
     client, vault = own_world.client, await own_world.join()

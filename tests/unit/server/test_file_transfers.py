@@ -235,6 +235,7 @@ def opened(folder):
     return [path for path in paths if path.startswith(f"{folder}/")]
 
 
+@pytest.mark.slow
 async def test_a_file_that_changes_during_the_upload_fails_and_one_that_grows_keeps_its_first_size(world, file):
     def rewrite(done):
         with file.open("r+b") as changing:
@@ -270,6 +271,7 @@ async def test_a_cancelled_transfer_of_a_passed_file_leaves_nothing(world, file,
     await until(lambda: opened(tmp_path) == [])
 
 
+@pytest.mark.slow
 async def test_a_client_that_disconnects_leaves_no_file_open(world, file, tmp_path):
     def lose(done):
         world.link.drop("the test cuts it")
@@ -378,6 +380,7 @@ async def test_ended_transfers_have_their_mean_rate_their_size_or_their_reason_a
     assert not transfers.cancel(ended[0].id) and not transfers.cancel("nonsense")
 
 
+@pytest.mark.slow
 async def test_small_files_that_a_program_stores_at_the_same_time_are_batched(world, monkeypatch):
     """Covers sizes from just above the limit for inline files up to the limit for batched requests."""
     together = AsyncMock(side_effect=batch_writer.write_batch)

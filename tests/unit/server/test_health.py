@@ -25,6 +25,7 @@ ME, OTHER, VAULT = (NodeId(bytes([number]) * 32) for number in (1, 2, 3))
 
 
 @pytest.mark.usefixtures("hurried")
+@pytest.mark.slow
 async def test_every_node_shows_the_leaders_count_and_lists_files_with_missing_copies(own_world):
     """Three copies are wanted and two nodes are there."""
     client, there = own_world.client, await own_world.client_of(await own_world.join("full"))

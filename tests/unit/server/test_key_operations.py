@@ -48,6 +48,7 @@ async def test_an_entry_has_what_was_stored(world):
     assert (cheap.entry.hash, cheap.entry.copies, cheap.holders, cheap.history) == (entry.hash, UNKNOWN, {}, [])
 
 
+@pytest.mark.slow
 async def test_the_holders_of_chunks_are_shown_and_copies_are_those_of_the_rarest_chunk(own_world):
     client, nodes = own_world.client, [own_world.node, *[await own_world.join("full") for _ in range(2)]]
     await client.store("a", os.urandom(2 * CHUNK + 5))
@@ -345,6 +346,7 @@ async def test_concurrent_small_calls_are_batched(own_world, monkeypatch):
 
 
 @pytest.mark.parametrize("gathers", [False, True])
+@pytest.mark.slow
 async def test_the_content_of_a_short_file_comes_with_its_entry(own_world, gathers, monkeypatch):
     """Unless one request has so many files that their contents do not fit in one message."""
     monkeypatch.setattr(files_api, "PREFETCH_TIMEOUT_S", 30)  # however busy this machine is

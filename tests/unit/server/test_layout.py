@@ -39,6 +39,7 @@ async def test_a_change_that_was_previewed_on_another_layout_is_refused(node, cl
     assert (await client.layout()).nodes[0].zone == ""
 
 
+@pytest.mark.slow
 async def test_a_node_is_drained_and_the_draining_undone(own_world):
     client, vault = own_world.client, str((await own_world.join()).node_id)
     assert (await client.preview_layout([])).storing_after == 2
@@ -53,6 +54,7 @@ async def test_a_node_is_drained_and_the_draining_undone(own_world):
         await client.change_layout([MemberChange(vault, state="removed")])
 
 
+@pytest.mark.slow
 async def test_every_node_reports_how_many_referenced_chunks_a_node_holds(own_world):
     """`dfs-core drain` waits for 0, although deleted chunks stay for a day."""
     client, there = own_world.client, await own_world.client_of(await own_world.join("full"))
@@ -107,6 +109,7 @@ def test_a_vault_follows_the_full_node_that_has_read_furthest():
     assert (agreed.repair_bytes_s, agreed.scrub_ms) == (7, SETTINGS["scrub_ms"].default)
 
 
+@pytest.mark.slow
 async def test_a_vault_that_calls_itself_a_full_node_sets_nothing(own_world):
     vault = await own_world.join()
     for node in (vault.node_id, NodeId(b"n" * 32)):  # the second is no member
@@ -120,6 +123,7 @@ async def chunks_of(world: World, key: str) -> set[Address]:
     return {Address.parse(chunk.address) for chunk in found.chunks}
 
 
+@pytest.mark.slow
 async def test_a_folders_number_of_copies_also_applies_to_files_moved_into_it(own_world):
     """What becomes of copies that are there already: tests/cluster/test_copies.py."""
     world, client = own_world, own_world.client
@@ -164,6 +168,7 @@ async def test_files_count_towards_the_nearest_folder_with_its_own_number_of_cop
     assert (one.copies, one.chosen, one.files, one.bytes) == (2, False, 1, 5)
 
 
+@pytest.mark.slow
 async def test_rules_about_copies_use_the_numbers_of_folders_that_have_files(own_world):
     client, other = own_world.client, await own_world.join("full")
     await client.change_setting("copies", 1)

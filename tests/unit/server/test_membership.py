@@ -56,6 +56,7 @@ async def test_no_operator_invites_full_nodes_even_without_a_permission_check():
         await ask(api, Invite("full"), FakeLink(NodeId(b"n" * 32), "operator"))
 
 
+@pytest.mark.slow
 async def test_a_node_that_is_needed_is_removed_by_force_only(own_world):
     client, vault = own_world.client, await own_world.join()
     await own_world.put("a", data=bytes(CHUNK))
@@ -318,6 +319,7 @@ def test_only_a_proof_for_this_invitation_and_key_is_accepted(admission):
             admission.check(request(invitation, joiner, **wrong))
 
 
+@pytest.mark.slow
 async def test_remove_names_the_files_that_lose_their_last_copy_before_it_asks(own_world, monkeypatch):
     """The audit takes a few seconds to count the copies."""
     monkeypatch.setattr("dfs_core.replication.files.under_replicated.SCAN_VERSIONS_MAX", 1)  # as in a large catalog

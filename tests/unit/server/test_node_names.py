@@ -82,6 +82,7 @@ def test_the_last_change_of_the_own_name_counts_wherever_it_was_made(state):
     assert name_at_start(state, "cellar", "nas.home") == "cellar", "node.toml was changed after that"
 
 
+@pytest.mark.slow
 async def test_a_node_is_renamed_through_another_one_and_keeps_its_name(own_world, client):
     other = await own_world.join("full")
     await client.rename_node(str(own_world.node.node_id), "attic")

@@ -40,6 +40,7 @@ async def enter(node, client, tmp_path):
         yield admit
 
 
+@pytest.mark.slow
 async def test_each_permission_allows_its_requests_and_no_more(node, client, enter):
     reader, storer, manager = [await enter(can, can) for can in ("read", "store", "manage")]
     await storer.store("key", b"first")
@@ -78,6 +79,7 @@ async def test_the_number_of_copies_follows_a_folder_that_is_moved_by_an_operato
     assert [(one.path, one.copies) for one in (await client.copies()).folders[1:]] == [("archive", 4)]
 
 
+@pytest.mark.slow
 async def test_only_a_manager_changes_the_rules_of_a_bucket(client, enter):
     """An S3 gateway applies the rules with full permissions: a lifecycle rule permanently deletes versions."""
     storer, manager = await enter("storer", "store"), await enter("manager", "manage")
@@ -148,6 +150,7 @@ async def test_an_operator_is_listed_with_its_permission_its_inviter_and_when_it
     assert [one.name for one in await client.operators()] == ["boss"]
 
 
+@pytest.mark.slow
 async def test_all_that_a_removed_operator_created_ends_with_it(node, client, enter, tmp_path):
     await client.invite("operator", can="read")  # from now on, the log notes who created what
     thief = await enter("thief", "manage")

@@ -77,6 +77,7 @@ async def fetch(world, request):
     return reply, bytes(data)
 
 
+@pytest.mark.slow
 async def test_chunks_are_on_disk_when_the_holder_answers(world, store):
     before = await world.client.status()
     assert await ask(world, StoreChunk(TEA.digest, 3), b"tea") == Stored(had=False)

@@ -146,6 +146,7 @@ async def test_only_a_vault_follows_the_members_that_are_introduced_unless_it_kn
         await introduce(4)
 
 
+@pytest.mark.slow
 async def test_a_vault_is_introduced_at_its_current_address_until_it_has_a_newer_list(tmp_path, monkeypatch):
     async with LostCluster(tmp_path) as cluster:
         introducer, members = cluster.full.full.recovery.introducer, cluster.full.full.context.members

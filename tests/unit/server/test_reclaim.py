@@ -59,6 +59,7 @@ async def test_each_kind_frees_its_estimate_and_nothing_else_and_nothing_during_
     assert await freeable(own_world) == {}
 
 
+@pytest.mark.slow
 async def test_two_nodes_on_one_disk_offer_it_once(tmp_path):
     """Each of them was told that it has a pebibyte. One that is away is not counted before it has reported."""
     await asyncio.to_thread(init, tmp_path / "one", listen="127.0.0.1:0", capacity=1 << 50, copies=2)
@@ -83,6 +84,7 @@ COUNT = 5  # more than are condemned at once
 BYTES = COUNT * (CHUNK + SEAL_OVERHEAD_BYTES)
 
 
+@pytest.mark.slow
 async def test_one_request_deletes_all_due_chunks_and_a_vault_holds_them(own_world, monkeypatch):
     monkeypatch.setattr(gc, "CONDEMN_BATCH_CHUNKS", 2)
     client, vault = own_world.client, await own_world.join()
@@ -106,6 +108,7 @@ async def test_one_request_deletes_all_due_chunks_and_a_vault_holds_them(own_wor
     assert (status.held.chunks, status.held.bytes) == (COUNT, BYTES)
 
 
+@pytest.mark.slow
 async def test_an_offline_node_keeps_deletions_pending_until_it_is_out(own_world):
     client, vault = own_world.client, await own_world.join()
     await client.set_worker("collect", "pause")

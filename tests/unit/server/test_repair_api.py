@@ -106,6 +106,7 @@ async def test_a_folder_that_is_stored_again_replaces_lost_chunks(own_world, tmp
     assert (await client.verify(key)).good == 2
 
 
+@pytest.mark.slow
 async def test_versions_are_given_up_by_number_without_changing_the_policy(world):
     client, key = world.client, world.key("key")
     settings = (await client.settings()).settings
@@ -160,6 +161,7 @@ async def test_a_damaged_copy_is_quarantined_reported_and_replaced(own_world):
     assert (status.damaged, status.resync_length) == (1, 0)
 
 
+@pytest.mark.slow
 async def test_copies_for_an_intermittent_node_are_queued_only_while_it_is_online(own_world):
     client, laptop, owed = own_world.client, await own_world.join(), own_world.node.chunk_service.pending_copies
     await client.set_worker("resync", "pause")
@@ -231,6 +233,7 @@ async def test_a_full_disk_is_reported_until_there_is_enough_space_again(own_wor
     assert "the disk or quota of this node is full of other data" in str(await after_a_look())
 
 
+@pytest.mark.slow
 async def test_every_node_says_that_other_data_has_filled_the_disk_of_one(own_world, monkeypatch):
     vault = await own_world.join("vault")
     data_dir = own_world.place / own_world.folders[vault.node_id]

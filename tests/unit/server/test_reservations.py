@@ -55,6 +55,7 @@ async def parts(size, first=b"", *, ends=False):
         await asyncio.sleep(0.02)
 
 
+@pytest.mark.slow
 async def test_a_file_that_does_not_fit_is_refused_before_it_is_sent_or_ends_early_and_leaves_nothing(own_world):
     await fill(own_world)
     with pytest.raises(NotEnoughCopies, match=r"21\.0 MiB do not fit: .* would be full, 1\.\d* MiB more are needed"):
@@ -66,6 +67,7 @@ async def test_a_file_that_does_not_fit_is_refused_before_it_is_sent_or_ends_ear
     await own_world.client.store_stream(parts(CAPACITY * 19 // 20, ends=True), "photo")
 
 
+@pytest.mark.slow
 async def test_content_that_is_already_stored_needs_no_space(own_world):
     await fill(own_world)
     film, photos = os.urandom(CAPACITY - 5 * MIB), [os.urandom(MIB) for _ in range(4)]
@@ -82,6 +84,7 @@ async def test_content_that_is_already_stored_needs_no_space(own_world):
     await own_world.client.store_files([small(f"more/{each[:8].hex()}", each) for each in (*photos, os.urandom(CHUNK))])
 
 
+@pytest.mark.slow
 async def test_a_file_that_is_stored_as_deltas_needs_no_space_when_it_is_stored_again(own_world):
     await fill(own_world)
     film = os.urandom(9 * MIB)
@@ -92,6 +95,7 @@ async def test_a_file_that_is_stored_as_deltas_needs_no_space_when_it_is_stored_
     assert (await own_world.client.store("film", b"tag" + film)).new_chunks == 0
 
 
+@pytest.mark.slow
 async def test_an_upload_that_begins_like_a_stored_file_takes_no_reserved_space(own_world, monkeypatch):
     monkeypatch.setattr(reserved_source, "FULL_CLAIM_S", 3600.0)  # so that a busy machine does not end the claim
     await fill(own_world)
@@ -107,6 +111,7 @@ async def test_an_upload_that_begins_like_a_stored_file_takes_no_reserved_space(
     await asyncio.gather(other, return_exceptions=True)
 
 
+@pytest.mark.slow
 async def test_a_slow_upload_is_named_and_then_keeps_only_what_it_can_use_soon(own_world, monkeypatch):
     monkeypatch.setattr(reserved_source, "FULL_CLAIM_S", 3600.0)  # so that a busy machine does not end the claim
     await fill(own_world)
@@ -246,6 +251,7 @@ async def test_a_node_without_room_is_sent_no_chunks_until_it_has_some(own_world
     await status_when(client, lambda status: peer(status).chunks >= 6)
 
 
+@pytest.mark.slow
 async def test_the_last_free_space_is_reserved_only_once(own_world):
     await fill(own_world)
     first = asyncio.create_task(own_world.client.store_stream(parts(4 * MIB), "one", size=CAPACITY * 3 // 4))
@@ -257,6 +263,7 @@ async def test_the_last_free_space_is_reserved_only_once(own_world):
     await own_world.client.store("two", os.urandom(CAPACITY // 2))
 
 
+@pytest.mark.slow
 async def test_an_upload_waits_while_the_chunks_of_a_cancelled_one_are_deleted(own_world, monkeypatch):
     known = FileWriter.known_chunks
     monkeypatch.setattr(FileWriter, "known_chunks", lambda self, found: time.sleep(0.5) or known(self, found))
@@ -268,6 +275,7 @@ async def test_an_upload_waits_while_the_chunks_of_a_cancelled_one_are_deleted(o
     await own_world.client.store("two", os.urandom(CAPACITY * 3 // 4))
 
 
+@pytest.mark.slow
 async def test_an_upload_that_does_not_fit_first_names_the_nodes_to_start(own_world):
     """Also if the cluster does not wait for that node any more."""
     vault = await own_world.join("vault")
@@ -292,6 +300,7 @@ async def begin(world, count, first=b""):
     await asyncio.gather(storing, return_exceptions=True)
 
 
+@pytest.mark.slow
 async def test_a_cancelled_upload_frees_its_space_for_others(own_world):
     """Until the space is needed, the upload can be repeated without sending its chunks again."""
     held = own_world.chunks[own_world.node.node_id]
@@ -302,6 +311,7 @@ async def test_a_cancelled_upload_frees_its_space_for_others(own_world):
     await own_world.client.store("photo", os.urandom(CAPACITY * 9 // 10))
 
 
+@pytest.mark.slow
 async def test_cancelled_uploads_count_as_free_only_with_the_chunks_that_arrived(own_world):
     await fill(own_world)
     client, uploads = own_world.client, own_world.node.full.aborted_uploads
@@ -334,6 +344,7 @@ async def test_a_stream_of_the_reported_size_gets_all_copies_although_a_cancelle
 
 
 @pytest.mark.parametrize("upload", ["multipart", "large"])
+@pytest.mark.slow
 async def test_an_ended_upload_frees_its_space_after_a_restart_but_a_purged_file_does_not(
     own_world, monkeypatch, upload
 ):
@@ -355,6 +366,7 @@ async def test_an_ended_upload_frees_its_space_after_a_restart_but_a_purged_file
     assert purged <= own_world.chunks[own_world.node.node_id].chunks.keys()
 
 
+@pytest.mark.slow
 async def test_a_cancelled_upload_no_longer_counts_as_free_once_it_is_repeated(own_world):
     await fill(own_world)
     film = os.urandom(CAPACITY * 3 // 4)
@@ -364,6 +376,7 @@ async def test_a_cancelled_upload_no_longer_counts_as_free_once_it_is_repeated(o
     await status_when(own_world.client, lambda status: status.room.free_bytes <= CAPACITY // 4)
 
 
+@pytest.mark.slow
 async def test_free_also_ends_the_cancelled_uploads_of_other_nodes(own_world):
     """They would otherwise count the deleted chunks as free space a second time."""
     follower = await own_world.join("full")
@@ -392,6 +405,7 @@ async def test_an_upload_waits_as_long_as_space_keeps_becoming_free(own_world, m
     await storing
 
 
+@pytest.mark.slow
 async def test_next_to_an_older_leader_free_names_it_and_a_cancelled_upload_frees_its_space(own_world, monkeypatch):
     """Takes about a second, because it waits for the reports of both nodes."""
     follower = await own_world.join("full")
@@ -411,6 +425,7 @@ async def test_next_to_an_older_leader_free_names_it_and_a_cancelled_upload_free
     assert not leader.ended
 
 
+@pytest.mark.slow
 async def test_chunks_that_were_part_of_a_file_stay_for_the_grace_time(own_world):
     held, data = own_world.chunks[own_world.node.node_id].chunks, os.urandom(4 * CHUNK)
     await own_world.client.store("film", data)
@@ -422,6 +437,7 @@ async def test_chunks_that_were_part_of_a_file_stay_for_the_grace_time(own_world
     await until(lambda: set(held) == old)
 
 
+@pytest.mark.slow
 async def test_the_chunks_of_many_failed_uploads_are_not_remembered(own_world, monkeypatch):
     monkeypatch.setattr(aborted_uploads, "KEPT_MAX", 1)
     held = own_world.chunks[own_world.node.node_id].chunks

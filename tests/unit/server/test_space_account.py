@@ -61,6 +61,7 @@ async def test_a_chunk_is_in_its_most_valuable_category(own_world, monkeypatch, 
     assert freed == {"deleted": 7, "removed": 4, "versions": 2}, "neither kind alone frees the chunk that both use"
 
 
+@pytest.mark.slow
 async def test_free_spares_what_was_removed_or_replaced_while_its_question_was_open(own_world, monkeypatch):
     client = own_world.client
     for key in ("counted", "removed later", "replaced later"):
@@ -82,6 +83,7 @@ async def test_free_spares_what_was_removed_or_replaced_while_its_question_was_o
 
 
 @pytest.mark.parametrize("is_older", [False, True])
+@pytest.mark.slow
 async def test_the_chunks_of_a_running_upload_are_not_orphans_on_any_node(own_world, monkeypatch, is_older):
     other = await own_world.join("full")
     client, go_on = await own_world.client_of(other), asyncio.Event()
@@ -106,6 +108,7 @@ async def test_the_chunks_of_a_running_upload_are_not_orphans_on_any_node(own_wo
     await storing
 
 
+@pytest.mark.slow
 async def test_a_copy_is_surplus_only_while_the_intended_holder_has_its_own(own_world):
     client, other = own_world.client, await own_world.join("full")
     await client.change_setting("copies", 1)
@@ -120,6 +123,7 @@ async def test_a_copy_is_surplus_only_while_the_intended_holder_has_its_own(own_
     assert in_chunks((await accounts(await own_world.client_of(other)))[str(second.node_id)]) == {"current": 1}
 
 
+@pytest.mark.slow
 async def test_older_and_unreachable_nodes_show_what_is_known_and_mark_the_rest(own_world, monkeypatch):
     leader, follower, vault = own_world.node, await own_world.join("full"), await own_world.join()
     client = await own_world.client_of(follower)

@@ -50,6 +50,7 @@ async def test_a_node_describes_itself_and_counts_no_hidden_files(own_world):
     assert status.term > 0 and status.applied_index == status.commit_index > 4
 
 
+@pytest.mark.slow
 async def test_every_node_is_listed_with_its_link_and_its_last_report(own_world):
     client, vault = own_world.client, await own_world.join()
     me, other = str(own_world.node.node_id), str(vault.node_id)
@@ -185,6 +186,7 @@ async def test_a_growing_age_is_a_change_of_the_state_only_if_a_peer_is_silent(w
     assert comparable(replace(status, keys=status.keys + 1)) != comparable(status)
 
 
+@pytest.mark.slow
 async def test_a_peer_is_disconnected_or_banned_for_a_time_and_allowed_again(own_world):
     client, vault, watcher = own_world.client, await own_world.join(), own_world.node.events.subscribe()
     node = str(vault.node_id)
@@ -214,6 +216,7 @@ async def test_a_peer_is_disconnected_or_banned_for_a_time_and_allowed_again(own
                 await act(who)
 
 
+@pytest.mark.slow
 async def test_no_node_separates_itself_from_a_majority(own_world):
     vault, other = await own_world.join(), await own_world.join("full")
     there, first, second = await own_world.client_of(vault), str(own_world.node.node_id), str(other.node_id)

@@ -73,6 +73,7 @@ async def test_many_chunks_are_stored_and_deleted_with_one_sync_each(tmp_path):
 
 
 @pytest.mark.parametrize("with_index", [True, False])
+@pytest.mark.slow
 async def test_a_damaged_byte_loses_at_most_its_own_chunk(tmp_path, with_index):
     (tmp_path / "sound").mkdir()
     await (await filled(tmp_path / "sound")).close()
@@ -146,6 +147,7 @@ async def test_a_list_of_deletions_with_a_corrupt_size_is_still_read_and_extende
     assert await intact(tmp_path) == {HONEY, SUGAR}
 
 
+@pytest.mark.slow
 async def test_damage_to_the_list_of_deletions_loses_no_chunk(tmp_path):
     store = await filled(tmp_path)
     await store.delete_many([TEA, MILK])
@@ -360,6 +362,7 @@ def small_packs(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.usefixtures("small_packs")
 @pytest.mark.parametrize("seed", range(4))
+@pytest.mark.slow
 async def test_after_any_sequence_exactly_the_undeleted_chunks_are_stored(tmp_path, seed):
     """Random changes, with clean and sudden ends of the process in between, and chunks on both sides of the limit."""
     dice = random.Random(seed)
