@@ -13,7 +13,7 @@ from pathlib import Path
 from dfs_core.cli.service_report import is_running
 from dfs_core.cli.terminal import say
 from dfs_core.disk import presence
-from dfs_core.errors import ConfigError, Expelled, InvalidInput
+from dfs_core.errors import ConfigError, Expelled, InvalidInput, StoreError
 from dfs_core.local import system_account
 from dfs_core.local.data_disk import check_may_create, check_mounted, missing_disk, mount_points
 from dfs_core.local.outdated_copy import is_outdated_copy
@@ -87,6 +87,8 @@ def plan_for(
     if why := why_rejected(data_dir):
         raise Expelled(why)
     _check_not_outdated(data_dir, before.data_dir)
+    if managed.system and not is_same:
+        _check_same_cluster(managed, data_dir, before.data_dir)
     if local_cluster_of(data_dir) is not None:
         raise InvalidInput(
             "this node belongs to a local cluster, so it cannot run as a service: start it with 'dfs-core local up'"
@@ -113,6 +115,22 @@ def _check_not_outdated(data_dir: Path, installed: Path) -> None:
             )
 
 
+def _check_same_cluster(managed: Service, data_dir: Path, installed: Path) -> None:
+    """Raise InvalidInput if a system service would give up its node for a node of another cluster.
+
+    The first cluster could lose its majority, and the members of the group would get access to the second.
+    """
+    with suppress(OSError, StoreError):
+        if marker_of(data_dir).cluster == marker_of(installed).cluster or why_rejected(installed):
+            return
+        if managed.is_installed():
+            raise InvalidInput(
+                f"the service {managed.name} already runs a node of another cluster, in {installed}; nothing was"
+                " changed. To run both nodes, add '--unit NAME'. To replace that node, first run 'sudo dfs-core"
+                f" service remove --system{_unit_option(managed.name)}'"
+            )
+
+
 def _default_user(managed: Service, data_dir: Path, kept: str) -> str:
     """Return the account for a system service without --user. `kept` is the one that already runs `data_dir`, or "".
 
@@ -129,6 +147,11 @@ def _default_user(managed: Service, data_dir: Path, kept: str) -> str:
             f"{data_dir} belongs to root, but this machine's node runs as {record.user}: run"
             f" '{system_account.chown_command(record.user, data_dir)}', then this command again. To run the node as"
             " root instead, add --user root"
+        )
+    if owner.isdecimal():  # as after a new installation of the system
+        raise InvalidInput(
+            f"{data_dir} belongs to the user id {owner}, which has no account on this machine: to give the node to the"
+            f" user {SYSTEM_USER}, add '--user {SYSTEM_USER}'"
         )
     return owner
 
@@ -272,6 +295,8 @@ def _check_no_other_service(managed: Service, data_dir: Path) -> None:
                 f" '{remove}' first"
             )
         return
+    if (record := system_node_in(data_dir)) and record.has_service and record.service != managed.name:
+        raise InvalidInput(f"the system service {record.service} already runs this node")
     with suppress(KeyError, PermissionError):
         owner = pwd.getpwuid(data_dir.stat().st_uid)
         for unit in user_units(owner):
@@ -284,6 +309,15 @@ def _check_no_other_service(managed: Service, data_dir: Path) -> None:
 
 def _unit_option(name: str) -> str:
     return "" if name == DEFAULT_SERVICE else f" --unit {shell_word(name)}"
+
+
+def warn_about_account(plan: ServicePlan) -> None:
+    """Name the account of a new system service. After a new installation, any account may have the owner's old id."""
+    if plan.user != SYSTEM_USER:
+        say(
+            f"the node runs as {plan.user}, who owns its directory and can read its secrets; to change that, run this"
+            f" again with '--user {SYSTEM_USER}'"
+        )
 
 
 def how_to_admit() -> str:

@@ -48,7 +48,7 @@ def _read(cluster: str, data_dir: Path, epochs: list[SecretEpochRecord]) -> Reco
 
     system = system_node_in(data_dir)
     if system is not None and not is_administrator(system, os.geteuid()):
-        raise NotAllowed("only root may read the system node's secrets: run 'sudo dfs-core recovery show'")
+        raise NotAllowed("only root may read the system node's secrets: run the same command with sudo")
     keyring = Keyring(ReadOnlyDataDir(data_dir))
     keyring.follow(epochs)
     if keyring.missing_epoch is not None:

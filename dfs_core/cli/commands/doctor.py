@@ -368,7 +368,11 @@ def _check_sync_service() -> Iterator[Finding]:
     from dfs_core.local.service_host import user_name
 
     with suppress(DfsError):  # there is no systemd, or it cannot be reached, as after `su`
-        if folder_service().state().ends_at_logout:
+        state = folder_service().state()
+        if state.missing:
+            text = f"the sync service cannot start{' again' if state.pid else ''}: {state.missing}"
+            yield Finding("folders", "wrong", text, REPAIR_SERVICE())
+        elif state.ends_at_logout:
             text = "syncing stops when you log out, and does not start at boot"
             yield Finding("folders", "note", text, KEEP_RUNNING(account=user_name()))
 

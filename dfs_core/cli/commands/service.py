@@ -162,9 +162,11 @@ def _install(managed: Service, plan: ServicePlan) -> int:
     if options := service_setup.options_text(plan):
         out(f"its options: {options}")
     if managed.system and is_new and isinstance(managed, SystemdUnit):
-        say(service_setup.how_to_admit())
-        if managed.name == DEFAULT_SERVICE and os.geteuid() == 0:
-            user_services.enable_clients()
+        service_setup.warn_about_account(plan)
+        if managed.name == DEFAULT_SERVICE:  # the group has access only to that node
+            say(service_setup.how_to_admit())
+            if os.geteuid() == 0:
+                user_services.enable_clients()
     if not managed.start_at_boot():
         _offer_lingering(managed)
     return code

@@ -14,13 +14,14 @@ from dfs_core.cli.commands.node import how_to_start
 from dfs_core.cli.main import dfs_core_command
 from dfs_core.cli.new_node import place_for_node
 from dfs_core.client.sync_service.add import examine, new_synced_folder
-from dfs_core.client.sync_service.config import NodeTarget
+from dfs_core.client.sync_service.config import NodeTarget, SyncedFolder, edit_folders
 from dfs_core.client.sync_service.connections import connect
 from dfs_core.errors import InvalidInput
 from dfs_core.local.data_disk import mount_point_of, mount_unit
+from dfs_core.local.folder_service import folder_service
 from dfs_core.local.mount_service import installed_mounts, mount_service, plan_for
 from dfs_core.local.running_services import RunningService
-from dfs_core.local.service import MADE_BY, ServicePlan, data_dir_of, program, service, services_of
+from dfs_core.local.service import MADE_BY, FoldersPlan, ServicePlan, data_dir_of, program, service, services_of
 from dfs_core.local.unit_file import package_unit_text
 from dfs_core.mount import mount_point
 from dfs_core.paths import meant_node, record_node
@@ -182,6 +183,36 @@ def test_a_system_service_does_not_change_to_root_or_stay_root_by_accident(machi
     assert service_setup.plan_for(managed, copy).user == "root"
     monkeypatch.setattr(service_setup, "owner_name", lambda _: "dfs")
     assert service_setup.plan_for(managed, copy).user == "dfs"
+
+
+def test_a_system_service_does_not_change_to_a_node_of_another_cluster(machine):
+    managed, other = service("dfs", system=True), machine / "other"
+    init(other, listen="127.0.0.1:0", capacity=1 << 30)
+    give_system_service(machine / "node", "dfs")
+    with pytest.raises(InvalidInput, match=f"already runs a node of another cluster, in {machine / 'node'}"):
+        service_setup.plan_for(managed, other)
+    second = service("two", system=True)
+    with pytest.raises(InvalidInput, match="the system service dfs already runs this node"):
+        service_setup.install_service(second, service_setup.plan_for(second, machine / "node"))
+    assert service_setup.plan_for(second, other).data_dir == other
+    managed.remove()
+    assert service_setup.plan_for(managed, other, user="dfs").data_dir == other
+
+
+def test_a_kept_data_disk_whose_owner_is_gone_gets_advice(machine, monkeypatch):
+    monkeypatch.setattr(service_setup, "owner_name", lambda _: "999")
+    with pytest.raises(InvalidInput, match=r"user id 999.*'--user dfs'"):
+        service_setup.plan_for(service("dfs", system=True), machine / "node")
+
+
+def test_doctor_reports_a_sync_service_whose_program_is_gone(machine, monkeypatch):
+    monkeypatch.setattr("dfs_core.local.service.has_service_manager", lambda: True)
+    unit = folder_service()
+    unit.install(FoldersPlan(machine))
+    unit.path.write_text(unit.path.read_text().replace("ExecStart=/", "ExecStart=/moved/"))
+    with edit_folders() as folders:
+        folders.append(SyncedFolder("1", str(machine / "letters"), "letters"))
+    assert "the sync service cannot start" in run("doctor").output
 
 
 def test_a_node_never_has_both_a_user_service_and_a_system_service(machine, monkeypatch):
