@@ -9,7 +9,6 @@ from contextlib import suppress
 from datetime import UTC, datetime
 
 from dfs_core.client import Client, DfsError, FileStored, FileVersion, NotFound, VersionChanged
-from dfs_core.gateway import checksums
 from dfs_core.gateway.acls import PUBLIC_READ
 from dfs_core.gateway.buckets import NULL
 from dfs_core.gateway.metadata import imported_attributes, mtime_of
@@ -23,6 +22,7 @@ from dfs_core.s3_import.local_bucket import LocalBucket
 from dfs_core.s3_import.local_description import read_lock
 from dfs_core.s3_import.provenance import KeyRecord, Origin, Records
 from dfs_core.s3_import.source import Content, ObjectGone, SourceBucket, SourceUnusable
+from dfs_core.s3_import.source_checksum import SourceChecksum, parts_to_measure
 from dfs_core.s3_import.source_description import SourceDescriber, lock_of
 from dfs_core.s3_import.summary import ImportStats
 
@@ -181,7 +181,8 @@ class KeyWriter:
             )
             step = step._replace(version=version._replace(described=fresh))
             attributes, found = self._attributes(step, follows), version.listed
-            blocks = self._verified_blocks(content, attributes)
+            part_sizes = await self._source.part_sizes(found, parts_to_measure(content.headers))
+            blocks = self._verified_blocks(content, SourceChecksum(content.headers, part_sizes), attributes)
             mode = _FOLDER_MODE if found.key.endswith("/") else 0
             mtime_ns = mtime_of(attributes, found.modified_ms * 1_000_000)
             if found.size <= _SHORT_BYTES:
@@ -225,21 +226,18 @@ class KeyWriter:
             wanted = (await self._bucket.default_lock())._replace(hold=wanted.hold)
         await self._bucket.locks.apply(stored, wanted)
 
-    async def _verified_blocks(self, content: Content, attributes: dict[str, str]) -> AsyncIterator[bytes]:
+    async def _verified_blocks(
+        self, content: Content, checksum: SourceChecksum, attributes: dict[str, str]
+    ) -> AsyncIterator[bytes]:
         """Yield the object's blocks while hashing them, and at the end add its ETag and checksum to `attributes`.
 
         Raises DfsError if the data does not match the source's checksum.
         """
-        headers = content.headers
-        md5, tag = hashlib.md5(usedforsecurity=False), headers.get("etag", "").strip('"')
-        header = next((name for name in checksums.HEADERS if name in headers), "")
-        multipart = "-" in headers.get(header, "")
-        hasher = checksums.hasher(checksums.HEADERS[header]) if header and not multipart else None
+        md5, tag = hashlib.md5(usedforsecurity=False), content.headers.get("etag", "").strip('"')
 
         def take(block: bytes) -> None:
             md5.update(block)
-            if hasher:
-                hasher.update(block)
+            checksum.update(block)
 
         async for block in content.blocks:
             if len(block) > _SHORT_BYTES:
@@ -247,11 +245,7 @@ class KeyWriter:
             else:
                 take(block)
             yield block
-        if hasher and checksums.encoded(hasher.digest()) != headers[header]:
-            raise DfsError("the downloaded data does not match the source's checksum")
-        if header:
-            attributes[header] = headers[header]
-            attributes["x-amz-checksum-type"] = "COMPOSITE" if multipart else "FULL_OBJECT"
+        attributes.update(checksum.attributes())
         if "-" in tag or md5.hexdigest() == tag:  # keep multipart and true MD5 ETags; others may be of encrypted data
             attributes["etag"] = tag
         else:

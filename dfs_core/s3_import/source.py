@@ -151,6 +151,10 @@ class SourceBucket:
         """
         return await ObjectReader(self.service, self._path(found), found).content()
 
+    async def part_sizes(self, found: SourceObject, count: int) -> list[int]:
+        """Return the sizes of the `count` parts of a multipart object, or [] if the service does not tell them."""
+        return await ObjectReader(self.service, self._path(found), found).part_sizes(count)
+
     async def acl(self, found: SourceObject) -> Response:
         """Request the ACL of an object. The result has one of the statuses of `setting`."""
         query = [("acl", ""), *([("versionId", found.version_id)] if found.version_id else [])]

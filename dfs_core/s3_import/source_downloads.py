@@ -59,6 +59,16 @@ class ObjectReader:
             raise self._other_size(length)
         return Content(response.headers, self._blocks(response.headers.get("etag", "")), self._close)
 
+    async def part_sizes(self, count: int) -> list[int]:
+        sizes = []
+        for number in range(1, count + 1):
+            response = await self._connection.request("HEAD", self._path, [*self._query, ("partNumber", str(number))])
+            length = response.headers.get("content-length", "")
+            if response.status not in (200, 206) or not length.isdecimal():
+                return []
+            sizes.append(int(length))
+        return sizes if sum(sizes) == self._found.size else []
+
     def _looks_unpacked(self, response: Response) -> bool:
         """Return whether the service may have decompressed an object that has `Content-Encoding: gzip`.
 

@@ -1,6 +1,8 @@
 """Buckets imported from real servers match the originals in everything that an S3 client can query."""
 
+import io
 import json
+import random
 import time
 from datetime import UTC, datetime, timedelta
 from typing import Any
@@ -187,6 +189,18 @@ def test_buckets_of_garage_are_the_same_after_the_move(garage, here):
     rule = {"ID": "logs", "Status": "Enabled", "Filter": {"Prefix": "logs/"}, "Expiration": {"Days": 30}}
     there.put_bucket_lifecycle_configuration(Bucket="photos", LifecycleConfiguration={"Rules": [rule]})
     move_twice(garage, here, there, now, "photos")
+
+
+def test_multipart_objects_of_garage_are_imported_with_a_checksum_that_clients_accept(garage, here):
+    there, now = client(garage.url, garage), here.take_key(garage)
+    there.create_bucket(Bucket="photos")
+    data = random.Random(1).randbytes(9 * 2**20)
+    there.upload_fileobj(io.BytesIO(data), "photos", "film")
+    checksum = there.head_object(Bucket="photos", Key="film", ChecksumMode="ENABLED")["ChecksumCRC32"]
+    code, output = here.import_from(garage, "s3://photos")
+    assert code == 0, output
+    found = now.get_object(Bucket="photos", Key="film", ChecksumMode="ENABLED")
+    assert found["Body"].read() == data and found["ChecksumCRC32"] == checksum.removesuffix("-2") + "-2"
 
 
 def test_buckets_of_seaweedfs_are_the_same_after_the_move(weed, here):
