@@ -32,12 +32,10 @@ def test_machines_fail_and_are_started_or_removed(site):
 @follows("A machine is dead")
 def test_a_dead_machine_is_replaced(site):
     desk, attic, cellar, shed = site.cluster()
-    desk.run("dfs-core settings out_ms 15s")  # instead of ten minutes
     attic.crash()
     desk.await_health("DEGRADED")
     (new := site.machine("new")).join(invitation_in(desk.follow("invite")))
     await_connected(desk, cellar, shed, new)
-    desk.await_health()
     desk.follow("remove", NAME="attic")
     eventually(lambda: "attic" not in desk.await_health())  # the last report may be from before the removal
     assert new.reads() and "attic" not in desk.run("dfs-core peers")

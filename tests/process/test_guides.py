@@ -167,6 +167,7 @@ def test_a_laptop_and_a_nas_get_a_vault_and_a_witness(linux, site):
         (nas, "space.md", "Freeing space"),
         (nas, "space.md", "Compression"),
         (nas, "space.md", "Copies for each folder"),
+        (nas, "vaults.md", "Keeping three copies at home"),
     ):
         for block in blocks_under(page, heading):
             follow(machine, block, NODE=node)

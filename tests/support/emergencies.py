@@ -44,7 +44,7 @@ def procedures(page: str) -> dict[str, Procedure]:
     found = {}
     for *titles, text in zip(*[iter(parts)] * 4, strict=True):
         blocks = re.findall(r"```.*\n([^`]*)```", text)
-        inline = re.findall(r"`(dfs-core\s[^`]+)`", text)
+        inline = re.findall(r"`((?:sudo\s)?dfs-core\s[^`]+)`", text)
         found[next(filter(None, titles))] = Procedure(
             [re.findall(r"^ *\$ (.*)", block, re.MULTILINE) for block in blocks],
             [" ".join(command.split()) for command in inline],
@@ -127,7 +127,7 @@ class Machine:
     def follow(self, words: str, *, code: int = 0, **values: object) -> str:
         """Run the command in the page's text that begins with `words`, with `values` for its placeholders."""
         printed = [line for title in self.site.titles for line in PROCEDURES[title].inline]
-        command = min((line for line in printed if line.startswith(f"dfs-core {words}")), key=len)
+        command = min((line for line in printed if line.removeprefix("sudo ").startswith(f"dfs-core {words}")), key=len)
         self.site.executed.add(command)
         return self.run(" ".join(str(values.get(word, word)) for word in command.split()), code=code)
 
