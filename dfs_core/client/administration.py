@@ -220,8 +220,8 @@ class AdministrationCalls(Calls):
     async def revoke_access(self, key: str, *, by: str = "") -> None:
         """Delete an access key by its name or id. Every node rejects the key within a second.
 
-        If `by` is "name" or "id", only that counts. Raises NotFound if there is no such key, and InvalidInput if `key`
-        is the name of one access key and the id of another.
+        If `by` is "name" or "id", `key` is compared only with the names or only with the ids. Raises NotFound if there
+        is no such key, and InvalidInput if `key` is the name of one access key and the id of another.
         """
         if by != "id":  # decided here, because an older node would take the id without a word
             with confirmed_reads():
@@ -368,8 +368,9 @@ class AdministrationCalls(Calls):
         """Yield the current versions under `prefix` that cannot be read, in key order.
 
         Such a version has a chunk that is lost or only on offline nodes. To repair the file, store an intact original
-        under the same key. If `health` counts no such chunks, this takes one request; otherwise the holders of every
-        chunk under `prefix` are queried. With `recount` they always are, because `health` may be some seconds old.
+        under the same key. If `health` counts no unreadable chunks, the call takes one request. Otherwise the call
+        queries the holders of every chunk under `prefix`. With `recount`, the call always queries the holders, because
+        the count in `health` may be some seconds old.
         """
         if not recount and all_readable((await self.health()).report):
             return
@@ -415,7 +416,8 @@ class AdministrationCalls(Calls):
     async def import_chunks(self, chunks: bytes | Sequence[bytes]) -> None:
         """Give the cluster encrypted chunks that `needed_chunks` has selected. Each has a durable copy on return.
 
-        Together they may be as large as the largest possible chunk. Raises NotEnoughCopies if no node can store one.
+        The total size of `chunks` must not exceed the size of the largest possible chunk. Raises NotEnoughCopies if no
+        node can store one of the chunks.
         """
         chunks = as_list(chunks, bytes)
         link, request = await self._open_link(), messages.ImportChunks([len(chunk) for chunk in chunks])

@@ -199,7 +199,8 @@ class Client(HistoryCalls, AdministrationCalls):
 
         `operator_dir` holds the certificate; `dfs-core join` creates it from an operator's invitation. If `address` is
         a comma-separated list, the first node that responds is used. If it is empty, any node of the cluster is used.
-        Reconnects choose in the same way, except that with `moves` they may use any node regardless of `address`.
+        After a lost connection, the client chooses a node in the same way. With `moves`, it may then use any node,
+        regardless of `address`.
 
         Raises ConfigError if `operator_dir` is not an operator directory, PeerUnreachable if no node responds, and
         NotAdmitted if the node is not in the directory's member list or does not know this operator.
@@ -245,8 +246,8 @@ class Client(HistoryCalls, AdministrationCalls):
     async def gather(self) -> None:
         """Enable batching: from now on, concurrent calls of `find`, `store` and `remove` share requests.
 
-        This helps programs that make many small calls concurrently. With batching, a cancelled `store` may still take
-        effect.
+        Batching helps programs that make many small calls concurrently. With batching, a cancelled `store` may still
+        take effect.
         """
         self._batchers = self._batchers or batch.RequestBatchers(self._find_batch, self.store_files, self._remove)
 
@@ -606,8 +607,8 @@ class Client(HistoryCalls, AdministrationCalls):
         """Create a version of `key` by concatenating the versions in `parts`. No chunks are transferred.
 
         `content_hash` is the BLAKE3 hash of the result in hexadecimal, if known. A wrong hash makes the file impossible
-        to retrieve. Without it, the node reads the parts once to compute it, unless there is only one. See `store_path`
-        for `expects` and `attributes`.
+        to retrieve. Without `content_hash`, the node reads the parts once to compute the hash, unless there is only one
+        part. See `store_path` for `expects` and `attributes`.
 
         Raises NotFound if a part does not exist, and Refused if a part is deleted during the call or a node runs an
         older release.
@@ -708,13 +709,15 @@ class Client(HistoryCalls, AdministrationCalls):
         `if_exists` says what to do if a file exists at `path` or appears during the download. With `follow=False`, a
         symlink at `path` is itself replaced, instead of the file that it points to. `replaces` is an earlier stat
         result of the existing file; if given, the file is replaced only if it has not changed since. `afterwards`
-        fsyncs directories and deletes leftover temporary files; callers that download many files should share one. With
-        REPLACE, a nonzero `mode` takes the place of the stored permissions of a whole file.
+        fsyncs directories and deletes leftover temporary files; callers that download many files should share one. If a
+        whole file is downloaded with `IfExists.REPLACE`, a nonzero `mode` sets its permissions instead of the stored
+        ones.
 
         Raises KeyNotFound or VersionNotFound if the file does not exist, and FileThere if `if_exists` or `replaces`
         forbids replacing the file at `path`. Raises IntegrityError if the data does not match the stored hash; nothing
-        is written then. Raises FileUnusable if permission is denied, the disk is full, or `path` is a directory.
-        Raises NoMajority instead of replacing a file with a version that may be stale; name the `version` to allow it.
+        is written then. Raises FileUnusable if permission is denied, the disk is full, or `path` is a directory. Raises
+        NoMajority instead of replacing a file with a version that may be stale; pass `version` to replace the file
+        anyway.
         """
         overwrites = not version and if_exists is IfExists.REPLACE and await asyncio.to_thread(_is_replaceable, path)
         with confirmed_if(overwrites):
@@ -749,7 +752,7 @@ class Client(HistoryCalls, AdministrationCalls):
     ) -> Retrieved:
         """Download a file and pass its data in order to `write`, which is called in a thread.
 
-        If the connection is lost, this tries to reconnect for up to 15 s and resumes at the next byte of the same
+        If the connection is lost, the method tries to reconnect for up to 15 s and resumes at the next byte of the same
         version. If the data is corrupt, IntegrityError is raised only after all of it has been written. See `retrieve`
         for `at`.
         """
@@ -863,8 +866,9 @@ class Client(HistoryCalls, AdministrationCalls):
     ) -> DeletedPage:
         """Return up to `limit` deleted files that start with `prefix` and can still be restored, newest first.
 
-        Renamed files are not included. A deleted folder is one entry, unless `flat` is set; pass its key as `prefix` to
-        open it. `before` is that of the previous page. A node before 0.9.0 returns everything in one page.
+        Renamed files are not included. A deleted folder is one entry, unless `flat` is set; pass the folder's key as
+        `prefix` to list its files. To get the next page, pass the field `before` of the previous page. A node older
+        than release 0.9.0 returns everything in one page.
         """
         if not (await self._open_link()).supports(ListDeleted):
             from dfs_core.client.trash_fallback import list_deleted  # imported late: only older nodes need it
@@ -941,8 +945,9 @@ class Client(HistoryCalls, AdministrationCalls):
         """Remove one or more keys. Their history is kept, so `restore` can undo the removal.
 
         With `prefix`, each key names a folder, which is removed with everything in it. With `purge`, the history is
-        deleted too, including the history of keys that were removed earlier. A purge cannot be undone. It includes the
-        versions that a file has under earlier names, and never touches a file that was moved away from the key.
+        deleted too, including the history of keys that were removed earlier. A purge cannot be undone. A purge also
+        deletes the versions that a file has under earlier names, but never touches a file that was moved away from the
+        key.
         """
         batchers = None if prefix or purge else self._batchers
         if batchers is not None and isinstance(keys, str) and len(normal_forms(check_key(keys))) == 1:
@@ -958,24 +963,27 @@ class Client(HistoryCalls, AdministrationCalls):
     async def copy(self, source: str, target: str, version: int = 0, *, expects: int = -1) -> FileStored:
         """Create a version of `target` with the content of `source`. Both share their chunks.
 
-        If `target` has a higher number of copies, the node first checks the space and makes as many copies durable as
-        an upload would, or raises NotEnoughCopies. `expects` applies to `target`; see `store_path`.
+        If `target` needs more copies than `source`, the node first checks the space and writes as many copies to disk
+        as an upload would. If the node cannot write them, the call raises NotEnoughCopies. `expects` applies to
+        `target`; see `store_path`.
         """
         return await self._copy(CopyKey(source, check_key(target), False, version, upload.new_upload_id(), expects))
 
     async def move(self, source: str, target: str, version: int = 0, *, expects: int = -1) -> FileStored:
         """Copy `source` to `target` like `copy`, and remove `source` in the same atomic step.
 
-        The file keeps its history and its own number of copies, and any file that it replaces adds its history.
-        Raises Refused if `version` is no longer the current version of `source`.
+        The file keeps its history and its own number of copies. If the move replaces a file at `target`, that file's
+        history becomes part of the moved file's history. Raises Refused if `version` is no longer the current version
+        of `source`.
         """
         return await self._copy(CopyKey(source, check_key(target), True, version, upload.new_upload_id(), expects))
 
     async def prepare_folder_copy(self, source: str, target: str, *, move: bool = False, record: bool = False) -> None:
         """Prepare to copy or move each file of the folder `source` to `target`. `transfer_folder` calls this.
 
-        With `move`, the numbers of copies in `source` are also set in `target`. With `record`, `status` lists the move
-        until `end_folder_move`. Raises NotEnoughCopies if the additional copies in `target` do not fit.
+        With `move`, the node gives `target` the numbers of copies that are set for `source` and its contents. With
+        `record`, `status` lists the move until `end_folder_move`. Raises NotEnoughCopies if the additional copies in
+        `target` do not fit.
         """
         from dfs_core.encoding.folder_move_messages import PrepareFolderCopy  # imported late: `ls` does not need it
 
@@ -990,7 +998,8 @@ class Client(HistoryCalls, AdministrationCalls):
     async def end_folder_move(self, source: str, target: str, *, give_up: bool = False) -> None:
         """End the move of a folder, and remove the numbers of copies that the empty `source` no longer needs.
 
-        Raises Refused if `source` still has keys, unless `give_up` is set. All files then stay where they are.
+        Raises Refused if `source` still has keys, unless `give_up` is set. With `give_up`, all files stay where they
+        are.
         """
         from dfs_core.encoding.folder_move_messages import EndFolderMove
 
@@ -999,7 +1008,8 @@ class Client(HistoryCalls, AdministrationCalls):
     async def sync_checkpoint(self, base_id: bytes, *, advance: bool = False) -> int:
         """Return the version number that this node keeps for a sync base, or 0. A sync uses it to detect a rollback.
 
-        With `advance`, it is first set to the cluster's last version number. Raises PeerTooOld before release 0.9.0.
+        With `advance`, the node first sets the kept number to the cluster's highest version number. Raises PeerTooOld
+        if the node is older than release 0.9.0.
         """
         from dfs_core.encoding.sync_checkpoint_messages import GetSyncCheckpoint, SyncCheckpointFound
 

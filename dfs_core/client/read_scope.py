@@ -44,8 +44,8 @@ def confirmed_reads(wait_s: float = COMMIT_TIMEOUT_S) -> Iterator[None]:
     """Make every read in the `with` block return a result that a majority has confirmed, or raise NoMajority.
 
     If the client's node cannot confirm a result, the read waits up to `wait_s` for a leader. Meanwhile the client tries
-    the other nodes that it may use, and moves to the first that has a leader. "Not found" is confirmed too. Reading a
-    version by its number needs no confirmation, because a version never changes.
+    the other nodes that it may use, and moves to the first that has a leader. A NotFound error also needs a majority's
+    confirmation. Reading a version by its number needs no confirmation, because a version never changes.
     """
     token = _demand.set(Demand(wait_s))
     try:

@@ -170,7 +170,8 @@ def is_unchanged(found: Found, entry: KeyEntry) -> bool:
     """Return whether the file matches the stored version, judging only by its metadata.
 
     Size, mtime and permissions must be equal, and the ctime must be earlier than the time of the upload. On FAT, exFAT
-    and sshfs this proves nothing, because programs can set the ctime there (see `disk.mounts`).
+    and sshfs, a match does not prove that the file is unchanged, because programs can set the ctime there (see
+    `disk.mounts`).
     """
     file_stat = found.facts
     return (entry.size, entry.mtime_ns, entry.mode) == (

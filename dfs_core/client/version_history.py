@@ -52,9 +52,10 @@ class HistoryCalls(Calls):
     async def history(self, key: str, *, follow: bool = True) -> AsyncGenerator[KeyEntry, None]:
         """Yield all stored versions of a file, including removals, newest first.
 
-        Each entry has the key under which it was stored. A rename is the entry with `renamed_from`. If a file was moved
-        away from `key`, a removal with `renamed_to` names its current key. With `follow=False`, the result has only
-        the versions under `key` itself, in which a rename is an upload or a removal.
+        Each entry has the key under which it was stored. An entry whose field `renamed_from` is set represents a
+        rename. If a file was moved away from `key`, a removal with `renamed_to` names its current key. With
+        `follow=False`, the result has only the versions under `key` itself, in which a rename is an upload or a
+        removal.
         """
         before = 0
         while True:
@@ -68,9 +69,9 @@ class HistoryCalls(Calls):
     async def version_at(self, key: str, at: datetime) -> KeyEntry:
         """Return the version of a key that was current at the time `at`.
 
-        If no file had that key then, return the version that the file now at `key` had under its name of that time.
-        Times are those of the nodes that stored the versions (`KeyEntry.stored_ms`). Raises NotFound if the file did
-        not exist then, or if that version has expired.
+        If no file had the key at that time, take the file that has the key now, and return the version that this file
+        had then under its earlier name. Times are those of the nodes that stored the versions (`KeyEntry.stored_ms`).
+        Raises NotFound if the file did not exist then, or if that version has expired.
         """
         at_ms, names = wall_ms(at), normal_forms(key)
         with track_reads() as reads:
@@ -119,7 +120,7 @@ class HistoryCalls(Calls):
     async def kept_since(self) -> datetime:
         """Return the earliest time for which the history is complete. Listings of earlier times may lack files.
 
-        This follows from the settings `history_ms` and `removed_ms`.
+        The time is computed from the settings `history_ms` and `removed_ms`.
         """
         from datetime import UTC, datetime  # imported late: `ls` does not need it
 

@@ -30,7 +30,7 @@ also the [fields that `--json` prints](json.md).
 RULES = """
 ## Which node a command uses
 
-A command sends its requests to one node. It uses the first of these that applies:
+A command sends its requests to one node. The command chooses the first node in this list that applies:
 
 1. The node on another machine that `--connect HOST:PORT` or `--operator-dir DIR` selects.
 2. The node whose control socket you name with `--control SOCKET`.
@@ -47,22 +47,23 @@ list, so a file never goes to the wrong cluster. If a machine has both its own n
 of the local cluster with `--data-dir`. `dfs-core local status` lists the data directories of the local cluster.
 
 `init` and `join` create a node in the directory that `--data-dir` or else `DFS_DATA_DIR` names, and otherwise in the
-directory of your own node (item 5). They do not record that directory. `dfs-core node` and the commands for a stopped
-node choose their directory in the same way, and also consider the system node.
+directory of your own node (item 5). Neither command records that directory as the place of your own node.
+`dfs-core node` and the commands that work on a stopped node choose their data directory as `init` does, but also
+consider the system node.
 
-dfs keeps the record of a node while the node's disk is missing. `service remove` deletes the record only if the node's
-data is gone.
+The file `node.json`, which records where a node's data directory is, stays in place while the node's disk is missing.
+`service remove` deletes `node.json` only if the node's data is gone.
 
 ### A node on another machine
 
 An *operator* is a machine that uses a cluster over TLS and stores nothing itself. To set one up, run
 `dfs-core invite --role operator` on a node, and then `dfs-core join INVITATION` on the other machine. `join` saves the
-operator's credentials in an *operator directory*. That directory is the one that `--data-dir` or else
-`DFS_OPERATOR_DIR` names, and otherwise `$DFS_HOME/operator`.
+operator's credentials in an *operator directory*. You can name the operator directory with `--data-dir`, or else with
+`DFS_OPERATOR_DIR`. The default is `$DFS_HOME/operator`.
 
 On an operator, `--connect HOST:PORT` selects any node of the cluster. If you give several addresses, as in
-`--connect A:7000,B:7000` or in `DFS_CONNECT`, the command uses the first node that responds. It does the same if you
-give only `--operator-dir`.
+`--connect A:7000,B:7000` or in `DFS_CONNECT`, the command uses the first node that responds. If you give only
+`--operator-dir`, the command also uses the first node that responds.
 
 An operator has the [permissions](permissions.md#nodes-operators-and-programs) that `invite --can` gave it. No operator
 can invite full nodes, handle the cluster's secrets or choose who gets alerts; do these things on the machine of a full
@@ -72,7 +73,7 @@ node. `dfs-core remove` revokes an operator's access.
 
 On a local cluster, `sync --watch`, `serve s3` and the dashboard switch to another node when theirs stops or hangs. On
 an operator, `sync` and the dashboard can switch to any node of the cluster. If you selected a node with `--data-dir` or
-`--control`, these programs wait for that node.
+`--control`, a program does not switch, but waits for the selected node.
 
 ## Output
 
@@ -89,7 +90,7 @@ they write names unchanged, so use `ls -0` if names may contain newlines. JSON o
 A node that cannot reach the cluster's leader may give an answer that is out of date. The command then warns on standard
 error: `this result may be stale: no leader has confirmed it`. Commands that would change or compare files on the basis
 of a stale answer fail instead; among them are `sync`, `check`, `restore`, `import` and `share`. Before `sync --down`
-fails for this reason, it downloads the files that are missing locally.
+fails because of a stale answer, it downloads the files that are missing locally.
 
 ## Keys
 
@@ -97,8 +98,8 @@ A *key* is the name of a file in the cluster, such as `photos/2024/a.jpg`. A key
 NUL. No part between its slashes may be empty, `.` or `..`. If a file name has a byte that is not valid UTF-8, the key
 has `‛x` and two hex digits in its place, and `retrieve` restores the original byte.
 
-In place of a key, you can write `b3:` followed by the 64 hex digits of a BLAKE3 hash. This names the file with that
-content, whatever its key is.
+In place of a key, you can write `b3:` followed by the 64 hex digits of a BLAKE3 hash. The hash selects the file with
+that content, whatever the file's key is.
 
 ### How `store` names files
 
@@ -144,19 +145,19 @@ means the content of `photos`. A leading `/`, `./`, `dfs:` or `s3://` is not par
 
 ### Ambiguous arguments
 
-If the arguments of `put` or `get` can be read in two ways, the command changes nothing and prints a command for each
-meaning. This happens in three cases:
+If the arguments of `put` or `get` can be read in two ways, the command changes nothing and prints an unambiguous
+command for each meaning. The arguments are ambiguous in three cases:
 
-- The last argument resembles a source that is missing.
+- The last argument looks like another source, but no such source exists.
 - The last argument of `get` is also a key.
 - `DEST` already has files of the source, as it does after an interrupted copy.
 
 `cp` and `mv` work only within the cluster. On a terminal, they stop if the target is also a folder. `cp` also stops if
-a directory or a different local file has the name of the source. `-T` skips these checks. On a terminal, `rm` removes
-nothing if one of its keys is missing.
+a directory or a different local file has the name of the source. The option `-T` makes `cp` and `mv` skip these checks.
+On a terminal, `rm` removes nothing if one of its keys is missing.
 
-If you give `dfs-core` a command of another program, such as `rsync -a` or `cp -n`, it never runs that command. It
-prints its own command with your options translated, or names the option that it lacks.
+If you give `dfs-core` a command of another program, such as `rsync -a` or `cp -n`, `dfs-core` never runs that command.
+Instead, it prints the equivalent `dfs-core` command, or names the option that has no equivalent.
 
 `sync` and `folder add` refuse to create a folder whose name begins with `dfs:` or `s3://`. On a terminal, `--key` and
 `--prefix` refuse such names too.
@@ -164,8 +165,8 @@ prints its own command with your options translated, or names the option that it
 ### In scripts
 
 In a script, use `store` instead of `put`, and name each destination with `--prefix`, `--key` or `-o`. `store` never
-takes a missing source for a destination. If a source other than the last one is missing, `store` stores the others and
-then fails.
+mistakes the name of a missing source for a destination. If a source other than the last one is missing, `store` stores
+the others and then fails.
 
 ## Patterns
 
@@ -180,8 +181,8 @@ then fails.
 `*`, `?` and `[a-z]` never match a slash, but they do match a leading dot. `**` also matches slashes. For `find`, a
 pattern without a slash matches file names in all folders.
 
-An argument is not a pattern if a file or folder has exactly that name, or had it and is still in the history. `get` and
-`rm` include matching folders only with `-r`.
+An argument is not a pattern if a file or folder has exactly that name. The same holds if a removed file or folder had
+that name and is still in the history. `get` and `rm` include matching folders only with `-r`.
 
 `rm` asks for confirmation if a pattern consists only of wildcards, or if you combine a pattern with `--purge`.
 `rm --dry-run` lists the files that it would remove.
@@ -198,11 +199,11 @@ reads its last N bytes.
 
 A *local cluster* is a cluster whose nodes all run on this machine, for trying dfs. `dfs-core local up` creates and
 starts its nodes, which keep running in the background. If you run the command again, it starts the stopped nodes. The
-cluster keeps its size unless `--nodes` asks for more.
+number of nodes stays the same, unless `--nodes` asks for more nodes.
 
 The nodes `n1`, `n2` and `n3` listen on ports 3000, 7000 and 5000, and further nodes on 5001, 5002 and so on. With
-`--base-port P`, the nodes use consecutive ports from P. If a port is in use, the node takes the next free one, and the
-command reports this.
+`--base-port P`, the nodes use consecutive ports from P. If a port is in use, the node takes the next free one, and
+`local up` reports the changed port.
 
 A local cluster rebuilds the copies of a stopped node after 15 seconds instead of ten minutes, so that you can watch the
 repair after `dfs-core local kill n2`. `dfs-core settings out_ms 10m` restores the usual delay.

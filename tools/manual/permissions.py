@@ -30,14 +30,14 @@ may do only what [its own policies](../migrating.md#users-of-minio) allow.
 The table below lists all operations of the S3 gateway. The column "action" has the name by which a policy allows or
 denies the operation. A ✓ means that an access key with that restriction may use the operation. These rules also apply:
 
-- A `--prefix` key may use only the objects and listings within its prefix.
-- To copy an object, a client also needs `getobject` for the source.
-- The gateway authorizes each object in a `?delete` request separately. A `--no-delete` key can delete only the lock
-  files of restic.
-- A `--prefix`, `--no-delete` or `--write-only` key may send `PUT /BUCKET` for its own bucket if the bucket exists. The
-  request then changes nothing.
-- A `--write-only` key cannot copy objects. Its uploads cannot have `If-Match`, `If-None-Match`, a public ACL or their
-  own object lock.
+- An access key with `--prefix` may use only the objects and listings within its prefix.
+- To copy an object, a client also needs permission for the action `getobject` on the source object.
+- The gateway authorizes each object separately in a request that deletes several objects (`?delete`). An access key
+  with `--no-delete` can delete only the lock files of the backup program restic.
+- An access key with `--prefix`, `--no-delete` or `--write-only` may send the request that creates a bucket
+  (`PUT /BUCKET`), but only for its own bucket and only if that bucket already exists. The request then changes nothing.
+- An access key with `--write-only` cannot copy objects. Uploads with such an access key cannot have `If-Match`,
+  `If-None-Match`, a public ACL or their own object lock.
 - `GET /` lists only the buckets that the access key may use. The gateway denies this request to a `--write-only` key
   that applies to all buckets.
 
@@ -54,8 +54,8 @@ The table below lists who may send each request of the [protocol](../internals/p
 - `vault` is a node that stores only encrypted chunks.
 - `joiner` is a machine that is redeeming an invitation.
 - `recovery` is a program that has the recovery sheet, such as `dfs-core recovery restore`.
-- An operator is a client on another machine. It has the permission `read`, `store` or `manage`, and each of these
-  includes the ones before it.
+- An operator is a client on another machine. An operator has one of the permissions `read`, `store` and `manage`.
+  `store` includes `read`, and `manage` includes both.
 
 An operator needs `manage` to delete anything permanently. It also needs `manage` to change, move or remove the
 configuration of an S3 bucket, such as the bucket's policy.
@@ -64,8 +64,9 @@ On the [system node](../services.md#who-may-use-the-system-node), root and the m
 `local` too. A member of that group can therefore read, change and purge every file of the cluster, manage the nodes and
 settings, and create and read access keys.
 
-A member of the group `dfs` cannot get the cluster's secrets. For this reason, the node does not let a member invite a
-full node (`invite`), or add a mail receiver for alerts (`add_alert`), which could run a command.
+A member of the group `dfs` cannot get the cluster's secrets. To protect the secrets, the node does not let a group
+member invite a full node (`invite`). A group member cannot add a mail receiver for alerts (`add_alert`) either, because
+a mail receiver could run a command.
 
 | sender | messages |
 |---|---|

@@ -48,9 +48,10 @@ async def transfer_folder(
 ) -> AsyncIterator[None]:
     """Make the `with` block, which moves or copies each key of the folder `source` to `target`, one operation.
 
-    Raises NotEnoughCopies before the block if the files need more copies in `target` than there is space for, and
-    Refused after it if a move has left keys in `source`, unless `may_leave_files` is set. If a move does not complete,
-    `Client.status` lists it as interrupted until it is repeated or given up, unless it failed before any file moved.
+    Before the block runs, raises NotEnoughCopies if the files need more copies in `target` than there is space for.
+    After the block, raises Refused if a move has left keys in `source`, unless `may_leave_files` is set. If a move does
+    not complete, `Client.status` lists the move as interrupted until it is repeated or given up. A move that failed
+    before any file was moved is not listed.
     """
     from dfs_core.client.gateway_sync_registration import keep_announced  # imported late: it loads the client
 

@@ -107,7 +107,8 @@ async def retrieve_folder(
     With `keep_same`, a file that already has the stored content is not downloaded again, even if `if_exists` says to
     replace it; it only gets the stored mtime and permissions. With `at`, the folder is downloaded as it was at that
     point in time (see `Client.page_keys`). With `outside_links`, stored symlinks are created even if they lead out of
-    `folder`. With `leave_base`, a later sync of `folder` and `prefix` knows which side has changed a file since.
+    `folder`. With `leave_base`, the download records the state of each file, so that a later sync of `folder` and
+    `prefix` can tell which side has changed the file.
 
     Returns whether the key listing may be stale. Raises KeyNotFound if there is no key below `prefix`, and NoMajority
     if a stale listing could replace files.
