@@ -49,9 +49,13 @@ def refuse_paths_in_mounts(ctx: click.Context, typed: Sequence[str]) -> None:
         _Word(part) for word in typed for part in (word.split("=", 1) if word.startswith(_KEY_OPTIONS) else [word])
     ]
     keys, sources = _key_words(ctx, words)
-    if not (keys or sources) or not (folders := _mounted_folders()):
+    if not (keys or sources):
         return
-    inside = ctx.meta[IN_MOUNT] = _place(".", folders) is not None
+    is_lost = _check_lost_mount(keys, sources)
+    ctx.meta[IN_MOUNT] = is_lost
+    if not (folders := _mounted_folders()):
+        return
+    inside = ctx.meta[IN_MOUNT] = is_lost or _place(".", folders) is not None
     meant = {id(word): _key_at(word, folders) for word in keys if _is_path_in_mount(word, folders, inside=inside)}
     # `put` would take a last argument that the mount shows for one more source.
     unclear = [word for word in keys if id(word) in meant and (sources or not _is_same(word, meant[id(word)]))]
@@ -62,6 +66,8 @@ def refuse_paths_in_mounts(ctx: click.Context, typed: Sequence[str]) -> None:
     is_upload = words[0] in ("put", "store")  # its key is a destination, and so cannot mean an old version
     if not is_upload and (old := next((word for word in unclear if _is_past(word, folders)), None)):
         raise _old_version_error(old, inside=inside)
+    for word in unclear:
+        _refuse_substitute(word, meant[id(word)] or "", inside=inside)
 
     def command(replaced: Mapping[int, str | None], *more: str) -> str:
         marked = inside or bool(sources)
@@ -78,6 +84,26 @@ def refuse_paths_in_mounts(ctx: click.Context, typed: Sequence[str]) -> None:
         commands[f"store {unclear[0]} too, at the top of the cluster"] = command({}, "--prefix", "/")
     problem = "can be read in two ways in this mount" if len(commands) > 1 else "is a path in a mount, not a key"
     raise with_commands(InvalidInput(f"{unclear[0]} {problem}; nothing was done"), commands)
+
+
+def _check_lost_mount(keys: Sequence[str], sources: Sequence[str]) -> bool:
+    """Return whether the working directory is in a mount whose folder is unknown, as after `unmount --lazy`.
+
+    The shell may still show files there. Raises InvalidInput if a key is relative, or `put` has no destination.
+    """
+    from dfs_core.disk.mounts import is_in_lost_mount
+
+    if not is_in_lost_mount():
+        return False
+    relative = [word for word in keys if not word.startswith("/") and _is_path_in_mount(word, {}, inside=True)]
+    if relative or (sources and (not keys or _is_outside_source(keys[0], {}))):
+        error = InvalidInput(
+            "the working directory was in a mount, but has been unmounted or removed, so"
+            f" {relative[0] if relative else 'the destination'} is ambiguous; nothing was done"
+        )
+        error.add_note("leave the directory with 'cd', and write the whole key, as in dfs:FOLDER/NAME")
+        raise error
+    return True
 
 
 def _is_outside_source(word: str, folders: Folders) -> bool:
@@ -101,6 +127,17 @@ def _refuse_missing_destination(typed: Sequence[str], source: str, folders: Fold
         for purpose, prefix in prefixes.items()
     }
     raise with_commands(InvalidInput("in this mount, the command needs a destination; nothing was stored"), commands)
+
+
+def _refuse_substitute(path: str, key: str, *, inside: bool) -> None:
+    """Raise InvalidInput if `key`, which `path` spells, has a substitute name. Only the cluster knows the real one."""
+    from dfs_core.client.folders.name_mapping import looks_like_substitute
+
+    if looks_like_substitute(key):
+        folder = key.partition("~")[0].rpartition("/")[0]
+        listing = shell_line(["dfs-core", "ls", "-R", *[_spelled(f"{folder}/", inside)] * bool(folder)])
+        error = InvalidInput(f"{path} may be the mount's substitute for another name; nothing was done")
+        raise with_commands(error, {"list the real keys": listing})
 
 
 def _old_version_error(path: str, *, inside: bool) -> InvalidInput:

@@ -80,6 +80,32 @@ def dfs_mounts() -> list[Mount]:
     return [mount for mount in mount_table() if mount.kind == DFS_KIND]
 
 
+def is_in_lost_mount() -> bool:
+    """Return whether the working directory has no path, and may be in a mount of dfs. Does not touch that mount.
+
+    That is so after a lazy unmount, which hides the type of the file system, and in a mounted folder that was removed.
+    A deleted directory of any other mounted file system does not count.
+    """
+    with suppress(OSError):
+        Path.cwd()
+        return False
+    try:
+        here = _mount_id("/proc/self/cwd")
+        kinds = {int(line.split()[0]): _parse(line).kind for line in TABLE.read_bytes().splitlines()}
+        return kinds.get(here, DFS_KIND) == DFS_KIND and here != _mount_id("/")  # the table omits a chroot's mount
+    except (OSError, ValueError, IndexError):  # this is not Linux
+        return False
+
+
+def _mount_id(path: str) -> int:
+    """Return the number under which the mount table lists, or has listed, the mount of `path`."""
+    descriptor = os.open(path, getattr(os, "O_PATH", os.O_RDONLY))  # O_PATH sends no request to the file system
+    try:
+        return int(Path(f"/proc/self/fdinfo/{descriptor}").read_text().partition("mnt_id:")[2].split()[0])
+    finally:
+        os.close(descriptor)
+
+
 def mounted_folder(mount: Mount) -> str | None:
     """Return the folder that a mount of dfs shows, "" for the whole cluster, or None if its name may be cut off."""
     found = _DFS_SOURCE.fullmatch(mount.source)

@@ -347,3 +347,20 @@ def test_a_full_disk_under_the_cache_causes_no_error(node, mounts, mount):
             mounts.stop(mounted)
     finally:
         subprocess.run(["umount", "--lazy", mounts.cache], check=True)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_killed", [False, True])
+def test_a_shell_in_a_detached_mount_cannot_use_relative_keys(node, mounts, is_killed):
+    node.store_many({"left.txt": b"top", "left/left.txt": b"inner"})
+    mounted = mounts.start("left", *node.option)
+    with subprocess.Popen(["sh"], cwd=mounted, env=mounts.cli.environment, text=True, stdin=-1, stdout=-1) as user:
+        if is_killed:
+            mounts.kill(mounted)
+            mounts.start("left", *node.option)
+        else:
+            mounts.cli.ok("unmount", "--lazy", mounted)
+        lines = ("rm --purge left.txt", f"put {__file__}", "cat dfs:left.txt")
+        script = "".join(f"{sys.executable} -m dfs_core {line} {shlex.join(node.option)} 2>&1\n" for line in lines)
+        output = user.communicate(script)[0]
+    assert output.count("leave the directory with 'cd'") == 2 and output.endswith("\ntop"), output

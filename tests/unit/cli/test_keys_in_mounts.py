@@ -26,6 +26,7 @@ AMBIGUOUS = {
     ],
     ("old", "put {work}/new.txt --key Pics/a.jpg"): ["Pics/a.jpg<./new.txt"],
     ("pics", "rm .history/a_1.txt"): [None, None],
+    ("pics", "cat clash~edc9d9a9"): [""],
     ("pics", "get a.jpg {work}/got"): ["", None],
     (".", "rm {top}/all/Pics/2024/a.jpg"): [A_JPG],
     (".", "rm {top}/link/top.txt"): ["-top.txt"],
@@ -99,3 +100,12 @@ async def test_a_key_with_one_meaning_needs_no_prefix(scene, top, monkeypatch):
     assert (await run_line("dfs-core cat Pics/a.jpg")).out == "Pics/a.jpg"
     monkeypatch.chdir(top)
     assert (await run_line("dfs-core mkdir pics/new")).code == 0
+
+
+async def test_keys_work_in_a_deleted_ordinary_directory(scene, tmp_path, monkeypatch):
+    await scene.prepare("")
+    monkeypatch.setenv("DFS_DATA_DIR", str(scene.world.place / "n1"))
+    (tmp_path / "gone").mkdir()
+    monkeypatch.chdir(tmp_path / "gone")
+    (tmp_path / "gone").rmdir()
+    assert (await run_line("dfs-core cat top.txt")).out == "top.txt"
