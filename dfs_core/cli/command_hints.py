@@ -16,6 +16,8 @@ TYPED_WORDS = "dfs_core.words"  # key in click's `Context.meta` for the words th
 
 IN_MOUNT = "dfs_core.in_mount"  # key in `Context.meta`: whether the working directory is in a mount of dfs
 
+IGNORED = "ignored"  # the name of an option whose several flags all have no effect
+
 _REMOTE_MARKS = ("dfs://", "dfs:", "s3://")  # what rclone, scp and S3 clients put before a remote path
 
 Error = TypeVar("Error", bound=Exception)
@@ -87,7 +89,7 @@ def _typed_values(context: click.Context) -> dict[str, Any]:
 def _typed_options(context: click.Context) -> Iterable[tuple[str, ...]]:
     values = _typed_values(context)
     for param in context.command.params:
-        if isinstance(param, click.Option) and param.name in values:
+        if isinstance(param, click.Option) and param.name in values and param.name != IGNORED:
             flag = param.opts[0]
             yield from [(flag,)] if param.is_flag else [(flag, text) for text in _texts(values[param.name])]
 

@@ -19,7 +19,7 @@ from dfs_core.cli.command_hints import (
     typed_arguments,
     with_commands,
 )
-from dfs_core.cli.habits import across, upload_words
+from dfs_core.cli.habit_copies import across, upload_words
 from dfs_core.cli.key_lookup import file_entry, is_folder, meant_key
 from dfs_core.cli.terminal import is_interactive, say
 from dfs_core.cli.transfer_arguments import STREAM, is_on_disk
@@ -43,7 +43,8 @@ async def check_arguments(client: Client, old: str, new: str, *, move: bool, rec
     is_file = not old.endswith("/") and await file_entry(client, key) is not None
     is_stored = is_file or (bool(key) and await is_folder(client, key))
     if is_invalid or not is_stored:
-        words = across([path], file_name(new)) or (upload_words([path], new) if is_local and not is_stored else [])
+        words = across([path], file_name(new), recursive=recursive)
+        words = words or (upload_words([path], new) if is_local and not is_stored else [])
         if words:
             is_key = is_invalid and bool(plain_key(old) and await file_entry(client, plain_key(old)))
             raise _local_side_error(old, new, words, is_invalid=is_invalid, is_key=is_key)
@@ -138,7 +139,7 @@ def _command(words: list[str]) -> str:
     """Return a command of `across` or `upload_words` with the user's options for the node."""
     name, *rest = words
     recursive = rest[0] == "-r"
-    arguments, options = (rest[recursive:-2], rest[-2:]) if name == "put" else (rest[recursive:], [])
+    arguments, options = (rest[:-2], rest[-2:]) if name == "put" and not recursive else (rest[recursive:], [])
     return retyped(*arguments, command=name, add=[*["-r"] * recursive, *options], drop=["-r"])
 
 

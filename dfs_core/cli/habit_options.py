@@ -10,7 +10,7 @@ from itertools import islice
 
 WITH_VALUE = frozenset(  # options whose value may be the next word
     ("--at", "--exclude", "--exclude-from", "--filter", "--if-exists", "--include", "--links", "--max-delete")
-) | {"--min-copies", "--range", "--version", "-name", "-iname", "-type"}
+) | {"--min-copies", "--range", "--version", "--expires-in", "--expire", "-name", "-iname", "-type"}
 
 _ANY = {"--dryrun": "--dry-run", "--human-readable": "", "--max-depth": "--depth", "--progress": "", "-P": ""}
 _COPY = {"-r": "-r", "-R": "-r", "--recursive": "-r", "-v": "-v", "-p": "", "-P": "", "-f": "", "-a": "-r"}
@@ -23,6 +23,7 @@ _BY_COMMAND = {
     "store": _UPLOAD,
     "get": _COPY | _KEEP_EXISTING,
     "retrieve": _COPY | _KEEP_EXISTING,
+    "share": {"--expires-in": "--for", "--expire": "--for"},
     "sync": dict.fromkeys(("-r", "--recursive", "-v", "--verbose", "-p", "-t"), "")
     | {"-a": "--links keep", "-l": "--links keep", "-c": "--checksum"},
 }
@@ -40,7 +41,7 @@ def own_words(words: Iterable[str], typed_command: str, command: str) -> list[st
         if word == "--":
             found += [word, *rest]
         elif word in WITH_VALUE:
-            found += [word, *islice(rest, 1)]
+            found += [known.get(word, word), *islice(rest, 1)]
         elif name in known:
             found += [*known[name].split(), *[value] * bool(equals)]
         elif letters and letters[0] in known and word[1:].isalpha() and "-o" not in letters:  # -o takes a value

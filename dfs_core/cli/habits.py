@@ -9,10 +9,12 @@ import os
 import re
 from collections.abc import Callable, Sequence
 from itertools import islice
+from pathlib import Path
 
 import click
 
 from dfs_core.cli.command_hints import is_marked_remote, plain_key, with_commands
+from dfs_core.cli.habit_copies import copy_readings, rsync_folders
 from dfs_core.cli.habit_options import WITH_VALUE, own_words
 from dfs_core.util.format import shell_line
 
@@ -20,6 +22,7 @@ SYNONYMS = {  # a command of another program → the command of dfs that takes t
     "add": "store",
     "add-node": "invite",
     "backup": "sync",
+    "checkout": "get",
     "config": "settings",
     "connect": "join",
     "copy": "cp",
@@ -30,6 +33,7 @@ SYNONYMS = {  # a command of another program → the command of dfs that takes t
     "deletefile": "rm",
     "dir": "ls",
     "download": "get",
+    "dump": "cat",
     "export": "get",
     "fetch": "get",
     "info": "stat",
@@ -45,6 +49,7 @@ SYNONYMS = {  # a command of another program → the command of dfs that takes t
     "move": "mv",
     "moveto": "mv",
     "nodes": "peers",
+    "presign": "share",
     "pull": "get",
     "push": "put",
     "replicas": "copies",
@@ -62,6 +67,7 @@ SYNONYMS = {  # a command of another program → the command of dfs that takes t
     "up": "local up",
     "upload": "put",
     "vault": "invite --role vault",
+    "versions": "history",
 }
 _WITHOUT_ARGUMENTS = {  # commands whose meaning depends on whether they have an argument → without one, with one
     "df": ("layout", "du -s"),
@@ -76,8 +82,13 @@ _ASKING = re.compile("-[rRfv]*[iI][rRfv]*")  # options with which rm(1) asks fir
 _HOST = re.compile(r"^(?!\d+:)[\w.@-]*:(?!//)")  # the host or remote before a path, but not the hour of a time
 _WITH_HOST = frozenset(  # commands of these programs
     ("scp", "rsync", "copy", "copyto", "move", "moveto", "delete", "deletefile", "purge", "rmdir", "rmdirs", "size")
-) | {"lsd", "lsf", "lsjson", "lsl", "md5sum", "sha1sum"}
+) | {"lsd", "lsf", "lsjson", "lsl", "md5sum", "rcat", "sha1sum"}
 _FOLDER_REMOVALS = ("rmdir", "rmdirs", "rb", "purge")
+_NUMBERED = re.compile(r"(.+)@v?(\d+)")  # a key and a version
+_SIMILAR = 0.7  # the share of equal characters from which a word counts as a typo of a command
+_DESTRUCTIVE = frozenset(  # commands that delete or replace data, or take a node out
+    ("collect", "downgrade", "drain", "free", "gc", "held", "lost", "mv", "remove", "rename", "rm", "rotate")
+)
 _NODE_OPTIONS = ("--data-dir", "--control", "--connect", "--operator-dir")
 
 
@@ -158,8 +169,52 @@ def _meant_commands(line: _Line, known: Sequence[str]) -> dict[str, str]:
         return {"see first what would be removed": preview}
     if line.name == "ls" and keys and line.options in (["-d"], ["-ld"], ["-dl"]):
         return {"show a folder in one line": line.command("du -s", *keys)}
-    command = ("" if "--" in line.options else _other_form(line)) or _with_own_words(line, known)
+    if (copies := _copy_commands(line)) or line.name == "rsync":  # `sync` reads the same arguments differently
+        return copies
+    command = "" if "--" in line.options else _other_form(line) or _backup_tool_form(line)
+    command = command or _with_own_words(line, known)
     return {"": command} if command else {}
+
+
+def _copy_commands(line: _Line) -> dict[str, str]:
+    """Return the commands for a copy to or from the local disk by their purpose, or {} for any other line."""
+    is_copy = SYNONYMS.get(line.name, line.name) in ("cp", "mv", "rsync")
+    if not is_copy or len(line.arguments) < 2 or "--" in line.options:
+        return {}
+    *sources, target = line.arguments
+    is_rsync = line.name == "rsync" and len(sources) == 1
+    if is_rsync and (folders := rsync_folders(sources[0], target, deletes="--delete" in line.options)):
+        return {"": line.with_options("sync", *folders)}
+    readings = copy_readings(line.name, sources, target, recursive=bool({"-r", "--recursive"} & {*line.options}))
+    if (words := readings.get("")) and words[-1] == "dfs:" and any(word.endswith("/.") for word in words):
+        raise _NoEquivalent("'dfs-core put -r' stores the content of a directory only into a folder; name one")
+    return {purpose: line.with_options(*words) for purpose, words in readings.items()}
+
+
+def _backup_tool_form(line: _Line) -> str:
+    """Return the command for a line as restic, rclone, mc or git would take it, or ""."""
+    name, keys = line.name, [plain_key(argument) for argument in line.arguments]
+    if name == "admin" and keys[:1] == ["info"]:
+        return line.with_options("status")
+    if name == "snapshots" or (name == "ls" and "--versions" in line.options and not any(keys)):
+        raise _NoEquivalent(
+            "each file has its own versions: see 'dfs-core history --help', and --at in 'dfs-core ls --help'"
+        )
+    if name == "dump" and len(keys) == 2 and keys[0] == "latest":
+        return line.with_options("cat", keys[1])
+    if len(keys) != 1:
+        return ""
+    if name in ("rcat", "pipe"):
+        return line.with_options("put", "-", "--key", keys[0])
+    if name == "ls" and "--versions" in line.options:
+        line.options.remove("--versions")
+        return line.with_options("history", keys[0])
+    if name in ("show", "checkout") and (numbered := _NUMBERED.fullmatch(keys[0])):
+        return line.with_options(SYNONYMS[name], numbered[1], "--version", numbered[2])
+    if name == "backup":
+        path = line.arguments[0]
+        return line.with_options("put", *["-r"] * Path(path).is_dir(), path)
+    return ""
 
 
 def _other_form(line: _Line) -> str:
@@ -178,10 +233,6 @@ def _other_form(line: _Line) -> str:
         line.options.remove("--summarize")
         keys = [key for key in map(plain_key, arguments) if key]
         return f"{line.with_options('ls', *keys)} && {line.command('du -s', *keys)}"
-    if name == "rsync" and len(arguments) == 2 and (folders := _synced_folders(*arguments)):
-        return line.with_options("sync", *folders)
-    if name in ("cp", "mv", "rsync") and len(arguments) > 1 and (transfer := across(arguments[:-1], arguments[-1])):
-        return line.with_options(*transfer)
     if name in ("cp", "mv") and len(arguments) > 2 and set(line.options) <= {"-r", "-v"}:
         folder = f"{_unmarked(arguments[-1]).rstrip('/')}/"
         return " && ".join(line.command(name, *line.options, key, folder) for key in arguments[:-1])
@@ -202,35 +253,30 @@ def _find_command(line: _Line) -> str:
     return line.command("find", f"{folder}/**/{name}" if folder else name) if name and not tests else ""
 
 
-def _synced_folders(source: str, target: str) -> list[str]:
-    """Return the arguments of `sync` for those of rsync, or [] unless one is remote and the source is a folder."""
-    name = plain_key(source).rpartition("/")[2]  # as in rsync, 'src/' is the content and 'src' the folder itself
-    if is_marked_remote(target) and os.path.isdir(source):  # noqa: PTH112 - Path("") is the current directory
-        key = plain_key(f"{target}/{name}").rstrip("/")
-        return [source, key] if key else []
-    if is_marked_remote(source) and not is_marked_remote(target) and source.endswith("/") and plain_key(source):
-        return [target, plain_key(source).rstrip("/"), "--down"]
-    return []
-
-
 def _with_own_words(line: _Line, known: Sequence[str]) -> str:
     """Return the line with dfs's words for its command and options, or "" if that changes nothing."""
     name = SYNONYMS.get(line.name, line.name)
     if line.name in _WITHOUT_ARGUMENTS:
         name = _WITHOUT_ARGUMENTS[line.name][bool(line.arguments)]
     elif line.name not in SYNONYMS and line.name not in known:
-        from difflib import get_close_matches  # only needed after a typo
-
-        candidates = [one for one in known if one != "downgrade"]  # never suggest it for 'upgrade'
-        name = next(iter(get_close_matches(line.name, candidates, 1)), "")
+        name = _similar_command(line, known)
     rest = own_words(line.rest, line.name, name)
     if not name or (name == line.name and _as_letters(rest) == _as_letters(line.rest)):
         return ""
     if name != line.name and name.split()[0] in ("ls", "du"):
         rest = [*filter(None, map(_unmarked, rest))]  # the top folder needs no argument
-    elif name in ("mv", "cp") or (name != line.name and name in ("rm", "mkdir", "stat", "history", "restore")):
+    elif name in ("mv", "cp") or (name != line.name and name in ("rm", "mkdir", "stat", "history", "restore", "share")):
         rest = [*map(_unmarked, rest)]
     return line.command(name, *rest)
+
+
+def _similar_command(line: _Line, known: Sequence[str]) -> str:
+    """Return the command whose name the line's may be a typo of, or "". A guess must never destroy anything."""
+    from difflib import get_close_matches  # only needed after a typo
+
+    swapped = [one for one in known if sorted(one) == sorted(line.name)]
+    name = next(iter(swapped or get_close_matches(line.name, known, 1, _SIMILAR)), "")
+    return "" if name in _DESTRUCTIVE or {"--delete", "--purge"} & {*line.options} else name
 
 
 def _unmarked(word: str) -> str:
@@ -240,27 +286,3 @@ def _unmarked(word: str) -> str:
 def _as_letters(words: Sequence[str]) -> str:
     """Return `words` in a form in which '-Rv' equals '-r -v'."""
     return " ".join(words).replace("--recursive", "-r").replace(" -", "").lower()
-
-
-def across(sources: Sequence[str], target: str) -> list[str]:
-    """Return the `put`, `get` or `cat` command for a copy of which one side is local by its spelling, or else []."""
-    if target == "-" and all(map(is_marked_remote, sources)):
-        return ["cat", *map(plain_key, sources)]
-    if all(map(_is_local, sources)) != _is_local(target) or is_marked_remote(target) != is_marked_remote(sources[0]):
-        if is_marked_remote(target) or (_is_local(sources[0]) and not is_marked_remote(sources[0])):
-            return upload_words(sources, target) if all(map(os.path.lexists, sources)) else []
-        if not any(map(_is_local, sources)):
-            return ["get", "-r", *map(plain_key, sources), target if _is_local(target) else f"./{target}"]
-    return []
-
-
-def upload_words(sources: Sequence[str], target: str) -> list[str]:
-    """Return the `put` command that copies the local `sources` to `target`."""
-    key = plain_key(target.removeprefix(":"))
-    is_name = len(sources) == 1 and key and not key.endswith("/")
-    recursive = ["-r"] * any(map(os.path.isdir, sources))
-    return ["put", *recursive, *sources, *(("--key", key) if is_name else ("--prefix", key or "/"))]
-
-
-def _is_local(text: str) -> bool:
-    return text.partition("/")[0] in ("", ".", "..", "~") and text != ""

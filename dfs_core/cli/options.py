@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar
 
 import click
 
-from dfs_core.cli.command_hints import IN_MOUNT, is_marked_remote, plain_key
+from dfs_core.cli.command_hints import IGNORED, IN_MOUNT, is_marked_remote, plain_key
 from dfs_core.cli.run import QUEUED_ARGUMENTS, NodeSelector, with_client
 from dfs_core.cli.terminal import say
 from dfs_core.client.timespec import parse_duration, parse_moment
@@ -192,7 +192,7 @@ def verbose_option(text: str) -> Callable[[Command], Command]:
 
 def ignored_flag(*names: str, text: str) -> Callable[[Command], Command]:
     """Return an option that other programs need for what a command of dfs always does."""
-    return click.option(*names, "ignored", is_flag=True, expose_value=False, help=text)
+    return click.option(*names, IGNORED, is_flag=True, expose_value=False, help=text)
 
 
 def node_options(command: Command, *, operators: bool = True) -> Command:

@@ -167,7 +167,7 @@ def slash_error(text: str) -> str:
         why = "a key cannot begin with '/'"
     elif text.endswith("/"):
         why = "a key cannot end with '/'"
-    return f"{why}; did you mean {meant!r}?" if meant and ".." not in parts else why
+    return f"{why}; did you mean {meant!r}?" if meant and ".." not in parts and "://" not in text else why
 
 
 Value = TypeVar("Value")

@@ -210,7 +210,8 @@ async def _remove(client: Client, selection: Selection, options: RemoveOptions) 
     for key in removed if options.verbose or not options.recursive else ():
         out(f"{done} {printable(key)}")
     if options.recursive:
-        out(f"{done} {counted(len(removed), 'key')}")
+        empty = 0 if removed else sum(len(outcome.removed) for outcome in outcomes)
+        out(f"{done} {counted(empty, 'empty folder') if empty else counted(len(removed), 'key')}")
     if options.purge:
         from dfs_core.cli.purge_notes import purge_notes  # most removals do not need it
 

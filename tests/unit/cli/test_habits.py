@@ -123,6 +123,7 @@ HABITS = {
     "head -n 1 top.txt": ["top.txt"],
     "stat ./top.txt": [re.compile("key +top.txt")],
     "mkdir -p a/b; ls a": "a/b/",
+    "mkdir a; rm -r a": "removed 1 empty folder",
     "mkdir Docs": [""],
     "touch empty": ["empty<"],
     "rm -f top.txt gone": "-top.txt",
@@ -176,6 +177,30 @@ HABITS = {
     "rsync -az trip host:rs": [trip("rs/trip")],
     "rsync -avn trip/ dfs:rs/": [re.compile("would")],
     "rsync -a dfs:Pics/2024/ copy": [year("./copy")],
+    "rsync -av --delete trip Pics/": [trip("Pics/trip")],
+    "rsync -a trip/ Docs": [trip("Docs")],
+    "rsync -a --delete dfs:Pics/2024 out": [year("./out/2024")],
+    "rsync -a dfs:Pics/2024 copy": [year("./copy/2024"), None],
+    "rsync -a dfs:top.txt copy": [None, "./copy<top.txt"],
+    "rsync -a trip/ out dfs:rs": [f"{trip('rs')} rs/out/keep<./out/keep"],
+    "rsync -a --delete trip out Pics": [],
+    "scp -r trip host:Pics": [trip("Pics/trip")],
+    "scp -r trip/ host:fresh": [trip("fresh")],
+    "cp -r trip dfs:Pics": [trip("Pics/trip")],
+    "cp -r trip/. dfs:Pics/": [trip("Pics")],
+    "cp -r dfs:Pics/2024/. out": [year("./out")],
+    "copy trip remote:Pics/": [trip("Pics")],
+    "copy trip remote:": [],
+    "copy new.txt remote:Pics": ["Pics/new.txt<./new.txt"],
+    "copy remote:Pics/2024 out": [year("./out"), None],
+    "s3 cp --recursive trip s3://Pics/": [trip("Pics")],
+    "s3 cp --recursive s3://Pics/2024 out": [year("./out")],
+    "mirror trip Pics/": [trip("Pics")],
+    "backup trip": [trip("trip")],
+    "rcat remote:a": ["a<"],
+    "dump latest /top.txt": ["top.txt"],
+    "checkout top.txt": ["./top.txt<top.txt"],
+    "ls --versions top.txt": [re.compile("7 B")],
     "rsync -au trip/ dfs:rs/": [],
     "sync trip dfs:synced": [trip("synced")],
     "put new.txt --key dfs:lic/k": ["lic/k<./new.txt"],
@@ -345,7 +370,8 @@ async def test_a_habit_works_or_prints_the_commands_that_do(scene, monkeypatch, 
     for index, (command, its_effect) in enumerate(zip(commands, effect, strict=True)):
         if index:
             await scene.prepare(earlier)
-        await scene.check(command, its_effect)
+        if its_effect is not None:  # otherwise the command is meant for another kind of key
+            await scene.check(command, its_effect)
 
 
 async def test_a_printed_command_keeps_the_options_and_quotes_the_names(world, tmp_path, monkeypatch):
@@ -363,9 +389,17 @@ async def test_a_printed_command_keeps_the_options_and_quotes_the_names(world, t
 @pytest.mark.parametrize(
     ("line", "ending"),
     [
-        ("cp -a trip dfs:dd", "dfs-core put -r trip --key dd --links keep"),
+        ("cp -a trip dfs:dd", "dfs-core put -r trip dfs:dd --links keep"),
         ("cp -n dfs:a ./a", "dfs-core get -r a ./a --if-exists skip"),
         ("cp --no-clobber trip dfs:dd", "'dfs-core put', has no --no-clobber"),
+        ("admin info", "dfs-core status"),
+        ("drian n1", "unknown command 'drian'; see 'dfs-core --help'"),
+        ("stauts", "dfs-core status"),
+        ("pipe a/b", "dfs-core put - --key a/b"),
+        ("show a@1", "dfs-core cat a --version 1"),
+        ("versions a", "dfs-core history a"),
+        ("presign s3://b/a --expires-in 60", "dfs-core share b/a --for 60"),
+        ("snapshots", "--at in 'dfs-core ls --help'"),
         ("grep -r a b", "run grep in a mount; see 'dfs-core mount --help'"),
         ("rm --exclude a b", "No such option '--exclude'; see 'dfs-core rm --help'"),
         ("mount dfs:docs /mnt/docs --at 1m-ago", "dfs-core mount /mnt/docs docs --at 1m-ago"),
@@ -384,3 +418,10 @@ async def test_a_queued_upload_never_takes_a_vanished_source_for_a_destination(a
     (tmp_path / "a").touch()
     assert (await at("put", "a", "vanished")).code == 5
     assert (await world.client.page_names()).names == ["a"]
+
+
+@pytest.mark.parametrize(("line", "wrong"), [("ls -1 / | cat", " -h"), ("rm s3://docs/ --recursive", "s3:/docs")])
+async def test_a_hint_invents_no_option_or_key(world, monkeypatch, line, wrong):
+    monkeypatch.setenv("DFS_DATA_DIR", str(world.place / "n1"))
+    hint = (await run_line(f"dfs-core {line}")).err
+    assert "dfs-core " + line[:2] in hint and wrong not in hint
