@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from datetime import datetime, timedelta
 
 from dfs_core.errors import InvalidInput
@@ -9,16 +10,20 @@ from dfs_core.model.quantities import parse_duration
 
 __all__ = ["parse_duration", "parse_moment"]
 
+_DOTTED = re.compile(r"(\d{4}-\d\d-\d\d \d\d)\.(\d\d)\.(\d\d)")
+
 
 def parse_moment(text: str) -> datetime:
     """Parse a point in time: "2026-12-01 18:00:00", "2026-12-01" (midnight) or a duration ago: "2d" or "2d-ago".
 
-    Times are local unless they include a time zone. Raises InvalidInput if the text has none of these forms, or if the
-    time is in the future.
+    Times are local unless they include a time zone. "2026-12-01 18.00.00", as a mount names a version, is the end of
+    that second, and so includes the version. Raises InvalidInput if the text has none of these forms, or if the time is
+    in the future.
     """
     now = datetime.now().astimezone()
+    dotted = _DOTTED.fullmatch(text.strip())
     try:
-        parsed = datetime.fromisoformat(text.strip()).astimezone()
+        parsed = datetime.fromisoformat(dotted.expand(r"\1:\2:\3") if dotted else text.strip()).astimezone()
     except (ValueError, OverflowError):
         try:
             return now - timedelta(seconds=parse_duration(text.strip().removesuffix("-ago")))
@@ -28,4 +33,4 @@ def parse_moment(text: str) -> datetime:
             ) from None
     if parsed > now:
         raise InvalidInput(f"{text!r} is in the future; it is {now:%Y-%m-%d %H:%M:%S} now")
-    return parsed
+    return parsed.replace(microsecond=999_000) if dotted else parsed

@@ -16,13 +16,15 @@ from dfs_core.client import ConfigError
 from dfs_core.disk.mounts import Mount, dfs_mounts
 from dfs_core.paths import home
 
+_REMOTE = " remote"  # follows the process id of a mount that connects as an operator
+
 
 @contextmanager
-def registered(directory: Path) -> Iterator[None]:
+def registered(directory: Path, *, is_remote: bool = False) -> Iterator[None]:
     """Record for the block that this process serves `directory`. A mount also works if that cannot be recorded."""
     with suppress(OSError, ConfigError):
         _pid_file(directory).parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        _pid_file(directory).write_text(str(os.getpid()))
+        _pid_file(directory).write_text(f"{os.getpid()}{_REMOTE * is_remote}")
     try:
         yield
     finally:
@@ -39,9 +41,17 @@ def forget(directory: Path) -> None:
 def pid_of(directory: Path) -> int:
     """Return the id of the process that last mounted `directory` and has not ended cleanly, or 0."""
     try:
-        return int(_pid_file(directory).read_text())
+        return int(_pid_file(directory).read_text().removesuffix(_REMOTE))
     except (OSError, ValueError, ConfigError):
         return 0
+
+
+def uses_remote_node(directory: Path) -> bool:
+    """Return whether the mount on `directory` connects as an operator, and so needs no node on this machine."""
+    try:
+        return _pid_file(directory).read_text().endswith(_REMOTE)
+    except (OSError, ValueError, ConfigError):
+        return False
 
 
 def own_mounts() -> list[Mount]:

@@ -364,3 +364,13 @@ def test_a_shell_in_a_detached_mount_cannot_use_relative_keys(node, mounts, is_k
         script = "".join(f"{sys.executable} -m dfs_core {line} {shlex.join(node.option)} 2>&1\n" for line in lines)
         output = user.communicate(script)[0]
     assert output.count("leave the directory with 'cd'") == 2 and output.endswith("\ntop"), output
+
+
+@pytest.mark.slow
+def test_the_time_in_the_name_of_a_version_selects_that_version(node, mounts, tmp_path):
+    node.store("timed/a", b"first")
+    mounted = mounts.start("timed", *node.option)
+    when = os.listdir(mounted / ".history/versions/a")[0].partition(" v")[0]
+    assert (mounted / ".history" / when / "a").read_bytes() == b"first"
+    said = mounts.cli.ok("mount", tmp_path / "past", "timed", "--at", when, *node.option).decode()
+    assert (tmp_path / "past/a").read_bytes() == b"first" and f"as of {when.replace('.', ':')} " in said

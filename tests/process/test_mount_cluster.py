@@ -52,6 +52,10 @@ def test_a_killed_node_causes_no_error(make_cluster, mounts, tmp_path):
         asyncio.run(cluster.kill("n1"))
         assert opened.read() == (tree / "third").read_bytes()
     assert [described(place) for place in places] == [described(tree)] * 2
+    late = mounts.start("tree", "--cache-size", "0", *remote, name="late")  # its node is down from the start
+    assert described(late) == described(tree)
+    report = mounts.cli.run("doctor", "--control", tmp_path / "no-node").stdout.decode()
+    assert [line.split()[0] for line in report.splitlines() if f"{late}:" in line] == ["ok"], report
 
 
 def test_without_a_connection_cached_files_are_readable_and_others_fail(make_cluster, mounts, tmp_path):

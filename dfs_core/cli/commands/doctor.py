@@ -381,13 +381,14 @@ def _check_mounts(*, node_is_stopped: bool) -> Iterator[Finding]:
     """Yield a finding for each mount, and one if FUSE is missing, which is a problem only if a service needs it."""
     from dfs_core.cli.mount_report import advice_for, describe, mount_statuses
     from dfs_core.mount.mount_point import missing_fuse
+    from dfs_core.mount.registry import uses_remote_node
 
     mounts = mount_statuses()
     if sys.platform == "linux" and (missing := missing_fuse()):
         yield Finding("mounts", "wrong" if any(mount.at_login for mount in mounts) else "note", missing)
     states: dict[str, State] = {"mounted": "ok", "starting": "note", "unmounted": "note"}
     for mount in mounts:
-        if node_is_stopped and mount.state == "mounted":
+        if node_is_stopped and mount.state == "mounted" and not uses_remote_node(Path(mount.directory)):
             yield Finding("mounts", "note", f"{describe(mount)}; without a node, only cached files can be read")
             continue
         yield Finding("mounts", states.get(mount.state, "wrong"), describe(mount), advice_for(mount))

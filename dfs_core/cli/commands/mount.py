@@ -8,7 +8,7 @@ import os
 import signal
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from datetime import datetime
 from functools import partial
 from pathlib import Path
@@ -21,11 +21,12 @@ from dfs_core.cli.copy_arguments import refuse_remote_directory
 from dfs_core.cli.options import KEY, PATH, SIZE, at_option, node_options
 from dfs_core.cli.run import OK, NodeSelector, connected, run_async
 from dfs_core.cli.terminal import out, printable, say
-from dfs_core.errors import DfsError
+from dfs_core.client import Client
+from dfs_core.errors import DfsError, NotAdmitted, PeerUnreachable
 from dfs_core.model.ids import check_key
 from dfs_core.mount import mount_point, registry, safe_unmount
 from dfs_core.mount.session import MountOptions, run_mount
-from dfs_core.paths import mount_cache_dir
+from dfs_core.paths import mount_cache_dir, operator_dir
 from dfs_core.util.format import tilde
 from dfs_core.util.log_format import stderr_formatter
 from dfs_core.util.process_setup import end_imports
@@ -53,9 +54,9 @@ def mount(
 ) -> int:
     """Show the cluster's files, or those in FOLDER, in the empty directory DIR. Needs Linux.
 
-    The mount is read-only, and downloads only what programs read. To change files, use 'dfs-core folder add'. Each
-    folder has an unlisted directory .history with its past: .history/2d-ago/, .history/2026-12-23/ and
-    .history/versions/NAME/.
+    The mount is read-only, and downloads only what programs read. To change files, use 'dfs-core folder add'.
+    Without --at, each folder has an unlisted directory .history with its past: .history/2d-ago/, .history/2026-12-23/
+    and .history/versions/NAME/.
 
     Example: dfs-core mount ~/cluster
     """
@@ -78,7 +79,7 @@ def mount(
 
     def run(detach: Callable[[], None]) -> int:
         end_imports()
-        with _error_to_systemd(), registry.registered(directory):
+        with _error_to_systemd(), registry.registered(directory, is_remote=where.is_remote):
             run_async(_serve(options, where, detach), fast=True)
         return OK
 
@@ -118,7 +119,19 @@ async def _serve(options: MountOptions, where: NodeSelector, detach: Callable[[]
         if offline is not None:
             say(f"only cached files can be read until a node responds: {offline}")
         shown = f"{printable(options.folder)}/" if options.folder else "the cluster"
+        shown += f" as of {options.at.astimezone():%Y-%m-%d %H:%M:%S}" if options.at else ""
         out(f"{shown} is mounted read-only on {printable(tilde(str(options.directory)))}")
         detach()
 
-    await run_mount(options, partial(connected, where, moves=True), stop, on_ready)
+    await run_mount(options, partial(_connect, where), stop, on_ready)
+
+
+async def _connect(where: NodeSelector) -> Client:
+    """Connect to the selected node or, if that of --connect is down, to any other member that the operator knows."""
+    try:
+        return await connected(where, moves=True)
+    except PeerUnreachable as error:
+        if where.is_remote and not isinstance(error, NotAdmitted):
+            with suppress(PeerUnreachable):  # the first error names the node that the user chose
+                return await Client.connect_tls(where.operator_dir or operator_dir(), moves=True)
+        raise
