@@ -99,6 +99,17 @@ class WholeNumber(click.IntRange):
         return super().convert(value, param, ctx)
 
 
+def not_empty(ctx: click.Context, param: click.Parameter, value: str | tuple[str, ...]) -> str | tuple[str, ...]:
+    """Refuse an empty value on the command line. This is the callback of options that restrict a command.
+
+    Such a value is usually an unset shell variable, and must not have the effect of leaving the restriction out.
+    """
+    is_given = ctx.get_parameter_source(param.name or "") is click.core.ParameterSource.COMMANDLINE
+    if is_given and "" in (value if isinstance(value, tuple) else (value,)):
+        raise click.UsageError(f"{param.opts[0]} is empty: give it a value, or leave it out", ctx)
+    return value
+
+
 def _capacity(text: str) -> int:
     """Parse a node's capacity. Raises InvalidInput for a non-zero size below 1 MiB, such as 500 mistyped for 500G."""
     size = parse_size(text)

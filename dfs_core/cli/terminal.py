@@ -10,8 +10,10 @@ from __future__ import annotations
 
 import contextlib
 import select
+import signal
 import sys
-from collections.abc import Sequence
+import threading
+from collections.abc import Iterator, Sequence
 from typing import TextIO
 
 import click
@@ -112,6 +114,24 @@ def _discard_typed_ahead() -> None:
         termios.tcflush(sys.stdin, termios.TCIFLUSH)
 
 
+@contextlib.contextmanager
+def _interruptible() -> Iterator[None]:
+    """Let Ctrl-C raise KeyboardInterrupt at once.
+
+    The handler of an event loop only cancels a task, which does not notice that while it waits for an answer.
+    """
+    handler = signal.getsignal(signal.SIGINT)
+    if not callable(handler) or threading.current_thread() is not threading.main_thread():
+        yield
+        return
+    signal.signal(signal.SIGINT, signal.default_int_handler)
+    try:
+        yield
+    finally:
+        signal.signal(signal.SIGINT, handler)
+
+
+@_interruptible()
 def read_answer(question: str) -> str:
     """Prompt with `question`, and return the user's reply stripped and in lower case, or "" at the end of input."""
     _discard_typed_ahead()
@@ -154,6 +174,7 @@ def _has_input() -> bool:
         return True
 
 
+@_interruptible()
 def confirmed(question: str) -> bool:
     """Ask the user a yes-or-no question and return the answer. Raises InvalidInput if there is no terminal."""
     if not sys.stdin.isatty():

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import hmac
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 
@@ -17,12 +17,10 @@ from dfs_core.s3_import.minio_export import Export, PolicyNames, ServiceAccount
 from dfs_core.s3_import.minio_policies import DENY_ALL, translate
 from dfs_core.s3_import.own_folders import denied_folders, denying, own_folders
 from dfs_core.s3_import.provenance import AccountRecord, Records
-from dfs_core.util.format import shell_word
+from dfs_core.util.format import shell_line, shell_word
 
 _LOCAL_CLAIMS = {"accessKey", "exp", "parent", "sa-policy", "sessionPolicy", "sessionPolicy-extracted"}
 _EXTERNAL = "dfs has no LDAP, OpenID or temporary credentials (STS)"
-_RECREATE = "Create these access keys again?"
-_REVOKED = "its access key was revoked here; to create it again, repeat this command with --yes, or in a terminal"
 
 
 @dataclass
@@ -134,13 +132,27 @@ def _has_own_policy(entry: ServiceAccount) -> bool:
     return text != b"null" or bytes((entry.claims or {}).get("sa-policy", b"")) != b'"inherited-policy"'
 
 
+def named_accounts(accounts: Sequence[Account], ids: Sequence[str]) -> list[Account]:
+    """Return the accounts with these ids. Raises InvalidInput if one of them is missing."""
+    if missing := sorted(set(ids) - {each.id for each in accounts}):
+        raise InvalidInput(f"the export has no user or service account {missing[0]!r}")
+    return [each for each in accounts if each.id in ids]
+
+
 async def import_accounts(
-    client: Client, accounts: list[Account], confirm: Callable[[list[str], str], bool], *, dry_run: bool
+    client: Client,
+    accounts: list[Account],
+    confirm: Callable[[list[str], str], bool],
+    command: Sequence[str],
+    *,
+    are_named: bool,
+    dry_run: bool,
 ) -> AsyncIterator[AccountOutcome]:
     """Create the missing access keys, and yield an outcome for each account. Never changes an existing key.
 
-    `confirm` is called with a sentence for each key, and a question. Unless it returns true, keys that were revoked
-    since an earlier import are not created again, and new keys are denied the folders with files that no import stored.
+    A key that was revoked since an earlier import is created again only if the user has selected the accounts by name
+    (`are_named`). `confirm` is called with a sentence for each key, and a question. Unless it returns true, new keys
+    are denied the folders with files that no import stored. `command` imports the same export, and is used in advice.
     """
     records = Records(client, "")
     with confirmed_reads():
@@ -148,14 +160,12 @@ async def import_accounts(
         names = {key.name for key in keys.values()}
         new = [each for each in accounts if each.id not in keys and each.policies and not _obstacle(each, names)]
         known = {each.id for each in accounts if (await records.read(AccountRecord, each.id)).had_key}
-    revoked = [each.id for each in new if each.id in known]
-    if revoked and confirm([f"{name} was revoked here, and would be created again" for name in revoked], _RECREATE):
-        revoked = []
+    revoked = set() if are_named else {each.id for each in new} & known
     with confirmed_reads():
         reached = await own_folders(client, {each.id: each.policies for each in new if each.id not in revoked})
     questions = [f"{name} would get access to {_described(folders)}" for name, folders in reached.items()]
     if questions and not confirm(questions, "Allow that? Otherwise these folders are denied."):
-        accounts = [_without(each, reached.get(each.id, [])) for each in accounts]
+        accounts = [_without(each, reached.get(each.id, []), command) for each in accounts]
 
     async def remember(account: Account) -> None:
         if not dry_run and account.id not in known:
@@ -163,10 +173,11 @@ async def import_accounts(
 
     for account in accounts:
         if account.id in revoked:
-            yield AccountOutcome(account.id, "left out", [_REVOKED], False)
+            note = f"its access key was revoked here; to create it again, run {_import_only(account.id, command)}"
+            yield AccountOutcome(account.id, "left out", [note], False)
         elif account.id in keys and not account.unsupported:
             await remember(account)
-            yield await _compare(client, account, keys[account.id])
+            yield await _compare(client, account, keys[account.id], command)
         elif account.inactive:
             yield AccountOutcome(account.id, "skipped", [account.inactive, *account.losses], not account.losses)
         elif why := account.unsupported or _obstacle(account, names):
@@ -178,6 +189,8 @@ async def import_accounts(
                 )
             await remember(account)
             yield _imported(account, "would be created" if dry_run else "created")
+    if are_named:
+        return
     for key_id in sorted({key.access_key_id for key in keys.values() if key.can == POLICY} - {a.id for a in accounts}):
         yield AccountOutcome(
             key_id, "only here", [f"it is not in this export; if it was deleted, {_revoke(key_id)}"], True
@@ -190,13 +203,12 @@ def _described(folders: list[str]) -> str:
     )
 
 
-def _without(account: Account, folders: list[str]) -> Account:
+def _without(account: Account, folders: list[str], command: Sequence[str]) -> Account:
     """Return an account that is denied `folders`, and that says so."""
     if not folders:
         return account
-    loss = (
-        f"it is denied {_described(folders)}; to allow that, {_revoke(account.id)}, and repeat this command with --yes"
-    )
+    again = _import_only(account.id, [*command, "--yes"])
+    loss = f"it is denied {_described(folders)}; to allow that, {_revoke(account.id)}, and then {again}"
     return replace(account, policies=denying(account.policies, folders), losses=[*account.losses, loss])
 
 
@@ -219,11 +231,11 @@ def _imported(account: Account, result: str) -> AccountOutcome:
     )
 
 
-async def _compare(client: Client, account: Account, key: AccessEntry) -> AccountOutcome:
+async def _compare(client: Client, account: Account, key: AccessEntry, command: Sequence[str]) -> AccountOutcome:
     if account.inactive:
         note = f"in MinIO, {account.inactive}, but it has an access key here: {_revoke(account.id)}"
         return AccountOutcome(account.id, "differs", [note], False)
-    account = _without(account, denied_folders(key.policies, account.policies))
+    account = _without(account, denied_folders(key.policies, account.policies), command)
     differing = ["other permissions"] * (key.policies != account.policies)
     try:
         secret = (await client.find_access(account.id)).secret_access_key
@@ -233,10 +245,14 @@ async def _compare(client: Client, account: Account, key: AccessEntry) -> Accoun
             return AccountOutcome(account.id, "exists", ["its secret can be compared only on a node's machine"], False)
     if not differing:
         return _imported(account, "unchanged")
-    note = (
-        f"the access key here has {' and '.join(differing)}: {_revoke(account.id)}, and repeat this command with --yes"
-    )
+    again = _import_only(account.id, command)
+    note = f"the access key here has {' and '.join(differing)}: {_revoke(account.id)}, and then {again}"
     return AccountOutcome(account.id, "differs", [note], False)
+
+
+def _import_only(key_id: str, command: Sequence[str]) -> str:
+    """Return a quoted command that imports one account. Advice about one key must not give access to another."""
+    return f"'{shell_line([*command, '--only', key_id])}'"
 
 
 def _revoke(key_id: str) -> str:

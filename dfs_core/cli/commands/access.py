@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+import re
 import sys
-from collections.abc import Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, BinaryIO
 
 import click
 
-from dfs_core.cli.options import json_option, node_options, with_node, yes_option
+from dfs_core.cli.options import json_option, node_options, not_empty, with_node, yes_option
 from dfs_core.cli.output import out_fields, out_json, out_table
 from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.run import NodeSelector, with_client
@@ -37,15 +37,39 @@ async def _bucket_exists(client: Client, bucket: str) -> bool:
     return bool((await client.page_names(f"{bucket}/", limit=1)).names)
 
 
-async def _refuse_lists(client: Client, scopes: Sequence[BucketScope]) -> None:
-    """Raise InvalidInput for a name like 'a,b', unless that folder exists. S3 allows no comma in a new bucket."""
-    for scope in scopes:
-        if "," in scope.bucket and not await _bucket_exists(client, scope.bucket):
-            names = filter(None, map(str.strip, scope.bucket.split(",")))
+def _parse_bucket(text: str, prefix: str) -> BucketScope:
+    """Parse a value of --bucket. Raises InvalidInput for a URL, which would otherwise mean a bucket such as 's3:'."""
+    if text.lower().startswith("s3://"):
+        raise InvalidInput(f"--bucket takes a name without 's3://': write --bucket {shell_word(text[5:] or 'NAME')}")
+    if re.match(r"\w+://", text):
+        raise InvalidInput("--bucket takes the name of a bucket, not a URL: write for example --bucket photos")
+    return parse_bucket(text, prefix)
+
+
+async def _refuse_lists_and_patterns(client: Client, scope: BucketScope, *, as_option: bool) -> None:
+    """Raise InvalidInput for names like 'a,b' or 'doc*', unless files have them. A new bucket cannot be named so."""
+    bucket, prefix = scope.bucket, scope.prefix
+    if set(bucket) & set(",*?") and not await _bucket_exists(client, bucket):
+        if bucket == "*":
+            advice = "for all buckets, leave out --bucket"
+        elif set(bucket) & set("*?"):
+            advice = "--bucket takes no wildcards, so name each bucket: --bucket A --bucket B"
+        else:
+            names = filter(None, map(str.strip, bucket.split(",")))
             options = " ".join(f"--bucket {shell_word(name)}" for name in names) or "--bucket A --bucket B"
-            raise InvalidInput(
-                f"there is no bucket {scope.bucket!r}; for several buckets, repeat the option: {options}"
-            )
+            advice = f"for several buckets, repeat the option: {options}"
+        raise InvalidInput(f"there is no bucket {bucket!r}; {advice}")
+    if "*" in prefix and not (await client.page_names(f"{bucket}/{prefix}", limit=1)).names:
+        start = prefix.rstrip("*")
+        advice = "" if "*" in start else f": write {_scope_option(bucket, start, as_option=as_option)}"
+        raise InvalidInput(f"a prefix takes no wildcards, and covers every name that begins with it{advice}")
+
+
+def _scope_option(bucket: str, prefix: str, *, as_option: bool) -> str:
+    """Return the option that selects `prefix`, which is --prefix if the user has used that option."""
+    if not prefix:
+        return f"--bucket {shell_word(bucket)}{' without --prefix' * as_option}"
+    return f"--prefix {shell_word(prefix)}" if as_option else f"--bucket {shell_word(f'{bucket}/{prefix}')}"
 
 
 async def _warn_about(client: Client, scope: BucketScope, *, restricted: bool, as_option: bool) -> None:
@@ -58,9 +82,7 @@ async def _warn_about(client: Client, scope: BucketScope, *, restricted: bool, a
                 f" unrestricted access key, or store a file in {bucket}/"
             )
     if prefix and not prefix.endswith("/"):
-        option = (
-            f"--prefix {shell_word(f'{prefix}/')}" if as_option else f"--bucket {shell_word(f'{bucket}/{prefix}/')}"
-        )
+        option = _scope_option(bucket, f"{prefix}/", as_option=as_option)
         say(
             f"this access key covers every name that begins with {prefix!r}, such as '{bucket}/{prefix}-private';"
             f" to allow only one folder, revoke it and use {option}"
@@ -85,15 +107,19 @@ def access() -> None:
     "buckets",
     multiple=True,
     metavar="BUCKET[/PREFIX]",
+    callback=not_empty,
     help="Restrict access to this bucket (a top-level folder), or to a prefix in it. Can be repeated.",
 )
 @click.option(
     "--prefix",
     default="",
+    callback=not_empty,
     help="Restrict access to the names in each --bucket that begin with this text. 'laptop/' is one folder;"
     " 'laptop' also covers 'laptop-old/'.",
 )
-@click.option("--key-id", default="", help="Import the access key with this id from another S3 service.")
+@click.option(
+    "--key-id", default="", callback=not_empty, help="Import the access key with this id from another S3 service."
+)
 @click.option("--secret-file", type=click.File("rb"), help="File with the secret of --key-id; '-' for standard input.")
 @json_option
 @node_options
@@ -114,19 +140,18 @@ def create(
     To migrate from another S3 service, import its access key with --key-id and --secret-file. Clients then keep their
     credentials and only need the new address.
     """
-    if buckets == ("",):  # as in earlier releases, where this was the default
-        buckets = ()
     if prefix and not buckets:
         raise click.UsageError("--prefix needs --bucket")
     if read_only and write_only:
         raise click.UsageError("--read-only and --write-only cannot be used together")
     if bool(key_id) != bool(secret_file):
         raise click.UsageError("--key-id and --secret-file must be used together")
-    scopes = [parse_bucket(each, prefix) for each in buckets]
+    scopes = [_parse_bucket(each, prefix) for each in buckets]
     secret = read_secret(secret_file) if secret_file else ""
 
     async def run(client: Client) -> int:
-        await _refuse_lists(client, scopes)
+        for scope in scopes:
+            await _refuse_lists_and_patterns(client, scope, as_option=bool(prefix))
         request = client.create_access(
             name,
             read_only,
@@ -158,11 +183,20 @@ def create(
 @access.command("import")
 @click.argument("export", type=click.Path(path_type=Path))
 @click.option("--root-user", default="", help="MinIO's root user, whose service accounts are otherwise left out.")
+@click.option(
+    "--only",
+    multiple=True,
+    metavar="ID",
+    callback=not_empty,
+    help="Import only this account, even if you have revoked its access key. Can be repeated.",
+)
 @click.option("--dry-run", is_flag=True, help="Only show what would be created.")
 @yes_option
 @json_option
 @node_options
-def import_(export: Path, root_user: str, dry_run: bool, yes: bool, as_json: bool, where: NodeSelector) -> int:
+def import_(
+    export: Path, root_user: str, only: tuple[str, ...], dry_run: bool, yes: bool, as_json: bool, where: NodeSelector
+) -> int:
     """Create an access key for each user and service account of MinIO.
 
     EXPORT is the zip file of 'mc admin cluster iam export'. Each key gets the id, the secret and the permissions that
@@ -170,12 +204,15 @@ def import_(export: Path, root_user: str, dry_run: bool, yes: bool, as_json: boo
     left out, or if an existing key differs.
 
     A key that would reach files which no import stored needs a confirmation. Without one, it is denied their folders.
-    A key that you revoked after an earlier import is created again only with a confirmation.
+    A key that you revoked after an earlier import is created again only if you name it with --only.
     """
     from dfs_core.s3_import.minio_export import read_export  # imported here for a faster start
-    from dfs_core.s3_import.minio_users import accounts_of, import_accounts
+    from dfs_core.s3_import.minio_users import accounts_of, import_accounts, named_accounts
 
     accounts = list(accounts_of(read_export(export), root_user, datetime.now(UTC)))
+    accounts = named_accounts(accounts, only) if only else accounts
+    command = ["dfs-core", "access", "import", f"./{export}" if str(export).startswith("-") else str(export)]
+    command += [*where.arguments(), *(("--root-user", root_user) if root_user else ())]
 
     def confirm(effects: list[str], question: str) -> bool:
         for effect in effects:
@@ -186,7 +223,7 @@ def import_(export: Path, root_user: str, dry_run: bool, yes: bool, as_json: boo
 
     async def run(client: Client) -> int:
         incomplete = 0
-        async for outcome in import_accounts(client, accounts, confirm, dry_run=dry_run):
+        async for outcome in import_accounts(client, accounts, confirm, command, are_named=bool(only), dry_run=dry_run):
             incomplete += not outcome.complete
             if as_json:
                 out_json(outcome)

@@ -70,3 +70,17 @@ async def test_a_list_of_buckets_is_not_taken_for_one_name(own_at, own_world):
     assert ended.code and "--bucket a --bucket b" in ended.err and not await own_world.client.list_access()
     await own_world.client.store("a,b/file", b"")
     assert (await own_at("access", "create", "k", "--bucket", "a,b")).code == 0
+
+
+async def test_a_restriction_that_is_empty_or_would_match_nothing_is_refused(own_at, own_world):
+    for options, advice in (
+        (("--bucket", ""), "--bucket is empty"),
+        (("--bucket", "docs", "--prefix", ""), "--prefix is empty"),
+        (("--bucket", "s3://docs/a/"), "write --bucket docs/a/"),
+        (("--bucket", "doc*"), "name each bucket"),
+        (("--bucket", "docs/2024*"), "write --bucket docs/2024\n"),
+        (("--bucket", "docs", "--prefix", "a/*"), "write --prefix a/\n"),
+    ):
+        ended = await own_at("access", "create", "k", *options)
+        assert ended.code == 2 and advice in ended.err
+    assert not await own_world.client.list_access()

@@ -1,13 +1,15 @@
 """`dfs-core access import`, with exports that tests/moving cannot get from a MinIO without LDAP or a wait."""
 
 import json
+import re
+import shlex
 import zipfile
 from datetime import UTC, datetime
 
 import pytest
 
 from dfs_core.gateway.key_mapping import IMPORTED
-from dfs_core.gateway.key_policy import allows, shows_bucket
+from dfs_core.gateway.key_policy import allows, shows_bucket, withheld_folders
 from dfs_core.gateway.request import GrantedAccess, S3Request
 from dfs_core.s3_import.minio_export import read_export
 from dfs_core.s3_import.minio_users import accounts_of
@@ -84,15 +86,40 @@ async def test_an_import_names_what_it_leaves_out_and_a_repetition_names_what_ha
     assert await own_world.client.list_access() == before
 
 
-async def test_a_revoked_key_returns_only_with_a_confirmation(own_at, own_world, tmp_path):
+async def test_a_revoked_key_returns_only_if_it_is_named(own_at, own_world, tmp_path):
     command = ("access", "import", str(export(tmp_path, EVERYTHING)))
     await own_at(*command, "--dry-run")
     assert (await own_at(*command)).code == 0
     await own_world.client.revoke_access("anna")
-    ended = await own_at(*command)
-    assert ended.code == 1 and "needs confirmation: anna was revoked here" in ended.err
+    ended = await own_at(*command, "--yes")
+    assert ended.code == 1 and "was revoked here" in ended.out
+    for wrong in ("", "ana"):
+        assert (await own_at(*command, "--only", wrong)).code == 2
     assert not await own_world.client.list_access()
-    assert (await own_at(*command, "--yes")).out == "anna: created\n"
+    assert (await own_at(*command, "--only", "anna")).out == "anna: created\n"
+
+
+@pytest.mark.slow
+async def test_advice_about_one_key_gives_no_access_to_another(own_at, own_world, tmp_path):
+    async def run(secret):
+        users = {"anna": ANNA["anna"] | {"secretKey": secret}, "cam": ANNA["anna"]}
+        path = export(tmp_path, EVERYTHING, users=users, user_mappings={name: {"policy": "p"} for name in users})
+        return await own_at("access", "import", str(path))
+
+    async def follow(ended):
+        for command in re.findall(r"'dfs-core (.*?)'", ended.out.splitlines()[1]):
+            ended = await own_at(*shlex.split(command))
+        (key,) = await own_world.client.list_access()
+        assert key.name == "anna"
+        return ended, withheld_folders(key.policies)
+
+    await own_world.client.store("taxes/2025", b"x")
+    await run("hidden one")
+    await own_world.client.revoke_access("cam")
+    ended, withheld = await follow(await run("hidden three"))
+    assert (await own_world.client.find_access("anna")).secret_access_key == "hidden three" and withheld == ["taxes"]
+    ended, withheld = await follow(ended)
+    assert (ended.code, withheld) == (0, [])
 
 
 def test_a_bucket_that_minio_denied_is_still_listed_as_it_was_there(tmp_path):
@@ -131,7 +158,7 @@ async def test_a_key_reaches_files_that_no_import_stored_only_with_a_confirmatio
         assert await open_folders() == ["moved", "taxes2"]
     assert "within *, with exceptions" in (await own_at("access", "list")).out
     await client.revoke_access("anna")
-    ended = await run("--yes")
+    ended = await run("--yes", "--only", "anna")
     assert ended.code == (await run()).code == 0 and "confirmed: anna would get" in ended.err
     assert len(await open_folders()) == 4
 
