@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
+from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
-from dfs_core.model.access_rules import ADD, POLICY, WRITE_ONLY, BucketScope
+from dfs_core.model.access_rules import ADD, POLICY, WRITE_ONLY, BucketScope, KeyPolicy, has_expired
 from dfs_core.util.format import counted, escaped, format_size
 
 if TYPE_CHECKING:
@@ -14,6 +15,8 @@ if TYPE_CHECKING:
     from dfs_core.encoding.space_messages import CopiesListed, FolderCopies
 
 Severity = Literal["", "dim", "good", "warn", "bad"]
+
+_BUCKET_NAME_ACTIONS = frozenset(("listallmybuckets", "getbucketlocation"))
 
 UNDRAIN_NOTE = (
     "The preview compares what the nodes should hold. Copies that are still in place count as moves, but are not sent"
@@ -110,14 +113,35 @@ def verification_summary(found: KeyVerified) -> tuple[str, Severity]:
 def describe_access(key: AccessEntry) -> tuple[str, str]:
     """Return what an S3 access key or a public permission allows, and the bucket and prefix to which it applies."""
     if key.can == POLICY:
-        resources = (one for each in key.policies[-1] if each.allows for one in each.resources)
-        scope = ", ".join(dict.fromkeys(resources))
-        has_deny = any(not each.allows for policy in key.policies for each in policy)
-        return "imported policy", f"within {scope}{', with exceptions' * has_deny}" if scope else "within nothing"
+        return "expired" if has_expired(key.policies, datetime.now(UTC)) else "imported policy", _scope(key.policies)
     scope = ", ".join(map(str, key.buckets or [BucketScope(key.bucket or "all", key.prefix)]))
     if key.public:
         return f"EVERYONE MAY {'READ' if key.read_only else 'WRITE'}", scope
     return "read" if key.read_only else {ADD: "read, add", WRITE_ONLY: "write only"}.get(key.can, "read, write"), scope
+
+
+def _scope(policies: Sequence[KeyPolicy]) -> str:
+    """Describe the resources that all of `policies` allow. A policy that is wider than another one is left out."""
+    narrowest: list[list[str]] = []
+    for patterns in map(_allowed_resources, policies):
+        if not any(_includes(patterns, other) for other in narrowest):
+            narrowest = [*(other for other in narrowest if not _includes(other, patterns)), patterns]
+    if not all(narrowest):
+        return "within nothing"
+    has_deny = any(not each.allows for policy in policies for each in policy)
+    return " and ".join(f"within {', '.join(patterns)}" for patterns in narrowest) + ", with exceptions" * has_deny
+
+
+def _allowed_resources(policy: KeyPolicy) -> list[str]:
+    """Return the resources of the Allow statements, except of those that only show the names of buckets."""
+    allowing = (each for each in policy if each.allows and set(each.actions) - _BUCKET_NAME_ACTIONS)
+    return list(dict.fromkeys(one for each in allowing for one in each.resources))
+
+
+def _includes(wide: Sequence[str], narrow: Sequence[str]) -> bool:
+    """Return whether each pattern of `narrow` is in `wide`, or begins like one of its patterns that end with '*'."""
+    starts = tuple(each[:-1] for each in wide if each.endswith("*"))
+    return all(each in wide or each.startswith(starts) for each in narrow)
 
 
 def drain_targets(found: LayoutFound) -> int:

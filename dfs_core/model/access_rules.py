@@ -6,6 +6,10 @@ feature level 9 can neither apply such a command nor open such a catalog, so the
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+from contextlib import suppress
+from datetime import datetime
+
 import msgspec
 
 from dfs_core.errors import InvalidInput, NotAllowed
@@ -43,6 +47,21 @@ class KeyStatement(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 KeyPolicy = tuple[KeyStatement, ...]
+
+
+def expiry(end: str) -> KeyStatement:
+    """Return the statement that denies everything from the time `end` on, which is in ISO 8601 format."""
+    return KeyStatement(False, ("*",), ("*",), {"DateGreaterThanEquals": {"aws:CurrentTime": (end,)}})
+
+
+def has_expired(policies: Iterable[KeyPolicy], now: datetime) -> bool:
+    """Return whether one of `policies` has an `expiry` that is not after `now`."""
+    for statement in (each for policy in policies for each in policy):
+        for end in statement.conditions.get("DateGreaterThanEquals", {}).get("aws:CurrentTime", ()):
+            with suppress(ValueError, TypeError):  # a policy may have a time in another format, or without a zone
+                if statement == expiry(end) and datetime.fromisoformat(end) <= now:
+                    return True
+    return False
 
 
 class AccessRules(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

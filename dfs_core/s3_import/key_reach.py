@@ -1,7 +1,8 @@
-"""Find the existing access keys that would reach the objects of an import."""
+"""Find the existing access keys that would reach the objects of an import, or a folder under a new name."""
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import NamedTuple
 
 from dfs_core.client import AccessEntry, Client, NotAllowed
@@ -37,6 +38,15 @@ async def key_reach(client: Client, source: SourceBucket, folder: str) -> KeyRea
         return KeyReach(plain, [])
     text = f"{who} reach the objects in {folder}/, whatever their policies say about {original}"
     return KeyReach(plain, [Question(text, text, stops_copying=True)])
+
+
+def keys_gaining(keys: Iterable[AccessEntry], old: str, new: str) -> list[AccessEntry]:
+    """Return the access keys that reach the folder `new`, but not the folder `old`."""
+
+    def may_use(key: AccessEntry, folder: str) -> bool:
+        return reaches(key.policies, folder) if key.policies else _in_scope(key, folder)
+
+    return [key for key in keys if not key.public and may_use(key, new) and not may_use(key, old)]
 
 
 def _in_scope(key: AccessEntry, folder: str) -> bool:

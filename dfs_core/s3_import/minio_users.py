@@ -12,9 +12,9 @@ import msgspec
 from dfs_core.client import AccessEntry, Client, InvalidInput, KeyPolicy, KeyStatement, NotAllowed, confirmed_reads
 from dfs_core.crypto.access_keys import check_imported
 from dfs_core.gateway.key_policy import ALLOW_ALL
-from dfs_core.model.access_rules import POLICY, AccessRules
+from dfs_core.model.access_rules import POLICY, AccessRules, expiry
 from dfs_core.s3_import.minio_export import Export, PolicyNames, ServiceAccount
-from dfs_core.s3_import.minio_policies import DENY_ALL, translate
+from dfs_core.s3_import.minio_policies import translate
 from dfs_core.s3_import.own_folders import denied_folders, denying, own_folders
 from dfs_core.s3_import.provenance import AccountRecord, Records
 from dfs_core.util.format import shell_line, shell_word
@@ -108,9 +108,8 @@ def _service_account(export: Export, name: str, entry: ServiceAccount, root_user
         account.policies += (_in_order(statements),)
         account.losses += [f"its own policy: {text}" for text in lost]
     if ends:
-        expiry = {"DateGreaterThanEquals": {"aws:CurrentTime": (ends.isoformat(),)}}
         first, *others = account.policies
-        account.policies = ((*first, msgspec.structs.replace(DENY_ALL, conditions=expiry)), *others)
+        account.policies = ((*first, expiry(ends.isoformat())), *others)
     return account
 
 

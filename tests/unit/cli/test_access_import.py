@@ -5,9 +5,11 @@ import re
 import shlex
 import zipfile
 from datetime import UTC, datetime
+from types import SimpleNamespace
 
 import pytest
 
+from dfs_core.cli.commands import mv_cp
 from dfs_core.gateway.key_mapping import IMPORTED
 from dfs_core.gateway.key_policy import allows, shows_bucket, withheld_folders
 from dfs_core.gateway.request import GrantedAccess, S3Request
@@ -120,6 +122,43 @@ async def test_advice_about_one_key_gives_no_access_to_another(own_at, own_world
     assert (await own_world.client.find_access("anna")).secret_access_key == "hidden three" and withheld == ["taxes"]
     ended, withheld = await follow(ended)
     assert (ended.code, withheld) == (0, [])
+
+
+async def test_a_new_name_for_a_folder_is_announced_with_the_keys_that_gain_access(
+    own_at, own_world, tmp_path, monkeypatch
+):
+    client = own_world.client
+    await client.store("My Photos/a", b"x")
+    await own_at("access", "import", str(export(tmp_path, EVERYTHING)))
+    for name, bucket in (("all", ""), ("app", "photos"), ("other", "docs")):
+        await client.create_access(name, bucket=bucket)
+    assert "can use its files in photos/: anna, app\n" in (await own_at("cp", "-r", "My Photos", "photos")).err
+    assert "access keys" not in (await own_at("mv", "-r", "photos", "old")).err
+    terminal = SimpleNamespace(isatty=lambda: True)
+    monkeypatch.setattr(mv_cp, "sys", SimpleNamespace(stdin=terminal, stderr=terminal))
+    monkeypatch.setattr(mv_cp, "confirmed", lambda question: False)
+    assert (await own_at("mv", "-r", "My Photos", "new")).code == 1
+    assert not (await client.page_names("new/")).names
+
+
+async def test_the_list_shows_the_limits_of_a_parent_and_expired_keys(own_at, own_world, tmp_path):
+    def allowing(*resources):
+        return EVERYTHING | {"Resource": [f"arn:aws:s3:::{each}" for each in resources]}
+
+    accounts = {
+        name: service("anna") | {"sessionPolicy": {"Statement": [allowing(*resources)]}}
+        for name, resources in (("wide", ["*"]), ("narrow", ["a/x/*"]), ("overlaps", ["b/*", "c/*"]))
+    }
+    accounts |= {"past": service("anna", "2021-01-01T00:00:00Z"), "future": service("anna", "2999-01-01T00:00:00Z")}
+    names = EVERYTHING | {"Action": ["s3:ListAllMyBuckets"]}
+    found = read_export(export(tmp_path, allowing("a/*", "b/*"), names, svcaccts=accounts))
+    for each in accounts_of(found, "", datetime(2020, 1, 1, tzinfo=UTC)):
+        await own_world.client.create_access(each.id, policies=each.policies)
+    rows = {row[0]: row[2:4] for row in map(re.compile("  +").split, (await own_at("access", "list")).out.splitlines())}
+    assert rows["wide"] == ["imported policy", "within a/*, b/*"]
+    assert rows["narrow"][1] == "within a/x/*"
+    assert rows["overlaps"][1] == "within a/*, b/* and within b/*, c/*"
+    assert (rows["past"][0], rows["future"][0]) == ("expired", "imported policy")
 
 
 def test_a_bucket_that_minio_denied_is_still_listed_as_it_was_there(tmp_path):

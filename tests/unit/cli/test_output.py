@@ -6,6 +6,7 @@ import io
 import json
 import os
 import re
+import signal
 import sys
 import termios
 import threading
@@ -23,6 +24,7 @@ from rich.progress import Progress
 from dfs_core.cli import progress
 from dfs_core.cli.output import out_json
 from dfs_core.cli.progress import ProgressBar, format_progress
+from dfs_core.cli.run import INTERRUPTED, run_command
 from dfs_core.cli.terminal import StatusLine, confirm_with_yes, confirmed, out, say
 from dfs_core.encoding.admin_messages import ChangeLayout, PreviewLayout
 from dfs_core.encoding.control_messages import ChangeSetting, CollectNow, CopyKey, GetStatus, RemoveKeys
@@ -283,3 +285,28 @@ def test_input_that_was_typed_before_a_question_does_not_answer_it(ask, early, a
         monkeypatch.setattr(sys, "stdin", typed)
         monkeypatch.setattr(sys, "stderr", Screen())
         assert ask() is (answer == b"yes\n")
+
+
+@pytest.mark.parametrize("ask", [confirmed, lambda question: confirm_with_yes([question], yes=False)])
+def test_the_first_ctrl_c_ends_a_question_inside_an_event_loop(ask, monkeypatch):
+    class Keyboard(io.StringIO):
+        def isatty(self):
+            return True
+
+        def readline(self):
+            signal.raise_signal(signal.SIGINT)
+            pytest.fail("the question still waits for an answer")
+
+    async def command():
+        handler = signal.getsignal(signal.SIGINT)
+        try:
+            ask("Really?")
+        finally:
+            assert signal.getsignal(signal.SIGINT) is handler
+
+    monkeypatch.setattr(sys, "stdin", Keyboard())
+    previous = signal.signal(signal.SIGINT, signal.default_int_handler)  # a background job ignores the signal
+    try:
+        assert run_command(lambda: asyncio.run(command())) == INTERRUPTED
+    finally:
+        signal.signal(signal.SIGINT, previous)
