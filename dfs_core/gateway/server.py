@@ -21,7 +21,7 @@ from aiohttp import web
 from aiohttp.web_request import BaseRequest
 
 from dfs_core.client import Client, DfsError, KeyNotFound, NoMajority, confirmed_reads
-from dfs_core.gateway import stale_reads
+from dfs_core.gateway import own_cluster, stale_reads
 from dfs_core.gateway.body import Body
 from dfs_core.gateway.checksums import HEADERS
 from dfs_core.gateway.cors import cors_headers
@@ -136,6 +136,7 @@ class S3Gateway:
         self._allow_stale_reads = allow_stale_reads
         self._confirmed, self._unconfirmed = _Responder(client, domains), _Responder(client, domains)
         self._in_flight = 0
+        self._client, self._cluster_mark = client, ""
         self.lifecycle = self._confirmed.dispatcher.lifecycle
 
     async def handle(self, request: BaseRequest) -> web.StreamResponse:
@@ -146,6 +147,9 @@ class S3Gateway:
         try:
             if self._in_flight > REQUESTS_MAX and not request.raw_path.startswith(_HEALTH):
                 raise S3Error("SlowDown", "Please reduce your request rate", headers={"retry-after": "1"})
+            if asked := request.headers.get(own_cluster.ASKS):
+                self._cluster_mark = self._cluster_mark or await own_cluster.cluster_mark(self._client)
+                headers |= {own_cluster.CONFIRMS: asked} if asked == self._cluster_mark else {}
             return await self._respond(request, content, headers)
         except S3Error as error:
             return await self._error_response(request, content, error, headers)

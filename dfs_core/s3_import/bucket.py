@@ -62,12 +62,22 @@ class BucketImport:
         with confirmed_reads(), closing(found.spool):
             try:
                 await found.run(self._aliases)
+                await self._check_prefix(found)
                 self._name_limitations(found)
                 yield found
             except (asyncio.CancelledError, KeyboardInterrupt):
                 for what in sorted(found.bucket.paused):  # from memory, so that the command ends at once
                     self._note(f"{_PAUSES[what]} until an import finishes without errors")
                 raise
+
+    async def _check_prefix(self, found: Comparison) -> None:
+        """Name a prefix without objects. Unless it was imported before, it is probably mistyped: raise DfsError."""
+        if not (self._source.prefix and found.is_source_empty):
+            return
+        text = f"the source has no object below s3://{self._source.name}/{self._source.prefix}"
+        if not (found.imported or found.origin.is_at((await self._records.read(FolderRecord)).url)):
+            raise DfsError(f"{text}: check the prefix")
+        self._note(text)
 
     async def _name_keys(self, found: Comparison) -> None:
         """On the first import into the folder, name the access keys that were made in dfs and reach it."""
@@ -77,6 +87,9 @@ class BucketImport:
     def _name_limitations(self, found: Comparison) -> None:
         for note in found.notes:
             self._note(f"cannot be imported: {note}")
+        if count := found.skipped_versions:
+            what = "1 older version or delete marker" if count == 1 else f"{count} older versions or delete markers"
+            self._note(f"left out {what} of the source: add --versions to include all versions")
         for loss, count, example in found.losses:
             self._note(f"cannot be imported for {counted(count, 'object')}, such as {example}: {loss}")
         for why, count, example in found.stats.refused:
@@ -107,7 +120,8 @@ class BucketImport:
             self._note(f"kept {counted(count, 'object')}, such as {example}, {what}")
         if count := found.stats.deleted_at_source:
             what = counted(count, "version" if found.rules.every_version else "object")
-            self._note(f"{what} deleted at the source are still here: --delete removes them")
+            verb, pronoun = ("is", "it") if count == 1 else ("are", "them")
+            self._note(f"{what} deleted at the source {verb} still here: --delete removes {pronoun}")
 
     def _name_kept(self, found: Comparison, diff: KeyDiff) -> None:
         if diff.kept:

@@ -36,7 +36,6 @@ from dfs_core.s3_import.source_settings import (
 )
 from dfs_core.s3_import.spool import Spool
 from dfs_core.s3_import.summary import ImportStats, Tally
-from dfs_core.util.format import counted
 
 CONCURRENCY = 16
 _BATCH_VERSIONS = 1000
@@ -86,6 +85,8 @@ class Comparison:
         self.to_publish = Tally()  # versions that would get a public ACL
         self.foreign = Tally()  # keys with data that no import of this source stored
         self.imported = self.to_drop = 0  # versions with data that imports stored, and those that --delete would remove
+        self.skipped_versions = 0  # older versions and delete markers of the source that only --versions copies
+        self.is_source_empty = True
         self.stores_objects = self._lists_versions = False
         self.has_numeric_ids = False  # the gateway takes such ids of the source for its own
         self._with_older = 0
@@ -95,6 +96,7 @@ class Comparison:
         """Compute the difference. See `Origin` for `aliases`."""
         await self._prepare(aliases)
         async for batch in self._source_keys():
+            self.is_source_empty &= not batch
             await for_each(batch, self._compare_listed)
         async for keys in self._local.keys():
             await for_each([key for key in keys if self.spool.add_key(key)], self._compare_unlisted)
@@ -143,11 +145,8 @@ class Comparison:
         """Name what the source has besides the compared versions."""
         there = self.source_settings
         if there is not None and there.values.get(VERSIONING) and not self._lists_versions:
-            older = 0
             async for versions in self._source.versions():
-                older += len(versions) - (not versions[-1].removed)
-            if older:
-                self.notes.append(f"{counted(older, 'older version')} and delete markers: --versions copies them")
+                self.skipped_versions += len(versions) - (not versions[-1].removed)
         if there is None:
             self.notes.append("bucket settings and object ACLs: they come only with a whole bucket in its own folder")
         if uploads := await self._source.unfinished_uploads():

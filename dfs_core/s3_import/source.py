@@ -10,6 +10,7 @@ from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 
 from dfs_core.errors import DfsError
+from dfs_core.gateway import own_cluster
 from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.tags import read_tags, written_tags
 from dfs_core.s3_import.source_connection import Credentials, SourceConnection, new_session
@@ -53,18 +54,21 @@ async def open_source(endpoint: str, credentials: Credentials, region: str = "")
 class SourceService(SourceConnection):
     """An S3 service from which buckets are imported."""
 
-    is_minio = False  # known after `find_region`
+    is_minio = is_own_cluster = False  # known after `find_region`
 
     @property
     def endpoint(self) -> str:
         return self.endpoint_of("")
 
-    async def find_region(self, bucket: str) -> None:
+    async def find_region(self, bucket: str, cluster_mark: str = "") -> None:
         """Discover the region of `bucket`, or of the service if it is "", so that `SourceBucket.url` is final.
 
         Any request does that. Raises DfsError if the credentials are rejected or the bucket does not exist.
+        With `cluster_mark`, the request also asks whether the service is a gateway of the cluster with that mark.
         """
-        response = await self.request("GET", f"/{bucket}", [("max-keys", "1")] if bucket else [])
+        asking = {own_cluster.ASKS: cluster_mark} if cluster_mark else {}
+        response = await self.request("GET", f"/{bucket}", [("max-keys", "1")] if bucket else [], headers=asking)
+        self.is_own_cluster = response.headers.get(own_cluster.CONFIRMS) == cluster_mark
         self.is_minio = response.headers.get("server", "").lower() == "minio"
 
     async def buckets(self) -> dict[str, int]:

@@ -3,10 +3,12 @@
 import json
 import os
 import re
+import subprocess
 import sys
 from pathlib import Path
 
 import pytest
+import urllib3
 
 from tests.support.buckets import objects, settings
 from tests.support.other_stores import Store
@@ -55,6 +57,22 @@ def test_the_documented_migration_to_dfs_works(name, here, tmp_path, request):
     assert objects(client(here.url, store), "photos") == objects(there, "photos")
 
 
+def test_the_documented_permissions_in_garage_are_enough(garage, here):
+    (command,) = re.findall(r"`garage (bucket allow .*?)`", DOCUMENT)
+    allow = command.replace("BUCKET", "photos").replace("NAME", garage.key)
+
+    def manage(words: str) -> None:
+        subprocess.run([*garage.manage, *words.split()], check=True, capture_output=True, timeout=60)
+
+    manage("bucket create photos")
+    manage(f"bucket allow --write photos --key {garage.key}")
+    client(garage.url, garage).put_object(Bucket="photos", Key="a.jpg", Body=b"x")
+    manage(f"bucket deny --write photos --key {garage.key}")
+    manage(allow)
+    code, output = here.import_from(garage, "s3://")
+    assert code == 0 and "1 copied" in output, output
+
+
 def test_the_documented_migration_to_another_service_works(minio, here, tmp_path):
     if not Path(found("minio")).with_name("mc").exists():
         pytest.skip("the client of MinIO is missing: micromamba create -c conda-forge minio-client")
@@ -66,7 +84,11 @@ def test_the_documented_migration_to_another_service_works(minio, here, tmp_path
     rule = {"ID": "logs", "Status": "Enabled", "Filter": {"Prefix": "logs/"}, "Expiration": {"Days": 30}}
     own.put_bucket_lifecycle_configuration(Bucket="photos", LifecycleConfiguration={"Rules": [rule]})
     everyone = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::photos/*"}
-    own.put_bucket_policy(Bucket="photos", Policy=json.dumps({"Version": "2012-10-17", "Statement": [everyone]}))
+    own.put_object(Bucket="photos", Key="private/b.jpg", Body=b"x")
+    anonymous = {"StringEquals": {"aws:PrincipalType": "Anonymous"}}  # as `import` adds it to a policy of MinIO
+    deny = everyone | {"Effect": "Deny", "Resource": "arn:aws:s3:::photos/private/*"}
+    statements = [each | {"Condition": anonymous} for each in (everyone, deny)]
+    own.put_bucket_policy(Bucket="photos", Policy=json.dumps({"Version": "2012-10-17", "Statement": statements}))
     words = (" KEY", f" {given.key}"), ("SECRET", f"'{given.secret}'"), ("http://127.0.0.1:9000", minio.url)
     run(here, tmp_path, "leaving", ("http://127.0.0.1:7480", here.url), *words)
     moved = objects(client(minio.url, given), "photos")["a.jpg"]
@@ -74,4 +96,6 @@ def test_the_documented_migration_to_another_service_works(minio, here, tmp_path
     for name in ("ContentType", "content"):
         assert moved[name] == kept[name]
     assert moved["Metadata"]["who"] == "me"
+    statuses = [urllib3.request("GET", f"{minio.url}/photos/{key}").status for key in ("a.jpg", "private/b.jpg")]
+    assert statuses == [200, 403]
     assert settings(other, "photos")["get_bucket_lifecycle_configuration"][0]["Expiration"] == {"Days": 30}

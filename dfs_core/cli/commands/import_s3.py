@@ -58,8 +58,10 @@ def import_command(
     remove most of what was imported from a bucket.
 
     Repeating the command copies only objects that are new or changed at the source, so an interrupted import can be
-    resumed. Files that were changed or deleted in the cluster are left alone.
+    resumed. Files that were changed or deleted in the cluster are left alone, but files that were purged are
+    copied again.
     """
+    from dfs_core.gateway.own_cluster import cluster_mark
     from dfs_core.s3_import.source import Credentials, SourceBucket, open_source
     from dfs_core.store.object_url import ObjectUrl, service_options
 
@@ -80,21 +82,30 @@ def import_command(
     credentials = Credentials(*(keys.get(name, "") for name in names))
     region = os.environ.get("AWS_REGION", "") or os.environ.get("AWS_DEFAULT_REGION", "")
 
-    flags = _Flags(versions, delete, replace, verify, dry_run, yes)
+    flags, target = _Flags(versions, delete, replace, verify, dry_run, yes), folder or location.bucket
 
     async def run(client: Client) -> int:
         await client.gather()
         async with open_source(endpoint, credentials, region) as service:
-            await service.find_region("" if all_buckets else location.bucket)
+            await service.find_region("" if all_buckets else location.bucket, await cluster_mark(client))
+            prefix = f"{location.prefix}/" if location.prefix else ""
+            if service.is_own_cluster and (all_buckets or _overlap(f"{location.bucket}/{prefix}", f"{target}/")):
+                raise InvalidInput(
+                    f"{endpoint} is a gateway of this cluster, and a folder cannot be imported into itself:"
+                    " give the address of the other service with --endpoint"
+                )
             if service.is_minio and not verify and not await _has_imported_users(client):
                 say("this does not import MinIO's users and service accounts; 'dfs-core access import' does")
             command = _Import(client, service, flags)
             if all_buckets:
                 return await command.all_buckets()
-            prefix = f"{location.prefix}/" if location.prefix else ""
-            return await command.bucket(SourceBucket(service, location.bucket, prefix), folder or location.bucket)
+            return await command.bucket(SourceBucket(service, location.bucket, prefix), target)
 
     return with_client(where, run)
+
+
+def _overlap(one: str, other: str) -> bool:
+    return one.startswith(other) or other.startswith(one)
 
 
 async def _has_imported_users(client: Client) -> bool:

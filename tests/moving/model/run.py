@@ -74,7 +74,7 @@ class Run:
             if aspect == "extra bucket":
                 return self.says(bucket, "was deleted at the source")
             is_surplus = aspect in _OF_KEY and self._has_surplus(bucket, key)
-            if is_surplus and self.says(bucket, "deleted at the source are still here"):
+            if is_surplus and self.says(bucket, "deleted at the source (is|are) still here"):
                 return True
         if aspect in _PUBLIC and (bucket, "") in self.edited and self.says(bucket, "policy: .* in the cluster"):
             return True

@@ -3,7 +3,9 @@
 import time
 
 import pytest
+from aiohttp.test_utils import RawTestServer
 
+from dfs_core.gateway.server import S3Gateway
 from dfs_core.s3_import import source_connection
 from dfs_core.store import object_url
 from tests.support.object_service import serving
@@ -49,6 +51,47 @@ async def test_reimport_copies_source_changes_and_keeps_local_changes(import_fro
         assert (await import_from(there, "s3://bucket", "--replace")).code == 0
         replaced = dict((await versions(here)).items() - after.items())
         assert replaced.keys() == {"f/changed here", "f/deleted", "f/own", "f/replaced by another"}
+
+
+@pytest.mark.slow
+async def test_a_folder_is_not_imported_into_itself(at, world, monkeypatch):
+    key = await world.client.create_access("own gateway")
+    monkeypatch.setenv("AWS_ACCESS_KEY_ID", key.access_key_id)
+    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", key.secret_access_key)
+    await world.client.store("own/sub/a", b"x")
+    async with RawTestServer(S3Gateway(world.client, []).handle) as server:
+        options = ("--versions", "--endpoint", str(server.make_url("")))
+        for words in (["s3://"], ["s3://own"], ["s3://own", "own/copy"], ["s3://own/sub", "own"]):
+            ended = await at("import", *words, *options)
+            assert ended.code != 0 and "cannot be imported into itself" in ended.err
+        assert (await at("import", "s3://own/sub", "own/sub2", *options)).code == 0
+    assert {entry.key async for entry in world.client.keys("own/")} == {"own/sub/a", "own/sub2/a"}
+
+
+@pytest.mark.slow
+async def test_a_prefix_without_objects_is_an_error_unless_it_was_imported(import_from):
+    with serving() as service:
+        service.objects["2024/a"] = b"x"
+        for options in ([], ["--verify"]):
+            ended = await import_from(service, "s3://bucket/typo/", *options)
+            assert ended.code == 1 and "the source has no object below s3://bucket/typo/" in ended.err
+        assert (await import_from(service, "s3://bucket/2024/")).code == 0
+        service.objects.clear()
+        ended = await import_from(service, "s3://bucket/2024/")
+        assert "1 object deleted at the source is still here: --delete removes it" in ended.err
+        for options in (["--delete", "--yes"], ["--verify"]):
+            ended = await import_from(service, "s3://bucket/2024/", *options)
+            assert ended.code == 0 and "the source has no object below" in ended.err
+
+
+@pytest.mark.slow
+async def test_a_purged_object_is_copied_again_as_the_manual_says(import_from, at, world):
+    with serving() as service:
+        service.objects["purged"] = b"x"
+        await import_from(service, "s3://bucket")
+        assert (await at("rm", "--purge", "--yes", "f/purged")).code == 0
+        assert "1 copied" in (await import_from(service, "s3://bucket")).out
+    assert await world.client.retrieve("f/purged") == b"x"
 
 
 @pytest.mark.usefixtures("import_from")
