@@ -249,3 +249,10 @@ async def test_a_comparison_says_how_to_remove_a_replaced_version(moving):
     (version,) = re.findall(r"version id (\d+)", moving.said[-1])
     await moving.ask("delete_object", Bucket="new", Key="versions", VersionId=version)
     assert await moving.differences() == 0
+
+
+@pytest.mark.slow
+async def test_an_import_without_versions_says_what_it_leaves_out(moving):
+    await moving.move(versions=False)
+    advice = "new: left out 4 older versions or delete markers of the source: add --versions to include all versions"
+    assert advice in moving.said
