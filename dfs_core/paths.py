@@ -363,6 +363,8 @@ def _how_to_start_recorded(record: RecordedNode) -> str:
     """Return how to start the node through its service, or "" if it is a user's node without a service."""
     if why := why_rejected(record.directory):
         return why
+    if record.user and not os.access(record.directory, os.X_OK):  # a member cannot see whether the node is rejected
+        return "'sudo dfs-core status' shows what to do"
     if record.has_service:
         return START_SERVICE(verb=_start_verb(record), **_service_words(record))
     if not record.user:

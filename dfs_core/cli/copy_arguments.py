@@ -21,6 +21,7 @@ from dfs_core.cli.command_hints import (
 )
 from dfs_core.cli.habit_copies import across, upload_words
 from dfs_core.cli.key_lookup import file_entry, is_folder, meant_key
+from dfs_core.cli.keys_in_synced_folders import synced_path_hint
 from dfs_core.cli.terminal import is_interactive, say
 from dfs_core.cli.transfer_arguments import STREAM, is_on_disk
 from dfs_core.client.filename_key_mapping import file_name
@@ -47,7 +48,12 @@ async def check_arguments(client: Client, old: str, new: str, *, move: bool, rec
         words = words or (upload_words([path], new) if is_local and not is_stored else [])
         if words:
             is_key = is_invalid and bool(plain_key(old) and await file_entry(client, plain_key(old)))
-            raise _local_side_error(old, new, words, is_invalid=is_invalid, is_key=is_key)
+            error = _local_side_error(old, new, words, is_invalid=is_invalid, is_key=is_key)
+            if hint := await synced_path_hint(client, old):
+                if move or slash_error(new.removesuffix("/")):  # only `cp PATH KEY` may be meant as an upload
+                    raise (InvalidInput if is_invalid else NotFound)(f"{old} is not a key; {hint}")
+                error.add_note(hint)
+            raise error
     elif not is_file and not recursive:
         raise _folder_error(old, new)
     elif others := await _other_meanings(client, old, new, move=move, is_file=is_file):

@@ -40,7 +40,8 @@ async def refuse_file_as_folder(client: Client, folder: str) -> None:
             raise InvalidInput(f"{name} is a file, not a folder; nothing was changed")
 
 
-async def _has_existed(client: Client, text: str) -> bool:
+async def has_existed(client: Client, text: str) -> bool:
+    """Return whether `text` is the name of a present or removed file or folder."""
     key = text.rstrip("/")
     if slash_error(key):
         return False
@@ -55,12 +56,12 @@ async def _has_existed(client: Client, text: str) -> bool:
 async def meant_key(client: Client, text: str) -> str:
     """Return the key or pattern that `text` stands for: `text` itself, or its `plain_key`."""
     plain = plain_key(text)
-    return text if plain == text or await _has_existed(client, text) else plain
+    return text if plain == text or await has_existed(client, text) else plain
 
 
 async def is_pattern(client: Client, text: str) -> bool:
     """Return whether `text` has wildcards, and is not the name of a present or removed file or folder."""
-    return has_wildcards(text) and not await _has_existed(client, text)
+    return has_wildcards(text) and not await has_existed(client, text)
 
 
 async def outermost_matches(client: Client, pattern: str, at: datetime | None, *, folders: bool) -> list[Item]:

@@ -45,10 +45,8 @@ def refuse_paths_in_mounts(ctx: click.Context, typed: Sequence[str]) -> None:
 
     `typed` begins with the command's name. Sets `IN_MOUNT` if the working directory is in a mount.
     """
-    words = [
-        _Word(part) for word in typed for part in (word.split("=", 1) if word.startswith(_KEY_OPTIONS) else [word])
-    ]
-    keys, sources = _key_words(ctx, words)
+    words = split_words(typed)
+    keys, sources = key_words(ctx, words)
     if not (keys or sources):
         return
     is_lost = _check_lost_mount(keys, sources)
@@ -150,7 +148,12 @@ def _old_version_error(path: str, *, inside: bool) -> InvalidInput:
     return error
 
 
-def _key_words(ctx: click.Context, words: Sequence[str]) -> tuple[list[str], list[str]]:
+def split_words(typed: Sequence[str]) -> list[str]:
+    """Return a command line as `key_words` needs it: each key is a word of its own, with its own identity."""
+    return [_Word(part) for word in typed for part in (word.split("=", 1) if word.startswith(_KEY_OPTIONS) else [word])]
+
+
+def key_words(ctx: click.Context, words: Sequence[str]) -> tuple[list[str], list[str]]:
     """Return those of `words` that may name keys, and the sources of `put` if no option names its destination."""
     command, rest = ctx.command, list(words)
     while isinstance(command, click.Group):

@@ -1,22 +1,25 @@
 """Hints that tell the user why a key was not found.
 
-The name may be that of a folder or a local file, the key may have been removed, or its history may have expired.
+The name may be that of a folder, a local file or a path in a synced folder, the key may have been removed, or its
+history may have expired.
 """
 
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
 from dfs_core.cli.command_hints import is_top_level_command, plain_key, retyped, typed_arguments, with_commands
-from dfs_core.cli.key_lookup import is_folder, outermost_matches
+from dfs_core.cli.key_lookup import has_existed, is_folder, outermost_matches
 from dfs_core.cli.key_patterns import has_wildcards, matching
+from dfs_core.cli.keys_in_synced_folders import synced_path_hint
 from dfs_core.cli.terminal import say
 from dfs_core.client.client import Client
-from dfs_core.errors import DfsError, InvalidInput, KeyNotFound, NotFound
+from dfs_core.errors import ChunkNotFound, DfsError, InvalidInput, KeyNotFound, NotFound, VersionNotFound
 from dfs_core.model.ids import slash_error
 from dfs_core.util.format import command_line, format_wall, shell_word, suggest
 
@@ -26,6 +29,7 @@ if TYPE_CHECKING:
     from dfs_core.client import KeyEntry
 
 _COMMANDS_WITH_PATTERNS = ("ls", "retrieve", "cat", "rm", "du")
+_COMMANDS_WITH_NEW_KEYS = ("store", "mkdir", "sync", "copies", "import")
 
 
 async def with_advice(client: Client, error: KeyNotFound) -> KeyNotFound:
@@ -37,7 +41,7 @@ async def with_advice(client: Client, error: KeyNotFound) -> KeyNotFound:
         return error
     name = error.key.rstrip("/")
     try:
-        advice = _other_notation(name) or await _advice(client, name)
+        advice = await _why_missing(client, name)
     except DfsError:
         return error
     return KeyNotFound(error.key, advice) if advice else error
@@ -62,10 +66,39 @@ def _other_notation(name: str) -> str:
     return slash_error(name) if name else ""
 
 
-def offer_plain_keys(error: InvalidInput) -> None:
-    """Add the command with corrected keys to an error about a key such as '/a' or 's3://a'."""
-    if str(error).startswith("not a key") and (command := _with_plain_keys()):
-        with_commands(error, {"use the plain key": command})
+async def with_right_key(client: Client, error: InvalidInput) -> InvalidInput:
+    """Return an error about a key such as '/a' with the command that has the right key, or any other error as it is.
+
+    No key is suggested that the command would not find.
+    """
+    if not str(error).startswith("not a key"):
+        return error
+    problem = str(error).partition("; did you mean ")[0]
+    typed = [text for _, text in typed_arguments()] if is_top_level_command() else []
+    invalid = next((text for text in typed if repr(text) in problem or repr(text.rstrip("/")) in problem), None)
+    if invalid is not None:
+        if hint := await synced_path_hint(client, invalid):
+            return InvalidInput(f"not a key: {invalid!r}; {hint}")
+        with suppress(DfsError):
+            if _must_exist(invalid, typed) and not await has_existed(client, plain_key(invalid)):
+                return InvalidInput(f"{problem}; {suggest('dfs-core ls', 'lists the keys')}")
+    command = _with_plain_keys()
+    return with_commands(error, {"use the plain key": command}) if command else error
+
+
+def _must_exist(text: str, typed: list[str]) -> bool:
+    """Return whether the argument `text` names something stored, and not a destination."""
+    command = click.get_current_context().command.name
+    return text != typed[-1] if command in ("mv", "cp") else command not in _COMMANDS_WITH_NEW_KEYS
+
+
+async def note_synced_path(client: Client, error: NotFound) -> None:
+    """Add a note to `error` if an argument of the running command is a path in a synced folder."""
+    if isinstance(error, VersionNotFound | ChunkNotFound):  # the key itself was found
+        return
+    hint = await synced_path_hint(client)
+    if hint and not any(hint in line for line in (str(error), *getattr(error, "__notes__", ()))):
+        error.add_note(hint)
 
 
 async def _advice(client: Client, key: str) -> str:
@@ -119,7 +152,7 @@ async def report_no_keys(client: Client, prefix: str, at: datetime | None = None
     """
     name = prefix.removesuffix("/")
     if at is not None:
-        why = _other_notation(name)
+        why = await synced_path_hint(client, name) or _other_notation(name)
         say(
             f"no key {'matched' if has_wildcards(name) else 'began with'} {prefix!r} at that time"
             + (f": {why}" if why else "")
@@ -134,8 +167,13 @@ async def report_no_file_or_folder(client: Client, key: str) -> None:
 
 
 async def _reason(client: Client, name: str) -> str:
-    why = _other_notation(name) or (await _advice(client, name) if name else "")
+    why = await _why_missing(client, name)
     return f": {why}" if why else ""
+
+
+async def _why_missing(client: Client, name: str) -> str:
+    hint = await synced_path_hint(client, name) or _other_notation(name)
+    return hint or (await _advice(client, name) if name else "")
 
 
 def _pattern_hint(key: str) -> str:

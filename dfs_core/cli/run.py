@@ -20,7 +20,7 @@ import click
 
 from dfs_core.advice import SEE_HEALTH, with_advice
 from dfs_core.cli.terminal import say, say_all
-from dfs_core.errors import ConfigError, DfsError, InvalidInput, KeyNotFound, NodeNotRunning
+from dfs_core.errors import ConfigError, DfsError, InvalidInput, KeyNotFound, NodeNotRunning, NotFound
 from dfs_core.macos_privacy import file_error_text
 from dfs_core.util.process_setup import end_imports
 
@@ -187,7 +187,11 @@ def with_client(
             except InvalidInput as error:
                 from dfs_core.cli import missing_key_hints
 
-                missing_key_hints.offer_plain_keys(error)
+                raise await missing_key_hints.with_right_key(client, error) from error.__cause__
+            except NotFound as error:
+                from dfs_core.cli import missing_key_hints
+
+                await missing_key_hints.note_synced_path(client, error)
                 raise
 
     return run_async(run(), fast=long_running)

@@ -528,7 +528,7 @@ class LatestSnapshot:
     newer: int = 0  # files stored or removed since the snapshot, and `deleted`
     files: int = 0  # files in the cluster now
     held_up: str = ""  # why chunks are not placed on vaults yet
-    past_ms: int = 0  # time of the oldest snapshot that vaults still have; 0 if none is recorded
+    past_ms: int = 0  # arrival time of the oldest snapshot that vaults still have; 0 if none is recorded
     current: int = 0  # the number of the cluster's newest snapshot
     complete_on: Mapping[NodeId, int] = field(default_factory=dict)  # the newest complete snapshot of each vault
     chunks: frozenset[bytes] = frozenset()  # of all snapshots that the cluster keeps
@@ -558,7 +558,9 @@ def restorable(vaults: int, full_nodes: int, missing: int, sealed: LatestSnapsho
     if sealed.deleted:
         later += f", of which {sealed.deleted:,} deleted a version permanently"
     oldest = datetime.datetime.fromtimestamp(sealed.past_ms / 1000, datetime.UTC)
-    earlier = f"; older snapshots back to {oldest:%Y-%m-%d %H:%M} UTC" if sealed.past_ms else ""
+    # `past_ms` is a time of arrival, so it is later than `taken_ms` while the newest snapshot is the only one.
+    has_older = sealed.past_ms and sealed.past_ms // 60_000 < sealed.taken_ms // 60_000
+    earlier = f"; older snapshots back to {oldest:%Y-%m-%d %H:%M} UTC" if has_older else ""
     what = "the remaining files" if sealed.deleted else "everything"
     return True, f"yes, {what} as of {taken:%Y-%m-%d %H:%M} UTC{later}{earlier}"
 

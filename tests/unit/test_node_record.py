@@ -48,6 +48,12 @@ def test_a_recorded_node_is_the_default_and_is_started_through_its_service(tmp_p
     assert "restart" not in meant_node().advice
 
 
+def test_a_member_who_cannot_see_whether_the_node_is_rejected_is_not_told_to_restart_it(tmp_path, monkeypatch):
+    data_dir = install(tmp_path / "disk/dfs", system=True)
+    monkeypatch.setattr(os, "access", lambda path, mode: Path(path) != data_dir)  # permissions do not stop root
+    assert meant_node().advice == "'sudo dfs-core status' shows what to do"
+
+
 @pytest.mark.parametrize("system", [False, True])
 def test_a_missing_disk_never_leads_to_a_second_node(tmp_path, system):
     data_dir = install(tmp_path / "disk/dfs", system=system)

@@ -404,6 +404,14 @@ def test_whether_a_cluster_can_be_restored_is_answered_with_a_reason(vaults, ful
     assert words in text
 
 
+@pytest.mark.parametrize(
+    ("arrived_s", "ending"), [(-60, "; older snapshots back to 2023-11-14 22:12 UTC"), (-1, ""), (60, "")]
+)
+def test_older_snapshots_are_mentioned_only_if_their_time_is_earlier(arrived_s, ending):
+    sealed = LatestSnapshot(SEALED.taken_ms, 0, 9, past_ms=SEALED.taken_ms + 1000 * arrived_s)
+    assert restorable(1, 3, 0, sealed)[1] == f"yes, everything as of 2023-11-14 22:13 UTC{ending}"
+
+
 ADDRESSES = [Random(number).randbytes(32) for number in range(20)]
 
 
