@@ -153,6 +153,7 @@ def test_a_laptop_and_a_nas_get_a_vault_and_a_witness(linux, site):
     invite, join = blocks_under("vaults.md", "Adding a vault")
     follow(vault, join, invitation_in(follow(nas, invite)))
     await_connected(nas, vault)
+    follow(nas, *blocks_under("vaults.md", "Keeping three copies at home"))
     two_copies, invite, join = blocks_under("setting-up.md", "Two machines and a witness")
     follow(witness, join, invitation_in(follow(nas, two_copies + invite)))
     await_connected(nas, vault, witness)
@@ -167,7 +168,6 @@ def test_a_laptop_and_a_nas_get_a_vault_and_a_witness(linux, site):
         (nas, "space.md", "Freeing space"),
         (nas, "space.md", "Compression"),
         (nas, "space.md", "Copies for each folder"),
-        (nas, "vaults.md", "Keeping three copies at home"),
     ):
         for block in blocks_under(page, heading):
             follow(machine, block, NODE=node)
