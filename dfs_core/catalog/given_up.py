@@ -14,6 +14,7 @@ from dfs_core.catalog.query import CatalogReader
 from dfs_core.catalog.snapshot import write_snapshot
 from dfs_core.catalog.untrusted_snapshot import lost_keys
 from dfs_core.db.connection import fsync_directory
+from dfs_core.disk import presence
 from dfs_core.disk.io_error_classification import translate_os_errors
 
 _log = logging.getLogger(__name__)
@@ -28,7 +29,7 @@ def given_up_path(path: Path, number: int) -> Path:
 
 def free_number(data_dir: Path) -> int:
     """Return the lowest number that no log or catalog that was moved aside has."""
-    return next(number for number in count(1) if not any(data_dir.glob(f"*.given-up-{number}.sqlite*")))
+    return next(number for number in count(1) if not presence.matching(data_dir, f"*.given-up-{number}.sqlite*"))
 
 
 def files_only_in(old: Path, new: Path) -> set[str]:

@@ -1,8 +1,9 @@
 """Whether a path exists, without mistaking an I/O error for its absence.
 
-`os.path.exists`, and from Python 3.14 on `Path.exists`, `is_dir` and `is_file`, return False for every error. A damaged
-inode or a failing disk then looks like a missing file, which a node would create again or do without. These functions
-raise OSError instead, on every version of Python. They follow symlinks unless noted, and do blocking I/O.
+`os.path.exists`, and from Python 3.14 on `Path.exists`, `is_dir` and `is_file`, return False for every error. From
+3.13 on, `Path.glob` ignores errors too. A damaged inode or a failing disk then looks like a missing file, which a node
+would create again or do without. These functions raise OSError instead, on every version of Python. They follow
+symlinks unless noted, and do blocking I/O.
 """
 
 from __future__ import annotations
@@ -10,6 +11,8 @@ from __future__ import annotations
 import errno
 import os
 import stat
+from fnmatch import fnmatchcase
+from pathlib import Path
 
 _ABSENT = {errno.ENOENT, errno.ENOTDIR, errno.ELOOP}
 
@@ -46,3 +49,15 @@ def is_dir(path: str | os.PathLike[str]) -> bool:
 
 def is_file(path: str | os.PathLike[str]) -> bool:
     return _file_type(path) == stat.S_IFREG
+
+
+def matching(directory: Path, pattern: str) -> list[Path]:
+    """Return the paths below `directory` that match a glob pattern without `**`, in no particular order."""
+    first, _, rest = pattern.partition("/")
+    try:
+        found = [path for path in directory.iterdir() if fnmatchcase(path.name, first)]
+    except OSError as error:
+        if means_absent(error):
+            return []
+        raise
+    return [path for parent in found for path in matching(parent, rest)] if rest else found

@@ -26,6 +26,7 @@ from dfs_core.gateway.s3_xml import Element, Value, element_to_xml, read, to_xml
 from dfs_core.gateway.tags import read_tags
 from dfs_core.model.default_retention import OBJECT_LOCK
 from dfs_core.model.s3_versioning import CREATED, DOCUMENT, SPANS, STATUS, has_id, spans_of
+from dfs_core.util.shield import shield
 
 OWNER: dict[str, Value] = {"ID": "dfs", "DisplayName": "dfs"}
 NULL = "null"
@@ -137,7 +138,7 @@ class Buckets:
         shared = name in self._lookups and not refresh  # concurrent requests share one lookup
         if not shared:
             self._lookups[name] = asyncio.ensure_future(self._load_and_cache(name))
-        found = await asyncio.shield(self._lookups[name])
+        found = await shield(self._lookups[name])
         if found is None and shared:  # the lookup began before this request, perhaps before the bucket was created
             return await self.get(name, refresh=True)
         if found is None:

@@ -44,6 +44,7 @@ from dfs_core.gateway.request import (
 )
 from dfs_core.gateway.s3_xml import to_xml
 from dfs_core.gateway.signing import V2_RESOURCE, Claim, SignedRequest, read_claim
+from dfs_core.util.shield import shield
 
 REQUESTS_MAX = 256
 IDLE_MAX_S = 75.0  # timeout for an idle connection, and for receiving a request's headers
@@ -416,7 +417,7 @@ class _Responder:
                 self._lookups[id_] = asyncio.ensure_future(with_failover(lambda: self._client.find_access(id_)))
                 self._lookups[id_].add_done_callback(lambda _: self._lookups.pop(id_, None))
             try:
-                access = await asyncio.shield(self._lookups[id_])
+                access = await shield(self._lookups[id_])
             except KeyNotFound:
                 raise S3Error(
                     "InvalidAccessKeyId",

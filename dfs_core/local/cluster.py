@@ -44,6 +44,7 @@ from dfs_core.model.incarnation import WAS_REMOVED
 from dfs_core.paths import local_root
 from dfs_core.store.data_dir import MARKER_NAME
 from dfs_core.util.format import short_id
+from dfs_core.util.shield import shield
 
 Result = TypeVar("Result")
 
@@ -429,7 +430,7 @@ class LocalCluster:
 
             It is not passed as an argument, because other users could then read it in the process list.
             """
-            text = (await asyncio.shield(lines))[at]
+            text = (await shield(lines))[at]
             report(record.name, "joining")
             return text
 

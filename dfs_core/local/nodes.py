@@ -28,6 +28,7 @@ from dfs_core.rejection_mark import why_rejected
 from dfs_core.store.data_dir import marker_of
 from dfs_core.transport.sockets import owner_of, user_name
 from dfs_core.util.format import shell_word
+from dfs_core.util.shield import shield
 
 Result = TypeVar("Result")
 
@@ -227,7 +228,7 @@ async def _run_to_completion(work: Callable[[], Result]) -> Result:
     """Run `work` in a thread. If the call is cancelled, still wait for `work`, so that it never runs unlocked."""
     running = asyncio.get_running_loop().run_in_executor(None, work)
     try:
-        return await asyncio.shield(running)
+        return await shield(running)
     except asyncio.CancelledError:
         while not running.done():
             with contextlib.suppress(asyncio.CancelledError):

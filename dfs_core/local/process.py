@@ -26,6 +26,7 @@ from dfs_core.errors import NodeFailed
 from dfs_core.limits import NODE_LOG_BYTES_MAX, NODE_START_TIMEOUT_S
 from dfs_core.paths import DATA_NAME
 from dfs_core.util.child_python import python_command, python_environment
+from dfs_core.util.shield import shield
 
 Result = TypeVar("Result")
 
@@ -185,7 +186,7 @@ async def run(
         )
     )
     try:
-        child = await asyncio.shield(starting)  # if this were cancelled, uvloop would not reap the child
+        child = await shield(starting)  # if this were cancelled, uvloop would not reap the child
         text = await given() if given else ""
         async with asyncio.timeout(NODE_START_TIMEOUT_S):
             output, stderr = await child.communicate(text.encode())

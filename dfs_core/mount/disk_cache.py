@@ -20,6 +20,8 @@ from pathlib import Path
 
 from blake3 import blake3
 
+from dfs_core.util.shield import shield
+
 _HASH_BYTES = 32
 _NAME_LENGTH = 32
 _DISK_BLOCK = 4096
@@ -59,7 +61,7 @@ class DiskCache:
         writing = asyncio.wrap_future(self._writer.submit(self._write, values))
         writing.add_done_callback(written)
         if self._backlog_bytes > _BACKLOG_BYTES_MAX:
-            await asyncio.shield(writing)
+            await shield(writing)
 
     async def close(self) -> None:
         """Finish the pending writes."""

@@ -33,6 +33,7 @@ from dfs_core.mount.pages import (
     just_before,
     steps_up,
 )
+from dfs_core.util.shield import shield
 
 _LOOKUP_ITEMS = 200  # fetched for a single name in a large directory
 _MODES_AT_ONCE = 64
@@ -177,9 +178,9 @@ class Listings:
                 return page
             if (other := self._fetching.get(place)) is None:
                 break
-            await asyncio.shield(other)
+            await shield(other)
         task = self._fetching[place] = asyncio.create_task(self._fetch(place, after, limit))
-        return await asyncio.shield(task)
+        return await shield(task)
 
     async def _fetch(self, place: Place, after: str, limit: int) -> Page:
         """Fetch a page. Changes that arrive in the meantime may be newer than it, so they are applied to it."""

@@ -23,6 +23,7 @@ from dfs_core.mount.disk_cache import DiskCache
 from dfs_core.mount.listings import Listings
 from dfs_core.mount.pages import Place, Version
 from dfs_core.mount.tree import File, Folder
+from dfs_core.util.shield import shield
 
 BLOCK_BYTES = 256 << 10
 _RUN_BLOCKS = 16  # the default size of a chunk, which a node reads and decrypts as a whole
@@ -108,7 +109,7 @@ class Reader:
             self._blocks.move_to_end(block)
             return data
         self._request(file, range(index, index + 1))
-        result = await asyncio.shield(self._coming[block])
+        result = await shield(self._coming[block])
         if isinstance(result, OSError):
             raise os_error(result.errno or errno.EIO)
         return result

@@ -135,7 +135,7 @@ def quarantine_database(path: Path) -> None:
     quarantine.mkdir(mode=0o700, exist_ok=True)
     now = time.time_ns()
     # The database goes first, because SQLite deletes a WAL that has none.
-    for file in sorted(path.parent.glob(f"{path.name}*")):
+    for file in sorted(presence.matching(path.parent, f"{path.name}*")):
         file.replace(quarantine / f"{file.name}.{now:x}")
     damaged_files.pop(str(path), None)
 
@@ -215,7 +215,7 @@ def _salvage_entries(path: Path, place: SnapshotPlace) -> list[LogEntry]:
     If several logs are in quarantine, the one with the newest last entry is used.
     """
     found: list[LogEntry] = []
-    for log in (path.parent / "quarantine").glob(f"{path.name}.*"):
+    for log in presence.matching(path.parent / "quarantine", f"{path.name}.*"):
         try:
             more = readable_entries(log, log.with_name(f"{path.name}-wal{log.suffix}"), place.index, place.term)
         except OSError as error:

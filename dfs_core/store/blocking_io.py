@@ -16,6 +16,7 @@ from functools import partial
 from typing import ParamSpec, TypeVar
 
 from dfs_core.model.ids import Address
+from dfs_core.util.shield import shield
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -74,7 +75,7 @@ async def finish_in(threads: Executor | None, call: Callable[P, T], /, *args: P.
 async def finish_future(running: asyncio.Future[T]) -> T:
     """Wait for a future. If cancelled, keep waiting until it is done, then raise CancelledError."""
     try:
-        return await asyncio.shield(running)
+        return await shield(running)
     except asyncio.CancelledError:
         while not running.done():
             try:

@@ -138,7 +138,7 @@ class DirectoryClient:
     def list(self, prefix: str) -> Iterator[list[ListedObject]]:
         top = self._root / prefix
         with translate_os_errors(top):
-            for directory in (top, *top.glob("*/")):
+            for directory in (top, *presence.matching(top, "*")):
                 found = []
                 for path in self._paths_in(directory):
                     if info := self._stat(path):

@@ -55,6 +55,7 @@ from dfs_core.transport.exchange import BaseExchange, Buffer, Exchange, Handler,
 from dfs_core.transport.link import Link
 from dfs_core.transport.sender_authorization import refusal
 from dfs_core.transport.sockets import mark_as_bulk, readable
+from dfs_core.util.shield import shield
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -161,7 +162,7 @@ class Lane:
             self._threads, lambda: call(*args, **kwargs)
         )
         try:
-            return await asyncio.shield(running)
+            return await shield(running)
         except asyncio.CancelledError:
             self.drop()
             await _wait_for_thread(running)

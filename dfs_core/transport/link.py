@@ -54,6 +54,7 @@ from dfs_core.transport.link_state_machine import (
     Timing,
 )
 from dfs_core.transport.sockets import Wire, open_local, open_tls, start_tls
+from dfs_core.util.shield import shield
 
 if TYPE_CHECKING:
     from dfs_core.transport.data_lanes import Lane
@@ -261,7 +262,7 @@ class Link:
 
     async def wait_closed(self) -> str:
         """Wait until the link is closed. Returns the reason."""
-        return await asyncio.shield(self._ended)
+        return await shield(self._ended)
 
     # -- opening
 

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from dfs_core.client import IfExists
 from dfs_core.util.format import shell_line, shell_word
+from dfs_core.util.shield import shield
 from dfs_tui.cluster import events, local_fs
 from dfs_tui.cluster.shared_value_types import Direction, Level, TransferState
 from dfs_tui.cluster.source import SourceError
@@ -235,7 +236,7 @@ class OwnTransfers:
         reading = asyncio.ensure_future(pending.request)
         try:
             with self.track_running(name) as gate:
-                request = await gate.run_unpaused(lambda: asyncio.wait_for(asyncio.shield(reading), None))
+                request = await gate.run_unpaused(lambda: asyncio.wait_for(shield(reading), None))
         except asyncio.CancelledError:
             reading.cancel()
             self.bridge.receive(events.TransferEnded(name, TransferState.CANCELLED, "nothing was stored"))

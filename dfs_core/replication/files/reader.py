@@ -32,6 +32,7 @@ from dfs_core.model.ids import Address, ClusterId, VersionId, split_addresses
 from dfs_core.model.manifest import ChunkRef, Head, Page, check_lengths, decode_head, decode_page
 from dfs_core.replication.chunks.transfer_limits import Budget, WindowSizes
 from dfs_core.store.blocking_io import InlineRunner
+from dfs_core.util.shield import shield
 
 
 class ChunkSource(Protocol):
@@ -97,7 +98,7 @@ class _RecentBases:
         self._recent[base] = task
         if len(self._recent) > CHUNK_BASES_MAX:
             del self._recent[next(iter(self._recent))]
-        return asyncio.shield(task)
+        return shield(task)
 
     def _on_read(self, task: asyncio.Task[memoryview]) -> None:
         self._running.discard(task)

@@ -27,6 +27,7 @@ from dfs_core.limits import (
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.log.follower_relay import QUEUE_POLL_S, QUEUED_BYTES
 from dfs_core.transport.mesh import Mesh
+from dfs_core.util.shield import shield
 
 _log = logging.getLogger(__name__)
 
@@ -138,7 +139,7 @@ class Proposals:
                 committed = self._consensus.commit_index
                 with suppress(TimeoutError):
                     async with awake_timeout(timeout_s):
-                        return [await asyncio.shield(proposal.future) for _, proposal in proposals]
+                        return [await shield(proposal.future) for _, proposal in proposals]
                 if committed == self._consensus.commit_index or not self._consensus.majority_alive():
                     break
             for command_id, proposal in proposals:

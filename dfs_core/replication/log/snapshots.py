@@ -34,6 +34,7 @@ from dfs_core.limits import MIB, SNAPSHOT_PAGE_BYTES
 from dfs_core.model.ids import NodeId
 from dfs_core.model.raft_types import SnapshotPlace, SnapshotWanted
 from dfs_core.transport.mesh import Mesh
+from dfs_core.util.shield import shield
 
 KEPT_S = 600.0  # how long a snapshot file is kept after the last request
 
@@ -82,7 +83,7 @@ class SnapshotSource:
         if self._making is None:
             self._making = asyncio.create_task(asyncio.to_thread(self._make), name="snapshot")
             self._making.add_done_callback(self._on_created)
-        return await asyncio.shield(self._making)
+        return await shield(self._making)
 
     def _on_created(self, made: asyncio.Task[_SnapshotFile]) -> None:
         self._making = None

@@ -30,7 +30,7 @@ def catalogs_in(data_dir: Path) -> list[Path]:
     """Return the catalogs in `data_dir`, in the order in which they were in use."""
     found = []
     for place in (*former_directories(data_dir), data_dir / REJOINING_NAME, data_dir):
-        given_up = sorted(place.glob(GIVEN_UP_CATALOGS), key=lambda path: (len(path.name), path.name))
+        given_up = sorted(presence.matching(place, GIVEN_UP_CATALOGS), key=lambda path: (len(path.name), path.name))
         found += [path for path in (*given_up, place / CATALOG_NAME) if presence.is_file(path)]
     return found
 

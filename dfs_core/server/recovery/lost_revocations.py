@@ -15,6 +15,7 @@ from pathlib import Path
 import msgspec
 
 from dfs_core.catalog.log import LogStore
+from dfs_core.disk import presence
 from dfs_core.encoding.commands import GrantAccess, RevokeAccess, SetMember, decode_batch, decode_command
 from dfs_core.errors import DfsError
 from dfs_core.limits import MIB
@@ -46,7 +47,9 @@ async def repeat_lost_revocations(context: FullContext, state: NodeState, data_d
 
 
 def _old_logs(data_dir: Path) -> list[str]:
-    return sorted(str(path.relative_to(data_dir)) for pattern in _OLD_LOGS for path in data_dir.glob(pattern))
+    return sorted(
+        str(path.relative_to(data_dir)) for pattern in _OLD_LOGS for path in presence.matching(data_dir, pattern)
+    )
 
 
 def _revoked_in(path: Path) -> tuple[set[str], set[bytes]]:

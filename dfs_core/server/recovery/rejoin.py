@@ -121,7 +121,11 @@ def rejoin(
 
 def former_directories(data_dir: Path) -> list[Path]:
     """Return the directories in which `rejoin` has kept the files of former members, oldest first."""
-    found = [path for path in data_dir.glob(f"{FORMER_PREFIX}*") if path.name.removeprefix(FORMER_PREFIX).isdecimal()]
+    found = [
+        path
+        for path in presence.matching(data_dir, f"{FORMER_PREFIX}*")
+        if path.name.removeprefix(FORMER_PREFIX).isdecimal()
+    ]
     return sorted(found, key=lambda path: int(path.name.removeprefix(FORMER_PREFIX)))
 
 
@@ -313,7 +317,7 @@ def _move_aside(directory: DataDir) -> None:
     fsync_path(path)
     # A quarantined log must go too, or entries could later be salvaged from it.
     databases = *_member_files(path), *_member_files(path / "quarantine")
-    for file in (*databases, *(path / "secrets").iterdir(), *(path / "identity").glob(IDENTITY_NAME)):
+    for file in (*databases, *(path / "secrets").iterdir(), *presence.matching(path / "identity", IDENTITY_NAME)):
         file.replace(partial / file.relative_to(path))
     for place in places:
         fsync_path(partial / place)
