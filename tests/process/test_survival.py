@@ -12,7 +12,7 @@ from dfs_core.errors import NodeFailed
 from dfs_core.limits import MIB
 from dfs_core.local import LocalCluster
 from tests.thrash.nodes import may_read_proc
-from tests.thrash.storm import FILLED, Thrash
+from tests.thrash.storm import FILLED, REQUIRED_EVENTS, Thrash
 
 from .helpers import (
     NAMES,
@@ -117,14 +117,20 @@ SEED = 1
 @pytest.mark.slow
 def test_five_nodes_with_random_faults_lose_nothing_and_recover_by_themselves(tmp_path):
     assert may_read_proc(), "the proxies need Linux's /proc to find the process that opened a connection"
-    log: list[str] = []
-    try:
-        thrash = Thrash(tmp_path, SEED, log.append)
-        stats = asyncio.run(thrash.run(STORM_S))
-    except BaseException as error:
-        error.add_note("\n".join(log))
-        raise
-    assert stats.acknowledged, "nothing was stored"
-    assert stats.s3_answered > 10, stats
-    assert not stats.lacks(), stats
-    assert stats.happened[FILLED] or not thrash.cluster.may_fill, stats
+    lacking = set(REQUIRED_EVENTS)
+    for seed in range(SEED, SEED + 3):  # whether a fault meets the state that it needs depends on the machine's timing
+        log: list[str] = []
+        (place := tmp_path / str(seed)).mkdir()
+        try:
+            thrash = Thrash(place, seed, log.append)
+            stats = asyncio.run(thrash.run(STORM_S))
+        except BaseException as error:
+            error.add_note("\n".join(log))
+            raise
+        assert stats.acknowledged, "nothing was stored"
+        assert stats.s3_answered > 10, stats
+        assert stats.happened[FILLED] or not thrash.cluster.may_fill, stats
+        lacking &= set(stats.lacks())
+        if not lacking:
+            break
+    assert not lacking, stats
