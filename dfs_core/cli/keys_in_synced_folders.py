@@ -18,12 +18,12 @@ from dfs_core.cli.command_hints import TYPED_WORDS, is_marked_remote, plain_key
 from dfs_core.cli.key_lookup import has_existed
 from dfs_core.cli.keys_in_mounts import key_words, split_words
 from dfs_core.client.filename_key_mapping import file_name, key_part
-from dfs_core.client.sync_service.config import SyncedFolder, load_folders
 from dfs_core.errors import DfsError
 from dfs_core.util.format import shell_line, suggest
 
 if TYPE_CHECKING:
     from dfs_core.client import Client
+    from dfs_core.client.sync_service.config import SyncedFolder
 
 
 async def synced_path_hint(client: Client, name: str | None = None) -> str:
@@ -55,6 +55,8 @@ async def synced_path_hint(client: Client, name: str | None = None) -> str:
 
 async def _keys_of_paths(client: Client, arguments: Sequence[str]) -> dict[int, str]:
     """Return the key of each argument that is a path in a synced folder and not itself a key, by the argument's id."""
+    from dfs_core.client.sync_service.config import load_folders  # imported here for a faster start
+
     folders = await asyncio.to_thread(load_folders)
     if not folders:
         return {}

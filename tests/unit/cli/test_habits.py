@@ -423,5 +423,6 @@ async def test_a_queued_upload_never_takes_a_vanished_source_for_a_destination(a
 @pytest.mark.parametrize(("line", "wrong"), [("ls -1 / | cat", " -h"), ("rm s3://docs/ --recursive", "s3:/docs")])
 async def test_a_hint_invents_no_option_or_key(world, monkeypatch, line, wrong):
     monkeypatch.setenv("DFS_DATA_DIR", str(world.place / "n1"))
+    await world.client.store("docs/a", b"a")  # no hint names a folder that does not exist
     hint = (await run_line(f"dfs-core {line}")).err
     assert "dfs-core " + line[:2] in hint and wrong not in hint
