@@ -323,6 +323,8 @@ class DfsApp(App[None]):
 
     def pump(self) -> None:
         """Apply new events, redraw what changed, and run the controllers' periodic work."""
+        if not self.is_drawn:
+            return
         self.inspector.apply_new_locations()
         changed = self.bridge.pump()
         news = self.status.notices.add(self.bridge.take_notices(), self.bridge.now())
@@ -348,7 +350,8 @@ class DfsApp(App[None]):
     @property
     def is_drawn(self) -> bool:
         """True if the main screen's widgets exist. Timers may still fire while the app shuts down."""
-        return bool(self.screen_stack) and any(child.id == "headline" for child in self.screen_stack[0].children)
+        screens = self.screen_stack if self.is_running else []  # a shutdown removes the widgets in any order
+        return bool(screens) and any(child.id == "headline" for child in screens[0].children)
 
     def draw(self) -> None:
         """Draw the current view model. Lines that did not change are not painted again."""

@@ -213,7 +213,7 @@ class Preferences(Controller):
 
     def advance_guide(self) -> None:
         """Advance the first-minute guide if its current step is complete."""
-        if not self.app.is_drawn or not self.guided:
+        if not self.guided:
             return
         stores = any(t.own and t.direction is Direction.STORE for t in self.bridge.transfers.values())
         before, view_model = self.guide, self.app.view_model()

@@ -37,7 +37,7 @@ class AccessPoller(Controller):
         """Reload the current view's access keys or operators if they were last requested `POLL_S` or more ago."""
         view = self.app.view_name
         fetch = {"gateways": list_access, "nodes": list_operators}.get(view)
-        if self.app.is_drawn and fetch is not None and self.bridge.now() >= self._due_at.get(view, 0.0):
+        if fetch is not None and self.bridge.now() >= self._due_at.get(view, 0.0):
             self._due_at[view] = self.bridge.now() + POLL_S
             self.run(fetch(self.bridge), "access", "access", exclusive=True)
 

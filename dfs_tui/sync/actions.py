@@ -42,8 +42,6 @@ class SyncedFolders(Controller):
 
     def poll_when_due(self) -> None:
         """Reload the folders' status if the polling interval has passed, which is shorter while the view is shown."""
-        if not self.app.is_drawn:
-            return
         hidden_s = TAB_S if self._has_folders else HIDDEN_S
         now, pause_s = self.bridge.now(), SHOWN_S if self.app.view_name == "folders" else hidden_s
         if now >= self._polled_at + pause_s:

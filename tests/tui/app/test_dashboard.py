@@ -5,6 +5,7 @@ from unittest import mock
 
 import pytest
 from msgspec.structs import replace
+from textual.widgets import Static
 
 import dfs_tui.app.dashboard as app_module
 from dfs_tui.app.command_parser import NODE_ACTIONS
@@ -177,6 +178,20 @@ async def test_a_crash_report_has_no_local_variables(capsys):
     said = capsys.readouterr().err
     assert "RuntimeError" in said
     assert "correct-horse" not in said
+
+
+async def test_a_timer_that_fires_while_the_widgets_are_removed_does_nothing():
+    class Last(Static):
+        async def on_unmount(self):
+            while self.app.main_screen.query("#views"):
+                await asyncio.sleep(0)
+            self.app.pump()
+            pumped.append(True)
+
+    pumped = []
+    async with dashboard() as drive:
+        await drive.app.main_screen.mount(Last())
+    assert pumped
 
 
 @pytest.mark.slow
