@@ -10,6 +10,7 @@ import os
 from collections.abc import Sequence
 
 from dfs_core.cli.command_hints import is_marked_remote, plain_key
+from dfs_core.cli.transfer_arguments import is_directory
 
 _RCLONE_INTO = ("copy", "move")  # these copy a file, or the content of a folder, into the target
 _RCLONE_AS = ("copyto", "moveto")  # these give a file or a folder the target's name
@@ -28,7 +29,7 @@ def copy_readings(program: str, sources: Sequence[str], target: str, *, recursiv
 
     file, folder = reading(is_folder=False), reading(is_folder=True)
     if folder[:1] != ["get"] or file == folder or sources[0].endswith("/"):
-        found = folder if folder[:1] == ["get"] or any(map(_is_directory, sources)) else file
+        found = folder if folder[:1] == ["get"] or any(map(is_directory, sources)) else file
         return {"": found} if found else {}
     return {"retrieve a folder": folder, "retrieve a file": [word for word in file if word != "-r"]}
 
@@ -37,7 +38,7 @@ def rsync_folders(source: str, target: str, *, deletes: bool) -> list[str]:
     """Return the arguments of `sync` for those of rsync, or [] unless the source is known to be a folder."""
     name = source.rpartition("/")[2].removeprefix("dfs:")  # 'src/' is the content, and 'src' the folder itself
     name = "" if name in (".", "..") else name
-    if _is_directory(source) and not _is_local(target):
+    if is_directory(source) and not _is_local(target):
         key = plain_key(f"{target}/{name}").rstrip("/")
         return [source, key] if key else []
     is_download = not (_is_local(source) or os.path.lexists(source) or is_marked_remote(target))
@@ -65,8 +66,8 @@ def across(sources: Sequence[str], target: str, *, recursive: bool = False) -> l
 def upload_words(sources: Sequence[str], target: str) -> list[str]:
     """Return the `put` command that copies the local `sources` to `target`."""
     key = plain_key(target.removeprefix(":"))
-    if any(map(_is_directory, sources)):  # only a destination without an option follows the rules of cp
-        paths = [_content(one) if _is_s3(target) and _is_directory(one) else one for one in sources]
+    if any(map(is_directory, sources)):  # only a destination without an option follows the rules of cp
+        paths = [_content(one) if _is_s3(target) and is_directory(one) else one for one in sources]
         return ["put", "-r", *paths, f"dfs:{_as_folder(key) if len(paths) > 1 and key else key}"]
     is_name = len(sources) == 1 and key and not key.endswith("/")
     return ["put", *sources, *(("--key", key) if is_name else ("--prefix", key or "/"))]
@@ -83,10 +84,6 @@ def _content(folder: str) -> str:
 
 def _as_folder(text: str) -> str:
     return text if text.endswith("/") else f"{text}/"
-
-
-def _is_directory(path: str) -> bool:
-    return os.path.isdir(path)  # noqa: PTH112 - Path("") is the current directory
 
 
 def _is_local(text: str) -> bool:

@@ -134,11 +134,11 @@ async def plan_upload(client: Client, words: Sequence[str], *, recursive: bool, 
     if len(found) > 1:
         raise _uncertain_upload(sources, last, found)
     into = found == [Role.INTO]
-    await refuse_file_as_folder(client, key if into or _is_directory(only) else key.rpartition("/")[0])
+    await refuse_file_as_folder(client, key if into or is_directory(only) else key.rpartition("/")[0])
     return [Upload(path, prefix=key) if into and not _means_content(path) else Upload(path, key) for path in sources]
 
 
-def _is_directory(path: str) -> bool:
+def is_directory(path: str) -> bool:
     return os.path.isdir(path)  # noqa: PTH112 - Path("") is the current directory
 
 
@@ -153,7 +153,7 @@ async def _is_source(client: Client, sources: Sequence[str], last: str, *, recur
         return True
     if not is_on_disk(last) or not last.strip("/") or STREAM in sources:
         return False
-    if not _is_directory(last):
+    if not is_directory(last):
         return len(sources) > 1 or _last_part(last) != _last_part(sources[0])
     if not recursive:
         return False
@@ -167,7 +167,7 @@ async def _may_be_source(client: Client, sources: Sequence[str], last: str, *, r
     if is_marked_remote(last) or not last.strip("/") or STREAM in sources:
         return False
     parent = os.path.dirname(last.rstrip("/"))  # noqa: PTH120 - Path would drop a '.'
-    is_far = last.startswith("/") and _is_directory(last if parent == "/" else parent)  # such as ~/Documents
+    is_far = last.startswith("/") and is_directory(last if parent == "/" else parent)  # such as ~/Documents
     if _says_folder(last) and not recursive:
         return is_far
     if is_on_disk(last):
@@ -176,7 +176,7 @@ async def _may_be_source(client: Client, sources: Sequence[str], last: str, *, r
         return False
     if not is_put or is_far:
         return True
-    if _says_folder(last) or not _is_directory(parent or "."):
+    if _says_folder(last) or not is_directory(parent or "."):
         return False
     name = key_part(_last_part(last))
     if await file_entry(client, name):  # a source that was stored before, and is gone now
@@ -211,19 +211,19 @@ def _uncertain_upload(sources: Sequence[str], last: str, found: Sequence[Role]) 
         commands[f"store {sources[0]} as {key}"] = retyped(*sources, add=("--key", key))
     if Role.SOURCE in found:
         commands |= _as_source(sources, last)
-    if Role.SOURCE in found and (not is_on_disk(last) or _is_directory(last)):
+    if Role.SOURCE in found and (not is_on_disk(last) or is_directory(last)):
         problem = "is a local directory" if is_on_disk(last) else "no such file or directory"
         return with_commands(FileUnusable(last, f"{problem}, and may be the destination; nothing was stored"), commands)
     return with_commands(InvalidInput(f"{last} can be read in two ways; nothing was stored"), commands)
 
 
 def _as_source(sources: Sequence[str], last: str) -> dict[str, str]:
-    if _is_directory(last):
+    if is_directory(last):
         return {f"store {last} too": retyped(*sources, last, add=("-r", "--prefix", "/"))}
     if is_on_disk(last):
         return {"store both under their paths": one_by_one([*sources, last])}
     if similar := _similar_path(last, sources):
-        return {f"store {similar} too": retyped(*sources, similar, add=["-r"] * _is_directory(similar))}
+        return {f"store {similar} too": retyped(*sources, similar, add=["-r"] * is_directory(similar))}
     return {f"leave out {last}": retyped(*sources)}
 
 
@@ -290,7 +290,7 @@ async def _plan_with_destination(
         return await plan_download(client, [*words, last], "./", options)
     is_repeat = is_named and only.is_folder and await _have_common_entry(client, only.key, path, options.at)
     count = 1 if is_named else max(2, len(sources))  # a pattern stands for several files, however many match today
-    found = possible_roles(LastArgument(count, _says_folder(last), _is_directory(path), False, is_repeat, is_key))
+    found = possible_roles(LastArgument(count, _says_folder(last), is_directory(path), False, is_repeat, is_key))
     if is_named and only.is_content and Role.SOURCE not in found:
         return [Download(only.key, path, is_folder=True)]
     if len(found) > 1:
@@ -312,7 +312,7 @@ def _uncertain_download(words: Sequence[str], last: str, found: Sequence[Role], 
     if Role.INTO in found:
         commands[f"retrieve into the directory {last}"] = retyped(*words, _as_directory(Path(path)))
     if Role.AS in found:
-        verb = "replace the local" if is_on_disk(path) and not _is_directory(path) else "write it as"
+        verb = "replace the local" if is_on_disk(path) and not is_directory(path) else "write it as"
         commands[f"{verb} {last}"] = retyped(*words, add=("-o", path))
     if Role.SOURCE in found:
         others = retyped(*words, *[last] * is_key, ".")
@@ -376,7 +376,7 @@ async def _require_file(client: Client, key: str, options: KeyOptions) -> None:
 
 def _into(sources: Sequence[_Source], directory: str) -> list[Download]:
     """Return the downloads that put `sources` into `directory`. Raises InvalidInput if two have the same name."""
-    if is_on_disk(directory.rstrip("/")) and not _is_directory(directory):
+    if is_on_disk(directory.rstrip("/")) and not is_directory(directory):
         raise FileUnusable(directory, "is not a directory; nothing was retrieved")
     downloads, by_name = [], dict[str, str]()
     for source in dict.fromkeys(sources):
