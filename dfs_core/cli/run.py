@@ -167,7 +167,7 @@ def with_client(
     """Connect to the node, run `use(client)`, disconnect, and return the result. Errors of either step propagate.
 
     If the node is not running, wait up to `wait_s` for it to start. Set `long_running` for commands such as `sync
-    --watch`: they use the faster uvloop, and fail over to any other node if the --connect node stops. Any other
+    --watch`: they use the faster uvloop, and fail over to any other node if the --connect node is down. Any other
     command warns once if it reads a stale result.
     """
     from dfs_core.client.read_scope import track_reads  # `--help` needs no client
@@ -226,7 +226,7 @@ async def _connect_when_started(where: NodeSelector, wait_s: float, *, moves: bo
 async def connected(where: NodeSelector, *, moves: bool = False) -> Client:
     """Connect to the selected node: over TLS with --connect or --operator-dir, otherwise through its control socket.
 
-    If `moves` is set, a TLS client fails over to any other node when its node stops.
+    If `moves` is set, a TLS client uses any other full node while its node is down.
     """
     from dfs_core.client.client import Client
     from dfs_core.paths import SelectedNode, meant_node, operator_dir

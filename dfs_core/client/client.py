@@ -151,6 +151,7 @@ class Client(HistoryCalls, AdministrationCalls):
         self._dialling = asyncio.Lock()
         self._batchers: batch.RequestBatchers | None = None
         self._others = OtherNodes()
+        self._following: asyncio.Task[None] | None = None  # updates an operator's member list
         self._closed = False
 
     @classmethod
@@ -199,8 +200,8 @@ class Client(HistoryCalls, AdministrationCalls):
 
         `operator_dir` holds the certificate; `dfs-core join` creates it from an operator's invitation. If `address` is
         a comma-separated list, the first node that responds is used. If it is empty, any node of the cluster is used.
-        After a lost connection, the client chooses a node in the same way. With `moves`, it may then use any node,
-        regardless of `address`.
+        After a lost connection, the client chooses a node in the same way. With `moves`, it uses any other full node
+        whenever `address` does not respond, also for its first connection.
 
         Raises ConfigError if `operator_dir` is not an operator directory, PeerUnreachable if no node responds, and
         NotAdmitted if the node is not in the directory's member list or does not know this operator.
@@ -215,15 +216,16 @@ class Client(HistoryCalls, AdministrationCalls):
 
         operator = await asyncio.to_thread(Operator.load, expand_path(operator_dir))
 
-        def dial(others: bool = moves) -> Awaitable[Link]:
-            return operator.dial(address, timeout_s=timeout_s, others=others)
+        dial = partial(operator.dial, address, timeout_s=timeout_s, others=moves)
 
         def others() -> Dials:
             addresses = operator.candidates(address, others=moves)
             return {one: partial(operator.dial, one, timeout_s=timeout_s) for one in addresses if len(addresses) > 1}
 
-        client = cls(await dial(others=False), dial)
+        client = cls(await (operator.dial_preferred(address, timeout_s=timeout_s) if moves else dial()), dial)
         client._others = OtherNodes(others)
+        if moves:
+            client._following = asyncio.create_task(operator.follow_members(lambda: client._link, timeout_s))
         return client
 
     async def __aenter__(self) -> Self:
@@ -237,6 +239,8 @@ class Client(HistoryCalls, AdministrationCalls):
     async def close(self) -> None:
         """Close the connection. Calls in progress raise PeerUnreachable; committed changes are not undone."""
         self._closed = True
+        if self._following is not None:
+            self._following.cancel()
         await self._link.close()
         await self._others.close()
 

@@ -1,4 +1,4 @@
-"""Warn if the copies that uploads have yet to get cannot fit. An upload succeeds once it has a write quorum."""
+"""Describe the copies that uploads have yet to get, and warn if they cannot fit."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from collections.abc import Sequence
 
 from dfs_core.advice import FREE_SPACE, with_advice
 from dfs_core.encoding.control_messages import FileStored, PeerStatus
+from dfs_core.util.format import counted
 
 
 class SpaceForCopies:
@@ -14,6 +15,7 @@ class SpaceForCopies:
 
     def __init__(self, peers: Sequence[PeerStatus]) -> None:
         self._storing = [peer for peer in peers if peer.member_state == "joined" and peer.capacity > 0]
+        self._catalogs = sum(peer.role == "full" and peer.member_state in ("joined", "draining") for peer in peers)
         self._added = Counter[int]()  # bytes of new chunks, by their target number of copies
         self._incomplete: set[int] = set()  # the targets that a file has not reached yet
 
@@ -25,6 +27,15 @@ class SpaceForCopies:
             self._added[target] += min(stored.size, stored.sent_bytes // max(1, stored.copies))
             if stored.copies < target:
                 self._incomplete.add(target)
+
+    def copies_text(self, stored: FileStored, target: int) -> str:
+        """Return how many copies a file has, and how many it will get. `target` is the number of its folder."""
+        where = ""
+        if not stored.chunks and self._catalogs < target and any(peer.role == "vault" for peer in self._storing):
+            target, where = self._catalogs, ", in the catalog of each full node"  # vaults get no copy of a small file
+        if 1 < stored.copies < target:  # a cluster of one node makes no more copies
+            return f"{stored.copies} of {target} copies so far{where}"
+        return counted(stored.copies, "copy") + where
 
     def warning(self) -> str:
         """Return a warning with advice, or "" if all copies fit."""

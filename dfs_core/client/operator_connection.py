@@ -2,8 +2,8 @@
 
 `dfs-core join` creates the operator directory from an invitation. The directory includes a list of the cluster's
 members, and a node whose public key is not in that list is rejected before anything is sent. After each connection the
-client requests a newer list and saves it. An operator who can reach only removed nodes never learns of their removal,
-and can be deceived by them (docs/internals/crypto.md).
+client requests a newer list and the nodes' current addresses, and saves them. An operator who can reach only removed
+nodes never learns of their removal, and can be deceived by them (docs/internals/crypto.md).
 """
 
 from __future__ import annotations
@@ -13,17 +13,25 @@ import contextlib
 import os
 import ssl
 import stat
+import threading
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
+from typing import NoReturn
+
+from msgspec.structs import replace
 
 from dfs_core.client.connection import first_link
 from dfs_core.crypto.identity import Identity
+from dfs_core.disk.fsync import fsync_path
+from dfs_core.encoding.control_messages import ListPeers, PeersListed, PeerStatus
+from dfs_core.encoding.message_base import Message
 from dfs_core.encoding.operator_file_format import OPERATOR_NAME, OperatorRecord, decode_operator, encode_operator
 from dfs_core.encoding.peer_messages import AskMembers, MembersKnown
-from dfs_core.errors import ConfigError, DfsError, NotAdmitted, PeerUnreachable
+from dfs_core.errors import ConfigError, DfsError, InvalidInput, NotAdmitted, PeerUnreachable
 from dfs_core.model.ids import NodeId
 from dfs_core.model.incarnation import REFUSED
-from dfs_core.model.member import split_host_port
+from dfs_core.model.member import check_addresses, split_host_port
 from dfs_core.transport.hello import Hello, HelloFields
 from dfs_core.transport.link import Link, connect_tls
 from dfs_core.transport.link_state_machine import Timing
@@ -31,6 +39,7 @@ from dfs_core.transport.tls import client_context
 
 IDENTITY_PATH = Path("identity") / "node.pem"
 NODE_ROLES = ("full", "vault")
+MEMBERS_REFRESH_S = 30.0
 
 
 class Operator:
@@ -67,30 +76,67 @@ class Operator:
         return self._record.members
 
     def addresses(self) -> list[str]:
-        """Return the known addresses of the cluster's nodes, in the order in which to try them."""
-        listed = [
-            address
-            for member in self.members.members
-            if member.role in NODE_ROLES and member.state != "removed"
-            for address in member.addresses
-        ]
-        return list(dict.fromkeys((*self._record.addresses, *listed)))
+        """Return the known addresses of the cluster's nodes, in the order in which to try them: vaults come last."""
+        return list(dict.fromkeys((*self._record.addresses, *self._addresses_of("full"), *self._addresses_of("vault"))))
+
+    def _addresses_of(self, role: str) -> list[str]:
+        members = (member for member in self.members.members if member.role == role and member.state != "removed")
+        announced = self._record.announced
+        return [each for member in members for each in (*announced.get(member.node.hex(), ()), *member.addresses)]
 
     def candidates(self, address: str, *, others: bool) -> list[str]:
-        """Return the addresses that `dial` tries for these arguments, in order."""
+        """Return the addresses at which `dial` may return a connection for these arguments, in order."""
         named = address.replace(",", " ").split()
         for each in named:
             split_host_port(each)
-        return list(dict.fromkeys((*named, *(self.addresses() if others or not named else ()))))
+        if others:  # the client keeps its connection, and a vault serves no files
+            return list(dict.fromkeys((*named, *self._record.addresses, *self._addresses_of("full"))))
+        return list(dict.fromkeys(named)) or self.addresses()
 
     async def dial(self, address: str = "", *, timeout_s: float = 5.0, others: bool = False) -> Link:
         """Connect to the first node that responds at `address`, a comma-separated list of HOST:PORT.
 
-        If `address` is empty, all known addresses are tried; with `others`, they are tried after the given ones. Raises
-        PeerUnreachable if no node responds, NotAdmitted if the node is not a member or does not know this operator, and
-        InvalidInput if an address is not HOST:PORT.
+        With `others`, the known full nodes are tried after the given addresses. Otherwise, an empty `address` stands
+        for all known nodes. Raises PeerUnreachable if no node responds, NotAdmitted if the node is not a member or does
+        not know this operator, and InvalidInput if an address is not HOST:PORT.
         """
-        candidates = self.candidates(address, others=others)
+        tried = self.candidates(address, others=others)
+        try:
+            return await self._dial_any(tried, timeout_s)
+        except PeerUnreachable:
+            if others:  # a vault may know full nodes that have joined since
+                await self._update_members(self._addresses_of("vault"), timeout_s)
+            if self.candidates(address, others=others) == tried:
+                raise
+        return await self._dial_any(self.candidates(address, others=others), timeout_s)
+
+    async def dial_preferred(self, address: str, *, timeout_s: float) -> Link:
+        """Connect to the node at `address` or, if it is down, to another full node. Raises the error of `address`.
+
+        A node at `address` that is not a member is an error, because the user may mean another cluster.
+        """
+        try:
+            return await self.dial(address, timeout_s=timeout_s, others=not address)
+        except NotAdmitted:  # a new node may have taken over the address of a dead one
+            await self._update_members(self.addresses(), timeout_s)
+            return await self.dial(address, timeout_s=timeout_s, others=not address)
+        except PeerUnreachable:
+            if address:
+                with contextlib.suppress(PeerUnreachable):
+                    return await self.dial(timeout_s=timeout_s, others=True)
+            raise
+
+    async def follow_members(self, link: Callable[[], Link], timeout_s: float) -> NoReturn:
+        """Keep the member list up to date through `link()`, so that the client can use nodes that join later."""
+        while True:
+            await asyncio.sleep(MEMBERS_REFRESH_S)
+            await self._refresh(link(), timeout_s)
+
+    async def _update_members(self, addresses: list[str], timeout_s: float) -> None:
+        with contextlib.suppress(PeerUnreachable):
+            await (await self._dial_any(addresses, timeout_s)).close()
+
+    async def _dial_any(self, candidates: list[str], timeout_s: float) -> Link:
         failure: DfsError = PeerUnreachable(
             "the cluster", "no node's network address is known; give one with --connect HOST:PORT"
         )
@@ -134,18 +180,40 @@ class Operator:
         return None
 
     async def _refresh(self, link: Link, timeout_s: float) -> None:
-        """Fetch the node's member list and save it if it is newer. After an error, the next connection tries again."""
-        with contextlib.suppress(DfsError):
-            known = await link.call(AskMembers(self.members.revision), timeout_s=timeout_s)
-            if isinstance(known, MembersKnown) and known.members and known.revision > self.members.revision:
-                self._record = OperatorRecord(self._record.cluster, known, self._record.addresses)
-                await asyncio.to_thread(self._save_record)
+        """Fetch the member list and the nodes' addresses, and save any changes. After an error, the old ones stay."""
+
+        async def ask(request: Message) -> Message | None:
+            with contextlib.suppress(DfsError):
+                return await link.call(request, timeout_s=timeout_s)
+            return None
+
+        known, listed = await asyncio.gather(ask(AskMembers(self.members.revision)), ask(ListPeers()))
+        record = self._record
+        if isinstance(known, MembersKnown) and known.members and known.revision > self.members.revision:
+            record = replace(record, members=known)
+        if isinstance(listed, PeersListed):
+            record = replace(record, announced=_announced(record, listed.peers))
+        if record != self._record:
+            self._record = record
+            await asyncio.to_thread(self._save_record)
 
     def _save_record(self) -> None:
-        temporary = self._directory / f"{OPERATOR_NAME}.{os.getpid()}.new"
+        temporary = self._directory / f"{OPERATOR_NAME}.{os.getpid()}.{threading.get_ident()}.new"
         with contextlib.suppress(OSError):
             temporary.write_bytes(encode_operator(self._record))
+            fsync_path(temporary)
             temporary.replace(self._directory / OPERATOR_NAME)
+
+
+def _announced(record: OperatorRecord, peers: list[PeerStatus]) -> dict[str, list[str]]:
+    """Return the newest valid addresses of the members in `record`. They are hints: each node is still verified."""
+    found = dict(record.announced)
+    for peer in peers:
+        with contextlib.suppress(InvalidInput):
+            check_addresses(tuple(peer.addresses))
+            found[peer.node] = peer.addresses or found.get(peer.node, [])
+    members = {member.node.hex() for member in record.members.members if member.state != "removed"}
+    return {node: addresses for node, addresses in found.items() if node in members}
 
 
 def _operator_error(address: str, error: PeerUnreachable) -> PeerUnreachable:

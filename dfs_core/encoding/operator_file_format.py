@@ -15,12 +15,17 @@ OPERATOR_NAME = "operator"
 _MARKER = b"dfsO1\n"
 
 
-class OperatorRecord(msgspec.Struct, frozen=True):
-    """An operator's saved view of its cluster: the newest known member list, and node addresses with the best first."""
+class OperatorRecord(msgspec.Struct, frozen=True, omit_defaults=True):
+    """An operator's saved view of its cluster: the newest known member list, and node addresses with the best first.
+
+    `announced` has the latest known addresses of each node, by its id in hex. The member list has only the addresses
+    with which a node joined, and none for the first node.
+    """
 
     cluster: bytes
     members: MembersKnown
     addresses: list[str]
+    announced: dict[str, list[str]] = {}
 
 
 _decoder = msgspec.msgpack.Decoder(OperatorRecord)

@@ -55,12 +55,12 @@ from dfs_core.cli.options import json_option, node_options
 from dfs_core.cli.output import out_json
 from dfs_core.cli.run import OK, PARTIAL, NodeSelector, with_client
 from dfs_core.cli.terminal import out, printable
-from dfs_core.errors import ConfigError, DfsError, NodeNotRunning
+from dfs_core.errors import ConfigError, DfsError, NodeNotRunning, NotAdmitted, PeerError
 from dfs_core.limits import RESERVE_BYTES_MIN
 from dfs_core.model.fullness import is_full
 from dfs_core.model.incarnation import reworded, will_not_return
 from dfs_core.node_record import DEFAULT_SERVICE
-from dfs_core.paths import local_cluster_of, meant_node
+from dfs_core.paths import local_cluster_of, meant_node, operator_dir
 from dfs_core.rejection_mark import why_rejected
 from dfs_core.system_node import system_node_in
 from dfs_core.util.format import counted, format_duration, format_size
@@ -100,9 +100,10 @@ def doctor(as_json: bool, where: NodeSelector) -> int:
     """Check this machine's node and its connections to the other nodes, and suggest a fix for each problem.
 
     Checks the clock, disk, file system, ports, versions, reachability of each node, recovery sheet, service and
-    mounts. If the node is not running, only the machine is checked. The exit code is 1 if a problem is found.
+    mounts. If the node is not running, only the machine is checked. On an operator's machine, the certificate, the
+    connection and the node that responds are checked. The exit code is 1 if a problem is found.
     """
-    findings = _findings(where)
+    findings = _check_operator() if _is_operator_machine(where) else _findings(where)
     is_stopped = any(finding.text == _NOT_RUNNING for finding in findings)
     findings += [*_check_queue(), *_check_synced_folders(), *_check_mounts(node_is_stopped=is_stopped)]
     for finding in findings:
@@ -138,6 +139,40 @@ def _findings(where: NodeSelector) -> list[Finding]:
     if where.is_remote:
         return findings
     return findings + _check_machine(Path(status.data_dir), status)
+
+
+# -- an operator's machine
+
+
+def _is_operator_machine(where: NodeSelector) -> bool:
+    """Return whether no node is selected, and this machine has an operator's certificate instead of a node."""
+    if where.arguments() or where.is_remote or meant_node().sockets:
+        return False
+    return os.path.lexists(operator_dir())
+
+
+def _check_operator() -> list[Finding]:
+    """Check the certificate, and the first node that responds at an address that a synced folder would try."""
+    from dfs_core.client.operator_connection import Operator
+    from dfs_core.client.sync_service.config import load_folders
+
+    directory = operator_dir()
+    try:
+        addresses = Operator.load(directory).addresses()
+    except ConfigError as error:
+        return [Finding("operator", "wrong", str(error))]
+    with suppress(ConfigError):
+        addresses[:0] = (one.reach.connect for one in load_folders() if Path(one.reach.operator_dir) == directory)
+    role = Finding(
+        "operator", "ok", f"this machine is an operator, and needs no node; its certificate is in {directory}"
+    )
+    try:
+        findings = _findings(NodeSelector(None, None, ",".join(addresses), directory))
+    except NotAdmitted as error:
+        return [role, Finding("connection", "wrong", str(error))]
+    except PeerError as error:
+        return [role, Finding("connection", "wrong", f"no known node responds: {error}", START(it="the nodes"))]
+    return [role, Finding("connection", "ok", "the following node of the cluster accepts the certificate"), *findings]
 
 
 # -- a running node

@@ -63,7 +63,8 @@ async def free(client: Client, kinds: tuple[str, ...], yes: bool, as_json: bool)
             out("nothing can be deleted now")
         return 0
     size = freed_text(to_free)
-    described = [f"{', '.join(each.kind for each in to_free)}: {size} will be freed"]
+    names = " and ".join(f"'{each.kind}'" for each in to_free)
+    described = [f"about to free {size} in the {'category' if len(to_free) == 1 else 'categories'} {names}"]
     if not confirm_with_yes(described, yes=yes, otherwise="nothing was deleted"):
         return 1
     await client.free([each.kind for each in to_free], as_of=found.as_of, report=False)

@@ -8,7 +8,7 @@ import os
 import signal
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from datetime import datetime
 from functools import partial
 from pathlib import Path
@@ -21,12 +21,11 @@ from dfs_core.cli.copy_arguments import refuse_remote_directory
 from dfs_core.cli.options import KEY, PATH, SIZE, at_option, node_options
 from dfs_core.cli.run import OK, NodeSelector, connected, run_async
 from dfs_core.cli.terminal import out, printable, say
-from dfs_core.client import Client
-from dfs_core.errors import DfsError, NotAdmitted, PeerUnreachable
+from dfs_core.errors import DfsError
 from dfs_core.model.ids import check_key
 from dfs_core.mount import mount_point, registry, safe_unmount
 from dfs_core.mount.session import MountOptions, run_mount
-from dfs_core.paths import mount_cache_dir, operator_dir
+from dfs_core.paths import mount_cache_dir
 from dfs_core.util.format import tilde
 from dfs_core.util.log_format import stderr_formatter
 from dfs_core.util.process_setup import end_imports
@@ -123,15 +122,4 @@ async def _serve(options: MountOptions, where: NodeSelector, detach: Callable[[]
         out(f"{shown} is mounted read-only on {printable(tilde(str(options.directory)))}")
         detach()
 
-    await run_mount(options, partial(_connect, where), stop, on_ready)
-
-
-async def _connect(where: NodeSelector) -> Client:
-    """Connect to the selected node or, if that of --connect is down, to any other member that the operator knows."""
-    try:
-        return await connected(where, moves=True)
-    except PeerUnreachable as error:
-        if where.is_remote and not isinstance(error, NotAdmitted):
-            with suppress(PeerUnreachable):  # the first error names the node that the user chose
-                return await Client.connect_tls(where.operator_dir or operator_dir(), moves=True)
-        raise
+    await run_mount(options, partial(connected, where, moves=True), stop, on_ready)

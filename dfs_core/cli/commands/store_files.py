@@ -216,7 +216,7 @@ async def _store_stdin(client: Client, options: StoreOptions) -> int:
         outcome = await client.store_stream(
             _read_stdin(), options.key, min_copies=options.min_copies, progress=bar.set_position
         )
-    _print_stored(outcome, STDIN, options, targets)
+    _print_stored(outcome, STDIN, options, targets, space)
     space.add(outcome, copies_at(targets, outcome.key))
     if warning := space.warning():
         say(warning)
@@ -321,7 +321,7 @@ class StoreReport(Report):
 
     def stored(self, found: Found, outcome: FileStored) -> None:
         if self._options.as_json or self._options.verbose or not self._options.recursive:
-            _print_stored(outcome, found.path, self._options, self._targets)
+            _print_stored(outcome, found.path, self._options, self._targets, self._space)
         self._space.add(outcome, copies_at(self._targets, outcome.key))
         self.bar.file_done()
         self._files += 1
@@ -366,11 +366,11 @@ async def _targets_and_space(client: Client) -> tuple[Mapping[str, int], SpaceFo
     return targets, SpaceForCopies(peers)
 
 
-def _print_stored(outcome: FileStored, path: str, options: StoreOptions, targets: Mapping[str, int]) -> None:
+def _print_stored(
+    outcome: FileStored, path: str, options: StoreOptions, targets: Mapping[str, int], space: SpaceForCopies
+) -> None:
     if options.as_json:
         out_json(outcome, path=path, unchanged=False)
         return
-    copies, target = counted(outcome.copies, "copy"), copies_at(targets, outcome.key)
-    if 1 < outcome.copies < target:  # a cluster of one node makes no more copies
-        copies = f"{outcome.copies} of {target} copies so far"
+    copies = space.copies_text(outcome, copies_at(targets, outcome.key))
     out(f"stored {printable(outcome.key)} ({format_size(outcome.size)}, {copies}, version {outcome.version})")

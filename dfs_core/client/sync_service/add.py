@@ -60,6 +60,7 @@ def default_key(path: Path) -> str:
 async def examine(client: Client, requested: SyncedFolder, config_dir: Path | None = None) -> CheckedFolder:
     """Check the local directory and the key prefix of a folder that the user wants to sync, and assign it an id.
 
+    A folder that is already synced keeps its id if it was moved, or if `requested` gives it another node's address.
     Raises InvalidInput if the key is invalid or the folder overlaps one that is already synced. Raises FileUnusable if
     the directory cannot be used.
     """
@@ -69,6 +70,8 @@ async def examine(client: Client, requested: SyncedFolder, config_dir: Path | No
     moved = await asyncio.to_thread(moved_to, folders, path)
     if moved is not None and moved.key in normal_forms(key):
         return _continuation_of(moved, requested)
+    if known := await asyncio.to_thread(_with_other_address, folders, requested, key):
+        return _readdressed(known, requested, (await with_reconnect(client.status)).cluster)
     await asyncio.to_thread(check_new, folders, requested.path, key)
     key, is_stored = await find_folder(client, key)
     cluster = (await with_reconnect(client.status)).cluster
@@ -98,10 +101,39 @@ async def examine(client: Client, requested: SyncedFolder, config_dir: Path | No
     return CheckedFolder(found, warning, note)
 
 
+def _with_other_address(folders: list[SyncedFolder], requested: SyncedFolder, key: str) -> SyncedFolder | None:
+    """Return the synced folder for which `requested` names another remote node, or None. Does blocking I/O."""
+    path = os.path.realpath(requested.path)
+    same = (one for one in folders if os.path.realpath(one.path) == path and one.key in normal_forms(key))
+    return next((one for one in same if requested.reach.connect and one.reach != requested.reach), None)
+
+
+def _readdressed(known: SyncedFolder, requested: SyncedFolder, cluster: str) -> CheckedFolder:
+    """Return the folder `known` with the node of `requested`, which belongs to `cluster`.
+
+    Raises InvalidInput if more than the node would change.
+    """
+    remove = shell_line(("dfs-core", "folder", "remove", known.path))
+    if known.cluster and known.cluster != cluster:
+        raise InvalidInput(f"{known.path} is already synced with another cluster; to change that, first run: {remove}")
+    if _has_other_options(requested, known):
+        raise InvalidInput(
+            f"{known.path} is already synced with other options. To change only the address, leave out the options. To"
+            f" change them too, first run: {remove}"
+        )
+    note = f"the sync now connects to {requested.reach.connect}, and continues with the same options"
+    return CheckedFolder(msgspec.structs.replace(known, reach=requested.reach), note=note)
+
+
+def _has_other_options(requested: SyncedFolder, known: SyncedFolder) -> bool:
+    """Return whether the user has given an option that the folder `known` does not have."""
+    default = new_synced_folder(Path(requested.path), requested.key)
+    return any(getattr(requested, name) not in (getattr(known, name), getattr(default, name)) for name in _OPTIONS)
+
+
 def _continuation_of(moved: SyncedFolder, requested: SyncedFolder) -> CheckedFolder:
     """Return the folder `moved` with its new path. Raises InvalidInput if `requested` has other options."""
-    default = new_synced_folder(Path(requested.path), requested.key)
-    if any(getattr(requested, name) not in (getattr(moved, name), getattr(default, name)) for name in _OPTIONS):
+    if _has_other_options(requested, moved):
         command = shell_line(("dfs-core", "folder", "move", moved.key, requested.path))
         raise InvalidInput(
             f"{moved.path} was moved here, but is synced with other options. To keep them, run: {command}"
@@ -182,6 +214,9 @@ def add(folder: SyncedFolder, config_dir: Path | None = None) -> None:
         for index, one in enumerate(folders):
             if one.id == folder.id and one.path != folder.path:  # `examine` has found that it was moved
                 move(folders, index, Path(folder.path), is_certain=False)
+                return
+            if one.id == folder.id and one.reach != folder.reach:
+                folders[index] = msgspec.structs.replace(one, reach=folder.reach)
                 return
         check_new(folders, folder.path, folder.key)
         try:

@@ -10,7 +10,7 @@ from dfs_core.client.client import WATCH_S_MAX, Client, connect_to_selected
 from dfs_core.client.sync_service.config import NodeTarget
 from dfs_core.encoding.control_messages import EventsDropped, KeyChanged
 from dfs_core.encoding.message_base import Message
-from dfs_core.errors import DfsError
+from dfs_core.errors import DfsError, NotAdmitted, PeerUnreachable
 from dfs_core.paths import SelectedNode, meant_node, operator_dir
 from dfs_core.system_node import system_node
 
@@ -88,7 +88,13 @@ async def connect(target: NodeTarget) -> Client:
     credentials for it are unusable.
     """
     if target.connect or target.operator_dir:
-        return await Client.connect_tls(target.operator_dir or operator_dir(), target.connect, moves=True)
+        directory = target.operator_dir or operator_dir()
+        try:
+            return await Client.connect_tls(directory, target.connect, moves=True)
+        except NotAdmitted:  # the address was right when the folder was added, but may have a new owner
+            with contextlib.suppress(PeerUnreachable):
+                return await Client.connect_tls(directory, moves=True)
+            raise
     if target.system:
         return await connect_to_selected(await asyncio.to_thread(_system_node_finder, target.data_dir))
     return await Client.connect(target.control or None, data_dir=target.data_dir or None)

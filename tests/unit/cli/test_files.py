@@ -101,3 +101,8 @@ async def test_store_says_if_more_copies_follow(own_world):
     (film := own_world.place / "film").write_bytes(bytes(5000))
     assert "2 of 3 copies so far," in (await own_world.run("store", str(film)))[1]
     assert ", 2 copies," in (await own_world.run("store", str(film), "--key", "films/a"))[1]
+    await own_world.join("full")
+    await own_world.client.change_setting("copies", 4)
+    (note := own_world.place / "note").write_text("small")
+    shown = (await own_world.run("store", str(note)))[1]
+    assert "in the catalog of each full node," in shown and " of 4" not in shown

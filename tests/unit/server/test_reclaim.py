@@ -47,7 +47,7 @@ async def test_each_kind_frees_its_estimate_and_nothing_else_and_nothing_during_
         assert await freeable(own_world) == {}
         _, shown = await own_world.run("free")
         assert "nothing can be freed now: nothing is deleted until 'dfs-core recovery lift'" in shown
-        assert "will be freed" not in shown
+        assert "about to free" not in shown
     assert (await client.free(["deleted"], report=False)).kinds == []
     await until(lambda: len(held) == 10)
     assert {each.kind: each.count for each in (await client.free(["versions"])).kinds}["versions"] == 1

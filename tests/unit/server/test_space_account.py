@@ -195,6 +195,6 @@ async def test_the_account_adds_up_to_the_directory_and_all_commands_agree(tmp_p
         _, shown = await world.run("free", "removed", given="no\n")
         row = next(line for line in shown.splitlines() if line.startswith("current files"))
         assert row.count(format_size(full.used["current"])) == 2
-        assert f"removed: {format_size(full.used['removed'])} will be freed" in shown, "the vault keeps its copies"
+        assert f"about to free {format_size(full.used['removed'])} in" in shown, "the vault keeps its copies"
         printed = json.loads((await world.run("free", "--json"))[1])["accounts"]
         assert {each["node"]: each["used"].get("current") for each in printed}[full.node] == full.used["current"]

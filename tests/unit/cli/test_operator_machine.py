@@ -1,0 +1,127 @@
+"""A machine without a node: its synced folder outlives the node that it was added with, and `doctor` checks it."""
+
+import asyncio
+import json
+
+import pytest
+
+from dfs_core.client import Client, NotAdmitted, operator_connection
+from dfs_core.client.operator_connection import IDENTITY_PATH, Operator
+from dfs_core.client.sync_service.config import NodeTarget, default_config_dir, load_folders
+from dfs_core.client.sync_service.connections import connect
+from dfs_core.local import folder_service
+from dfs_core.paths import operator_dir
+from dfs_core.server import Node, NodeConfig
+from dfs_core.server.cluster_init import init
+from dfs_core.server.cluster_join import join
+from tests.support.sync_machines import Machine, soon
+from tests.world import status_when, until
+
+from .command import run
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(autouse=True)
+def no_service(monkeypatch):
+    monkeypatch.setattr(folder_service, "ensure_running", lambda: "")  # it would change the services of the tester
+    monkeypatch.delenv("DFS_OPERATOR_DIR", raising=False)
+
+
+async def dfs(*words):
+    return await asyncio.to_thread(run, *map(str, words))
+
+
+async def become_operator(world):
+    invitation = (await world.client.invite("operator", can="store")).line
+    assert (await dfs("join", invitation)).code == 0
+
+
+def address(node):
+    return str(node.ready_line["listen"])
+
+
+async def test_a_synced_folder_uses_nodes_that_joined_later_also_after_a_restart(own_world, tmp_path, monkeypatch):
+    monkeypatch.setattr(operator_connection, "MEMBERS_REFRESH_S", 0.1)
+    world, folder = own_world, tmp_path / "letters"
+    folder.mkdir()
+    await become_operator(world)
+    assert (await dfs("folder", "add", folder, "--connect", address(world.node))).code == 0
+    machine = Machine(world, default_config_dir())
+
+    async def arrives(name):
+        (folder / name).write_text(name)
+        await machine.until(lambda state: any(each.name == name for each in state.recent))
+        assert await other.retrieve(f"letters/{name}") == name.encode()
+
+    with soon():
+        async with machine.running(lambda state: state.state == "same"):
+            await world.join("vault")
+            other = await world.client_of(await world.join("full"))
+            last = await world.join("full")
+            await status_when(other, lambda status: len(status.voters) == 3)
+            await until(lambda: address(last) in Operator.load(operator_dir()).addresses())
+            await world.stop(world.node)
+            await arrives("while running")
+        async with machine.running():
+            await arrives("after a restart")
+
+
+async def test_a_client_learns_of_new_nodes_from_a_vault_and_does_not_stay_with_it(own_world):
+    world = own_world
+    vault = await world.join("vault")
+    await become_operator(world)
+    assert (await dfs("status", "--connect", address(world.node))).code == 0
+    new = await world.join("full")
+    asked = await world.client_of(vault)
+    await status_when(asked, lambda status: [address(new)] in [peer.addresses for peer in status.peers])
+    old = address(world.node)
+    await world.stop(world.node)
+    async with Client.connect_tls(operator_dir(), old, moves=True) as client:
+        assert (await client.status()).node == str(new.node_id)
+
+
+async def test_a_new_node_is_accepted_but_one_of_another_cluster_is_not(own_world, tmp_path):
+    await become_operator(own_world)
+    new = await own_world.join("full")
+    async with Client.connect_tls(operator_dir(), address(new), moves=True) as client:
+        assert (await client.status()).node == str(new.node_id)
+    await asyncio.to_thread(init, tmp_path / "other", listen="127.0.0.1:0", capacity=1 << 32)
+    async with Node(NodeConfig.load(tmp_path / "other")) as other:
+        with pytest.raises(NotAdmitted, match="another cluster"):
+            await Client.connect_tls(operator_dir(), address(other), moves=True)
+        async with await connect(NodeTarget(connect=address(other))) as client:  # as a folder whose address was reused
+            assert (await client.status()).cluster == (await own_world.client.status()).cluster
+
+        await asyncio.to_thread(join, await other.invite("operator", 60.0), tmp_path / "second")
+        adding = ("folder", "add", tmp_path / "letters", "--yes", "--connect")
+        assert (await dfs(*adding, address(new))).code == 0
+        assert "another cluster" in (await dfs(*adding, address(other), "--operator-dir", tmp_path / "second")).err
+
+
+async def test_adding_a_folder_again_changes_only_its_address(own_world, tmp_path):
+    await become_operator(own_world)
+    adding = ("folder", "add", tmp_path / "letters", "--yes", "--connect")
+    old, new = address(own_world.node), address(own_world.node).replace("127.0.0.1", "localhost")
+    assert (await dfs(*adding, old, "--exclude", "*.tmp")).code == 0
+    (before,) = load_folders()
+    assert "already synced;" in (await dfs(*adding, old)).err
+    assert "other options" in (await dfs(*adding, new, "--up")).err
+    assert load_folders() == [before]
+    assert f"now connects to {new}" in (await dfs(*adding, new)).err
+    (after,) = load_folders()
+    assert (after.id, after.excludes, after.reach.connect) == (before.id, ("*.tmp",), new)
+
+
+async def test_the_doctor_checks_the_certificate_and_the_connection(own_world):
+    async def findings():
+        ended = await dfs("doctor", "--json")
+        assert "not running" not in ended.out
+        return {each["check"]: each["state"] for each in map(json.loads, ended.out.splitlines())}
+
+    await become_operator(own_world)
+    assert (await findings()).items() >= {"operator": "ok", "connection": "ok", "node": "ok"}.items()
+    await own_world.stop(own_world.node)
+    assert (await findings()).items() >= {"operator": "ok", "connection": "wrong"}.items()
+    (operator_dir() / IDENTITY_PATH).chmod(0o644)
+    assert (await findings())["operator"] == "wrong"
