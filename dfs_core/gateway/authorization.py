@@ -2,7 +2,7 @@
 
 A request is allowed if the permissions of its access key, the bucket policy or the bucket's public access allow it. An
 explicit Deny in the bucket policy overrides all three. An access key with policies of its own (`key_policy.py`) never
-gets more than these allow.
+gets more than these allow, and only in the buckets that admit it (`model/imported_keys.py`).
 """
 
 from __future__ import annotations
@@ -43,18 +43,6 @@ def actions_of(request: S3Request, subresource: str, version_id: str = "") -> li
     if request.headers.get("x-amz-bypass-governance-retention", "").lower() == "true":
         more.append("bypassgovernanceretention")
     return [VERSIONED.get(action, action) if version_id else action, *more]
-
-
-def visible_buckets(request: S3Request) -> Callable[[str], bool]:
-    """Return the test for the buckets that ListBuckets shows. Raises S3Error if the access key may not list any."""
-    access = request.access
-    if access.can == "policy":
-        if not key_policy.may_list_buckets(request):
-            raise access_denied()
-        return partial(key_policy.shows_bucket, request)
-    if access.can == "write-only" and not access.bucket:
-        raise access_denied()
-    return lambda bucket: bool(prefixes_in(access, bucket))
 
 
 class Authorizer:
@@ -98,6 +86,33 @@ class Authorizer:
             allowed = dataclasses.replace(allowed, allowed_versions=await self._check_source(request, source))
         return allowed
 
+    def visible_buckets(self, request: S3Request) -> Callable[[str], Awaitable[bool]]:
+        """Return the test for the buckets that ListBuckets shows. Raises S3Error if the access key may not list any."""
+        access = request.access
+        if access.can == "policy" and not key_policy.may_list_buckets(request):
+            raise access_denied()
+        if access.can == "write-only" and not access.bucket:
+            raise access_denied()
+
+        async def is_shown(name: str) -> bool:
+            if access.can != "policy":
+                return bool(prefixes_in(access, name))
+            return key_policy.shows_bucket(request, name) and _admits(await self._buckets.find(name), request)
+
+        return is_shown
+
+    async def _check_admitted(self, request: S3Request, subresource: str) -> None:
+        """Raise S3Error unless the request's bucket, and that of a copy's source, admit its imported access key.
+
+        A missing bucket is reported here, because a private folder may have its name when the operation looks again.
+        """
+        creates_bucket = (request.method, request.key, subresource) == ("PUT", "", "")
+        if creates_bucket and await self._buckets.find(request.bucket, refresh=True) is None:
+            return
+        for name in (request.bucket, *([source.bucket] if (source := request.source) else [])):
+            if not _admits(await self._buckets.get(name), request):
+                raise access_denied()
+
     async def _authorize_with_key_policy(self, request: S3Request, subresource: str) -> S3Request:
         """Apply the access key's own policies, and then the bucket policy, which can only deny more."""
         deletes_many = subresource == "delete" and not request.key
@@ -105,6 +120,7 @@ class Authorizer:
             raise access_denied()
         if (source := request.source) and not key_policy.allows_request(_reading(request, source), ""):
             raise access_denied()
+        await self._check_admitted(request, subresource)
         allowed = await self.authorize(
             dataclasses.replace(request, access=GrantedAccess(request.access.name)), subresource
         )
@@ -227,6 +243,10 @@ class Authorizer:
         ):
             raise access_denied()
         return versions
+
+
+def _admits(bucket: Bucket | None, request: S3Request) -> bool:
+    return bucket is not None and bucket.imported_keys.includes(request.access.name)
 
 
 def _reading(request: S3Request, source: CopySource) -> S3Request:

@@ -11,6 +11,7 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from functools import lru_cache
+from itertools import compress
 from typing import NamedTuple
 
 from dfs_core.client import Client, KeyEntry, KeyNotFound, VersionChanged
@@ -25,6 +26,7 @@ from dfs_core.gateway.request import S3Request, S3Response, page_of, with_failov
 from dfs_core.gateway.s3_xml import Element, Value, element_to_xml, read, to_xml
 from dfs_core.gateway.tags import read_tags
 from dfs_core.model.default_retention import OBJECT_LOCK
+from dfs_core.model.imported_keys import ALL_KEYS, NO_KEYS, ImportedKeys, admitted_keys
 from dfs_core.model.s3_versioning import CREATED, DOCUMENT, SPANS, STATUS, has_id, spans_of
 from dfs_core.util.shield import shield
 
@@ -68,6 +70,8 @@ class Bucket(NamedTuple):
     entry: int = 0  # version number of the bucket's folder entry
     documents: Mapping[str, str] = {}
     log_began_ms: int = 0
+    imported_keys: ImportedKeys = NO_KEYS  # the imported access keys that may use the bucket
+    mode: int = _FOLDER_MODE
 
     @property
     def defaults(self) -> dict[str, str]:
@@ -116,7 +120,8 @@ def _read_bucket(name: str, entry: KeyEntry) -> Bucket:
         name.removeprefix(DOCUMENT): text for name, text in entry.attributes.items() if name.startswith(DOCUMENT)
     }
     log_began_ms = entry.stored_ms - entry.log_ms if entry.log_ms >= 0 else 0
-    return Bucket(name, created, entry.attributes.get(STATUS, ""), spans, entry.version, documents, log_began_ms)
+    status, keys = entry.attributes.get(STATUS, ""), admitted_keys(name, entry.attributes)
+    return Bucket(name, created, status, spans, entry.version, documents, log_began_ms, keys, entry.mode)
 
 
 class Buckets:
@@ -144,6 +149,15 @@ class Buckets:
         if found is None:
             raise S3Error("NoSuchBucket", "The specified bucket does not exist", {"BucketName": name})
         return found
+
+    async def find(self, name: str, *, refresh: bool = False) -> Bucket | None:
+        """Like `get`, but return None if the bucket does not exist."""
+        try:
+            return await self.get(name, refresh=refresh)
+        except S3Error as error:
+            if error.code != "NoSuchBucket":
+                raise
+            return None
 
     async def _load_and_cache(self, name: str) -> Bucket | None:
         began, found = time.monotonic(), None
@@ -176,10 +190,10 @@ class Buckets:
                 if older.removed:
                     break
                 if CREATED in older.attributes:
-                    return _read_bucket(name, older)._replace(entry=entry.version)
+                    return _read_bucket(name, older)._replace(entry=entry.version, mode=entry.mode)
         return _read_bucket(name, entry)
 
-    async def list_all(self, request: S3Request, is_shown: Callable[[str], bool]) -> S3Response:
+    async def list_all(self, request: S3Request, is_shown: Callable[[str], Awaitable[bool]]) -> S3Response:
         """Handle ListBuckets (GET /), with the buckets for which `is_shown` returns true."""
         prefix, limit = request.query.get("prefix", ""), request.number("max-buckets", 1000, 1000)
         if "/" in prefix:  # only top-level folders are buckets
@@ -188,7 +202,8 @@ class Buckets:
         names: list[str] = []
         while len(names) <= limit:
             page = await page_of(self._client, prefix, "/", after=after, limit=limit + 1)
-            names += [folder[:-1] for folder in page.folders if is_shown(folder[:-1])]
+            folders = [folder[:-1] for folder in page.folders]
+            names += compress(folders, await asyncio.gather(*map(is_shown, folders)))
             after = page.after
             if not after:
                 break
@@ -226,6 +241,7 @@ class Buckets:
             request.check_operation("")
             check_new_bucket(name)
             attributes = {f"{DOCUMENT}{subresource}": text for subresource, text in documents.items()}
+            attributes |= ALL_KEYS.attributes(name)
             if object_lock:
                 attributes |= {f"{DOCUMENT}{OBJECT_LOCK}": object_lock, STATUS: "Enabled", SPANS: _format_spans(())}
             try:
@@ -240,11 +256,9 @@ class Buckets:
                 raise S3Error("BucketAlreadyOwnedByYou", "The bucket already exists, without Object Lock")
         return found is None
 
-    async def _write(self, name: str, attributes: dict[str, str], expects: int = -1) -> None:
+    async def _write(self, name: str, attributes: dict[str, str], expects: int = -1, mode: int = _FOLDER_MODE) -> None:
         try:
-            await self._client.store(
-                f"{name}/{FOLDER_PART}", b"", mode=_FOLDER_MODE, attributes=attributes, expects=expects
-            )
+            await self._client.store(f"{name}/{FOLDER_PART}", b"", mode=mode, attributes=attributes, expects=expects)
         except VersionChanged:
             raise S3Error("OperationAborted", "Another request is changing this bucket; try again") from None
         finally:
@@ -256,17 +270,21 @@ class Buckets:
         *,
         status: str = "",
         documents: Mapping[str, str] | None = None,
+        imported_keys: Callable[[ImportedKeys], ImportedKeys] = lambda keys: keys,
     ) -> None:
-        """Update the versioning status or the configuration documents of a bucket. An empty document is removed."""
+        """Update the versioning status or the configuration documents of a bucket. An empty document is removed.
+
+        `imported_keys` takes the keys that the bucket admits, and returns those that it must admit from now on.
+        """
         bucket = await self._load(name)
         if bucket is None:
             raise S3Error("NoSuchBucket", "The specified bucket does not exist", {"BucketName": name})
-        attributes = {CREATED: str(bucket.created_ms)}
+        attributes = {CREATED: str(bucket.created_ms), **imported_keys(bucket.imported_keys).attributes(name)}
         if status or bucket.status:
             attributes |= {STATUS: status or bucket.status, SPANS: _format_spans(bucket.spans)}
         kept = {**bucket.documents, **(documents or {})}
         attributes |= {f"{DOCUMENT}{subresource}": text for subresource, text in kept.items() if text}
-        await self._write(name, attributes, bucket.entry)
+        await self._write(name, attributes, bucket.entry, bucket.mode)
 
     async def head(self, request: S3Request) -> S3Response:
         await self.get(request.bucket)

@@ -10,7 +10,7 @@ from functools import partial
 
 from dfs_core.client import Client
 from dfs_core.gateway.acls import PUBLIC_READ, PUBLIC_WRITE, as_private, asks_for_grants, with_acl
-from dfs_core.gateway.authorization import Authorizer, visible_buckets
+from dfs_core.gateway.authorization import Authorizer
 from dfs_core.gateway.bucket_stubs import BucketStubs
 from dfs_core.gateway.buckets import READABLE, Buckets
 from dfs_core.gateway.errors import S3Error, not_implemented
@@ -118,7 +118,7 @@ class S3Dispatcher:
                 raise access_denied()
             if method != "GET" or subresource:
                 raise not_implemented(f"{method} /{subresource and '?' + subresource}")
-            return await self.buckets.list_all(request, visible_buckets(request))
+            return await self.buckets.list_all(request, self._authorizer.visible_buckets(request))
         if request.bucket == TOP_LEVEL:
             return await self._get_top_level(request)
         kind = OBJECT if request.key else BUCKET
@@ -145,12 +145,8 @@ class S3Dispatcher:
         """
         if request.access.can == "policy":
             return True
-        try:
-            return (await self.buckets.get(request.bucket)).ignores_acl_headers
-        except S3Error as error:
-            if error.code != "NoSuchBucket":
-                raise
-            return False
+        bucket = await self.buckets.find(request.bucket)
+        return bucket is not None and bucket.ignores_acl_headers
 
     async def _get_top_level(self, request: S3Request) -> S3Response:
         """Serve the shared URL of a file that is in no folder, and therefore in no bucket.

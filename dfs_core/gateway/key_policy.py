@@ -7,10 +7,10 @@ meaning that they have in MinIO, and the stricter one where releases of MinIO di
 from __future__ import annotations
 
 import posixpath
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from datetime import UTC, datetime
 
-from dfs_core.client import KeyPolicy, KeyStatement
+from dfs_core.client import KeyStatement
 from dfs_core.gateway.object_lock import enables_locks
 from dfs_core.gateway.operation_table import ABSENT, ACTIONS, BUCKET, FIXED, LISTED, OBJECT
 from dfs_core.gateway.policy import VERSIONED, read_conditions, wildcard_match
@@ -28,7 +28,6 @@ CONDITION_KEYS = frozenset(
     )
 )
 LIST_BUCKETS = "listallmybuckets"
-ALLOW_ALL = KeyStatement(True, ("*",), ("*",))
 KNOWN_ACTIONS = frozenset(
     (*ACTIONS.values(), *VERSIONED.values(), LIST_BUCKETS, "bypassgovernanceretention"),
 )
@@ -73,21 +72,6 @@ def allows_request(request: S3Request, subresource: str) -> bool:
     )
 
 
-def withholding(folders: Iterable[str]) -> KeyPolicy:
-    """Return the policy that an import appends to deny a key everything in `folders`.
-
-    No policy from MinIO looks like it, because the import sorts their Deny statements first.
-    """
-    return (ALLOW_ALL, KeyStatement(False, ("*",), tuple(f"{folder}/*" for folder in folders)))
-
-
-def withheld_folders(policies: Sequence[KeyPolicy]) -> list[str]:
-    """Return the folders that `withholding` denies, if it made the last of `policies`."""
-    last = policies[-1] if policies else ()
-    folders = [each.removesuffix("/*") for each in last[-1].resources] if last else []
-    return folders if last == withholding(folders) else []
-
-
 def may_list_buckets(request: S3Request) -> bool:
     """Return whether ListBuckets is allowed, which it is if the key may see all buckets or the policy names one."""
     patterns = {one for policy in request.access.policies for each in policy for one in each.resources}
@@ -95,13 +79,10 @@ def may_list_buckets(request: S3Request) -> bool:
 
 
 def shows_bucket(request: S3Request, bucket: str) -> bool:
-    """Return whether ListBuckets includes `bucket`.
+    """Return whether the key's policies let ListBuckets include `bucket`.
 
-    As in MinIO, a key that may list all buckets also sees those that its own policies deny. It does not see the folders
-    that the import withheld from it, because MinIO never showed their names.
+    As in MinIO, a key that may list all buckets also sees those that its own policies deny.
     """
-    if bucket in withheld_folders(request.access.policies):
-        return False
     return allows(request, LIST_BUCKETS, "") or any(
         allows(request, action, bucket) for action in ("listbucket", "getbucketlocation")
     )

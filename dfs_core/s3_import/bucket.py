@@ -80,9 +80,10 @@ class BucketImport:
         self._note(text)
 
     async def _name_keys(self, found: Comparison) -> None:
-        """On the first import into the folder, name the access keys that were made in dfs and reach it."""
-        if found.plain_keys and not found.origin.is_at((await self._records.read(FolderRecord)).url):
-            self._note(f"these existing access keys reach this folder: {', '.join(found.plain_keys)}")
+        """On the first import into the folder, say which access keys reach it."""
+        if found.keys.notes and not found.origin.is_at((await self._records.read(FolderRecord)).url):
+            for note in found.keys.notes:
+                self._note(note)
 
     def _name_limitations(self, found: Comparison) -> None:
         for note in found.notes:
@@ -216,8 +217,8 @@ class BucketImport:
         async with self._compared(self._options) as found:
             await self._name_keys(found)
             declined = await self._ask(found, confirm, yes)
-            if found.has_settings and not found.local_settings.exists:
-                await found.bucket.create(found.origin.created_ms)
+            if not found.local_settings.exists and (found.has_settings or found.keys.admitted.all_but):
+                await found.bucket.create(found.origin.created_ms, found.keys.admitted)
             await self._ignore_acl_headers(found)
             changes = [_unconfirmed(each) if _is_declined(each, declined) else each for each in found.settings.changes]
             if _keeps_deleted(declined):

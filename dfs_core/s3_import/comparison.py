@@ -17,7 +17,7 @@ from dfs_core.gateway.key_mapping import dfs_key
 from dfs_core.model.s3_versioning import ENABLED
 from dfs_core.s3_import.description import Author, LocalHistory, SourceVersion
 from dfs_core.s3_import.key_diff import KeyDiff, Rules, diff_key
-from dfs_core.s3_import.key_reach import key_reach
+from dfs_core.s3_import.key_reach import KeyReach, key_reach
 from dfs_core.s3_import.local_bucket import LocalBucket, LocalSettings
 from dfs_core.s3_import.local_description import LocalDescriber
 from dfs_core.s3_import.provenance import Origin
@@ -59,6 +59,7 @@ class Comparison:
     describer: SourceDescriber
     local_settings: LocalSettings
     settings: SettingsDiff
+    keys: KeyReach
     _local: LocalDescriber
 
     def __init__(
@@ -78,7 +79,6 @@ class Comparison:
         self.source_settings: SourceSettings | None = None
         self.spool, self.stats = Spool(), ImportStats()
         self.notes: list[str] = []  # what cannot be imported, apart from single objects
-        self.plain_keys: list[str] = []  # the access keys without policies that reach the folder
         self.losses = Tally()  # what single objects cannot bring along
         self.unread = Tally()  # the permissions that the source's access key lacks
         self.only_here = Tally()  # keys that the source does not have, by origin
@@ -106,8 +106,8 @@ class Comparison:
         self.settings = diff_settings(
             self.source_settings, self.local_settings, self._folder, bystanders, replace=self._options.replace
         )
-        self.plain_keys, questions = await key_reach(self._client, self._source, self._folder)
-        self.settings.exposures += questions
+        self.keys = await key_reach(self._client, self._source, self._folder, self.local_settings)
+        self.settings.exposures += self.keys.questions
         self.notes += self.settings.limitations
         await self._note_skipped()
 

@@ -1,52 +1,54 @@
-"""Find the existing access keys that would reach the objects of an import, or a folder under a new name."""
+"""Find the existing access keys that would reach the objects of an import."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from typing import NamedTuple
 
 from dfs_core.client import AccessEntry, Client, NotAllowed
 from dfs_core.model.access_rules import BucketScope
-from dfs_core.s3_import.own_folders import reaches
+from dfs_core.model.imported_keys import ALL_KEYS, NO_KEYS, ImportedKeys
+from dfs_core.s3_import.local_bucket import LocalSettings
+from dfs_core.s3_import.own_folders import allow_command, reaches
 from dfs_core.s3_import.settings_diff import Question
 from dfs_core.s3_import.source import SourceBucket
 
 
 class KeyReach(NamedTuple):
-    """`plain` names the keys without policies that reach a folder. `questions` are about those with policies."""
+    """`admitted` are the imported keys that the bucket admits, or will admit if the import creates it."""
 
-    plain: list[str]
+    admitted: ImportedKeys
+    notes: list[str]
     questions: list[Question]
 
 
-async def key_reach(client: Client, source: SourceBucket, folder: str) -> KeyReach:
-    """Return which access keys reach `folder`.
+async def key_reach(client: Client, source: SourceBucket, folder: str, here: LocalSettings) -> KeyReach:
+    """Return which access keys reach `folder`, whose bucket has the settings `here`.
 
-    Imported policies were written for the names at the source. Under any other name, they may allow what they denied.
+    Imported policies were written for the names at MinIO. Under any other name, they may allow what they denied. An
+    import therefore admits imported keys only to a bucket that it creates, for objects of MinIO under their own names.
     """
-    plain: list[str] = []
+    bucket, original = folder.partition("/")[0], f"{source.name}/{source.prefix}"
+    has_names_of_minio = source.service.is_minio and original == f"{folder}/"
+    admitted = ALL_KEYS if has_names_of_minio and not here.exists else here.imported_keys
+    notes = []
     try:
         keys = [key for key in await client.list_access() if not key.public]
     except NotAllowed:
-        who = "imported access keys, which you may not list, could"
+        who = "imported access keys, which you may not list, could" * (admitted != NO_KEYS)
     else:
-        plain = [key.name for key in keys if not key.policies and _in_scope(key, folder)]
-        names = [key.name for key in keys if key.policies and reaches(key.policies, folder)]
+        if plain := [key.name for key in keys if not key.policies and _in_scope(key, folder)]:
+            notes.append(f"these existing access keys reach this folder: {', '.join(plain)}")
+        covering = [key.name for key in keys if key.policies and reaches(key.policies, folder)]
+        if closed := [name for name in covering if not admitted.includes(name)]:
+            advice = f"to allow that, run {allow_command(bucket, closed)}"
+            notes.append(f"the imported access keys {', '.join(closed)} cannot use {bucket}/; {advice}")
+        names = [name for name in covering if admitted.includes(name)]
         who = f"the imported access keys {', '.join(names)} would" if names else ""
-    original = f"{source.name}/{source.prefix}"
-    if not who or original == f"{folder}/":
-        return KeyReach(plain, [])
-    text = f"{who} reach the objects in {folder}/, whatever their policies say about {original}"
-    return KeyReach(plain, [Question(text, text, stops_copying=True)])
-
-
-def keys_gaining(keys: Iterable[AccessEntry], old: str, new: str) -> list[AccessEntry]:
-    """Return the access keys that reach the folder `new`, but not the folder `old`."""
-
-    def may_use(key: AccessEntry, folder: str) -> bool:
-        return reaches(key.policies, folder) if key.policies else _in_scope(key, folder)
-
-    return [key for key in keys if not key.public and may_use(key, new) and not may_use(key, old)]
+    if not who or has_names_of_minio:
+        return KeyReach(admitted, notes, [])
+    why = f"whatever their policies say about {original}" if source.service.is_minio else "which are not from MinIO"
+    text = f"{who} reach the objects in {folder}/, {why}"
+    return KeyReach(admitted, notes, [Question(text, text, stops_copying=True)])
 
 
 def _in_scope(key: AccessEntry, folder: str) -> bool:

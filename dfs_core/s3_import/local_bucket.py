@@ -32,6 +32,7 @@ from dfs_core.gateway.operation_table import BUCKET
 from dfs_core.gateway.public_access import PublicAccess
 from dfs_core.gateway.request import GrantedAccess, S3Request, S3Response
 from dfs_core.gateway.s3_xml import to_xml
+from dfs_core.model.imported_keys import NO_KEYS, ImportedKeys
 from dfs_core.model.object_acl import ACL_PERMISSION
 from dfs_core.model.s3_versioning import CREATED, ENABLED, Spans
 from dfs_core.s3_import.source_settings import ACL, BLOCK, LABELS, LIFECYCLE, POLICY, SUSPENDED, VERSIONING
@@ -56,6 +57,7 @@ class LocalSettings(NamedTuple):
     paused: tuple[str, ...] = ()
     spans: Spans = ()
     public: frozenset[str] = frozenset()
+    imported_keys: ImportedKeys = NO_KEYS
 
     def equals(self, what: str, wanted: str) -> bool:
         """Return whether a setting has the value `wanted`, possibly in the form in which the gateway stores it."""
@@ -84,7 +86,7 @@ class LocalBucket:
     # -- reading
 
     async def read(self) -> LocalSettings:
-        bucket = await self._find(refresh=True)
+        bucket = await self._buckets.find(self.name, refresh=True)
         if bucket is None:
             return LocalSettings()
         paused, public = _paused(bucket), await self._public.permission_kinds(self.name)
@@ -97,19 +99,11 @@ class LocalBucket:
             if error.code != "NoSuchBucketPolicy":
                 raise
             values[POLICY] = ""
-        return LocalSettings(True, values, _record(bucket), tuple(paused), bucket.spans, public)
-
-    async def _find(self, *, refresh: bool = False) -> Bucket | None:
-        try:
-            return await self._buckets.get(self.name, refresh=refresh)
-        except S3Error as error:
-            if error.code != "NoSuchBucket":
-                raise
-            return None
+        return LocalSettings(True, values, _record(bucket), tuple(paused), bucket.spans, public, bucket.imported_keys)
 
     async def was_imported(self) -> bool:
         """Return whether an import has set any of the bucket's settings."""
-        bucket = await self._find()
+        bucket = await self._buckets.find(self.name)
         return bucket is not None and _RECORD in bucket.documents
 
     async def has_public_acl(self, entry: KeyEntry) -> bool:
@@ -117,17 +111,19 @@ class LocalBucket:
         return (await self._public.object_acl(await self._buckets.get(self.name), entry)).startswith(PUBLIC_READ)
 
     async def default_lock(self) -> RequestedLock:
-        bucket = await self._find()
+        bucket = await self._buckets.find(self.name)
         return requested_lock({}, bucket) if bucket else RequestedLock()
 
     # -- changing
 
-    async def create(self, created_ms: int) -> None:
-        """Create the bucket with the source's creation time.
+    async def create(self, created_ms: int, keys: ImportedKeys) -> None:
+        """Create the bucket with the source's creation time, and admit the imported access keys `keys` to it.
 
         This bypasses the gateway's name check, since old buckets may have names that S3 no longer allows for new ones.
         """
         attributes = {CREATED: str(created_ms or time.time_ns() // 1_000_000)}
+        if await self._buckets.find(self.name, refresh=True) is None:  # a long comparison may have come before
+            attributes |= keys.attributes(self.name)
         with suppress(VersionChanged):  # another client created it first
             await self._client.store(f"{self.name}/{FOLDER_PART}", b"", mode=0o755, attributes=attributes, expects=0)
 

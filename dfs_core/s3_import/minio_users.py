@@ -4,21 +4,21 @@ from __future__ import annotations
 
 import hmac
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
 
 import msgspec
 
 from dfs_core.client import AccessEntry, Client, InvalidInput, KeyPolicy, KeyStatement, NotAllowed, confirmed_reads
 from dfs_core.crypto.access_keys import check_imported
-from dfs_core.gateway.key_policy import ALLOW_ALL
 from dfs_core.model.access_rules import POLICY, AccessRules, expiry
 from dfs_core.s3_import.minio_export import Export, PolicyNames, ServiceAccount
 from dfs_core.s3_import.minio_policies import translate
-from dfs_core.s3_import.own_folders import denied_folders, denying, own_folders
+from dfs_core.s3_import.own_folders import admit, allow_command, reached_folders
 from dfs_core.s3_import.provenance import AccountRecord, Records
 from dfs_core.util.format import shell_line, shell_word
 
+_ALLOW_ALL = KeyStatement(True, ("*",), ("*",))
 _LOCAL_CLAIMS = {"accessKey", "exp", "parent", "sa-policy", "sessionPolicy", "sessionPolicy-extracted"}
 _EXTERNAL = "dfs has no LDAP, OpenID or temporary credentials (STS)"
 
@@ -119,7 +119,7 @@ def _parent(export: Export, entry: ServiceAccount, root_user: str) -> Account:
     if entry.parent in export.users:
         return _user(export, entry.parent)
     if root_user and entry.parent == root_user:
-        return Account(entry.parent, policies=((ALLOW_ALL,),))
+        return Account(entry.parent, policies=((_ALLOW_ALL,),))
     advice = f"if that is MinIO's root user, add --root-user {shell_word(entry.parent)}"
     return Account(entry.parent, unsupported=f"its user {entry.parent} is not in the export; {advice}")
 
@@ -160,11 +160,7 @@ async def import_accounts(
         new = [each for each in accounts if each.id not in keys and each.policies and not _obstacle(each, names)]
         known = {each.id for each in accounts if (await records.read(AccountRecord, each.id)).had_key}
     revoked = set() if are_named else {each.id for each in new} & known
-    with confirmed_reads():
-        reached = await own_folders(client, {each.id: each.policies for each in new if each.id not in revoked})
-    questions = [f"{name} would get access to {_described(folders)}" for name, folders in reached.items()]
-    if questions and not confirm(questions, "Allow that? Otherwise these folders are denied."):
-        accounts = [_without(each, reached.get(each.id, []), command) for each in accounts]
+    await _admit(client, [each for each in new if each.id not in revoked], confirm, dry_run=dry_run)
 
     async def remember(account: Account) -> None:
         if not dry_run and account.id not in known:
@@ -196,19 +192,27 @@ async def import_accounts(
         )
 
 
+async def _admit(
+    client: Client, new: list[Account], confirm: Callable[[list[str], str], bool], *, dry_run: bool
+) -> None:
+    """Decide which of the existing folders the keys of `new` may use, and add those that are denied to their losses."""
+    with confirmed_reads():
+        folders = await reached_folders(client, {each.id: each.policies for each in new})
+    own = {each.id: [folder.bucket.name for folder in folders if each.id in folder.own] for each in new}
+    questions = [f"{name} would get access to {_described(names)}" for name, names in own.items() if names]
+    is_confirmed = bool(questions) and confirm(questions, "Allow that? Otherwise these folders are denied.")
+    if not dry_run:
+        with confirmed_reads():
+            await admit(client, folders, confirmed=is_confirmed)
+    for account in new:
+        if (names := own[account.id]) and not is_confirmed:
+            advice = f"to allow {names[0]}/, run {allow_command(names[0], [account.id])}"
+            account.losses.append(f"it is denied {_described(names)}; {advice}")
+
+
 def _described(folders: list[str]) -> str:
-    return (
-        f"{', '.join(f'{folder}/' for folder in folders)}, with files that no import stored under their original names"
-    )
-
-
-def _without(account: Account, folders: list[str], command: Sequence[str]) -> Account:
-    """Return an account that is denied `folders`, and that says so."""
-    if not folders:
-        return account
-    again = _import_only(account.id, [*command, "--yes"])
-    loss = f"it is denied {_described(folders)}; to allow that, {_revoke(account.id)}, and then {again}"
-    return replace(account, policies=denying(account.policies, folders), losses=[*account.losses, loss])
+    names = ", ".join(f"{folder}/" for folder in folders)
+    return f"{names}, with files that were not imported from MinIO under their original names"
 
 
 def _obstacle(account: Account, names: set[str]) -> str:
@@ -234,7 +238,6 @@ async def _compare(client: Client, account: Account, key: AccessEntry, command: 
     if account.inactive:
         note = f"in MinIO, {account.inactive}, but it has an access key here: {_revoke(account.id)}"
         return AccountOutcome(account.id, "differs", [note], False)
-    account = _without(account, denied_folders(key.policies, account.policies), command)
     differing = ["other permissions"] * (key.policies != account.policies)
     try:
         secret = (await client.find_access(account.id)).secret_access_key

@@ -1,23 +1,28 @@
 """Keep the users of MinIO out of the files that MinIO never had.
 
 A policy such as MinIO's `readwrite` covers all buckets, and so would also cover every folder that the cluster had
-before. Without a confirmation, the access key gets a further policy that denies these folders. Files that were
-imported under another name count as the cluster's own, because the policies were written for their old names.
+before. A new access key is admitted to such a folder only with a confirmation (`model/imported_keys.py`). Files that
+were imported under another name count as the cluster's own, because the policies were written for their old names.
 """
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Mapping, Sequence
-from functools import cache
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from functools import cache, partial
+from typing import NamedTuple
 
-from dfs_core.client import Client, KeyPolicy, KeyStatement
+from dfs_core.client import Client, DfsError, InvalidInput, KeyPolicy, KeyStatement
 from dfs_core.client.filename_key_mapping import to_nfc
+from dfs_core.gateway.buckets import FROM_MINIO, Bucket, Buckets
+from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.key_mapping import object_key
-from dfs_core.gateway.key_policy import KNOWN_ACTIONS, LIST_BUCKETS, withheld_folders, withholding
+from dfs_core.gateway.key_policy import KNOWN_ACTIONS, LIST_BUCKETS
 from dfs_core.gateway.policy import wildcard_match
 from dfs_core.gateway.request import page_of
-from dfs_core.s3_import.local_bucket import LocalBucket
+from dfs_core.model.imported_keys import ImportedKeys
+from dfs_core.s3_import.local_bucket import settle
 from dfs_core.s3_import.provenance import has_source_name
+from dfs_core.util.format import shell_line
 
 Policies = tuple[KeyPolicy, ...]
 _LIST_ACTIONS = frozenset(("listbucket", "listbucketversions"))
@@ -36,27 +41,72 @@ async def top_level_folders(client: Client) -> AsyncIterator[str]:
             return
 
 
-async def own_folders(client: Client, keys: Mapping[str, Policies]) -> dict[str, list[str]]:
-    """Return, by name, the top-level folders in which each of `keys` reaches a file that MinIO did not have there."""
-    found: dict[str, list[str]] = {name: [] for name in keys}
+class FolderReach(NamedTuple):
+    """The new keys whose policies cover a top-level folder, by name.
+
+    The keys in `own` would reach a file that MinIO did not have there. Those in `imported` need the folder for objects
+    from MinIO, and reach nothing else in it.
+    """
+
+    bucket: Bucket
+    own: set[str]
+    imported: set[str]
+
+
+async def reached_folders(client: Client, keys: Mapping[str, Policies]) -> list[FolderReach]:
+    found, buckets = [], Buckets(client)
     async for folder in top_level_folders(client):
-        if candidates := {name: policies for name, policies in keys.items() if reaches(policies, folder)}:
-            for name in await _reaching_own_files(client, folder, candidates):
-                found[name].append(folder)
-    return {name: folders for name, folders in found.items() if folders}
+        candidates = {name: policies for name, policies in keys.items() if reaches(policies, folder)}
+        if candidates and (bucket := await buckets.find(folder)):
+            found.append(await _reach_in(client, bucket, candidates))
+    return found
 
 
-async def _reaching_own_files(client: Client, folder: str, keys: Mapping[str, Policies]) -> set[str]:
+async def _reach_in(client: Client, bucket: Bucket, keys: Mapping[str, Policies]) -> FolderReach:
+    folder, is_open = bucket.name, bucket.imported_keys.all_but
+    is_from_minio = FROM_MINIO in bucket.documents
+    may_have_imports = is_from_minio or is_open  # an import of a prefix does not set the document
     found: set[str] = set()
-    after, has_files = "", False
+    after, has_files, has_imports = "", False, False
     while True:
         page = await client.page_keys(f"{folder}/", after, hashes=True)
-        own = [to_nfc(object_key(entry.key)) for entry in page.entries if not has_source_name(entry)]
+        entries = [entry for entry in page.entries if not (may_have_imports and has_source_name(entry))]
+        own = [to_nfc(object_key(entry.key)) for entry in entries]
         found |= {name for name in keys.keys() - found if any(_reaches_file(keys[name], folder, one) for one in own)}
         has_files |= bool(page.entries)
+        has_imports |= len(entries) < len(page.entries)
         if len(found) == len(keys) or not (after := page.after):
             break
-    return found if has_files or await LocalBucket(client, folder, managed=False).was_imported() else set(keys)
+    if not has_files and not (is_from_minio and is_open):
+        found = set(keys)
+    return FolderReach(bucket, found, keys.keys() - found if has_imports else set())
+
+
+async def admit(client: Client, folders: Sequence[FolderReach], *, confirmed: bool) -> None:
+    """Record in each folder which new keys may use it. This must precede the creation of the keys."""
+    buckets, has_changed = Buckets(client), False
+    for bucket, own, imported in folders:
+        allow, deny = (imported | own, set[str]()) if confirmed else (imported, own)
+        change = partial(ImportedKeys.changed, allow=allow, deny=deny)
+        if change(bucket.imported_keys) != bucket.imported_keys:
+            await change_admitted(buckets, bucket.name, change)
+            has_changed = True
+    if has_changed:
+        await settle()
+
+
+async def change_admitted(buckets: Buckets, folder: str, change: Callable[[ImportedKeys], ImportedKeys]) -> None:
+    """Change which keys a folder admits. Raises DfsError if their names do not fit, or the folder changes meanwhile."""
+    try:
+        await buckets.change(folder, imported_keys=change)
+    except (S3Error, InvalidInput) as error:
+        raise DfsError(f"cannot record which imported access keys may use {folder}/: {error}") from None
+
+
+def allow_command(folder: str, keys: Sequence[str]) -> str:
+    """Return the quoted command that admits imported access keys to a folder."""
+    separator = ["--"] * any(each.startswith("-") for each in (folder, *keys))
+    return f"'{shell_line(['dfs-core', 'access', 'allow', *separator, folder, *keys])}'"
 
 
 def reaches(policies: Policies, folder: str) -> bool:
@@ -126,14 +176,3 @@ def _may_cover(pattern: str, folder: str) -> bool:
     path = to_nfc(f"{folder}/")
     head, star, _ = to_nfc(pattern).partition("*")
     return pattern == folder or wildcard_match(head[: len(path)] + star, path)
-
-
-def denying(policies: Policies, folders: Sequence[str]) -> Policies:
-    """Return `policies` with a further one that denies everything in `folders`."""
-    return (*policies, withholding(folders)) if folders else policies
-
-
-def denied_folders(policies: Policies, original: Policies) -> list[str]:
-    """Return the folders for which `denying` turned `original` into `policies`, or [] if it did not."""
-    folders = withheld_folders(policies)
-    return folders if denying(original, folders) == policies else []

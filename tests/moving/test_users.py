@@ -216,3 +216,36 @@ def test_no_imported_key_is_allowed_what_minio_denies_it(here, minio, mc, tmp_pa
     mc("cluster", "iam", "export", "old", "--output", "again.zip")
     again = here.cli.run("access", "import", tmp_path / "again.zip", "--root-user", minio.key).stdout.decode()
     assert again.count("unchanged") == said.count("created") and "differs" not in again, again
+
+
+def test_a_key_for_all_buckets_reaches_no_folder_that_minio_did_not_have(here, minio, mc, tmp_path):
+    there, private = client(minio.url, minio), tmp_path / "a"
+    private.write_text("private")
+    for bucket in ("before", "after", "mixed", "part", "renamed"):
+        there.create_bucket(Bucket=bucket)
+        there.put_object(Bucket=bucket, Key="in/a", Body=b"x")
+    mc("user", "add", "old", "anna", "secret of anna")
+    mc("policy", "attach", "old", "readwrite", "--user", "anna")
+    mc("cluster", "iam", "export", "old")
+    here.cli.ok("put", private, "taxes/in/a")
+    here.take_key(minio).create_bucket(Bucket="backups")
+    assert here.import_from(minio, "s3://before")[0] == 0
+    assert b"denied backups/, taxes/" in here.cli.run("access", "import", tmp_path / "old-iam-info.zip").stdout
+
+    here.cli.ok("mv", "-r", "taxes", "moved")
+    here.cli.ok("cp", "-r", "before", "copied")
+    here.cli.ok("put", private, "mixed/own")
+    for words in ("s3://after", "s3://part/in part/in", "s3://renamed other", "s3://mixed"):
+        code, said = here.import_from(minio, *words.split(), "--yes")
+        assert code == 0, said
+    assert "'dfs-core access allow mixed anna'" in said
+    anna = client(here.url, Store(here.url, "anna", "secret of anna"))
+    anna.create_bucket(Bucket="hers")
+    assert [each["Name"] for each in anna.list_buckets()["Buckets"]] == ["after", "before", "hers", "part"]
+    for bucket in ("moved", "copied", "mixed", "other"):
+        with pytest.raises(ClientError, match="AccessDenied"):
+            anna.get_object(Bucket=bucket, Key="in/a")
+
+    here.cli.ok("access", "allow", "moved", "anna")
+    anna.head_bucket(Bucket="moved")  # which also ends the gateway's cached state of the bucket
+    assert anna.get_object(Bucket="moved", Key="in/a")["Body"].read() == b"private"

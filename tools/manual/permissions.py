@@ -25,7 +25,8 @@ Use this page to check what an S3 client may do with its [access key](#access-ke
 An access key without restrictions may do everything that no [bucket policy](../gateways.md#policies) denies. The
 options `--read-only`, `--prefix`, `--no-delete` and `--write-only` of `dfs-core access create` restrict an access key.
 If an access key has several buckets, it has the same permissions in each of them. An access key from `access import`
-may do only what [its own policies](../migrating.md#users-of-minio) allow.
+may do only what [its own policies](../migrating.md#users-of-minio) allow, and only in
+[the folders that are open to it](../migrating.md#folders-that-imported-keys-can-use).
 
 The table below lists all operations of the S3 gateway. The column "action" has the name by which a policy allows or
 denies the operation. A ✓ means that an access key with that restriction may use the operation. These rules also apply:

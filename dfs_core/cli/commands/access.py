@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import sys
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
@@ -11,6 +12,7 @@ from typing import TYPE_CHECKING, BinaryIO
 
 import click
 
+from dfs_core.cli.key_lookup import is_folder
 from dfs_core.cli.options import json_option, node_options, not_empty, with_node, yes_option
 from dfs_core.cli.output import out_fields, out_json, out_table
 from dfs_core.cli.progress import with_wait_notice
@@ -18,23 +20,16 @@ from dfs_core.cli.run import NodeSelector, with_client
 from dfs_core.cli.secret_input import read_secret
 from dfs_core.cli.terminal import confirmed, out, printable, say
 from dfs_core.client.change_preview_text import describe_access
-from dfs_core.errors import DfsError, InvalidInput, KeyNotFound
+from dfs_core.client.read_scope import confirmed_reads
+from dfs_core.errors import DfsError, InvalidInput, NotFound
 from dfs_core.model.access_rules import BucketScope, parse_bucket
-from dfs_core.model.ids import FOLDER_PART
+from dfs_core.model.imported_keys import ALL_KEYS, NO_KEYS, ImportedKeys
 from dfs_core.util.format import format_wall, shell_word
 
 if TYPE_CHECKING:
     from dfs_core.client import Client
 
 _SAFE_SECRET_LENGTH = 16
-
-
-async def _bucket_exists(client: Client, bucket: str) -> bool:
-    """Return whether `bucket` has files, or the folder entry that an empty bucket consists of."""
-    with suppress(KeyNotFound):
-        await client.stat(f"{bucket}/{FOLDER_PART}", holders=False)
-        return True
-    return bool((await client.page_names(f"{bucket}/", limit=1)).names)
 
 
 def _parse_bucket(text: str, prefix: str) -> BucketScope:
@@ -49,7 +44,7 @@ def _parse_bucket(text: str, prefix: str) -> BucketScope:
 async def _refuse_lists_and_patterns(client: Client, scope: BucketScope, *, as_option: bool) -> None:
     """Raise InvalidInput for names like 'a,b' or 'doc*', unless files have them. A new bucket cannot be named so."""
     bucket, prefix = scope.bucket, scope.prefix
-    if set(bucket) & set(",*?") and not await _bucket_exists(client, bucket):
+    if set(bucket) & set(",*?") and not await is_folder(client, bucket):
         if bucket == "*":
             advice = "for all buckets, leave out --bucket"
         elif set(bucket) & set("*?"):
@@ -76,7 +71,7 @@ async def _warn_about(client: Client, scope: BucketScope, *, restricted: bool, a
     """Warn if a new access key cannot create its bucket, or if its prefix covers more than one folder."""
     bucket, prefix = scope.bucket, scope.prefix
     with suppress(DfsError):  # the secret must be printed even if this lookup fails
-        if (restricted or prefix) and not await _bucket_exists(client, bucket):
+        if (restricted or prefix) and not await is_folder(client, bucket):
             say(
                 f"the bucket {bucket} does not exist, and this access key cannot create it: create it with an"
                 f" unrestricted access key, or store a file in {bucket}/"
@@ -203,7 +198,9 @@ def import_(
     it had, and never more. Existing keys are only compared. The exit code is 1 if an account or a part of a policy is
     left out, or if an existing key differs.
 
-    A key that would reach files which no import stored needs a confirmation. Without one, it is denied their folders.
+    The keys can use only buckets that were imported from MinIO or created by an S3 client. A key that would reach
+    other files that are already stored needs a confirmation, and is otherwise denied their folders.
+
     A key that you revoked after an earlier import is created again only if you name it with --only.
     """
     from dfs_core.s3_import.minio_export import read_export  # imported here for a faster start
@@ -240,13 +237,71 @@ def import_(
     return with_client(where, run)
 
 
+def _folder_and_keys(command: Callable[..., int]) -> Callable[..., int]:
+    text = "All imported access keys, also those that you import later."
+    command = click.option("--all", "everyone", is_flag=True, help=text)(node_options(command))
+    return click.argument("folder")(click.argument("names", nargs=-1, metavar="[NAME]...")(command))
+
+
+@access.command()
+@_folder_and_keys
+def allow(folder: str, names: tuple[str, ...], everyone: bool, where: NodeSelector) -> int:
+    """Let access keys from 'access import' use a top-level folder.
+
+    Each key can do there only what its own policies allow. The permission ends if the folder is renamed or deleted.
+    """
+    return _admit(where, folder, names, everyone, lambda keys: ALL_KEYS if everyone else keys.changed(allow=names))
+
+
+@access.command()
+@_folder_and_keys
+def deny(folder: str, names: tuple[str, ...], everyone: bool, where: NodeSelector) -> int:
+    """Keep access keys from 'access import' out of a top-level folder."""
+    return _admit(where, folder, names, everyone, lambda keys: NO_KEYS if everyone else keys.changed(deny=names))
+
+
+def _admit(
+    where: NodeSelector,
+    given: str,
+    names: Sequence[str],
+    everyone: bool,
+    change: Callable[[ImportedKeys], ImportedKeys],
+) -> int:
+    """Change which imported access keys a folder admits, and print those that can use it now."""
+    from dfs_core.gateway.buckets import Buckets  # imported here for a faster start
+    from dfs_core.s3_import.own_folders import change_admitted, reaches
+
+    folder = given.removesuffix("/")
+    if bool(names) == everyone:
+        raise click.UsageError("give either the names of access keys or --all")
+
+    async def run(client: Client) -> int:
+        buckets = Buckets(client)
+        with confirmed_reads():
+            imported = {key.name: key.policies for key in await client.list_access() if key.policies}
+            if unknown := [name for name in names if name not in imported]:
+                raise NotFound(f"there is no imported access key {unknown[0]!r}; 'dfs-core access list' shows the keys")
+            if await buckets.find(folder) is None:
+                raise NotFound(f"there is no top-level folder {given!r}")
+            await with_wait_notice(client, change_admitted(buckets, folder, change))
+            admitted = (await buckets.get(folder)).imported_keys
+        users = [name for name, policies in imported.items() if admitted.includes(name) and reaches(policies, folder)]
+        out(printable(f"imported access keys that can use {folder}/: {', '.join(users) or 'none'}"))
+        if useless := [name for name in names if admitted.includes(name) and name not in users]:
+            say(f"the policies of these access keys allow nothing in {folder}/: {', '.join(useless)}")
+        return int(bool(useless))
+
+    return with_client(where, run)
+
+
 @access.command("list")
 @json_option
 @with_node
 async def list_(client: Client, as_json: bool) -> None:
     """List the access keys, without their secrets.
 
-    In the column BUCKET, 'photos/2024*' means every name that begins with 'photos/2024'.
+    In the column BUCKET, 'photos/2024*' means every name that begins with 'photos/2024'. For an imported key, the
+    column shows what its policies cover, even if a folder is closed to the key.
     """
     found = await client.list_access()
     if as_json:

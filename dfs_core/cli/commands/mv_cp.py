@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import sys
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from typing import Any
 
@@ -16,8 +15,8 @@ from dfs_core.cli.key_lookup import is_folder
 from dfs_core.cli.missing_key_hints import refuse_folders
 from dfs_core.cli.options import KEY, WholeNumber, ignored_flag, node_options, recursive_option
 from dfs_core.cli.progress import with_wait_notice
-from dfs_core.cli.run import PARTIAL, NodeSelector, exit_code_of_all, with_client
-from dfs_core.cli.terminal import confirmed, out, printable, say
+from dfs_core.cli.run import NodeSelector, exit_code_of_all, with_client
+from dfs_core.cli.terminal import out, printable, say
 from dfs_core.client import Client, DfsError, FileStored, KeyEntry, NotFound, Problem, Refused
 from dfs_core.client.connection import is_node_unreachable
 from dfs_core.client.filename_key_mapping import is_folder_key
@@ -179,27 +178,6 @@ def _say_overwritten(keys: Sequence[str], *, move: bool) -> None:
         say("to get both files back, first move KEY back to its old name, then restore its older version")
 
 
-async def _accept_new_access(client: Client, old: str, new: str) -> bool:
-    """Name the access keys that get access to the files of `old` in `new`, and return whether to go on.
-
-    A terminal is asked only about imported keys, because their policies may deny `old` on purpose.
-    """
-    try:
-        keys = [key for key in await client.list_access() if key.policies or key.bucket]
-    except DfsError:  # not every operator may list access keys
-        return True
-    if not keys:
-        return True
-    from dfs_core.s3_import.key_reach import keys_gaining  # it loads much of the gateway
-
-    gaining = keys_gaining(keys, old, new)
-    if gaining:
-        names = ", ".join(key.name for key in gaining)
-        say(f"warning: these access keys cannot use {old}/, but can use its files in {new}/: {names}")
-    asks = any(key.policies for key in gaining) and sys.stdin.isatty() and sys.stderr.isatty()
-    return not asks or confirmed("Give them access?")
-
-
 async def _transfer_folder(
     client: Client, keys: Sequence[str], transfer: Transfer, old: str, new: str, *, move: bool
 ) -> int:
@@ -208,9 +186,6 @@ async def _transfer_folder(
     `keys` is everything below `old`, listed before the first key is moved.
     """
     targets = target_keys(old, new, keys)
-    if keys and not await _accept_new_access(client, old, new):
-        say(f"not confirmed: nothing was {'moved' if move else 'copied'}")
-        return PARTIAL
     existing, before = await _entries_below(client, new), await numbers_of_copies(client)
     resumed = await unfinished_move(client, old, new) if move else None
     done: dict[str, str] = {}

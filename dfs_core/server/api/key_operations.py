@@ -68,6 +68,7 @@ from dfs_core.model.ids import (
     normal_forms,
     split_addresses,
 )
+from dfs_core.model.imported_keys import keeping_admitted_keys
 from dfs_core.model.layout import LEVEL_MOVES
 from dfs_core.model.manifest import Head, attributes_of
 from dfs_core.model.object_acl import attributes_of_copy, has_public_acl
@@ -691,8 +692,8 @@ class KeysApi(KeyListings):
         cluster = self._catalog.cluster()
         return max(cluster.log_ms - 1000 * RETRY_WINDOW_S, 0) if cluster else 0
 
-    async def _with_acl_of_copy(self, source: OpenVersion, target: str) -> OpenVersion:
-        """Return `source` with its S3 ACL attributes adjusted for a copy that is stored under the key `target`."""
+    async def _with_access_of_copy(self, source: OpenVersion, target: str) -> OpenVersion:
+        """Return `source` with the attributes that grant S3 access adjusted for a copy under the key `target`."""
         newest = await self._newest_two.submit(target)
         if not newest and not source.head.attributes:
             return source
@@ -700,8 +701,10 @@ class KeysApi(KeyListings):
         replaced: dict[str, str] = {}
         with contextlib.suppress(IntegrityError):  # it must be possible to replace a damaged version
             replaced = dict(self._lookup.head_of(last).attributes) if last else {}
-        same_file = source.version.key == target and last is not None and last is newest[0]
-        attributes = attributes_of(attributes_of_copy(dict(source.head.attributes), replaced, same_file=same_file))
+        exists = last is not None and last is newest[0]
+        same_file = exists and source.version.key == target
+        copied = attributes_of_copy(dict(source.head.attributes), replaced, same_file=same_file)
+        attributes = attributes_of(keeping_admitted_keys(copied, replaced if exists else {}))
         return replace(source, head=replace(source.head, attributes=attributes))
 
     @answers(CopyKey)
@@ -715,7 +718,7 @@ class KeysApi(KeyListings):
             raise KeyNotFound(request.source)
         if request.version and has_public_acl(dict(opened.head.attributes)):
             await catch_up_or_fail(self._log)  # the target may just have been made private
-        opened = await self._with_acl_of_copy(opened, target)
+        opened = await self._with_access_of_copy(opened, target)
         if request.move and opened.version.key == target:
             raise InvalidInput(f"nothing to move: the source key is already called {target!r}")
         if request.move:

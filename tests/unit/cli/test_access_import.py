@@ -5,21 +5,34 @@ import re
 import shlex
 import zipfile
 from datetime import UTC, datetime
-from types import SimpleNamespace
 
 import pytest
 
-from dfs_core.cli.commands import mv_cp
+from dfs_core.gateway.buckets import FROM_MINIO, Buckets
 from dfs_core.gateway.key_mapping import IMPORTED
-from dfs_core.gateway.key_policy import allows, shows_bucket, withheld_folders
+from dfs_core.gateway.key_policy import allows, shows_bucket
 from dfs_core.gateway.request import GrantedAccess, S3Request
+from dfs_core.model.ids import FOLDER_PART
+from dfs_core.model.imported_keys import ALL_KEYS
+from dfs_core.s3_import import local_bucket
 from dfs_core.s3_import.minio_export import read_export
 from dfs_core.s3_import.minio_users import accounts_of
+from dfs_core.s3_import.own_folders import top_level_folders
 from dfs_core.s3_import.provenance import FROM
 
 EVERYTHING = {"Effect": "Allow", "Action": ["s3:*"], "Resource": ["arn:aws:s3:::*"]}
 PARTS = ("policies", "users", "groups", "svcaccts", "user_mappings", "group_mappings", "stsuser_mappings")
 ANNA = {"anna": {"secretKey": "hidden one", "status": "enabled"}}
+
+
+@pytest.fixture(autouse=True)
+def no_gateway_to_wait_for(monkeypatch):
+    monkeypatch.setattr(local_bucket, "CACHE_TTL_S", 0.0)
+
+
+async def open_folders(client, name="anna"):
+    buckets = [await Buckets(client).get(folder) async for folder in top_level_folders(client)]
+    return [each.name for each in buckets if each.imported_keys.includes(name)]
 
 
 def export(folder, *statements, **parts):
@@ -111,34 +124,37 @@ async def test_advice_about_one_key_gives_no_access_to_another(own_at, own_world
     async def follow(ended):
         for command in re.findall(r"'dfs-core (.*?)'", ended.out.splitlines()[1]):
             ended = await own_at(*shlex.split(command))
-        (key,) = await own_world.client.list_access()
-        assert key.name == "anna"
-        return ended, withheld_folders(key.policies)
+        assert [key.name for key in await own_world.client.list_access()] == ["anna"]
+        return ended, await open_folders(own_world.client)
 
     await own_world.client.store("taxes/2025", b"x")
     await run("hidden one")
     await own_world.client.revoke_access("cam")
-    ended, withheld = await follow(await run("hidden three"))
-    assert (await own_world.client.find_access("anna")).secret_access_key == "hidden three" and withheld == ["taxes"]
-    ended, withheld = await follow(ended)
-    assert (ended.code, withheld) == (0, [])
+    ended, folders = await follow(await run("hidden three"))
+    assert (await own_world.client.find_access("anna")).secret_access_key == "hidden three" and not folders
+    ended, folders = await follow(ended)
+    assert (ended.code, folders) == (0, ["taxes"]) and not await open_folders(own_world.client, "cam")
 
 
-async def test_a_new_name_for_a_folder_is_announced_with_the_keys_that_gain_access(
-    own_at, own_world, tmp_path, monkeypatch
-):
-    client = own_world.client
-    await client.store("My Photos/a", b"x")
-    await own_at("access", "import", str(export(tmp_path, EVERYTHING)))
-    for name, bucket in (("all", ""), ("app", "photos"), ("other", "docs")):
-        await client.create_access(name, bucket=bucket)
-    assert "can use its files in photos/: anna, app\n" in (await own_at("cp", "-r", "My Photos", "photos")).err
-    assert "access keys" not in (await own_at("mv", "-r", "photos", "old")).err
-    terminal = SimpleNamespace(isatty=lambda: True)
-    monkeypatch.setattr(mv_cp, "sys", SimpleNamespace(stdin=terminal, stderr=terminal))
-    monkeypatch.setattr(mv_cp, "confirmed", lambda question: False)
-    assert (await own_at("mv", "-r", "My Photos", "new")).code == 1
-    assert not (await client.page_names("new/")).names
+async def test_a_folder_is_allowed_and_denied_to_single_keys_or_to_all(own_at, own_world, tmp_path):
+    client, users = own_world.client, dict.fromkeys(("anna", "cam", "idle"), ANNA["anna"])
+    mappings = {name: {"policy": "p"} for name in ("anna", "cam")}
+    await own_at("access", "import", str(export(tmp_path, EVERYTHING, users=users, user_mappings=mappings)))
+    await client.create_access("plain")
+    await client.store(f"taxes/{FOLDER_PART}", b"", mode=0o700)
+    for words, code, text in (
+        ("allow taxes/ anna", 0, "can use taxes/: anna\n"),
+        ("allow taxes idle", 1, "allow nothing in taxes/: idle\n"),
+        ("allow taxes --all", 0, "can use taxes/: anna, cam\n"),
+        ("deny taxes anna", 0, "can use taxes/: cam\n"),
+        ("deny taxes --all", 0, "can use taxes/: none\n"),
+        ("allow taxes", 2, "either the names"),
+        ("deny taxes plain", 3, "no imported access key 'plain'"),
+        ("allow taxes/2025 anna", 3, "no top-level folder"),
+    ):
+        ended = await own_at("access", *words.split())
+        assert ended.code == code and text in ended.out + ended.err, words
+    assert (await client.stat(f"taxes/{FOLDER_PART}")).entry.mode == 0o700
 
 
 async def test_the_list_shows_the_limits_of_a_parent_and_expired_keys(own_at, own_world, tmp_path):
@@ -170,36 +186,28 @@ def test_a_bucket_that_minio_denied_is_still_listed_as_it_was_there(tmp_path):
 @pytest.mark.slow
 async def test_a_key_reaches_files_that_no_import_stored_only_with_a_confirmation(own_at, own_world, tmp_path):
     client = own_world.client
-    for key in ("moved/a", "mixed/a"):
+    for key in ("moved/a", "mixed/a", "older/a", "other/a"):
         await client.store(key, b"x", attributes={IMPORTED: "etag a", FROM: f"http://old/{key[:-1]}"})
     for key in ("taxes/2025", "mixed/own"):
         await client.store(key, b"x")
+    for name in ("moved", "mixed"):
+        await Buckets(client).change(name, documents={FROM_MINIO: "yes"}, imported_keys=lambda _: ALL_KEYS)
+    await Buckets(client).change("older", documents={FROM_MINIO: "yes"})  # the folder existed before its import
 
     async def run(*options, resource="*"):
         allowed = EVERYTHING | {"Resource": [f"arn:aws:s3:::{resource}"]}
         return await own_at("access", "import", str(export(tmp_path, allowed)), *options)
 
-    async def open_folders():
-        (key,) = await client.list_access()
-        request = S3Request("GET", "b", "k", {}, {}, GrantedAccess(policies=key.policies), None)
-        asked = (("listbucket", ""), ("deleteobject", "a"))
-        folders = ("moved", "mixed", "taxes", "taxes2")
-        found = [each for each in folders if any(allows(request, action, each, name) for action, name in asked)]
-        assert found == [each for each in folders if shows_bucket(request, each)]
-        return found
-
     for resource, is_named in (("moved/*", False), ("tax", False), ("taxes", True), ("t?xes/2*", True), ("*5", True)):
         assert ("taxes/" in (await run("--dry-run", resource=resource)).err) == is_named, resource
-    assert "anna would get access to mixed/, taxes/, with" in (await run("--dry-run")).err
-    for result in ("created", "unchanged"):
-        ended = await run()
-        assert ended.code == 1 and f"anna: {result}\n  it is denied mixed/, taxes/" in ended.out
-        assert await open_folders() == ["moved", "taxes2"]
-    assert "within *, with exceptions" in (await own_at("access", "list")).out
-    await client.revoke_access("anna")
-    ended = await run("--yes", "--only", "anna")
-    assert ended.code == (await run()).code == 0 and "confirmed: anna would get" in ended.err
-    assert len(await open_folders()) == 4
+    assert "anna would get access to mixed/, other/, taxes/, with" in (await run("--dry-run")).err
+    assert await open_folders(client) == ["mixed", "moved"]
+    for options, folders in (((), "moved older"), (("--yes",), "mixed moved older other taxes"), ((), "moved older")):
+        ended = await run("--only", "anna", *options)
+        assert ended.code == ("anna: created\n  it is denied mixed/, other/, taxes/" in ended.out) == (not options)
+        assert (await run("--yes")).out == "anna: unchanged\n"
+        assert await open_folders(client) == folders.split()
+        await client.revoke_access("anna")
 
 
 async def test_a_key_is_named_only_for_the_own_or_renamed_files_that_it_reaches(own_at, own_world, tmp_path):
@@ -211,6 +219,7 @@ async def test_a_key_is_named_only_for_the_own_or_renamed_files_that_it_reaches(
         ("hr/a", "docs/hr/", "a"),
     ):
         await own_world.client.store(key, b"x", attributes={IMPORTED: f"etag {name}", FROM: f"http://old/{source}"})
+        await Buckets(own_world.client).change(key.partition("/")[0], documents={FROM_MINIO: "yes"})
     await own_world.client.store("home/me/x", b"x")
 
     async def asked(*statements):

@@ -7,9 +7,13 @@ import pytest
 import pytest_asyncio
 
 from dfs_core.client import InvalidInput, KeyStatement
-from dfs_core.gateway.operation_table import ACTIONS, OBJECT
+from dfs_core.gateway import buckets
+from dfs_core.gateway.operation_table import ACTIONS, BUCKET, OBJECT
+from dfs_core.model.ids import FOLDER_PART
+from dfs_core.model.imported_keys import ALL_KEYS
 from dfs_core.s3_import.local_bucket import LocalBucket
 
+VERSIONED = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
 DELETE = b"<Delete><Object><Key>open/a</Key></Object></Delete>"
 
 
@@ -24,6 +28,18 @@ async def store(own_world):
 
 async def create(client, name, **permissions):
     await client.create_access(name, key_id=name, secret="secret", **permissions)
+
+
+async def admit(client, bucket):
+    await buckets.Buckets(client).change(bucket, imported_keys=lambda _: ALL_KEYS)
+
+
+@pytest_asyncio.fixture(loop_scope="module")
+async def imported(store, ask, monkeypatch):
+    """Create the imported key `anna`, which may do everything, and the bucket `made` with the object `a`."""
+    monkeypatch.setattr(buckets, "CACHE_TTL_S", 0.0)
+    await create(store, "anna", policies=[(KeyStatement(True, ("*",), ("*",)),)])
+    assert await ask("PUT", "/made") == await ask("PUT", "/made/a", b"x", by="anna") == 200
 
 
 async def buckets_of(answer, by):
@@ -91,6 +107,7 @@ async def test_a_write_only_key_uploads_and_does_nothing_else(store, ask, answer
 @pytest.mark.slow
 async def test_uploads_with_a_public_acl_stay_private_if_the_key_or_the_bucket_came_from_minio(store, ask):
     await create(store, "app", policies=[(KeyStatement(True, ("putobject", "createbucket"), ("*",)),)])
+    await admit(store, "one")
     await LocalBucket(store, "two", managed=True).ignore_acl_headers()
     everyone = 'uri="http://acs.amazonaws.com/groups/global/AllUsers"'
     for by, target in (("app", "/one/new"), ("app", "/new"), ("owner", "/two/new")):
@@ -105,6 +122,7 @@ async def test_uploads_with_a_public_acl_stay_private_if_the_key_or_the_bucket_c
 
 async def test_a_bucket_policy_can_narrow_a_key_policy_but_not_widen_it(store, ask, answer):
     await create(store, "anna", policies=[(KeyStatement(True, ("getobject", "putobject"), ("two/*",)),)])
+    await admit(store, "two")
     anna = {"Principal": {"AWS": "arn:aws:iam:::user/anna"}, "Action": "s3:*"}
     statements = [
         {"Effect": "Allow", **anna, "Resource": "arn:aws:s3:::two*"},
@@ -114,3 +132,36 @@ async def test_a_bucket_policy_can_narrow_a_key_policy_but_not_widen_it(store, a
     assert [await ask("HEAD", each, by="anna") for each in ("/two/open/a", "/two/closed", "/two")] == [200, 403, 403]
     assert b"AccessDenied" in (await answer("POST", "/two?delete", DELETE, by="anna")).body
     assert await store.retrieve("two/open/a") == b"private"
+
+
+@pytest.mark.usefixtures("imported")
+async def test_an_imported_key_can_do_nothing_in_a_folder_that_no_s3_client_created(ask, answer):
+    assert await ask("PUT", "/one") == 200 and await ask("PUT", "/one?versioning", VERSIONED) == 200
+    for kind, method, what in ACTIONS:
+        target = f"/one{'/open/a' * (kind != BUCKET)}{what and f'?{what}=1'}"
+        assert await ask(method, target, by="anna") == 403, (method, target)
+    for target in ("/made/b", "/made/b?uploadId=1&partNumber=1"):
+        assert await ask("PUT", target, by="anna", x_amz_copy_source="one/open/a") == 403
+    assert [await ask(*each, by="anna") for each in (("GET", "/none/a"), ("PUT", "/new"))] == [404, 200]
+    assert await ask("PUT", "/new/a", by="anna", x_amz_copy_source="made/a") == 200
+    assert await buckets_of(answer, "anna") == ["made", "new"]
+    assert b"<ContinuationToken>made/<" in (await answer("GET", "/?max-buckets=1", by="anna")).body
+
+
+@pytest.mark.usefixtures("imported")
+async def test_a_bucket_admits_imported_keys_until_it_is_renamed_or_deleted_and_its_copy_does_not(store, ask, answer):
+    made, moved = f"made/{FOLDER_PART}", f"moved/{FOLDER_PART}"
+    assert await ask("PUT", "/made?versioning", VERSIONED) == await ask("PUT", "/other") == 200
+    await store.copy(made, f"one/{FOLDER_PART}")
+    await store.copy(f"other/{FOLDER_PART}", made)
+    attributes = (await store.stat(made)).entry.attributes
+    await store.store(f"two/{FOLDER_PART}", b"", attributes=attributes)  # a copy by a node of release 0.9.0
+    await store.store(made, b"", mode=0o700)
+    assert await buckets_of(answer, "anna") == ["made", "other"]
+
+    await store.move(f"other/{FOLDER_PART}", moved)
+    await store.store("other/private", b"x")
+    await store.move(moved, f"other/{FOLDER_PART}")
+    await store.remove(made)
+    await store.store(made, b"", mode=0o700)
+    assert await buckets_of(answer, "anna") == []

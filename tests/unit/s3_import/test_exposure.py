@@ -9,6 +9,8 @@ import pytest
 from botocore.exceptions import ClientError
 
 from dfs_core.client import DfsError, KeyStatement
+from dfs_core.gateway.buckets import Buckets
+from dfs_core.model.imported_keys import NO_KEYS
 from dfs_core.s3_import import policies
 from dfs_core.s3_import.source import Response, SourceBucket
 
@@ -42,6 +44,11 @@ async def test_another_name_within_the_reach_of_an_imported_user_needs_a_confirm
         policy = (KeyStatement(True, ("*",), ("*",)), KeyStatement(False, ("*",), (denied,)))
         await client.create_access(name, key_id=name, secret="a long secret", policies=(policy,))
     await client.create_access("elsewhere", buckets=("other",))
+    moving.service.is_minio = True
+    assert not (await moving.move(folder="closed")).unconfirmed
+    assert (await Buckets(client).get("closed")).imported_keys == NO_KEYS
+    assert any(line.endswith("run 'dfs-core access allow closed frank gina'") for line in moving.said)
+    await moving.ask("create_bucket", Bucket="new")
     done = await moving.move()
     assert (done.unconfirmed, done.copied) == (1, 0)
     assert any("the imported access keys frank would reach the objects in new/" in line for line in moving.said)

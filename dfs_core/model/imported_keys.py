@@ -1,0 +1,59 @@
+"""Which of the access keys that were imported from MinIO may use a bucket.
+
+Their policies were written for a server that had nothing but buckets, whereas every top-level folder of dfs is a
+bucket. An imported key may therefore use a folder only if the folder's entry admits it. The attribute that says so is
+deleted with the folder, and is never copied or moved to another one, so that each new folder is closed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import NamedTuple
+
+import msgspec
+
+from dfs_core.model.ids import to_nfc
+
+IMPORTED_KEYS = "dfs-imported-keys"  # attribute of a bucket's folder entry
+
+
+class ImportedKeys(NamedTuple):
+    """A set of imported access keys: those named in `listed`, or with `all_but` every other one, now and later."""
+
+    all_but: bool = False
+    listed: frozenset[str] = frozenset()
+
+    def includes(self, name: str) -> bool:
+        return self.all_but != (name in self.listed)
+
+    def changed(self, *, allow: Iterable[str] = (), deny: Iterable[str] = ()) -> ImportedKeys:
+        added, dropped = (deny, allow) if self.all_but else (allow, deny)
+        return ImportedKeys(self.all_but, self.listed.union(added).difference(dropped))
+
+    def attributes(self, bucket: str) -> dict[str, str]:
+        """Return the attributes that admit these keys to `bucket`."""
+        text = msgspec.json.encode((to_nfc(bucket), self.all_but, sorted(self.listed))).decode()
+        return {} if self == NO_KEYS else {IMPORTED_KEYS: text}
+
+
+NO_KEYS, ALL_KEYS = ImportedKeys(), ImportedKeys(all_but=True)
+
+
+def admitted_keys(bucket: str, attributes: Mapping[str, str]) -> ImportedKeys:
+    """Return the keys that the attributes of a bucket's folder entry admit.
+
+    The attribute names its bucket, because a node of release 0.9.0 copies it to another folder like any attribute.
+    """
+    try:
+        name, all_but, listed = msgspec.json.decode(
+            attributes.get(IMPORTED_KEYS, ""), type=tuple[str, bool, frozenset[str]]
+        )
+    except msgspec.DecodeError:
+        return NO_KEYS
+    return ImportedKeys(all_but, listed) if name == to_nfc(bucket) else NO_KEYS
+
+
+def keeping_admitted_keys(copied: Mapping[str, str], present: Mapping[str, str]) -> dict[str, str]:
+    """Return the attributes for a copy, move or restore. It admits the same keys as the target's `present` version."""
+    others = {name: text for name, text in copied.items() if name != IMPORTED_KEYS}
+    return others | {name: text for name, text in present.items() if name == IMPORTED_KEYS}
