@@ -251,7 +251,7 @@ LARGEST_RESERVATIONS = " (the largest: "  # precedes the keys of other uploads i
 
 
 class NotEnoughCopies(DfsError):
-    """An upload failed because a chunk did not reach its write quorum.
+    """An upload failed because too few nodes stored a copy of one of its chunks.
 
     Start the nodes named in `failures` and retry; only the missing chunks are sent again.
     """
@@ -399,7 +399,7 @@ class StoreError(DfsError):
 
 
 class StoreFull(StoreError):
-    """The node's disk is full, apart from a reserve that keeps deletion possible. Free up space on the node."""
+    """The node's disk is full, except for the space that the node reserves for deleting. Free up space on the node."""
 
     code = "full"
 

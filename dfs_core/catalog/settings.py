@@ -44,26 +44,33 @@ class Setting:
 
 SETTINGS: Mapping[str, Setting] = {
     "copies": Setting(COPIES_DEFAULT, 1, COPIES_MAX, "target number of copies of each chunk"),
-    "chunk_bytes": Setting(CHUNK_BYTES_DEFAULT, CHUNK_BYTES_MIN, CHUNK_BYTES_MAX, "chunk size of new versions"),
+    "chunk_bytes": Setting(
+        CHUNK_BYTES_DEFAULT,
+        CHUNK_BYTES_MIN,
+        CHUNK_BYTES_MAX,
+        "size of the chunks into which newly stored files are split",
+    ),
     "compress": Setting(
         1,
         0,
         1,
-        "whether new versions are compressed and stored as deltas; off in clusters created before 0.10.0",
+        "whether new versions are compressed and stored as differences from older ones; off in clusters created"
+        " before 0.10.0",
         level=LEVEL_COMPRESSION,
     ),
     "out_ms": Setting(
         10 * _MINUTE_MS, 1_000, _DAY_MS, "how long a node may be unreachable before its copies are rebuilt elsewhere"
     ),
     "grace_ms": Setting(
-        _DAY_MS, 0, _YEARS_MS, "how long an unreferenced chunk is kept before it is deleted, in log time", 1_000
+        _DAY_MS, 0, _YEARS_MS, "how long a chunk is kept after no version needs it any more, in log time", 1_000
     ),
     "history_versions": Setting(10, 1, 100, "number of a key's newest versions that are kept regardless of age"),
     "history_ms": Setting(
         30 * _DAY_MS,
         0,
         _YEARS_MS,
-        "how long a replaced version is kept, in log time; a key's history is thinned out above 100 versions",
+        "how long a replaced version is kept, in log time; if a key has more than 100 versions, some are deleted"
+        " sooner",
         1_000,
     ),
     "removed_ms": Setting(30 * _DAY_MS, 1_000, _YEARS_MS, "how long a removed key can be restored, in log time"),
@@ -81,7 +88,7 @@ SETTINGS: Mapping[str, Setting] = {
         _DAY_MS,
         1_000,
         _YEARS_MS,
-        "longest time between two catalog snapshots, in log time",
+        "longest time between two snapshots (backups) of the catalog, in log time",
         _MINUTE_MS,
     ),
     "upload_silence_ms": Setting(

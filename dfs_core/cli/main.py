@@ -76,7 +76,7 @@ SECTIONS: dict[str, dict[str, CommandEntry]] = {
         "access": CommandEntry("commands.access", "access", "Create, import, list and revoke S3 access keys."),
         "free": CommandEntry("commands.free_space", "free", "Reclaim disk space now, after a preview."),
         "collect": CommandEntry("commands.maintenance", "collect", "Run garbage collection now."),
-        "held": CommandEntry("commands.held_chunks", "held", "Show or free chunks under this vault's deletion hold."),
+        "held": CommandEntry("commands.held_chunks", "held", "Show or free deleted chunks that this vault keeps."),
         "scrub": CommandEntry("commands.maintenance", "scrub", "Check all chunks of a node, or show the progress."),
         "repair": CommandEntry("commands.maintenance", "repair", "Start all pending repairs now."),
         "verify": CommandEntry("commands.maintenance", "verify", "Check every copy of the given keys."),
@@ -95,7 +95,7 @@ SECTIONS: dict[str, dict[str, CommandEntry]] = {
         "node": CommandEntry("commands.node", "node", "Run this machine's node."),
         "service": CommandEntry("commands.service", "service_command", "Run this machine's node as a service."),
         "downgrade": CommandEntry(
-            "commands.node", "downgrade_command", "Prepare a node's data for dfs 0.2.0 or 0.1.0."
+            "commands.node", "downgrade_command", "Convert a node's data back for dfs 0.2.0 or 0.1.0."
         ),
         "local": CommandEntry("commands.local", "local", "Run a cluster of several nodes on this machine."),
         "completion": CommandEntry("completion", "completion", "Print a shell completion script."),

@@ -221,7 +221,10 @@ def node_options(command: Command, *, operators: bool = True) -> Command:
 
         return callback
 
-    connect = "Connect to a remote node as an operator (TLS). From a comma-separated list, use the first to respond."
+    connect = (
+        "Connect to a remote node as an operator (TLS). If you list several, separated by commas, use the first"
+        " that responds."
+    )
     options: dict[str, tuple[str, click.ParamType[Any] | None, str]] = {  # name → metavar, type, help
         "data_dir": ("DIR", PATH, "Data directory of the node."),
         "control": ("SOCKET", PATH, "Control socket of the node."),
@@ -275,7 +278,7 @@ def links_option(action: str = "store", default: str = "follow") -> Callable[[Co
 
 
 outside_links_option = click.option(
-    "--outside-links", is_flag=True, help="Also create stored symlinks that may lead out of the directory."
+    "--outside-links", is_flag=True, help="When downloading, also create symlinks that may point outside the directory."
 )
 
 

@@ -106,7 +106,7 @@ MEANINGS: dict[int, str] = {
     14: "the two programs use incompatible protocol versions",
     15: "this node was removed, or its data directory was copied or restored: see `dfs-core recovery rejoin`",
     16: "`sync` needs confirmation (`--yes`): nearly everything would be removed, or a disk is not mounted",
-    QUEUED: "queued, not stored yet: `dfs-core queue` shows the status",
+    QUEUED: "the upload was queued and is not stored yet; `dfs-core queue` shows its status",
     INTERRUPTED: "interrupted by Ctrl-C, or the transfer was cancelled",
     BROKEN_PIPE: "the output pipe was closed by its reader",
 }

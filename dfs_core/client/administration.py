@@ -97,9 +97,9 @@ class AdministrationCalls(Calls):
         return await self._call(request, messages.HeldFound)
 
     async def space(self) -> FreeableFound:
-        """Return the space account of each node, and what `free` could delete. Takes a while for millions of chunks.
+        """Return how each node uses its space, and what `free` could delete. This is slow for millions of chunks.
 
-        A node older than release 0.10.0 returns no accounts.
+        If the node is older than release 0.10.0, the result's field `accounts` is empty.
         """
         try:
             return await self._call(MeasureSpace(), FreeableFound, timeout_s=FREE_TIMEOUT_S)
@@ -123,10 +123,11 @@ class AdministrationCalls(Calls):
     async def free(self, kinds: str | Iterable[str] = (), *, as_of: int = -1, report: bool = True) -> FreeableFound:
         """Report what could be deleted to free up space, and delete the given `kinds` in the background.
 
-        `kinds` are values of `Freeable.kind`. Pass the `as_of` of the report that the user has confirmed, so that files
-        which were removed or changed since keep their history. With `report=False`, the node skips the count, which
-        takes a while for millions of chunks, and the result may be empty. Raises InvalidInput if a kind is unknown, and
-        Refused if a lock prevents the deletion or a member runs an older release.
+        `kinds` are values of `Freeable.kind`. If the user has confirmed an earlier report, pass that report's field
+        `as_of`. Files that were removed or changed after the report then keep their history. Counting millions of
+        chunks takes a while; with `report=False`, the node skips the count, and the result may be empty. Raises
+        InvalidInput if a kind is unknown, and Refused if a lock prevents the deletion or a member runs an older
+        release.
         """
         request = FreeSpace(as_list(kinds, str), as_of, report)
         return await self._call(request, FreeableFound, timeout_s=FREE_TIMEOUT_S)
@@ -190,11 +191,12 @@ class AdministrationCalls(Calls):
         """Create an S3 access key, optionally restricted to one `bucket`. The result includes its secret.
 
         With `deletes=False`, the key can add objects and versions but not remove any. `prefix` restricts it to the
-        bucket's objects with that prefix. `public` is used by S3 gateways to record a grant of anonymous access.
-        `key_id` and `secret` import existing credentials from another service.
+        bucket's objects with that prefix. `public` is only for S3 gateways, which use it to record that anonymous
+        clients have access. `key_id` and `secret` import existing credentials from another service.
 
         `buckets` names further buckets, each as BUCKET or BUCKET/PREFIX; `prefix` applies to all of them. A key that is
-        `write_only` can upload, and nothing else. `policies` are those of an imported MinIO user.
+        `write_only` can upload, and nothing else. `policies` gives the key the policies of a user that is imported from
+        MinIO.
 
         Raises Refused if the name or id is already in use, or if a node runs an older release.
         """
@@ -245,7 +247,8 @@ class AdministrationCalls(Calls):
     async def add_alert(self, kind: str, address: str) -> Receiver:
         """Add an alert receiver. `kind` is `webhook` or `ntfy` with a URL as `address`, or `mail` with a mail address.
 
-        Mail is sent through the mail server on the node's machine; `address` may instead be a command that sends it.
+        Mail is sent through the mail server on the node's machine. To send mail in another way, pass a command that
+        sends it as `address`.
 
         Works only on the machine of a full node. Raises InvalidInput if the address is not usable.
         """
@@ -368,9 +371,9 @@ class AdministrationCalls(Calls):
         """Yield the current versions under `prefix` that cannot be read, in key order.
 
         Such a version has a chunk that is lost or only on offline nodes. To repair the file, store an intact original
-        under the same key. If `health` counts no unreadable chunks, the call takes one request. Otherwise the call
-        queries the holders of every chunk under `prefix`. With `recount`, the call always queries the holders, because
-        the count in `health` may be some seconds old.
+        under the same key. If `health` reports no unreadable chunks, the call returns after one request. Otherwise it
+        asks the nodes about every chunk under `prefix`. Because the report of `health` may be some seconds old,
+        `recount=True` makes the call ask the nodes in any case.
         """
         if not recount and all_readable((await self.health()).report):
             return
@@ -410,11 +413,11 @@ class AdministrationCalls(Calls):
         return reply
 
     async def needed_chunks(self, addresses: bytes | Sequence[bytes]) -> messages.ChunksNeeded:
-        """Return for up to 1,024 chunk addresses whether the cluster refers to the chunk, and lacks copies of it."""
+        """For each of up to 1,024 chunk addresses, return whether the cluster uses the chunk and needs more copies."""
         return await self._call(messages.FindNeededChunks(b"".join(as_list(addresses, bytes))), messages.ChunksNeeded)
 
     async def import_chunks(self, chunks: bytes | Sequence[bytes]) -> None:
-        """Give the cluster encrypted chunks that `needed_chunks` has selected. Each has a durable copy on return.
+        """Send the cluster encrypted chunks that `needed_chunks` has selected, and wait until each is on a disk.
 
         The total size of `chunks` must not exceed the size of the largest possible chunk. Raises NotEnoughCopies if no
         node can store one of the chunks.
@@ -476,7 +479,7 @@ class AdministrationCalls(Calls):
         await self._call(ConfirmRecovery(), Done)
 
     async def record_drill(self, files: int, read: int, remark: str = "") -> None:
-        """Record that a restore drill has succeeded for `files` files and compared `read` of them, for `status`."""
+        """Record a successful trial restore for `status`: it found `files` files, and compared `read` of them."""
         await self._call(messages.RecordDrill(Drilled(0, True, remark, files, read)), Done)
 
     async def lift_hold(self) -> None:
@@ -499,7 +502,7 @@ class AdministrationCalls(Calls):
         return await self._call(messages.GetSnapshots(), messages.SnapshotsListed)
 
     async def take_snapshot(self) -> SnapshotsListed:
-        """Store a snapshot of the catalog now, and return once the log references it.
+        """Store a snapshot of the catalog now, and return once the cluster has committed it.
 
         Raises the same errors as an upload if too few nodes are available.
         """

@@ -161,8 +161,8 @@ class Client(HistoryCalls, AdministrationCalls):
         """Connect to the node at the control socket `control`, or to the node whose data directory is `data_dir`.
 
         With neither argument, use the node in `DFS_DATA_DIR`, or else this machine's node, or else a node of the local
-        cluster, failing over to another one if it stops. The result can be awaited or used in `async with`. Raises
-        NodeNotRunning if no node responds within `timeout_s`.
+        cluster. If a node of the local cluster stops, the client switches to another one. The result can be awaited or
+        used in `async with`. Raises NodeNotRunning if no node responds within `timeout_s`.
         """
         return Connecting(cls._connect(control, data_dir, timeout_s))
 
@@ -200,11 +200,12 @@ class Client(HistoryCalls, AdministrationCalls):
 
         `operator_dir` holds the certificate; `dfs-core join` creates it from an operator's invitation. If `address` is
         a comma-separated list, the first node that responds is used. If it is empty, any node of the cluster is used.
-        After a lost connection, the client chooses a node in the same way. With `moves`, it uses any other full node
-        whenever `address` does not respond, also for its first connection.
+        After a lost connection, the client chooses a node in the same way. With `moves=True`, the client uses any other
+        full node whenever `address` does not respond, even for its first connection.
 
-        Raises ConfigError if `operator_dir` is not an operator directory, PeerUnreachable if no node responds, and
-        NotAdmitted if the node is not in the directory's member list or does not know this operator.
+        Raises ConfigError if `operator_dir` has no operator's credentials, and PeerUnreachable if no node responds.
+        Raises NotAdmitted if the node does not know this operator, or is missing from the list of members that is saved
+        in `operator_dir`.
         """
         return Connecting(cls._connect_tls(operator_dir, address, timeout_s, moves))
 
@@ -386,7 +387,7 @@ class Client(HistoryCalls, AdministrationCalls):
 
         With `addresses=False` the invitation is shorter, but works only on the same local network. For an operator,
         `can` sets the permissions: "read", "store" (add versions, but not delete old ones) or "manage" (the default).
-        Raises Refused if a node runs a release that is too old for `can`.
+        Raises Refused if a node runs a release that does not support `can`.
         """
         return await self._call(Invite(role, expires_s, addresses, can), Invited, timeout_s=REQUEST_TIMEOUT_S)
 
@@ -406,7 +407,7 @@ class Client(HistoryCalls, AdministrationCalls):
         await self._call(ChangeSetting(name, value), Done)
 
     async def collect(self, *, dry_run: bool = False) -> CollectReported:
-        """Run garbage collection: delete unreferenced chunks whose grace period has passed.
+        """Run garbage collection: delete the chunks that no version has needed for the time in the setting `grace_ms`.
 
         With `dry_run`, only report what would be deleted.
         """
@@ -424,13 +425,13 @@ class Client(HistoryCalls, AdministrationCalls):
     ) -> AsyncGenerator[Message, None]:
         """Yield events as they happen, and a StatusReported at least every `interval_s` seconds.
 
-        A status report that equals the previous one is not sent until `quiet_s` seconds have passed (nodes of release
-        0.1.0 ignore `quiet_s`). A caller that reads too slowly loses the oldest events and receives EventsDropped with
-        their count. Raises PeerUnreachable if the connection is lost.
+        If the status has not changed, the node waits `quiet_s` seconds before it reports the status again. Nodes of
+        release 0.1.0 ignore `quiet_s`. A caller that reads too slowly loses the oldest events and receives
+        EventsDropped with their count. Raises PeerUnreachable if the connection is lost.
 
-        If `since` is a version number, the stream begins with the key changes after that version, as far as they are
-        still stored. Raises Refused if the node is too old for `since`. With `recorded`, the stream begins with the
-        recent events that the node has kept; older nodes send none.
+        If `since` is a version number, the stream begins with the changes to keys that came after that version and that
+        the cluster still stores. Raises Refused if the node's release does not support `since`. With `recorded`, the
+        stream begins with the recent events that the node has kept; older nodes send none.
         """
         link = await self._open_link()
         with label_link_errors(link):
@@ -520,8 +521,8 @@ class Client(HistoryCalls, AdministrationCalls):
     ) -> FileStored:
         """Store the blocks of an async iterable under `key`. If the iterable raises, nothing is stored.
 
-        `size` is -1 and `mode` is 0 if unknown; `mtime_ns` defaults to the current time. The caller may modify
-        `attributes` until the stream ends. See `store_path` for the other arguments and the errors.
+        Pass -1 as `size` and 0 as `mode` if you do not know them. `mtime_ns` defaults to the current time. The caller
+        may modify `attributes` until the stream ends. See `store_path` for the other arguments and the errors.
         """
         stored_at = time.time_ns() if mtime_ns is None else mtime_ns
         source = upload.StreamSource(stream, size=size, mtime_ns=stored_at, mode=mode)
@@ -541,17 +542,19 @@ class Client(HistoryCalls, AdministrationCalls):
     ) -> FileStored:
         """Store a regular file under `key`, with its modification time and permissions.
 
-        Returns once the new version is committed and `min_copies` copies are flushed to disk (0 means the cluster's
-        write quorum). `progress` is called with the number of bytes sent. A cancelled upload stores nothing, but a
-        retry need not send the same chunks to their holders again.
+        Returns once the new version is committed and `min_copies` copies are flushed to disk. With `min_copies=0`, the
+        call waits for the usual number of copies, the cluster's write quorum. `progress` is called with the number of
+        bytes sent. A cancelled upload stores nothing, but a retry reuses the chunks that have already reached the
+        nodes.
 
         `expects` makes the upload conditional: it is the number of the version that must be current, or 0 if the key
         must not exist. `attributes` (at most 16 KiB) are encrypted and stored with the version (`KeyEntry.attributes`).
 
-        Raises FileUnusable if the file cannot be read, FileChanged if it changes during the upload, VersionChanged if
-        `expects` does not hold, NotEnoughCopies or NoMajority if too few nodes are available, and Refused if a node
-        runs a release that is too old for `expects` or `attributes`. In all these cases nothing is stored. Raises
-        OutcomeUnknown if the connection was lost after the last byte; it is safe to store the file again.
+        Raises FileUnusable if the file cannot be read, and FileChanged if it changes during the upload. Raises
+        VersionChanged if the current version is not `expects`. Raises NotEnoughCopies or NoMajority if too few nodes
+        are available. Raises Refused if a node's release does not support `expects` or `attributes`. In all these cases
+        nothing is stored. Raises OutcomeUnknown if the connection was lost after the last byte; it is safe to store the
+        file again.
         """
         return await self.store_source(
             await upload.open_file(Path(path)),
@@ -639,7 +642,7 @@ class Client(HistoryCalls, AdministrationCalls):
         return await batch.store_batch(as_list(files, SmallFile), self._open_link, self)
 
     async def settle(self, store_id: bytes) -> StoreSettled:
-        """Return whether the upload with the id `store_id` was committed. If it was not, it now never will be."""
+        """Return whether the upload with the id `store_id` was committed. If it was not, prevent a later commit."""
         return await self._call(SettleStore(store_id), StoreSettled, timeout_s=REQUEST_TIMEOUT_S)
 
     # -- downloads
@@ -711,17 +714,17 @@ class Client(HistoryCalls, AdministrationCalls):
         number of bytes received.
 
         `if_exists` says what to do if a file exists at `path` or appears during the download. With `follow=False`, a
-        symlink at `path` is itself replaced, instead of the file that it points to. `replaces` is an earlier stat
-        result of the existing file; if given, the file is replaced only if it has not changed since. `afterwards`
-        fsyncs directories and deletes leftover temporary files; callers that download many files should share one. If a
-        whole file is downloaded with `IfExists.REPLACE`, a nonzero `mode` sets its permissions instead of the stored
-        ones.
+        symlink at `path` is itself replaced, instead of the file that it points to. If you pass an earlier `os.stat`
+        result of the existing file as `replaces`, the file is replaced only if it has not changed since then. The
+        object `afterwards` fsyncs directories and deletes leftover temporary files; pass the same object to all calls
+        if you download many files. A nonzero `mode` gives the file these permissions instead of the stored ones, but
+        only if the whole file is downloaded with `IfExists.REPLACE`.
 
         Raises KeyNotFound or VersionNotFound if the file does not exist, and FileThere if `if_exists` or `replaces`
         forbids replacing the file at `path`. Raises IntegrityError if the data does not match the stored hash; nothing
         is written then. Raises FileUnusable if permission is denied, the disk is full, or `path` is a directory. Raises
-        NoMajority instead of replacing a file with a version that may be stale; pass `version` to replace the file
-        anyway.
+        NoMajority if the download would replace a local file with a version that may be out of date. To replace the
+        file anyway, pass `version`.
         """
         overwrites = not version and if_exists is IfExists.REPLACE and await asyncio.to_thread(_is_replaceable, path)
         with confirmed_if(overwrites):
@@ -766,8 +769,8 @@ class Client(HistoryCalls, AdministrationCalls):
     async def find(self, key: str, *, small: bool = False) -> tuple[KeyEntry, bytes]:
         """Return the current version of a key, with its content if the file is small and b"" otherwise.
 
-        The size limit for the content is 4 KiB, or usually 128 KiB with `small`. Raises KeyNotFound if the key does not
-        exist, and IntegrityError if the content does not match the stored hash.
+        The content is included for files of up to 4 KiB. With `small=True`, that limit is usually 128 KiB. Raises
+        KeyNotFound if the key does not exist, and IntegrityError if the content does not match the stored hash.
         """
         if not (await self._open_link()).supports(FindFiles):
             return (await self.stat(key, holders=False)).entry, b""
@@ -831,11 +834,11 @@ class Client(HistoryCalls, AdministrationCalls):
 
         With `removed`, list removed keys instead; the old names of renamed files have `renamed_to`. With `copies`,
         count the copies of each file. With `folders`, include folder entries (the special keys that represent
-        directories). With `hashes`, include hashes and attributes, unless the node is too old. With `patient`, wait a
-        few seconds for a leader before returning a page that is marked as stale.
+        directories). With `hashes`, include hashes and attributes, unless the node is too old. If the cluster has no
+        leader, the page is marked as stale; with `patient`, the node first waits a few seconds for a leader.
 
-        With `at`, list the versions that were current at that time (see `version_at`), as far as they are still
-        retained (see `kept_since`). Raises Refused if the node is too old for `at`.
+        With `at`, list the versions that were current at that time (see `version_at`). Versions that have expired since
+        then are missing (see `kept_since`). Raises Refused if the node's release does not support `at`.
         """
         patient = patient and current_demand() is None  # `confirmed_reads` does the waiting
         request = ListKeys(prefix, after, limit, copies, removed, hashes, at_ms=wall_ms(at), patient=patient)
@@ -896,10 +899,11 @@ class Client(HistoryCalls, AdministrationCalls):
 
         Keys with no further `delimiter` after the prefix are returned in `entries`; the others are rolled up into
         folders. A page has at most `limit` keys and folders in total, and starts after `after`, which may be a folder
-        from the previous page. The cost of a folder does not depend on how many keys it contains.
+        from the previous page. A subfolder with many keys does not make the listing slower.
 
-        With `above`, every page but the last also includes the folder entries (the keys that represent directories) of
-        the folders that contain its last item. See `page_keys` for the other arguments.
+        A folder entry is a hidden key that represents a directory. With `above`, each page also has the folder entries
+        of all folders that enclose the page's last item. The last page does not have these entries. See `page_keys` for
+        the other arguments.
         """
         request = ListLevel(prefix, delimiter, after, limit, removed, hashes, wall_ms(at), above)
         page = await self._call(request, LevelPage)
@@ -908,8 +912,8 @@ class Client(HistoryCalls, AdministrationCalls):
     async def folder_totals(self, folder: str = "", *, at: datetime | None = None) -> FoldersSummed:
         """Return the number and total size of the files in each direct subfolder of `folder`, counted recursively.
 
-        Files directly in `folder` are counted under its own name. The node needs about two seconds per million keys.
-        See `page_keys` for `at`. Raises Refused if the node is too old.
+        The files that are directly in `folder` get a separate total, which has the name of `folder`. The node needs
+        about two seconds per million keys. See `page_keys` for `at`. Raises Refused if the node is too old.
         """
         name = f"{folder.rstrip('/')}/" if folder.strip("/") else ""
         found: dict[str, FolderTotal] = {}
@@ -949,9 +953,9 @@ class Client(HistoryCalls, AdministrationCalls):
         """Remove one or more keys. Their history is kept, so `restore` can undo the removal.
 
         With `prefix`, each key names a folder, which is removed with everything in it. With `purge`, the history is
-        deleted too, including the history of keys that were removed earlier. A purge cannot be undone. A purge also
-        deletes the versions that a file has under earlier names, but never touches a file that was moved away from the
-        key.
+        deleted too, including the history of keys that were removed earlier. A purge cannot be undone. If the file was
+        renamed, a purge also deletes its versions under its earlier names. A purge does not affect a file that once had
+        the key and was renamed to another key.
         """
         batchers = None if prefix or purge else self._batchers
         if batchers is not None and isinstance(keys, str) and len(normal_forms(check_key(keys))) == 1:
@@ -967,9 +971,9 @@ class Client(HistoryCalls, AdministrationCalls):
     async def copy(self, source: str, target: str, version: int = 0, *, expects: int = -1) -> FileStored:
         """Create a version of `target` with the content of `source`. Both share their chunks.
 
-        If `target` needs more copies than `source`, the node first checks the space and writes as many copies to disk
-        as an upload would. If the node cannot write them, the call raises NotEnoughCopies. `expects` applies to
-        `target`; see `store_path`.
+        The folder of `target` may require more copies than that of `source`. The node then first checks the free space,
+        and waits for as many copies on disk as an upload to `target` would. If the node cannot write them, the call
+        raises NotEnoughCopies. `expects` applies to `target`; see `store_path`.
         """
         return await self._copy(CopyKey(source, check_key(target), False, version, upload.new_upload_id(), expects))
 
@@ -985,22 +989,22 @@ class Client(HistoryCalls, AdministrationCalls):
     async def prepare_folder_copy(self, source: str, target: str, *, move: bool = False, record: bool = False) -> None:
         """Prepare to copy or move each file of the folder `source` to `target`. `transfer_folder` calls this.
 
-        With `move`, the node gives `target` the numbers of copies that are set for `source` and its contents. With
-        `record`, `status` lists the move until `end_folder_move`. Raises NotEnoughCopies if the additional copies in
-        `target` do not fit.
+        With `move`, any number of copies that is set for `source`, or for a path in it, is also set for the
+        corresponding path in `target`. With `record`, `status` lists the move until you call `end_folder_move`. Raises
+        NotEnoughCopies if the additional copies in `target` do not fit.
         """
         from dfs_core.encoding.folder_move_messages import PrepareFolderCopy  # imported late: `ls` does not need it
 
         await self._call(PrepareFolderCopy(source, target, move, record), Done, timeout_s=_PREPARE_TIMEOUT_S)
 
     async def announce_folder_move(self, source: str, target: str) -> None:
-        """Make `status` show a recorded folder move as running, until this call is cancelled."""
+        """Make `status` show a move from `prepare_folder_copy` as running, until this call is cancelled."""
         from dfs_core.encoding.folder_move_messages import AnnounceFolderMove
 
         await self._announce(AnnounceFolderMove(source, target))
 
     async def end_folder_move(self, source: str, target: str, *, give_up: bool = False) -> None:
-        """End the move of a folder, and remove the numbers of copies that the empty `source` no longer needs.
+        """End the move of a folder, and remove any number of copies that is still set for the now empty `source`.
 
         Raises Refused if `source` still has keys, unless `give_up` is set. With `give_up`, all files stay where they
         are.
@@ -1010,10 +1014,11 @@ class Client(HistoryCalls, AdministrationCalls):
         await self._call(EndFolderMove(source, target, give_up), Done)
 
     async def sync_checkpoint(self, base_id: bytes, *, advance: bool = False) -> int:
-        """Return the version number that this node keeps for a sync base, or 0. A sync uses it to detect a rollback.
+        """Return the checkpoint that this node has saved for the synced folder with the id `base_id`, or 0.
 
-        With `advance`, the node first sets the kept number to the cluster's highest version number. Raises PeerTooOld
-        if the node is older than release 0.9.0.
+        A checkpoint is a version number, by which a sync detects that the cluster has lost later versions. With
+        `advance`, the node first sets the checkpoint to the cluster's highest version number. Raises PeerTooOld if the
+        node is older than release 0.9.0.
         """
         from dfs_core.encoding.sync_checkpoint_messages import GetSyncCheckpoint, SyncCheckpointFound
 

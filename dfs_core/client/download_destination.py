@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 
 
 class IfExists(StrEnum):
-    """The policy for a download whose target already exists or appears during the transfer.
+    """What a download does if its target file already exists, or appears during the transfer.
 
     REPLACE overwrites it. NUMBER uses name-2.ext or the next free name. SKIP keeps the existing file without an error.
     FAIL keeps it and raises FileThere, unless it already has the content of the requested version.
@@ -24,7 +24,7 @@ class IfExists(StrEnum):
 
 
 class Place(NamedTuple):
-    """The destination of a download: a local path, and the policy if a file exists there."""
+    """The destination of a download: a local path, and what to do if a file already exists there."""
 
     path: Path
     if_exists: IfExists = IfExists.REPLACE

@@ -16,9 +16,9 @@ _DOTTED = re.compile(r"(\d{4}-\d\d-\d\d \d\d)\.(\d\d)\.(\d\d)")
 def parse_moment(text: str) -> datetime:
     """Parse a point in time: "2026-12-01 18:00:00", "2026-12-01" (midnight) or a duration ago: "2d" or "2d-ago".
 
-    Times are local unless they include a time zone. "2026-12-01 18.00.00", as a mount names a version, is the end of
-    that second, and so includes the version. Raises InvalidInput if the text has none of these forms, or if the time is
-    in the future.
+    Times are local unless they include a time zone. The form "2026-12-01 18.00.00", which a mount uses in the names of
+    versions, means the end of that second, so that it selects the version with that name. Raises InvalidInput if the
+    text has none of these forms, or if the time is in the future.
     """
     now = datetime.now().astimezone()
     dotted = _DOTTED.fullmatch(text.strip())

@@ -169,9 +169,9 @@ _CLOCK_TICK_NS = 100_000_000  # the resolution of file times: two changes within
 def is_unchanged(found: Found, entry: KeyEntry) -> bool:
     """Return whether the file matches the stored version, judging only by its metadata.
 
-    Size, mtime and permissions must be equal, and the ctime must be earlier than the time of the upload. On FAT, exFAT
-    and sshfs, a match does not prove that the file is unchanged, because programs can set the ctime there (see
-    `disk.mounts`).
+    The size, mtime and permissions of the two must be equal, and the local file's ctime must be earlier than the time
+    of the upload. On FAT, exFAT and sshfs, a match does not prove that the file is unchanged, because programs can set
+    the ctime there (see `disk.mounts`).
     """
     file_stat = found.facts
     return (entry.size, entry.mtime_ns, entry.mode) == (
@@ -204,9 +204,9 @@ def root_of(
 ) -> Root:
     """Return the `Root` for uploading `path`. Its key is `key` if given, and otherwise the file's name below `prefix`.
 
-    A symlink to a directory stands for that directory; with `keep_links`, other symlinks are stored as symlinks. Raises
-    FileUnusable if the path does not exist, or is a directory and `recursive` is false. Raises InvalidInput if the key
-    is invalid.
+    If `path` is a symlink to a directory, that directory is uploaded. With `keep_links`, any other symlink is stored as
+    a symlink. Raises FileUnusable if the path does not exist, or is a directory and `recursive` is false. Raises
+    InvalidInput if the key is invalid.
     """
     path = os.fspath(path)
     with disk.confined_to():
@@ -284,7 +284,7 @@ def walk(
 ) -> Iterator[Found | Problem]:
     """Yield every file under `root` in key order (UTF-8 bytes), and a Problem for each that cannot be stored.
 
-    If `root` is part of a larger tree, `rules` are the exclude rules of its parent directory. Does blocking I/O.
+    If `root` is part of a larger tree, pass the exclude rules of its parent directory as `rules`. Does blocking I/O.
     """
     if not root.folder:
         yield stat_path(root.path, root.key, how)
@@ -446,8 +446,8 @@ def path_below(folder: Path | str, prefix: str, key: str, *, replaces_link: bool
     """Return the local path for `key` when the keys under `prefix` are downloaded into the directory `folder`.
 
     Keys never contain ".." components, so only a symlink inside `folder` could lead outside it. Raises InvalidInput if
-    the path passes through a symlink. With `replaces_link`, the last component may be a symlink, since the caller
-    replaces it.
+    the path passes through a symlink. Pass `replaces_link=True` if you will replace the path's last component; that
+    component may then be a symlink.
     """
     below = key.removeprefix(f"{prefix}/") if prefix else key
     names = [file_name(part) for part in check_key(below).split("/")]

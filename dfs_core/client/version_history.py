@@ -53,9 +53,9 @@ class HistoryCalls(Calls):
         """Yield all stored versions of a file, including removals, newest first.
 
         Each entry has the key under which it was stored. An entry whose field `renamed_from` is set represents a
-        rename. If a file was moved away from `key`, a removal with `renamed_to` names its current key. With
-        `follow=False`, the result has only the versions under `key` itself, in which a rename is an upload or a
-        removal.
+        rename. If a file was renamed away from `key`, the result has a removal whose field `renamed_to` is the file's
+        current key. With `follow=False`, the result has only the versions under `key` itself. A rename then looks like
+        an upload to the new key, or like a removal of the old key.
         """
         before = 0
         while True:
@@ -69,9 +69,9 @@ class HistoryCalls(Calls):
     async def version_at(self, key: str, at: datetime) -> KeyEntry:
         """Return the version of a key that was current at the time `at`.
 
-        If no file had the key at that time, take the file that has the key now, and return the version that this file
-        had then under its earlier name. Times are those of the nodes that stored the versions (`KeyEntry.stored_ms`).
-        Raises NotFound if the file did not exist then, or if that version has expired.
+        If the key did not exist at that time because the file was renamed to it later, return the version that the file
+        had under its earlier name. The time of a version comes from the clock of the node that stored it
+        (`KeyEntry.stored_ms`). Raises NotFound if the file did not exist then, or if that version has expired.
         """
         at_ms, names = wall_ms(at), normal_forms(key)
         with track_reads() as reads:

@@ -25,7 +25,7 @@ class FolderTotal(msgspec.Struct, frozen=True):
 
 
 class FoldersSummed(Message, frozen=True, tag="folders_summed"):
-    """The response to SumFolders: one page of folder totals.
+    """One page of the result of `folder_totals`: the number and size of the files in each folder.
 
     Pass `after` in the next request to continue; it is empty on the last page. `stale` is true if the totals may be out
     of date because no leader confirmed them.
@@ -67,7 +67,7 @@ class KeyChange(msgspec.Struct, frozen=True):
 
 
 class ChangesListed(Message, frozen=True, tag="changes_listed"):
-    """The response to ListChanges: one page of changes. `after` starts the next page, and is empty on the last."""
+    """One page of changed keys. Pass `after` to get the next page; `after` is empty on the last page."""
 
     changes: list[KeyChange]
     after: str
@@ -96,7 +96,7 @@ class ListChanges(ClientRequest, frozen=True, tag="list_changes"):
 
 
 class HealthReport(msgspec.Struct, frozen=True):
-    """The leader's report on the copies of all chunks. `number` orders the reports within the leader's `term`.
+    """The leader's report on the copies of all chunks. A later report has a higher `term`, or else a higher `number`.
 
     A copy is counted only if its node is reachable and has not been marked out after a long absence.
     """
@@ -450,7 +450,7 @@ class LayoutNode(msgspec.Struct, frozen=True):
 
 
 class LayoutFound(Message, frozen=True, tag="layout_found"):
-    """The cluster's layout at log index `revision`: its nodes, number of copies and capacity.
+    """The cluster's nodes, number of copies and capacity. `revision` identifies this state of the layout.
 
     `usable_bytes` is the space for files if each has `copies` copies. `stored_bytes` is the size of one copy of all
     files.
@@ -636,7 +636,7 @@ class SecretEpochEntry(msgspec.Struct, frozen=True):
 
 
 class SecretEpochsListed(Message, frozen=True, tag="secret_epochs_listed"):
-    """All secret epochs, with the current epoch last. `stale` is true if no leader confirmed the list."""
+    """The numbers (epochs) of all cluster secrets, newest last. `stale` is true if no leader confirmed the list."""
 
     epochs: list[SecretEpochEntry]
     stale: bool
@@ -650,7 +650,7 @@ class GetSecretEpochs(ClientRequest, frozen=True, tag="get_secret_epochs"):
 
 
 class SecretRotated(Message, frozen=True, tag="secret_rotated"):
-    """The result of rotating the cluster secret: secret epoch `epoch` has begun.
+    """The result of replacing the cluster secret. `epoch` is the number of the new secret.
 
     `holding` are the full nodes that have the new secret, and `waiting` those that will fetch it later.
     """
@@ -683,7 +683,7 @@ class SnapshotEntry(msgspec.Struct, frozen=True):
 
 
 class SnapshotsListed(Message, frozen=True, tag="snapshots_listed"):
-    """The stored catalog snapshots, newest last, and the number of nodes that should have pointers to them.
+    """The stored catalog snapshots, newest last, and the number of nodes that should know where to find them.
 
     `stale` is true if no leader confirmed the list.
     """

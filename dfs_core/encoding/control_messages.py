@@ -117,7 +117,7 @@ class FileMoved(Message, frozen=True, tag="file_moved"):
 
 
 class SmallFile(msgspec.Struct, frozen=True):
-    """One file of a batch upload, with its content. `id` is as in `StoreFile`, and `expects` as in `StoreFileWith`.
+    """One file of a batch upload, with its content. `id` identifies the upload; see `store_path` for `expects`.
 
     Early nodes of release 0.2.0 ignore `expects` and store the file anyway; the version that it replaces stays in the
     history.
@@ -837,7 +837,7 @@ class ChangeSetting(ClientRequest, frozen=True, tag="change_setting"):
 
 
 class CollectReported(Message, frozen=True, tag="collect_reported"):
-    """The result of garbage collection: the chunks that were marked for deletion, or would be in a dry run.
+    """The result of garbage collection: the chunks that are being deleted, or that a dry run would delete.
 
     `pending` is the garbage that remains afterwards. `off` explains why nothing may be deleted now, or is empty.
     """
@@ -934,6 +934,6 @@ class EventRecorded(Message, frozen=True, tag="event_recorded"):
 
 
 class EventsDropped(Message, frozen=True, tag="events_dropped"):
-    """An event: the client read too slowly and missed `count` events. The next StatusReported brings it up to date."""
+    """An event: the client read too slowly and missed `count` events. The next StatusReported has the current state."""
 
     count: int

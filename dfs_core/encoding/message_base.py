@@ -34,7 +34,10 @@ RECOVERY = frozenset({"recovery"})  # the holder of the recovery sheet, authenti
 
 
 class Message(msgspec.Struct, frozen=True):
-    """The base class of all messages. By default a message has no response, and no role may send it unsolicited."""
+    """The base class of all protocol messages, including the events that `Client.watch` yields.
+
+    By default a message has no response, and no role may send it unsolicited.
+    """
 
     reply: ClassVar[type[msgspec.Struct] | None] = None
     right: ClassVar[str] = "manage"  # permission that an operator needs to send it (`model.member.PERMISSIONS`)

@@ -177,7 +177,7 @@ class HeldOn(msgspec.Struct, frozen=True):
 
 
 class FreeableFound(Message, frozen=True, tag="freeable_found"):
-    """The data that could be deleted to free space, and the account of each node, as of the time of the request."""
+    """A report on the data that could be deleted to free space, and on how each node uses its space."""
 
     kinds: list[Freeable]
     held: list[HeldOn]

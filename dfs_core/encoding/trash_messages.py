@@ -22,7 +22,7 @@ class DeletedEntry(msgspec.Struct, frozen=True):
 
 
 class DeletedPage(Message, frozen=True, tag="deleted_page"):
-    """The response to ListDeleted, newest first. `before` is where the next page begins, and is 0 on the last page."""
+    """One page of deleted files, newest first. Pass `before` to get the next page; `before` is 0 on the last page."""
 
     entries: list[DeletedEntry]
     before: int

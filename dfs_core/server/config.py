@@ -63,32 +63,45 @@ class NodeConfig:
     )
     durability: Durability = setting(
         "durable",
-        "'durable' fsyncs chunks before responding; 'relaxed' is faster, but a power cut may lose the last 30 s",
+        "with 'durable', the node flushes each chunk to disk before it confirms the chunk; 'relaxed' is faster, but a"
+        " power cut may lose the chunks of the last 30 s",
     )
-    metrics: str = setting("", "HOST:PORT for Prometheus metrics; a port alone listens on loopback only")
-    name: str = setting("", "name of this node; default: the host name. 'dfs-core rename' changes it as well")
+    metrics: str = setting(
+        "", "HOST:PORT at which the node serves Prometheus metrics; with only a port, it listens on 127.0.0.1"
+    )
+    name: str = setting(
+        "", "name of this node, by default the host name; you can also change the name with 'dfs-core rename'"
+    )
     chunks: str = setting(
         "", "URL of the node's chunks in object storage, like 's3://BUCKET/PREFIX'; set by 'init' and 'join' only"
     )
     capacity: str = setting(
         "",
-        "vaults with a deletion hold: the most data that this vault stores, like '2T', whatever the layout says;"
-        " default: the capacity that it offered when it joined",
+        "the most data that a vault with a deletion hold accepts, like '2T', even if the cluster assigns it more;"
+        " default: the capacity that the vault offered when it joined",
     )
     hold: str = setting(
         "",
-        "vaults only: how long to keep chunks after the cluster has deleted them, like '30d', or 'off';"
-        " default: the previous value, or 30d for a new vault",
+        "how long a vault keeps chunks after the cluster has deleted them (its deletion hold), like '30d', or 'off';"
+        " default: the value that the vault used last, or 30d for a new vault",
     )
     s3: str = setting("", "HOST:PORT of an S3 gateway that starts and stops with the node (gateways.md)")
     s3_domain: str = setting("", "domain under which each bucket has its own host name, like 's3.example.org'")
     s3_certificate: str = setting(
-        "", "PEM file with the S3 gateway's certificate and private key; required except on loopback"
+        "",
+        (
+            "PEM file with the S3 gateway's certificate and private key; required unless the gateway listens on"
+            " loopback only"
+        ),
     )
     map_port: Switch = setting("off", "'on' asks the router to forward the port (UPnP), so other nodes can connect")
     s3_events: str = setting("", "URL of a webhook that the S3 gateway notifies of each change (gateways.md)")
     s3_stale_reads: Switch = setting(
-        "off", "'on' lets the S3 gateway serve reads that may be out of date while there is no majority (gateways.md)"
+        "off",
+        (
+            "'on' lets the S3 gateway serve reads, which may then be out of date, while no majority of the voters is"
+            " reachable (gateways.md)"
+        ),
     )
 
     def __post_init__(self) -> None:

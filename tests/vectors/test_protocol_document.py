@@ -87,7 +87,7 @@ def test_the_states_are_drawn_as_they_are():
         ),
         ("16 for one member, 64 in all", (limits.RELAYS_PER_MEMBER, limits.RELAYS_MAX) == (16, 64)),
         ("at most 262,144 bytes of a stream", limits.RELAY_WINDOW_BYTES == 262_144),
-        ("4 beside a link, 64 in all", (limits.LANES_PER_LINK, limits.LANES_MAX) == (4, 64)),
+        ("4 for one link, 64 in all", (limits.LANES_PER_LINK, limits.LANES_MAX) == (4, 64)),
         ("are at most 262,144", limits.RECORD_BYTES_MAX == 262_144),
         ("131,072 items", codec.ITEMS_MAX == 131_072),
         ("0x80 LAST", frame.LAST == 0x80),

@@ -9,7 +9,7 @@ from dfs_core.cli.commands.queue_uploads import Job
 from dfs_core.cli.mount_report import MountStatus
 from dfs_core.client.folders.check import Mismatch
 from dfs_core.client.folders.sync_pass_state import SyncOutcome
-from dfs_core.client.sync_service.state import FolderState
+from dfs_core.client.sync_service.state import FolderState, Question
 from dfs_core.encoding.admin_messages import (
     AccessEntry,
     AccessKey,
@@ -18,6 +18,7 @@ from dfs_core.encoding.admin_messages import (
     HealthFound,
     HealthItem,
     HealthReport,
+    HeldDay,
     HeldFound,
     KeyVerified,
     LayoutFound,
@@ -29,7 +30,7 @@ from dfs_core.encoding.admin_messages import (
     SnapshotEntry,
     WorkerStatus,
 )
-from dfs_core.encoding.alert_messages import AlertsListed, AlertTried, Receiver
+from dfs_core.encoding.alert_messages import AlertSent, AlertsListed, AlertTried, Receiver
 from dfs_core.encoding.control_messages import (
     ChunkHolders,
     CollectReported,
@@ -37,80 +38,93 @@ from dfs_core.encoding.control_messages import (
     Invited,
     KeyDetail,
     KeyEntry,
+    Load,
     NodeStatus,
     OperatorStatus,
     PeerStatus,
+    PendingFree,
+    Repair,
     SettingEntry,
     Transfer,
+    UnfinishedMove,
+    VaultCover,
 )
-from dfs_core.encoding.space_messages import FolderCopies, FreeableFound
+from dfs_core.encoding.space_messages import DataSize, FolderCopies, Freeable, FreeableFound, Room
 from dfs_core.encoding.trash_messages import DeletedEntry
 from dfs_core.local import LocalNode
+from dfs_core.model.file_version import VersionsLost
 from dfs_core.model.space_account import CATEGORIES, SpaceAccount
 from dfs_core.s3_import.minio_users import AccountOutcome
 
-VAULTS = (
-    "whether the cluster could be restored from the vaults: `restorable`, `until_ms` (time of their newest catalog"
-    " snapshot), `newer` (files stored or removed since then), `vaults`, `missing_chunks` (chunks on no reachable"
-    " vault; -1 if not counted), `text`, `deleted` (versions purged or expired since then, which count as `newer`),"
-    " `snapshot` (number of the newest catalog snapshot) and `snapshot_on` (by id"
-    " of each reachable vault, the number of its newest complete snapshot; 0 if it has none)"
-)
 COMMON: dict[str, str] = {  # fields that have the same meaning in several objects
     "key": "the file's key",
-    "surplus_copies": "number of copies on nodes where they do not belong",
-    "surplus_wait": "why the surplus copies still exist, and until when; empty if there are none",
-    "most_copies": "the highest number of copies that applies to a file; 0 without files or from an older node",
+    "surplus_copies": "number of surplus copies, which are copies on nodes that do not need to hold them",
+    "surplus_wait": "a text that says why the surplus copies are still kept, and until when; empty if there are none",
+    "most_copies": (
+        "the highest target number of copies that any file has; 0 if there are no files or the node is older"
+    ),
     "version": "the version number",
     "size": "size of the file in bytes",
     "chunks": "number of chunks in the file",
-    "bytes": "total size of the file's chunks",
-    "name": "the name that it was given",
+    "name": "name of the access key",
     "role": "the member's role: `full`, `vault` or `operator`",
     "listen": "address on which the node listens for other nodes",
     "control": "path of the node's control socket",
     "data_dir": "the node's data directory",
     "up_s": "seconds since the node became ready",
     "reasons": "texts that explain the health state",
-    "capacity": "bytes that the node offers",
+    "capacity": "storage space that the node makes available to the cluster",
     "free": "free space of the node in bytes",
     "copies_found": "a list whose item N is the number of chunks with N reachable copies",
-    "under_chunks": "number of under-replicated chunks",
+    "under_chunks": "number of under-replicated chunks, which have fewer copies than they should",
     "under_bytes": "size of the under-replicated chunks, counting one copy of each",
-    "absent_chunks": "number of chunks without a reachable copy; an offline node may have one",
-    "lost_chunks": "number of chunks without any copy, which no offline node could have either",
-    "repair": (
-        "progress of the repair: `total` and `left` (copies), `left_bytes`, `rate` (bytes per second) and `eta_s` (-1"
-        " if unknown, or if the copies do not fit); `waits_for` names the nodes that must get free space first"
-    ),
-    "vaults": VAULTS,
+    "absent_chunks": "number of chunks that no reachable node has; an offline node may still have a copy",
+    "lost_chunks": "number of lost chunks: no reachable node has a copy, and no offline node could have one",
+    "repair": "progress of the cluster's repair (fields in a separate table)",
+    "vaults": "whether the vaults alone could restore the cluster (fields in a separate table)",
     "zone": "the node's zone: a group of nodes that can fail together",
     "invited_by": "id of the node or operator that invited this member; empty if unknown",
-    "can": "the limit of the access key: `add` (no deletions), `write-only`, `policy` (see `policies`) or empty",
+    "can": (
+        "how the access key is restricted: `add` (it cannot delete), `write-only`, `policy` (see `policies`), or"
+        " empty if none of these applies"
+    ),
     "access_key_id": "id of the access key",
     "read_only": "whether the access key is read-only",
-    "bucket": "the only bucket that the access key may use; empty for all buckets; for several, a text with a `/`",
-    "buckets": "`bucket` and `prefix` of each bucket if the access key has several; otherwise empty",
-    "policies": "for an imported MinIO user: lists of statements, each of which must allow a request; otherwise empty",
+    "bucket": (
+        "the only bucket that the access key may use; empty if it may use all buckets. If the access key has several"
+        " buckets, this field is a description that contains a `/`, and `buckets` lists them"
+    ),
+    "buckets": "if the access key has several buckets, the name (`bucket`) and the `prefix` of each; otherwise empty",
+    "policies": (
+        "the policies of a user that was imported from MinIO, each as a list of statements; otherwise empty. A"
+        " request is allowed only if every policy allows it"
+    ),
     "prefix": "the access key may use only objects whose keys begin with this prefix",
     "kind": "how the receiver gets alerts: `mail`, `webhook` or `ntfy`",
-    "shown": "the receiver's address without secrets",
+    "shown": "the address to which alerts are sent, with passwords and tokens left out",
 }
 MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
     KeyEntry: {
-        "version": "the version number; later versions have higher numbers, across all keys",
+        "version": "the version number; all keys share one sequence, in which later versions have higher numbers",
         "mtime_ns": "modification time of the file, in nanoseconds since 1970",
         "mode": "the file's permissions; 0 if not set",
         "stored_ms": "when the version was stored, in milliseconds since 1970 by the storing node's clock",
-        "chunks": "number of chunks, including the bases of deltas; 0 if the file is stored inline in the catalog",
+        "chunks": (
+            "number of chunks that the file needs, including older chunks that its deltas refer to; 0 for a file that"
+            " is so small that the catalog stores it"
+        ),
         "removed": "whether this version is a tombstone, which marks the key as removed",
         "hash": "BLAKE3 hash of the file in hex; empty for `find` and `history`",
         "stored_by": "id of the node that stored the version",
-        "copies": "number of copies of the file's least replicated chunk; -1 if not counted",
+        "copies": "the lowest number of copies that any chunk of the file has; -1 if the copies were not counted",
         "attributes": "names and values that a program stored with the version; empty in listings",
-        "log_ms": "when the version was stored, in log time; -1 if unknown",
-        "renamed_from": "in a history, the key from which a rename brought this version; otherwise empty",
-        "renamed_to": "in a history, the current key of the file if this tombstone is from a rename; otherwise empty",
+        "log_ms": (
+            "when the version was stored, in log time (a clock that stops while the cluster is off); -1 if unknown"
+        ),
+        "renamed_from": (
+            "in `history`, the file's previous key if this version was created by a rename; otherwise empty"
+        ),
+        "renamed_to": "in `history`, the file's current key if the file was renamed away from `key`; otherwise empty",
     },
     FolderTotal: {
         "folder": "the folder, ending in a slash; empty for the whole cluster",
@@ -118,26 +132,31 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "bytes": "total size of the files counted in `files`",
     },
     FolderCopies: {
-        "path": "a folder or a single file; empty for all files that no other entry covers",
+        "path": "a folder or a single file; an empty path stands for all files that no other object covers",
         "copies": "target number of copies",
-        "chosen": "whether the number was set for this path, rather than inherited",
+        "chosen": "true if `copies` was set for this path, and false if the path inherits the number",
         "files": "number of files, not counting subfolders that have a different number of copies",
         "bytes": "total size of the files counted in `files`",
         "disk_bytes": "disk space that the files need on all nodes with the target number of copies",
         "actual_bytes": "estimated disk space that the files use now on reachable nodes; -1 from an older node",
         "surplus_bytes": "the part of `actual_bytes` that is waiting for deletion",
-        "shared_bytes": "the part of `actual_bytes` that stays for files with the same content and more copies",
-        "blocked_bytes": "size of the missing copies that wait for a node without free space",
-        "chunk_bytes": "size of one copy of the files' distinct chunks; -1 from an older node",
-        "possible_copies": "`copies`, limited by the number of nodes; 0 from an older node",
+        "shared_bytes": (
+            "the part of `actual_bytes` that cannot be freed, because other files have the same content and need more"
+            " copies"
+        ),
+        "blocked_bytes": (
+            "size of the copies that cannot be made yet, because the node that should hold them has no free space"
+        ),
+        "chunk_bytes": "size of one copy of the files' chunks, counting a shared chunk once; -1 from an older node",
+        "possible_copies": "`copies`, or the number of nodes if that is lower; 0 from an older node",
     },
     Difference: {
-        "before": "the key's version at the start time (fields as for `ls`); null if it did not exist",
-        "now": "the key's version at the end time; null if it did not exist",
+        "before": "the key's version at the time `--from` (fields as for `ls`); null if the key did not exist then",
+        "now": "the key's version at the time `--to`; null if the key did not exist then",
         "kind": "`added`, `changed`, `removed` or `renamed`",
         "key": "the file's key",
         "old_key": "the previous key of a renamed file; otherwise empty",
-        "replaced": "the file that a rename replaced, like `before`; otherwise null",
+        "replaced": "if a rename replaced another file, that file's version (fields as for `ls`); otherwise null",
     },
     DeletedEntry: {
         "key": "the key of a file, or a folder that ends in a slash",
@@ -153,11 +172,15 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "chunks": "with `--chunks`, each chunk in order (see below); otherwise empty",
         "history": "versions of the key, newest first (fields as for `ls`)",
         "stale": "true if no leader has confirmed the result, so it may be out of date",
-        "parts": "sizes of the parts that the file was composed of, as by a multipart upload; otherwise empty",
+        "parts": (
+            "if the file was assembled from parts, as in an S3 multipart upload, the size of each part; otherwise empty"
+        ),
     },
     ChunkHolders: {
         "address": "BLAKE3 hash of the encrypted chunk",
-        "length": "number of the file's bytes in this chunk; 0 for the base of a delta",
+        "length": (
+            "number of the file's bytes in this chunk; 0 for an older chunk that is needed only to decode a delta"
+        ),
         "holders": "ids of the nodes that hold the chunk",
         "placed": "ids of the nodes that should hold the chunk",
     },
@@ -166,8 +189,8 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "version": "number of the new version",
         "hash": "BLAKE3 hash of the file in hex; empty if the file was skipped",
         "new_chunks": "number of the file's chunks that the cluster did not have yet",
-        "sent_bytes": "encrypted bytes that had to be sent or written, in chunks or in the log",
-        "copies": "number of durable copies of the least replicated chunk when the version was committed",
+        "sent_bytes": "number of encrypted bytes that the upload had to send or write, whether as chunks or in the log",
+        "copies": "number of copies that every chunk had safely on disk when the upload finished",
     },
     NodeStatus: {
         "node": "id of the responding node",
@@ -178,18 +201,19 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "advertise": "addresses at which the node asks other nodes to reach it",
         "pid": "the node's process id",
         "health": "health of the cluster: `HEALTHY`, `DEGRADED`, `AT RISK` or `LOST`",
-        "copies": "target number of copies, limited by the number of nodes",
-        "durable_copies": "the write quorum: how many durable copies an upload waits for",
+        "copies": "the target number of copies, or the number of nodes if that is lower",
+        "durable_copies": "the write quorum: how many copies must be on disk before an upload succeeds",
         "leader": "id of the leader; empty if none is known",
-        "term": "the current Raft term",
-        "commit_index": "log index up to which entries are committed",
-        "applied_index": "log index up to which this node has applied entries",
-        "voters": "ids of the voters",
+        "term": "the current Raft term, a number that grows with each election of a leader",
+        "commit_index": "index of the newest log entry that the cluster has committed",
+        "applied_index": "index of the newest log entry that this node has applied to its catalog",
+        "voters": "ids of the nodes that vote in elections of the leader",
         "keys": "number of files",
         "versions": "number of stored versions",
         "logical_bytes": "total size of all current files",
         "chunks": "number of chunks on this node",
-        "capacity": "bytes that this node offers",
+        "bytes": "total size of the chunks on this node",
+        "capacity": "storage space that this node makes available to the cluster",
         "durability": "the node's [setting](settings.md#one-node) `durability`: `durable` or `relaxed`",
         "recovery_confirmed": "whether the recovery sheet was confirmed to be in a safe place",
         "peers": "the members (fields as for `peers`)",
@@ -199,108 +223,93 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "resync_length": "number of copies that this node still has to make or move",
         "damaged": "number of damaged copies found on this node since it started",
         "secret_epoch": "number of the current cluster secret; `rotate` increases it",
-        "pending_free": (
-            "unreferenced chunks that await garbage collection, counting one copy of each: `chunks`, `bytes`,"
-            " `condemned_chunks` and `condemned_bytes` (being deleted now), `next_s` (seconds of log time until the"
-            " next chunk is due; -1 if there is none)"
-        ),
+        "pending_free": "chunks that no version needs and that await garbage collection (fields in a separate table)",
         "health_age_s": "seconds since the leader's last health report; -1 if none was received",
         "gaps": "texts that name running nodes which cannot reach each other",
         "alarms": "texts that describe problems of this node",
         "repair_bytes_s": "repair rate limit of each node in bytes per second; 0 if unlimited, -1 if unknown",
-        "wanted_copies": "the setting `copies`, even if there are fewer nodes; 0 if unknown",
+        "wanted_copies": (
+            "the value of the setting `copies`, even if the cluster has too few nodes for it; 0 if unknown"
+        ),
         "folders": "folders that `dfs-core sync --watch` keeps in sync through this node",
         "held": (
-            "deleted chunks under this vault's deletion hold: `hold_s` (length of the hold in seconds; -1 if this node"
-            " deletes immediately), `chunks`, `bytes`"
+            "the `chunks` and `bytes` that this vault keeps although the cluster has deleted them, and for how many"
+            " seconds it keeps them (`hold_s`; -1 if this node deletes immediately)"
         ),
-        "dead": "bytes of deleted chunks that are still inside this node's packs; -1 from an older node",
+        "dead": "space that deleted chunks still occupy in this node's pack files; -1 from an older node",
         "metadata": "disk space of this node's log and catalog; -1 from an older node",
-        "reserve": "disk space that this node's chunks must leave free; -1 from an older node",
+        "reserve": "disk space that this node keeps free and does not use for chunks; -1 from an older node",
         "abandoned_files": (
-            "for each node id, the number of files that only an old catalog of that node still lists, because the"
-            " cluster lost them in a forced recovery or a rollback; `recovery lift` empties this field"
+            "files that the cluster lost in a forced recovery or a rollback may still be listed in a node's old"
+            " catalog. This field has the number of such files for each node id, until you run `recovery lift`"
         ),
-        "reservations": "the three largest reservations of uploads in progress: `key`, `bytes` and `node`",
+        "reservations": (
+            "the three running uploads that have reserved the most space, each with `key`, `bytes` and `node`"
+        ),
         "unfinished_moves": (
-            "the newest 32 folder moves that have not ended: `source`, `target`, `started_by` (a node's or operator's"
-            " name), `started_ms` and `running` (false if the move was interrupted)"
+            "the newest 32 moves of folders that have begun but not finished (fields in a separate table)"
         ),
-        "versions_lost": (
-            "ranges of version numbers that were lost before a recovery: `first`, `last` and `kept` (versions up to"
-            " this number are older than the lost ones; 0 if the owner chose this snapshot, so that all count as newer)"
-        ),
-        "room": (
-            "the space on all nodes that have reported since this node started, counting each disk once: `free_bytes`"
-            " (size of the files that still fit, with all their copies; -1 if unknown), `offered_bytes` (used and free"
-            " space of the nodes), `full` (ids of the nodes that will fill up before the others), `left_bytes` (space"
-            " that is then left on the others), `beyond_vaults_bytes` (size of the files that fit after `free_bytes`,"
-            " but without a copy on a vault)"
-        ),
-        "data": (
-            "all versions together: `logical_bytes` (sum of their sizes), `physical_bytes` (one copy, after compression"
-            " and deduplication) and `saved_bytes`; -1 from a vault, an older node, or while they are being counted"
-        ),
+        "versions_lost": "ranges of version numbers that the cluster lost in recoveries (fields in a separate table)",
+        "room": "free space of the whole cluster (fields in a separate table)",
+        "data": "size of all stored versions together (fields in a separate table)",
     },
     FreeableFound: {
-        "kinds": (
-            "what can be deleted: `kind`, `count`, `bytes` (for one copy), `disk_bytes` (on all nodes; -1 if unknown)"
-            " and `expiry` (when it is deleted automatically)"
+        "kinds": "the kinds of data that can be deleted to free space (fields in a separate table)",
+        "held": (
+            "the vaults that still keep deleted chunks, each with its id (`node`) and the size of those chunks"
+            " (`bytes`)"
         ),
-        "held": "the vaults that hold deleted chunks: `node`, `bytes`",
-        "accounts": "the space account of each node; empty if the responding node is older than 0.10.0",
-        "paused": "why garbage collection is paused, so that nothing can be freed; otherwise empty",
+        "accounts": "how each node uses its space (see below); empty if the responding node is older than 0.10.0",
+        "paused": "if garbage collection is paused and nothing can be freed, the reason; otherwise empty",
         "as_of": "the newest version number when the figures were counted; -1 from a node older than 0.10.0",
-        "stale": "true if no majority has confirmed the figures",
+        "stale": "true if the figures may be out of date, because no majority of the voters has confirmed them",
     },
     SpaceAccount: {
         "node": "id of the node",
         "name": "name of the node",
         "role": "`full`, `vault` or `witness`",
         "used": (
-            "bytes by [category](../space.md#what-uses-the-space), without empty and unknown ones: "
+            "bytes used for each [category](../space.md#what-uses-the-space) whose size is known and not 0: "
             + ", ".join(f"`{category}`" for category in CATEGORIES)
         ),
-        "capacity": "bytes that the node offers for chunks",
+        "capacity": "space that the node makes available for chunks",
         "free": "bytes that are free for chunks; -1 if the node has not reported",
-        "reserve": "disk space that chunks must leave free; -1 if unknown",
+        "reserve": "disk space that the node keeps free and does not use for chunks; -1 if unknown",
         "reservations": "bytes that uploads through this node have reserved and not yet written",
-        "reachable": "false if the figures come from the node's last report",
-        "complete": "true if the data directory was measured; false for an unreachable or older node",
+        "reachable": "false if the node is unreachable; the figures then come from the node's last report",
+        "complete": "true if the node has measured its data directory; false for an unreachable or older node",
         "object_storage": "true if the node keeps its chunks in object storage",
     },
     HeldFound: {
-        "hold_s": "length of the deletion hold in seconds",
-        "chunks": "number of held chunks that match the options",
-        "days": (
-            "all held chunks, grouped by days of the vault's running time since the cluster deleted them: `ago_s`,"
-            " `left_s` (until they are freed), `chunks`, `bytes`"
-        ),
+        "hold_s": "seconds for which the vault keeps chunks after the cluster has deleted them (the deletion hold)",
+        "chunks": "number of deleted chunks that the vault still holds and that match the command's options",
+        "bytes": "total size of the chunks counted in `chunks`",
+        "days": "all held chunks, grouped by the day on which the cluster deleted them (fields in a separate table)",
     },
     SnapshotEntry: {
         "number": "the snapshot number; later snapshots have higher numbers",
         "taken_at": "index of the last log entry that the snapshot includes",
         "epoch": "number of the cluster secret with which the snapshot is encrypted",
         "size": "size of the catalog in the snapshot",
-        "age_s": "seconds of log time since the snapshot was taken",
-        "known": "number of nodes that have a pointer to this snapshot or to a newer one",
+        "age_s": "age of the snapshot in seconds, not counting time in which the whole cluster was off",
+        "known": "number of nodes that know where to find this snapshot or a newer one",
     },
     SecretRotated: {
         "epoch": "number of the new cluster secret",
         "holding": "ids of the full nodes that have the new secret",
-        "waiting": "ids of the full nodes that will fetch it when they are back online",
+        "waiting": "ids of the full nodes that will fetch the new secret when they are back online",
     },
     Transfer: {
         "id": "id of the transfer",
         "direction": "the kind of transfer: `store`, `retrieve` or `repair`",
         "state": "the transfer's state: `active`, `done`, `failed` or `cancelled`",
-        "bytes_done": "bytes of the file that are transferred; for an upload, bytes that have reached the write quorum",
+        "bytes_done": "bytes transferred so far; an upload counts only bytes that are on the disks of enough nodes",
         "bytes_total": "bytes to transfer; -1 for a stream of unknown length",
         "rate": "bytes per second over the last few seconds",
         "elapsed_s": "seconds since the transfer began",
         "copies": "for each node id, the number of chunks that the node has acknowledged",
         "error": "why the transfer failed",
-        "bytes_copied": "for an upload, bytes of the file that have the target number of copies",
+        "bytes_copied": "for an upload, the number of the file's bytes that already have all their copies",
     },
     PeerStatus: {
         "node": "id of the member",
@@ -312,35 +321,34 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "seen_s": "seconds since the member's last message; -1 if there was none",
         "rtt_ms": "round-trip time in milliseconds; -1 if unknown",
         "chunks": "number of chunks that the node holds; -1 if unknown",
-        "applied": "log index up to which the member has applied entries",
+        "bytes": "total size of the chunks that the node holds",
+        "applied": "index of the newest log entry that the member has applied to its catalog",
         "version": "the release of dfs that the node runs",
         "sent_bytes": "bytes sent to the member on the current connection",
         "received_bytes": "bytes received from the member on the current connection",
         "error": "why there is no connection to the member",
-        "unheard_by": "ids of the running nodes that receive nothing from this member",
-        "banned_s": "seconds until the responding node ends its ban of the member; 0 if there is no ban",
+        "unheard_by": "ids of the running nodes that currently get no messages from this member",
+        "banned_s": "if the member was banned with `peers ban`, the seconds until the ban ends; otherwise 0",
         "full": "whether the member has no room for another chunk",
-        "crowded": "whether other data has filled the member's disk or quota",
+        "crowded": "whether data that does not belong to dfs has filled the member's disk or quota",
         "name": "the member's name, which is unique in the cluster; the start of its id if it has none",
         "gateways": "addresses of the S3 gateways that use this member (`dfs-core serve s3`)",
         "via": "id of the node that relays the connection, if neither side can connect to the other directly",
-        "load": (
-            "the load on the member's machine, rounded coarsely: `processor` (CPU), `memory` and `disk` in percent"
-            " (-1 if unknown), disk and network traffic in bytes per second, and the node's own share"
-            " (`own_processor`, `own_memory_bytes`)"
-        ),
+        "load": "the load on the member's machine, rounded coarsely (fields in a separate table)",
     },
     MountStatus: {
         "directory": "the mount point",
-        "source": "`dfs:`, the mounted folder, and `@TIME` after `--at`",
-        "state": "`mounted`, `stale` (its process has ended) or `unresponsive`; or its service is `starting`, "
-        "`failing` or `unmounted`",
+        "source": "the mounted folder, written as `dfs:FOLDER`, or as `dfs:FOLDER@TIME` if it was mounted with `--at`",
+        "state": (
+            "`mounted`, `unresponsive`, or `stale` if the mount's process has ended. A folder that a service mounts"
+            " at login can also be `starting`, `failing` or `unmounted`"
+        ),
         "at_login": "whether a service mounts the folder at login",
         "detail": "why the mount's service is failing",
     },
     OperatorStatus: {
         "node": "id of the operator",
-        "name": "the operator's name, or the start of its id",
+        "name": "the operator's name, or the start of its id if it has no name",
         "can": "the operator's permission: `read`, `store` or `manage`",
         "seen_s": "seconds since the operator's last request to any node; -1 if none is known",
     },
@@ -350,11 +358,14 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "expires_s": "seconds for which the invitation is valid",
     },
     LayoutFound: {
-        "most_copies": "like `copies`, or higher if a folder with files has more; 0 from an older node",
+        "most_copies": (
+            "the highest target number of copies, whether of the cluster or of a folder that contains files; 0 from"
+            " an older node"
+        ),
         "revision": "log index of the last change to the layout",
-        "copies": "target number of copies, limited by the number of nodes",
+        "copies": "the target number of copies, or the number of nodes if that is lower",
         "nodes": "the nodes (see below)",
-        "usable_bytes": "total size of the files that fit, with this number of copies",
+        "usable_bytes": "total size of the files that the cluster can hold if each file has `copies` copies",
         "stored_bytes": "size of one copy of everything that is stored",
         "stale": "true if no leader is reachable, so the result may be out of date",
         "room": "the same as `room` of `status`",
@@ -367,13 +378,15 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "chunks": "number of chunks that the node holds, as last reported; -1 if unknown",
         "bytes": "bytes that the node holds, as last reported; -1 if unknown",
         "placed_bytes": "bytes that the node should hold",
-        "held_chunks": "number of referenced chunks that the node holds; -1 if unknown",
+        "held_chunks": "number of the node's chunks that the cluster still needs; -1 if unknown",
         "name": "the node's name, as in `peers --json`",
-        "away_s": "for an intermittent node, the seconds for which it may be offline; otherwise 0",
+        "away_s": (
+            "for a node that is expected to be offline at times, the seconds for which it may be offline; otherwise 0"
+        ),
         "witness": "whether the node is a witness: a vault that votes if there are only two full nodes",
     },
     LayoutPreviewed: {
-        "revision": "revision of the layout that would be changed",
+        "revision": "the `revision` of the current layout, on which this preview is based",
         "copies_before": "target number of copies before the change",
         "copies_after": "target number of copies after the change",
         "moved_chunks": "number of chunk copies that have to be made",
@@ -384,13 +397,19 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "lost_chunks": "number of chunks that would lose their last copy",
         "nodes": "for each node, its id (`node`) and the bytes that it should hold `before` and `after`",
         "exact": "true if the numbers were calculated from all chunks; otherwise they are estimates",
-        "refused": "why the change is not possible; empty if it is",
+        "refused": "why the change is not possible; empty if the change is possible",
         "storing_after": "number of nodes that would store chunks; -1 from an older node",
-        "lost_files": "for a removal, up to 100 versions that would have no reachable copy, as in `health --items`",
+        "lost_files": (
+            "if a node is to be removed, up to 100 versions that would then have no reachable copy (fields as for"
+            " `health --items`)"
+        ),
         "more_lost": "true if there may be more versions than `lost_files` lists",
-        "lost_unknown": "why `lost_files` could not be determined; otherwise empty",
-        "folder_copies": "the highest number of copies of a folder with files, as far as there are nodes for it, or 0",
-        "removal_refused": "for a removal, why `remove` without `--force` would be refused; otherwise empty",
+        "lost_unknown": "if the list `lost_files` could not be made, the reason; otherwise empty",
+        "folder_copies": (
+            "the highest number of copies that is set for any folder with files, but at most the number of nodes; 0"
+            " if there is no such folder"
+        ),
+        "removal_refused": "if `remove` would refuse to remove the node without `--force`, the reason; otherwise empty",
     },
     SettingEntry: {
         "name": "name of the setting",
@@ -401,10 +420,10 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "means": "description of the setting",
     },
     CollectReported: {
-        "chunks": "number of chunks whose deletion was started, or would be with `--dry-run`",
+        "chunks": "number of chunks that are now being deleted; with `--dry-run`, the number that would be deleted",
         "bytes": "size of the chunks counted in `chunks`, with one copy of each",
         "pending": "the garbage that remains afterwards (fields as for `pending_free` of `status`)",
-        "off": "why garbage collection is not possible now; empty if it is",
+        "off": "if garbage collection cannot run now, the reason; otherwise empty",
     },
     HealthFound: {
         "report": "the leader's newest health report (see below)",
@@ -413,23 +432,26 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
     },
     HealthReport: {
         "state": "health at the time of the report: `HEALTHY`, `DEGRADED`, `AT RISK` or `LOST`",
-        "term": "Raft term of the leader that made the report",
-        "number": "the report number; later reports of a term have higher numbers",
-        "chunks": "number of referenced chunks",
+        "term": "Raft term (election number) in which the leader made the report",
+        "number": "the report number; within one `term`, later reports have higher numbers",
+        "chunks": "number of chunks that the cluster needs, because the catalog refers to them",
         "bytes": "size of the chunks counted in `chunks`, with one copy of each",
         "unknown_chunks": "number of orphans: stored chunks that nothing refers to",
         "unknown_bytes": "size of the orphans, counting one copy of each",
-        "uncounted_buckets": "number of partitions (of 4,096) that this leader has not counted yet",
+        "uncounted_buckets": (
+            "the leader counts the chunks in 4,096 groups (partitions); this is the number of groups that it has not"
+            " counted yet"
+        ),
     },
     HealthItem: {
         "size": "size of the file in bytes",
         "short": "number of the file's chunks that are under-replicated",
-        "copies": "number of copies of the file's least replicated chunk",
+        "copies": "the lowest number of copies that any chunk of the file has",
         "lost": "number of chunks that no node has any more",
     },
     FileMended: {
-        "mended": "number of chunks that had no reachable copy and were restored",
-        "missing": "number of chunks that are still missing, because the given file differs or they cannot be rebuilt",
+        "mended": "number of chunks that had no reachable copy and were restored from FILE",
+        "missing": "number of chunks that are still missing, because FILE has other content or they cannot be rebuilt",
     },
     ScrubStatus: {
         "checked": "number of chunks checked in the current scrub pass",
@@ -439,8 +461,8 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "elapsed_s": "seconds that the node has been running since the pass began",
         "period_s": "seconds that a pass should take at most (the setting `scrub_ms`)",
         "late": "whether the pass is taking much longer than `period_s`",
-        "hurried": "whether the pass runs without long pauses, because a user requested it",
-        "tours": "number of completed passes",
+        "hurried": "true if a user has requested this scrub pass, which then runs without long pauses",
+        "tours": "number of scrub passes that the node has completed",
         "last_checked": "number of chunks checked in the last pass",
         "last_damaged": "number of damaged chunks found in the last pass",
         "catalog": "a problem with one of the node's databases, found at the end of the last pass; empty if none",
@@ -461,7 +483,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "name": "name of the worker, as used in commands",
         "state": "the worker's state: `busy`, `resting`, `idle`, `paused` or `stopped`",
         "paused": "whether a user has paused the worker; the current step still finishes",
-        "pace": "the worker's throttle: idle time divided by work time",
+        "pace": "how strongly the worker is slowed down: the time that it pauses, divided by the time that it works",
         "waiting": "number of items that are known to be queued for the worker",
         "oldest_s": "age of the oldest queued item in seconds; -1 if there is none or it is unknown",
         "done": "number of items processed since the node started",
@@ -479,18 +501,15 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "id": "id of the receiver, for `alerts remove` and `alerts test`",
         "address": "unused",
         "node": (
-            "for a mail command, the id (in Base64) of the only node that has it; empty if all nodes know the address"
+            "if the receiver is a mail command, the id (in Base64) of the one node that knows the command; otherwise"
+            " empty"
         ),
-        "changed": "a number that increases with each change",
+        "changed": "a number that increases whenever the receiver is changed",
         "removed": "unused",
     },
     AlertsListed: {
         "receivers": "the receivers of alerts (fields as for `alerts add`)",
-        "sent": (
-            "the most recent alerts, newest last: `number`, `node` (the sender's id in Base64), `at_ms` (by the"
-            " sender's clock), `text`, `is_good` (true if it only reports that problems have ended), `told` (the"
-            " problems that have been reported as of this alert)"
-        ),
+        "sent": "the most recent alerts, newest last (fields in a separate table)",
     },
     Job: {
         "id": "id of the queued command, for `queue remove`",
@@ -502,8 +521,8 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "text": "the message of the last attempt, or what the command is waiting for",
         "environment": "unused",
         "sources": (
-            "the files that it stores: `path`, `key`, and `disks` (the UUID for each mount point) as they were when it"
-            " was queued"
+            "the files and directories that the command uploads, each with `path` and `key`. `disks` has the UUIDs of"
+            " the file systems that held the path when the command was queued"
         ),
         "refused": (
             "number of consecutive attempts in which too few nodes accepted the files; retries then become less"
@@ -516,9 +535,16 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
     },
     AccountOutcome: {
         "id": "id of the user or service account",
-        "result": "created, would be created, unchanged, exists, differs, skipped, left out, or only here",
-        "notes": "the reasons, and the parts of its policies that dfs cannot express",
-        "complete": "false if something was left out, or if the existing access key differs",
+        "result": (
+            "what the import did with the account: `created`, `would be created`, `unchanged`, `exists`, `differs`,"
+            " `skipped`, `left out`, or `only here` (the access key is in dfs but not in the export)"
+        ),
+        "notes": (
+            "texts that explain the result, and that name any parts of the account's policies which dfs cannot express"
+        ),
+        "complete": (
+            "false if the account was not fully imported, or if it differs from the access key that already exists"
+        ),
     },
     AccessEntry: {
         "created_ms": "when the access key was created, in milliseconds since 1970",
@@ -529,8 +555,8 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "key": "the file's key",
         "path": "the file's local path; empty if it is only in the cluster",
         "newer": (
-            "for a changed file, the side with the later mtime: `folder` (local) or `store` (the cluster); empty if"
-            " neither is later"
+            "for a changed file, the side with the later modification time: `folder` (the local directory) or `store`"
+            " (the cluster); empty if neither is later"
         ),
     },
     SyncOutcome: {
@@ -549,24 +575,24 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
             " `stopped` (the sync service is not running)"
         ),
         "since_ms": "when the folder entered its state, in milliseconds since 1970",
-        "run_ms": "when the last run ended; 0 if there was none",
+        "run_ms": "when the folder's last sync ended; 0 if there was none",
         "compared_ms": "when the whole folder was last compared; 0 if never",
-        "files": "number of files that both sides have",
+        "files": "number of files that exist both locally and in the cluster",
         "pending_files": "number of files that are not in sync yet",
         "pending_bytes": "bytes that still have to be uploaded or downloaded for the pending files",
         "pending": "the first few pending files: `act` (as for `sync`), `name` (relative to the folder) and `size`",
         "excluded": "number of files and directories that patterns exclude",
         "conflicts": "paths of conflict copies, which are made when both sides have changed a file",
-        "questions": (
-            "what needs your confirmation: `path` (of the folder or disk), `text`, `count` (of files), `about` (a hash"
-            " that identifies these files) and `wish` (what `--delete` would do; empty if nothing)"
-        ),
+        "questions": "the changes that wait for your confirmation (fields in a separate table)",
         "problem": "why the folder cannot be synced now",
         "problems": "files that cannot be synced now, with the reasons",
         "notes": "remarks about the whole folder, such as directories that cannot be watched for changes",
-        "recent": "the most recent actions: `at_ms`, `act` and `name`",
-        "wish_ms": "time of the user's last request (such as a confirmation) that the sync service has carried out",
-        "unwatched": "number of directories in which changes are noticed only by a check every 30 s or more",
+        "recent": "the most recent sync actions, each with its time (`at_ms`), its kind (`act`) and the file's `name`",
+        "wish_ms": "when you made the last request that the sync service has carried out, such as a confirmation",
+        "unwatched": (
+            "number of directories that cannot be watched, and are instead checked for changes at intervals of 30 s"
+            " or more"
+        ),
     },
     LocalNode: {
         "name": "name of the node: `n1`, `n2` and so on",
@@ -574,5 +600,113 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "pid": "the node's process id; null if it is not running",
         "state": "the node's state: `running`, `stopped`, `crashed` or `starting`",
         "rejection": "why the cluster has rejected or removed the node; otherwise empty",
+    },
+    VaultCover: {
+        "restorable": "true if the cluster could be restored from its vaults alone",
+        "until_ms": "time of the newest catalog snapshot on the vaults; 0 if there is none",
+        "newer": "number of files that were stored or removed after the vaults' newest catalog snapshot",
+        "vaults": "number of vaults",
+        "missing_chunks": "number of chunks that no reachable vault has; -1 if they are not counted yet",
+        "text": "a text that explains whether a restore would work; empty while that is unknown",
+        "drilled": (
+            "the last restore drill (a trial restore): its time (`at_ms`; 0 if none has run), its result (`ok`,"
+            " `text`), and how many `files` it found and `read`"
+        ),
+        "snapshot": "number of the cluster's newest catalog snapshot",
+        "snapshot_on": (
+            "for each reachable vault's id, the number of the newest snapshot that is complete on that vault; 0 if"
+            " none is"
+        ),
+        "deleted": "number of versions that were purged or expired after the snapshot; `newer` includes them",
+    },
+    Repair: {
+        "total": "number of copies that have been missing since the cluster last had all its copies",
+        "left": "number of copies that are still missing",
+        "left_bytes": "total size of the copies that are still missing",
+        "rate": "speed of the repair in bytes per second",
+        "eta_s": "estimated seconds until the repair is done; -1 if unknown, or if there is no space for the copies",
+        "waits_for": "names of the nodes that need more free space before the repair can finish",
+    },
+    PendingFree: {
+        "chunks": "number of chunks that await garbage collection",
+        "bytes": "total size of the chunks that await garbage collection, counting one copy of each",
+        "condemned_chunks": "how many of the waiting chunks are being deleted now",
+        "condemned_bytes": "total size of the chunks that are being deleted now, counting one copy of each",
+        "next_s": "seconds of log time until the next chunk is deleted; -1 if no chunk is waiting",
+    },
+    VersionsLost: {
+        "first": "the first version number that was lost",
+        "last": "the last version number that was lost",
+        "kept": (
+            "the highest version number that a sync treats as older than the lost versions; 0 if the owner"
+            " deliberately restored an earlier state, whose versions then all count as newer"
+        ),
+    },
+    Room: {
+        "free_bytes": "total size of the files that can still be stored with all their copies; -1 if unknown",
+        "offered_bytes": (
+            "used plus free space of all nodes that have reported since the responding node started; a disk that"
+            " several nodes share counts once"
+        ),
+        "full": "ids of the nodes that will fill up before the others",
+        "left_bytes": "space that stays unused on the other nodes when the nodes in `full` have filled up",
+        "beyond_vaults_bytes": (
+            "total size of the files that fit in addition to `free_bytes`, but would get no copy on a vault"
+        ),
+    },
+    UnfinishedMove: {
+        "source": "the folder that is being moved",
+        "target": "the folder to which the files are being moved",
+        "started_by": "name of the node or operator that started the move",
+        "started_ms": "when the move began, in milliseconds since 1970",
+        "running": "true if the move is running, and false if it was interrupted",
+    },
+    DataSize: {
+        "logical_bytes": (
+            "sum of the file sizes of all versions; -1 on a vault or an older node, and until the sizes are counted"
+        ),
+        "physical_bytes": "size of one copy of all versions after compression and deduplication; -1 if unknown",
+        "saved_bytes": "space that compression and deduplication save for each copy; -1 if unknown",
+    },
+    Load: {
+        "processor": "CPU usage of the machine in percent; -1 if unknown",
+        "memory": "memory usage of the machine in percent; -1 if unknown",
+        "disk": "percentage of the time in which the node's disk was busy; -1 if unknown",
+        "read_bytes_s": "bytes per second that are read from the node's disk",
+        "written_bytes_s": "bytes per second that are written to the node's disk",
+        "received_bytes_s": "bytes per second that the machine receives over the network",
+        "sent_bytes_s": "bytes per second that the machine sends over the network",
+        "own_processor": "the part of `processor` that the node itself uses",
+        "own_memory_bytes": "memory that the node itself uses",
+    },
+    HeldDay: {
+        "ago_s": "seconds for which the vault has run since the cluster deleted these chunks",
+        "left_s": "seconds that the vault must still run until it has freed all these chunks",
+        "chunks": "number of held chunks that the cluster deleted on this day",
+        "bytes": "total size of the chunks counted in `chunks`",
+    },
+    Question: {
+        "path": "the directory or mount point that the question is about",
+        "text": "why the sync service needs your confirmation",
+        "wish": "a text that says what `folder resume --delete` would do; empty if that answer is not possible",
+        "count": "number of files that the question is about",
+        "about": "a hash that identifies the files that the question is about",
+        "went_back": "true if the files have gone back to older versions, and false if they are missing",
+        "deletes": "false if the question is about a changed disk, and `folder resume --delete` would delete nothing",
+    },
+    AlertSent: {
+        "number": "sequence number of the alert",
+        "node": "id, in Base64, of the node that sent the alert",
+        "at_ms": "when the alert was sent, by the clock of the node that sent it",
+        "text": "the text of the alert, with one line for each problem",
+        "is_good": "true if the alert only reports that problems have ended",
+        "told": "all problems that the receivers have been told about, in this alert or in earlier ones",
+    },
+    Freeable: {
+        "kind": "the kind of data: `deleted`, `unfinished`, `copies`, `removed` or `versions`",
+        "count": "number of items of this kind",
+        "bytes": "space that deleting this data would free, counting one copy",
+        "disk_bytes": "space that deleting this data would free on all nodes together; -1 if unknown",
+        "expiry": "a text that says when dfs deletes this data automatically",
     },
 }

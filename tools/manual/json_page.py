@@ -14,7 +14,7 @@ from dfs_core.cli.commands.queue_uploads import Job
 from dfs_core.cli.mount_report import MountStatus
 from dfs_core.client.folders.check import Mismatch
 from dfs_core.client.folders.sync_pass_state import SyncOutcome
-from dfs_core.client.sync_service.state import FolderState
+from dfs_core.client.sync_service.state import FolderState, Question
 from dfs_core.encoding.admin_messages import (
     AccessEntry,
     AccessKey,
@@ -23,6 +23,7 @@ from dfs_core.encoding.admin_messages import (
     HealthFound,
     HealthItem,
     HealthReport,
+    HeldDay,
     HeldFound,
     KeyVerified,
     LayoutFound,
@@ -34,7 +35,7 @@ from dfs_core.encoding.admin_messages import (
     SnapshotEntry,
     WorkerStatus,
 )
-from dfs_core.encoding.alert_messages import AlertsListed, AlertTried, Receiver
+from dfs_core.encoding.alert_messages import AlertSent, AlertsListed, AlertTried, Receiver
 from dfs_core.encoding.control_messages import (
     ChunkHolders,
     CollectReported,
@@ -42,15 +43,21 @@ from dfs_core.encoding.control_messages import (
     Invited,
     KeyDetail,
     KeyEntry,
+    Load,
     NodeStatus,
     OperatorStatus,
     PeerStatus,
+    PendingFree,
+    Repair,
     SettingEntry,
     Transfer,
+    UnfinishedMove,
+    VaultCover,
 )
-from dfs_core.encoding.space_messages import FolderCopies, FreeableFound
+from dfs_core.encoding.space_messages import DataSize, FolderCopies, Freeable, FreeableFound, Room
 from dfs_core.encoding.trash_messages import DeletedEntry
 from dfs_core.local import LocalNode
+from dfs_core.model.file_version import VersionsLost
 from dfs_core.model.space_account import SpaceAccount
 from dfs_core.s3_import.minio_users import AccountOutcome
 from tools.manual.json_fields import COMMON, MEANINGS_OF_FIELDS
@@ -64,7 +71,9 @@ Use this page to read the output of `dfs-core` in a script. It explains each fie
 `--json`. The [glossary](../glossary.md) defines terms such as chunk, vault and log time.
 
 A command that lists several things prints one JSON object per line. Later releases may add fields, but they never
-rename one. Sizes are in bytes. An *older node* is a node whose release of dfs does not know the field yet.
+rename one. Sizes are in bytes. The *responding node* is the node to which the command is connected. A node that runs an
+earlier release of dfs may not know a field yet. The tables call such a node an *older node*, and give the value that
+the field has in that case.
 """
 
 PRINTED: list[tuple[str, type[msgspec.Struct], dict[str, str]]] = [
@@ -73,8 +82,13 @@ PRINTED: list[tuple[str, type[msgspec.Struct], dict[str, str]]] = [
         "`du --json`, folders in `ls --folders --json`: one object per folder",
         FolderTotal,
         {
-            "physical_bytes": "`du` only: one copy after compression and deduplication; missing from an older node",
-            "saved_bytes": "`du` only: `bytes` minus `physical_bytes`, at least 0; missing from an older node",
+            "physical_bytes": (
+                "size of one copy of the files after compression and deduplication; only `du` prints this field, and"
+                " not if the node is older"
+            ),
+            "saved_bytes": (
+                "`bytes` minus `physical_bytes`, but at least 0; printed only together with `physical_bytes`"
+            ),
         },
     ),
     ("`copies --json`: one object per folder", FolderCopies, {}),
@@ -89,10 +103,22 @@ PRINTED: list[tuple[str, type[msgspec.Struct], dict[str, str]]] = [
     ),
     ("`check --json`: one object per file that differs", Mismatch, {}),
     ("`sync --json`: one object per action, also with `--dry-run`", SyncOutcome, {}),
-    ("`status --json`: one object", NodeStatus, {"mounts": "your mounts on the machine that runs the command"}),
+    (
+        "`status --json`: one object",
+        NodeStatus,
+        {"mounts": ("the folders that you have mounted with `dfs-core mount` on this machine (see below)")},
+    ),
     ("An item of `mounts` in `status --json`", MountStatus, {}),
     ("An item of `transfers` in `status --json`", Transfer, {}),
+    ("`repair` of `status --json` and `health --json`", Repair, {}),
+    ("`vaults` of `status --json` and `health --json`", VaultCover, {}),
+    ("`pending_free` of `status --json`", PendingFree, {}),
+    ("`room` of `status --json` and `layout --json`", Room, {}),
+    ("`data` of `status --json`", DataSize, {}),
+    ("An item of `versions_lost` in `status --json`", VersionsLost, {}),
+    ("An item of `unfinished_moves` in `status --json`", UnfinishedMove, {}),
     ("`peers --json`: one object per member", PeerStatus, {}),
+    ("`load` of `peers --json`", Load, {}),
     ("`peers --operators --json`: one object per operator", OperatorStatus, {}),
     ("`invite --json`: one object", Invited, {}),
     ("`settings --json`: one object per setting", SettingEntry, {}),
@@ -107,6 +133,7 @@ PRINTED: list[tuple[str, type[msgspec.Struct], dict[str, str]]] = [
     ("`health --items --json`, `lost --json`: one object per version", HealthItem, {}),
     ("`lost KEY --from FILE --json`: one object", FileMended, {}),
     ("`held --json`: one object", HeldFound, {}),
+    ("An item of `days` in `held --json`", HeldDay, {}),
     (
         "`folder list --json`, `folder add --json`: one object per folder",
         FolderState,
@@ -117,9 +144,11 @@ PRINTED: list[tuple[str, type[msgspec.Struct], dict[str, str]]] = [
             "delete": "whether a file that is deleted on one side is also deleted on the other",
         },
     ),
+    ("An item of `questions` in `folder list --json`", Question, {}),
     ("`queue --json`: one object per command", Job, {}),
     ("`alerts add --json`: one object", Receiver, {}),
     ("`alerts list --json`: one object", AlertsListed, {}),
+    ("An item of `sent` in `alerts list --json`", AlertSent, {}),
     ("`alerts test --json`: one object per receiver", AlertTried, {}),
     ("`scrub --json`: one object", ScrubStatus, {}),
     ("`repair --json`: one object", RepairStarted, {}),
@@ -127,12 +156,13 @@ PRINTED: list[tuple[str, type[msgspec.Struct], dict[str, str]]] = [
     ("`workers --json`: one object per worker", WorkerStatus, {}),
     ("`rotate --json`: one object", SecretRotated, {}),
     ("`free --json`: one object", FreeableFound, {}),
+    ("An item of `kinds` in `free --json`", Freeable, {}),
     ("An item of `accounts` in `free --json`", SpaceAccount, {}),
     ("`collect --json`: one object", CollectReported, {}),
     (
         "`recovery snapshot --json`: one object per snapshot",
         SnapshotEntry,
-        {"nodes": "number of nodes that should have a pointer to the snapshot"},
+        {"nodes": "number of nodes that should know where to find the snapshot"},
     ),
     ("`local up --json`, `local status --json`: one object per node", LocalNode, {}),
 ]
@@ -161,23 +191,30 @@ PLAIN: dict[str, dict[str, str]] = {
         "join": "an invitation for `dfs-core join`",
     },
     "`recovery drill --json`: one object": {
-        "ok": "whether the drill succeeded",
+        "ok": "whether the drill, a trial restore from the vaults, succeeded",
         "snapshot": "number of the catalog snapshot that the drill used",
         "taken_ms": "when that snapshot was taken",
         "keys": "number of files in that snapshot",
         "vaults": "the vaults that responded",
         "read": "number of files that the drill read and compared",
         "read_bytes": "total size of the files that the drill read",
-        "lost": "the versions that have lost chunks: `key`, `version` and `current`",
+        "lost": (
+            "the versions that have lost chunks, each with `key`, `version` and whether it is the `current` version"
+        ),
         "damaged": "the files that could not be read intact: `key` and `error`",
-        "passed_over": "newer snapshots, and why they cannot be used",
-        "purged": "the missing versions that the cluster has deleted since the snapshot: `key` and `version`",
+        "passed_over": "newer snapshots that the drill could not use, with the reasons",
+        "purged": (
+            "the `key` and `version` of each version that is missing because the cluster deleted it after the snapshot"
+        ),
     },
     "`recovery files --json` without `--at`: one object per snapshot": {
         "number": "the snapshot number",
         "since_ms": "when the snapshot reached a vault",
         "taken_ms": "when the snapshot was taken; someone who has stolen a full node can forge this time",
-        "catalog": "only for a catalog that was read from a data directory instead of a snapshot: its path",
+        "catalog": (
+            "path of the catalog; printed only if the catalog comes from a node's data directory and not from a"
+            " snapshot"
+        ),
         "files": "number of files in the snapshot",
         "bytes": "total size of the files in the snapshot",
         "added": "number of files that were added since the previous snapshot",

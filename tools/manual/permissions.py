@@ -39,8 +39,8 @@ denies the operation. A ✓ means that an access key with that restriction may u
   (`PUT /BUCKET`), but only for its own bucket and only if that bucket already exists. The request then changes nothing.
 - An access key with `--write-only` cannot copy objects. Uploads with such an access key cannot have `If-Match`,
   `If-None-Match`, a public ACL or their own object lock.
-- `GET /` lists only the buckets that the access key may use. The gateway denies this request to a `--write-only` key
-  that applies to all buckets.
+- `GET /` lists only the buckets that the access key may use. A `--write-only` access key that is not limited to
+  particular buckets may not send this request.
 
 | operation | action | read-only | prefix | no-delete | write-only |
 |---|---|---|---|---|---|
@@ -48,15 +48,16 @@ denies the operation. A ✓ means that an access key with that restriction may u
 MESSAGES = """
 ## Nodes, operators and programs
 
-The table below lists who may send each request of the [protocol](../internals/protocol.md). The senders are:
+The table below lists who may send each request of the [protocol](../internals/protocol.md). Each row names one or more
+kinds of sender, and then the requests that only these senders may make. The kinds of sender are:
 
 - `local` is a program that runs on a node's machine as the node's user.
 - `full` is a full node, which has the cluster's secrets.
 - `vault` is a node that stores only encrypted chunks.
-- `joiner` is a machine that is redeeming an invitation.
+- `joiner` is a machine that is using an invitation to join the cluster.
 - `recovery` is a program that has the recovery sheet, such as `dfs-core recovery restore`.
-- An operator is a client on another machine. An operator has one of the permissions `read`, `store` and `manage`.
-  `store` includes `read`, and `manage` includes both.
+- An operator is a client on another machine. An operator has one of the permissions `read`, `store` and `manage`. The
+  permission `store` includes `read`, and `manage` includes both of the others.
 
 An operator needs `manage` to delete anything permanently. It also needs `manage` to change, move or remove the
 configuration of an S3 bucket, such as the bucket's policy.

@@ -177,7 +177,11 @@ def create(
 
 @access.command("import")
 @click.argument("export", type=click.Path(path_type=Path))
-@click.option("--root-user", default="", help="MinIO's root user, whose service accounts are otherwise left out.")
+@click.option(
+    "--root-user",
+    default="",
+    help="Name of MinIO's root user. Its service accounts are imported only with this option.",
+)
 @click.option(
     "--only",
     multiple=True,
@@ -313,7 +317,11 @@ async def list_(client: Client, as_json: bool) -> None:
 
 @access.command()
 @click.argument("key")
-@click.option("--by", type=click.Choice(["name", "id"]), help="What KEY is, if it is one key's name and another's id.")
+@click.option(
+    "--by",
+    type=click.Choice(["name", "id"]),
+    help="Whether KEY is a name or an id. Needed only if it matches two access keys.",
+)
 @with_node
 async def revoke(client: Client, key: str, by: str | None) -> None:
     """Revoke an access key, given by its name or id. All nodes reject it within a second."""

@@ -386,7 +386,7 @@ def _node_row(node: LayoutNode) -> tuple[str, ...]:
 
 @layout.command("set")
 @click.argument("node", type=NODE)
-@click.option("--zone", help="Failure zone of the node; '' for none.")
+@click.option("--zone", help="The node's zone, a group of nodes that can fail together; '' for none.")
 @click.option("--capacity", type=CAPACITY, help="Disk space that the node offers, like 500G.")
 @click.option(
     "--away",
@@ -394,7 +394,11 @@ def _node_row(node: LayoutNode) -> tuple[str, ...]:
     type=ABSENCE,
     help="Mark the node as intermittent: it may be offline for this long, like 3d. 'no' undoes this.",
 )
-@click.option("--witness/--no-witness", default=None, help="Let this vault vote if there are only two full nodes.")
+@click.option(
+    "--witness/--no-witness",
+    default=None,
+    help="Let this vault vote in leader elections if there are only two full nodes.",
+)
 @yes_option
 @json_option
 @node_options
@@ -689,7 +693,7 @@ async def _report_who_can_join(client: Client) -> None:
 
 @click.command()
 @click.argument("node", type=NODE)
-@click.option("--force", is_flag=True, help="Remove it even if files lose their last or second to last copy.")
+@click.option("--force", is_flag=True, help="Remove the node even if files are then left with one copy or none.")
 @yes_option
 @node_options
 def remove(node: str, force: bool, yes: bool, where: NodeSelector) -> int:

@@ -24,7 +24,9 @@ if TYPE_CHECKING:
 @click.command()
 @click.argument("folder", required=False, default="", type=KEY)
 @click.argument("number", required=False, type=WholeNumber(1, COPIES_MAX))
-@click.option("--default", is_flag=True, help="Reset FOLDER to inherit from its parent or the setting 'copies'.")
+@click.option(
+    "--default", is_flag=True, help="Make FOLDER use the number of its parent folder, or else the setting 'copies'."
+)
 @yes_option
 @json_option
 @with_node

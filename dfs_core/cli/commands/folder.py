@@ -223,10 +223,12 @@ def pause(names: tuple[str, ...]) -> int:
 @click.option(
     "--delete",
     is_flag=True,
-    help="The files were deleted or put back to older versions on purpose: do the same everywhere.",
+    help="Confirm that you deleted or reverted the files on purpose, and sync that change.",
 )
 @click.option(
-    "--bring-back", is_flag=True, help="The files are missing or older by mistake: copy them from the other side."
+    "--bring-back",
+    is_flag=True,
+    help="Undo an accidental deletion or revert, by copying the files from the other side.",
 )
 def resume(names: tuple[str, ...], delete: bool, bring_back: bool) -> int:
     """Resume syncing of FOLDER, or of all folders. All files are compared immediately.

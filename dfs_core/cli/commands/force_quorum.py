@@ -33,14 +33,16 @@ REPEAT_REVOCATIONS = (
 
 @click.command("force-quorum")
 @data_dir_option
-@click.option("--destroyed", metavar="NODE", multiple=True, help="A permanently lost node; repeat for each one.")
-@click.option("--last-voter", is_flag=True, help="Continue even if this node is no voter or has lost log entries.")
+@click.option(
+    "--destroyed", metavar="NODE", multiple=True, help="Name a node that is permanently lost; repeat for each one."
+)
+@click.option("--last-voter", is_flag=True, help="Continue even if this node is not a voter or has lost log entries.")
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @json_option
 def force_majority(
     data_dir: Path | None, destroyed: tuple[str, ...], last_voter: bool, yes: bool, as_json: bool
 ) -> int:
-    """Continue after a majority of the voters is permanently lost.
+    """Make the cluster work again after a majority of its voters is permanently lost.
 
     Run this on a stopped voter, and leave all other surviving nodes running. The command asks them what they have,
     lists the files that no reachable node can supply, and asks for confirmation. Only the nodes named with --destroyed
@@ -138,7 +140,7 @@ def _as_json(forced: ForceResult) -> dict[str, object]:
 @yes_option
 @with_node
 async def lift(client: Client, yes: bool) -> None:
-    """Resume garbage collection and expiry. Both are paused by 'recovery force-quorum' and 'recovery restore'.
+    """Resume deleting garbage and old versions, which 'recovery force-quorum' and 'recovery restore' have paused.
 
     First check that all files are present ('dfs-core ls', 'status'). Unreferenced chunks may belong to files that only
     the lost nodes knew about, and they are deleted after this command. If a surviving node knows such files or is

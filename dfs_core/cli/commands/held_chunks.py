@@ -25,16 +25,21 @@ if TYPE_CHECKING:
 @click.command()
 @click.option("--release", is_flag=True, help="Delete the chunks now. This vault can then no longer restore them.")
 @click.option(
-    "--deleted-after", type=POINT_IN_TIME, metavar="TIME", help="Only chunks that the cluster deleted after TIME."
+    "--deleted-after",
+    type=POINT_IN_TIME,
+    metavar="TIME",
+    help="Select only the chunks that the cluster deleted after TIME.",
 )
 @click.option(
     "--arrived-after",
     type=POINT_IN_TIME,
     metavar="TIME",
-    help="Only chunks received after TIME, such as those that an attacker uploaded.",
+    help="Select only the chunks that arrived after TIME, such as those that an attacker uploaded.",
 )
 @click.option(
-    "--force", is_flag=True, help="With --yes: release the chunks even if the last usable snapshot may be among them."
+    "--force",
+    is_flag=True,
+    help="With --yes: delete the chunks even if they may include this vault's last usable catalog snapshot.",
 )
 @yes_option
 @json_option

@@ -32,7 +32,11 @@ _PROGRESS_S = 0.2  # minimum interval between progress updates
     is_flag=True,
     help="Remove imported objects that the source no longer has. With --versions, this is permanent.",
 )
-@click.option("--replace", is_flag=True, help="Also copy objects that were changed or deleted in the cluster.")
+@click.option(
+    "--replace",
+    is_flag=True,
+    help="Also copy objects that you have changed or deleted in the cluster since they were imported.",
+)
 @click.option("--verify", is_flag=True, help="Only compare both sides; the exit code is 0 if they are equal.")
 @click.option("--dry-run", is_flag=True, help="Only list what would be done.")
 @yes_option

@@ -162,7 +162,9 @@ def _show_versions(titles: Sequence[str], entries: Sequence[KeyEntry], key: str,
     "--since",
     metavar="TIME",
     type=POINT_IN_TIME,
-    help="With -r: only keys removed since TIME, like 2026-12-01T18:00, or 10m, 2h or 3d (ago).",
+    help=(
+        "With -r: restore only the keys that were removed since TIME, like 2026-12-01T18:00, or 10m, 2h or 3d (ago)."
+    ),
 )
 @click.option("--delete", is_flag=True, help="With -r and --at: also remove the keys that did not exist then.")
 @click.option("--dry-run", is_flag=True, help="With -r: only list what would change.")

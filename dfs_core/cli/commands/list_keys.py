@@ -56,11 +56,11 @@ class ListOptions(NamedTuple):
 @click.command()
 @click.argument("prefixes", metavar="[PREFIX|PATTERN]...", nargs=-1, type=KEY)
 @click.option("-l", "long", is_flag=True, help="Also show the number of copies, size and upload time.")
-@click.option("-R", "--recursive", is_flag=True, help="List the keys in subfolders too, as in a pipe.")
+@click.option("-R", "--recursive", is_flag=True, help="List the keys in subfolders too (the default in a pipe).")
 @click.option("-t", "by_time", is_flag=True, help="Sort by upload time, newest first.")
 @click.option("-S", "by_size", is_flag=True, help="Sort by size, largest first.")
 @click.option("-r", "--reverse", is_flag=True, help="Reverse the order.")
-@ignored_flag("-h", "-a", "-1", text="No effect: sizes have units, no key is hidden, and each key has its own line.")
+@ignored_flag("-h", "-a", "-1", text="No effect: ls always shows units, all keys, and one key per line.")
 @null_option
 @click.option("--folders", is_flag=True, help="List only one level of the folder PREFIX, with subfolder totals.")
 @click.option("--deleted", is_flag=True, help="List deleted files and folders instead, newest first.")

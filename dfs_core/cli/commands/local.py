@@ -19,7 +19,9 @@ from dfs_core.local.state import PORT_MAX, PORT_MIN
 from dfs_core.paths import default_node
 from dfs_core.util.format import command_line, shell_word, short_id, suggest
 
-root_option = click.option("--root", metavar="DIR", type=PATH, help="Cluster directory. Default: below DFS_HOME.")
+root_option = click.option(
+    "--root", metavar="DIR", type=PATH, help="Directory of the local cluster. Default: a directory in DFS_HOME."
+)
 
 
 @click.group()

@@ -485,7 +485,7 @@ def _verify_exit_code(found: KeyVerified) -> int:
 @json_option
 @with_node
 async def collect(client: Client, dry_run: bool, as_json: bool) -> None:
-    """Run garbage collection now: delete chunks that have been unreferenced for the grace period ('settings grace_ms').
+    """Run garbage collection now: delete chunks that no version has needed for the time in the setting grace_ms.
 
     The cluster also does this automatically. Sizes are for one copy.
     """

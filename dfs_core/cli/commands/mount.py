@@ -38,8 +38,8 @@ _PATH_VARIABLES = ("DFS_HOME", "DFS_DATA_DIR", "DFS_OPERATOR_DIR")
 @click.argument("directory", metavar="DIR", type=PATH)
 @click.argument("folder", metavar="[FOLDER]", default="", type=KEY)
 @at_option
-@click.option("--cache-size", type=SIZE, default="1G", help="Keep at most this much on the local disk. Default: 1G.")
-@click.option("--foreground", is_flag=True, help="Keep running until DIR is unmounted, as a service needs it.")
+@click.option("--cache-size", type=SIZE, default="1G", help="Maximum size of the cache on the local disk. Default: 1G.")
+@click.option("--foreground", is_flag=True, help="Stay in the foreground until DIR is unmounted, for use in a service.")
 @click.option("--at-login", is_flag=True, help="Mount DIR now and at each login, through a service of your user.")
 @node_options
 def mount(

@@ -38,7 +38,10 @@ Transfer = Callable[[str, str], Coroutine[Any, Any, FileStored]]  # moves or cop
 OVERWRITTEN_NAMED = 10  # overwritten files that are listed by name; the rest are only counted
 
 literal_option = click.option(
-    "-T", "literal", is_flag=True, help="Take OLD and NEW as keys, even if a folder or a local file has such a name."
+    "-T",
+    "literal",
+    is_flag=True,
+    help="Treat OLD and NEW as exact keys, even if a folder or a local file has the same name.",
 )
 ignored_verbose = ignored_flag("-v", "--verbose", text="No effect: the result is always printed.")
 
@@ -79,7 +82,7 @@ def mv(old: str, new: str, recursive: bool, literal: bool, give_up: bool, where:
 @click.option("--version", "version", type=WholeNumber(1), help="Copy this older version of OLD.")
 @node_options
 def cp(old: str, new: str, recursive: bool, literal: bool, version: int | None, where: NodeSelector) -> int:
-    """Copy the key OLD to NEW. Both share the same chunks, so this takes no space unless NEW has more copies.
+    """Copy the key OLD to NEW. Both share their chunks, so this takes no space unless NEW needs more copies.
 
     If NEW ends with '/', OLD is copied into that folder under its own name.
     """

@@ -28,13 +28,21 @@ data_dir_option = click.option(
     "--data-dir",
     metavar="DIR",
     type=PATH,
-    help="Data directory of the node. Default: DFS_DATA_DIR, else that of this machine's node, else below DFS_HOME.",
+    help=(
+        "Data directory of the node. Default: DFS_DATA_DIR if it is set, else the directory of this machine's"
+        " node, else a directory in DFS_HOME."
+    ),
 )
 listen_option = click.option(
     "--listen", metavar="HOST:PORT", help="Address to listen on. Default: 0.0.0.0:7420. Port 0 picks a free port."
 )
 name_option = click.option("--name", help="Name of this machine in the cluster. Default: its host name.")
-zone_option = click.option("--zone", default="", envvar="DFS_ZONE", help="Failure zone, like a rack, site or provider.")
+zone_option = click.option(
+    "--zone",
+    default="",
+    envvar="DFS_ZONE",
+    help="Group of nodes that can fail together, like a rack, site or provider.",
+)
 capacity_option = click.option(
     "--capacity",
     type=CAPACITY,
@@ -61,8 +69,10 @@ start_option = click.option("--start", is_flag=True, help="Also run the node, as
 system_option = click.option(
     "--system",
     is_flag=True,
-    help="Run the node as a system service of the user dfs, by default in /var/lib/dfs; needs sudo. This is the default"
-    " for root if the package is installed or the service is prepared.",
+    help=(
+        "Run the node as a system service of the user dfs, by default in /var/lib/dfs; needs sudo. If you are"
+        " root, this is the default once the dfs package or the system service is installed."
+    ),
 )
 
 
@@ -213,7 +223,10 @@ def join(
 @data_dir_option
 @listen_option
 @click.option(
-    "--advertise", metavar="HOST:PORT", multiple=True, help=("Address that other nodes connect to, if not --listen.")
+    "--advertise",
+    metavar="HOST:PORT",
+    multiple=True,
+    help=("Address at which other nodes reach this node, if it differs from --listen."),
 )
 @click.option("--map-port", is_flag=True, help="Forward the port on the router (UPnP), so other nodes can connect.")
 @click.option("--bootstrap", metavar="HOST:PORT", multiple=True, help="A cluster node to connect to first.")

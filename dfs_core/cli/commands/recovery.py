@@ -194,8 +194,14 @@ async def snapshot(client: Client, listing: bool, as_json: bool) -> None:
 @recovery.command()
 @click.argument("words", metavar="[SHEET]...", nargs=-1)
 @data_dir_option
-@click.option("--from", "addresses", metavar="HOST:PORT", multiple=True, help="A surviving node; repeat for each one.")
-@click.option("--yes", is_flag=True, help=("Do not ask for confirmation: remove unresponsive full nodes permanently."))
+@click.option(
+    "--from",
+    "addresses",
+    metavar="HOST:PORT",
+    multiple=True,
+    help="Address of a node that has survived; repeat for each one.",
+)
+@click.option("--yes", is_flag=True, help=("Do not ask before permanently removing full nodes that do not respond."))
 @at_option
 @click.option(
     "--ignore-full-nodes",

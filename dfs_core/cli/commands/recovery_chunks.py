@@ -63,7 +63,7 @@ def rejoin(
     yes: bool,
     as_json: bool,
 ) -> int:
-    """Make a rejected or removed node a new member that keeps its chunks.
+    """Join a rejected or removed node to the cluster again, as a new member that keeps its chunks.
 
     Run this on the stopped node, with an INVITATION from 'dfs-core invite' ('-' reads it from standard input). The node
     gets a new id and a new log. Its chunks stay, and so do its name, zone, capacity and settings unless options change

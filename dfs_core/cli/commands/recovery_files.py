@@ -56,8 +56,18 @@ LOOK_HERE = "<- look here"
 )
 @at_option
 @click.option("--to", "target", metavar="DIR", type=PATH, help="Directory to write the files to.")
-@click.option("--only", "keys", metavar="KEY", type=KEY, multiple=True, help="Only this file or folder; repeatable.")
-@click.option("--all", "everything", is_flag=True, help="Also write files that the cluster has or has replaced.")
+@click.option(
+    "--only", "keys", metavar="KEY", type=KEY, multiple=True, help="Recover only this file or folder; repeatable."
+)
+@click.option(
+    "--all",
+    "everything",
+    is_flag=True,
+    help=(
+        "When reading a full node's catalog, also write files that the running cluster has in the same or a newer"
+        " version."
+    ),
+)
 @json_option
 def files(
     words: tuple[str, ...],

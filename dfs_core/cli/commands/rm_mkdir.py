@@ -56,10 +56,15 @@ class Selection(NamedTuple):
 
 @click.command()
 @click.argument("keys", metavar="KEY|PATTERN...", nargs=-1, required=True, type=KEY)
-@recursive_option("Remove everything below each KEY/, or the file KEY.")
+@recursive_option("If KEY is a folder, remove everything in it.")
 @click.option("-f", "--force", is_flag=True, help="Ignore keys that do not exist.")
 @click.option(
-    "--purge", is_flag=True, help="Also delete the history permanently, under earlier names too; works on removed keys."
+    "--purge",
+    is_flag=True,
+    help=(
+        "Also delete all old versions permanently, including those from before a rename. The key may already be"
+        " removed."
+    ),
 )
 @click.option("--dry-run", is_flag=True, help="Only list what would be removed.")
 @verbose_option("With -r, list each key.")

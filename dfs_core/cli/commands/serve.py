@@ -52,7 +52,10 @@ def serve() -> None:
 @click.option(
     "--allow-stale-reads",
     is_flag=True,
-    help="For emergencies: without a majority, serve reads that may be out of date instead of responding with 503.",
+    help=(
+        "For emergencies: while no majority of the voters is reachable, serve reads that may be out of date instead"
+        " of responding with 503."
+    ),
 )
 @click.option("--until-input-ends", is_flag=True, hidden=True, help="Exit when standard input is closed.")
 @node_options

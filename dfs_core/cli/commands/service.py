@@ -38,7 +38,12 @@ def _service_options(command: Command) -> Command:
     """Add the options --system, --unit and --unit-dir to a command."""
     options: list[Callable[[Command], Command]] = [
         click.option("--system", is_flag=True, help="Use a system service instead of a user service; needs sudo."),
-        click.option("--unit", default="dfs", show_default=True, help="Service name, to run several nodes."),
+        click.option(
+            "--unit",
+            default="dfs",
+            show_default=True,
+            help="Name of the service; each node on a machine needs its own.",
+        ),
         click.option(
             "--unit-dir", type=PATH, metavar="DIR", help="Directory of the unit file. Default: the standard one."
         ),
@@ -70,7 +75,7 @@ def service_command() -> None:
     metavar="NAME",
     type=click.Choice(["environment", "listen", "advertise", "map-port", "bootstrap", "metrics"]),
     multiple=True,
-    help="Drop an option of the installed service, like metrics or environment.",
+    help="Remove an option that the installed service has, like metrics or environment.",
 )
 @click.option("--print", "only_print", is_flag=True, help="Only print the unit file.")
 @_service_options

@@ -77,12 +77,14 @@ class StoreOptions(NamedTuple):
 
 @click.command()
 @click.argument("paths", metavar="PATH... [DEST]", nargs=-1, required=True, shell_complete=complete_upload)
-@click.option("--key", default="", type=KEY, help="Key to store it under; for one PATH only. Required for '-'.")
+@click.option(
+    "--key", default="", type=KEY, help="Key under which to store a single PATH. Required for standard input ('-')."
+)
 @click.option("--prefix", default="", type=KEY, help="Put keys below PREFIX: PREFIX/NAME.")
 @recursive_option("Store directories recursively.")
 @click.option("--dry-run", is_flag=True, help="Only list what would be stored.")
 @verbose_option("With -r, list each file that is stored.")
-@click.option("--min-copies", type=WholeNumber(1, 10), help="Wait for N durable copies of each chunk.")
+@click.option("--min-copies", type=WholeNumber(1, 10), help="Wait until N copies of each chunk are on disk.")
 @links_option()
 @exclude_options
 @queue_option
@@ -102,7 +104,7 @@ def store(
     as_json: bool,
     where: NodeSelector,
 ) -> int:
-    """Store files, or standard input with PATH '-' and --key.
+    """Store files in the cluster. To store standard input, give '-' as PATH and name it with --key.
 
     The key of a file is its name: photos/a.jpg is stored as 'a.jpg', or with --prefix P as 'P/a.jpg'. With -r, the key
     of each file is the directory's name followed by the file's path within it. Storing a key again creates a new

@@ -54,7 +54,7 @@ _REPEAT_PROBLEM_S = 3600.0  # with --watch, the same problem is reported at most
 @click.option("--dry-run", is_flag=True, help="Only list what would be done.")
 @click.option("--watch", is_flag=True, help="Keep running and sync each change, until Ctrl-C.")
 @click.option("--checksum", is_flag=True, help="Read all files, even those that seem unchanged.")
-@click.option("--max-delete", metavar="N", type=WholeNumber(0), help="Stop if a run would remove more than N files.")
+@click.option("--max-delete", metavar="N", type=WholeNumber(0), help="Stop if the sync would remove more than N files.")
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @links_option()
 @outside_links_option

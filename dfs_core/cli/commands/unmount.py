@@ -24,7 +24,7 @@ from dfs_core.util.format import shell_word, tilde
 @click.option("--lazy", is_flag=True, help="Unmount even if programs use DIR. They keep their open files.")
 @click.option("--forget", is_flag=True, help="Also remove the service that mounts DIR at login.")
 def unmount(directory: Path, lazy: bool, forget: bool) -> None:
-    """Unmount a directory that 'dfs-core mount' has mounted, also if its process has crashed.
+    """Unmount a directory that 'dfs-core mount' has mounted, even if the mount's process has crashed.
 
     If programs use DIR, this command names them and changes nothing. A mount that was made with --at-login comes back
     at the next login, unless you add --forget.

@@ -46,12 +46,12 @@ def target_keys(source: str, target: str, keys: Iterable[str]) -> dict[str, str]
 async def transfer_folder(
     client: Client, source: str, target: str, *, move: bool, may_leave_files: bool = False
 ) -> AsyncIterator[None]:
-    """Make the `with` block, which moves or copies each key of the folder `source` to `target`, one operation.
+    """Wrap a `with` block that moves or copies each key of the folder `source` to `target`.
 
-    Before the block runs, raises NotEnoughCopies if the files need more copies in `target` than there is space for.
-    After the block, raises Refused if a move has left keys in `source`, unless `may_leave_files` is set. If a move does
-    not complete, `Client.status` lists the move as interrupted until it is repeated or given up. A move that failed
-    before any file was moved is not listed.
+    The wrapper announces the start and the end of the whole move or copy to the node. Before the block runs, raises
+    NotEnoughCopies if `target` requires additional copies that do not fit. After the block, raises Refused if a move
+    has left keys in `source`, unless `may_leave_files` is set. If a move does not complete, `Client.status` lists the
+    move as interrupted until it is repeated or given up. A move that failed before any file was moved is not listed.
     """
     from dfs_core.client.gateway_sync_registration import keep_announced  # imported late: it loads the client
 

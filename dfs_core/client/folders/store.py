@@ -123,9 +123,9 @@ async def store_roots(
     symlinks are stored as symlinks instead of being followed. `excluded` selects files inside directories to skip, in
     addition to those that a `.dfsignore` file names.
 
-    Each file is reported to `watcher` as stored, unchanged or failed. After a cancellation, exactly the files reported
-    as stored are stored. Raises errors that affect all files, such as NoMajority, NotEnoughCopies or the loss of the
-    node.
+    Each file is reported to `watcher` as stored, unchanged or failed. If you cancel the call, the files that were
+    reported as stored stay in the cluster, and no other file is stored. Raises errors that affect all files, such as
+    NoMajority, NotEnoughCopies or the loss of the node.
     """
     version = await with_reconnect(client.node_version)
     if keep_links and release_of(version) < SYMLINKS_RELEASE:

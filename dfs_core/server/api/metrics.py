@@ -71,7 +71,9 @@ METRICS: dict[str, MetricDefinition] = {
     "dfs_health_age_seconds": MetricDefinition(
         "age of the leader's last health report; -1 if there is none", _unlabelled(lambda now: now.health_age_s)
     ),
-    "dfs_chunks": MetricDefinition("chunks by number of reachable copies", _copies, label="copies"),
+    "dfs_chunks": MetricDefinition(
+        "number of chunks with as many reachable copies as the label says", _copies, label="copies"
+    ),
     "dfs_short_chunks": MetricDefinition("under-replicated chunks", _unlabelled(lambda now: now.under_chunks)),
     "dfs_short_bytes": MetricDefinition(
         "bytes of under-replicated chunks, counting each once", _unlabelled(lambda now: now.under_bytes)
@@ -88,7 +90,8 @@ METRICS: dict[str, MetricDefinition] = {
         _unlabelled(lambda now: now.vaults.until_ms / 1000),
     ),
     "dfs_vaults_missing_chunks": MetricDefinition(
-        "chunks on no reachable vault; -1 if not counted", _unlabelled(lambda now: now.vaults.missing_chunks)
+        "chunks that no reachable vault has; -1 if they are not counted yet",
+        _unlabelled(lambda now: now.vaults.missing_chunks),
     ),
     "dfs_repair_left_copies": MetricDefinition(
         "chunk copies that repair still has to make or move", _unlabelled(lambda now: now.repair.left)
@@ -101,15 +104,20 @@ METRICS: dict[str, MetricDefinition] = {
         "estimated time until repair is done; -1 if unknown", _unlabelled(lambda now: now.repair.eta_s)
     ),
     "dfs_pending_free_bytes": MetricDefinition(
-        "bytes of unreferenced chunks that await garbage collection", _unlabelled(lambda now: now.pending_free.bytes)
+        "size of the chunks that no version needs and that await garbage collection",
+        _unlabelled(lambda now: now.pending_free.bytes),
     ),
-    "dfs_members": MetricDefinition("members by state, as seen by this node", _liveness, label="liveness"),
-    "dfs_leads": MetricDefinition("1 on the leader", _unlabelled(lambda now: now.leader == now.node)),
+    "dfs_members": MetricDefinition(
+        "number of members in each state (such as up or down), as seen by this node", _liveness, label="liveness"
+    ),
+    "dfs_leads": MetricDefinition(
+        "1 if this node is the cluster's leader, otherwise 0", _unlabelled(lambda now: now.leader == now.node)
+    ),
     "dfs_log_commit_index": MetricDefinition(
-        "log index up to which entries are committed", _unlabelled(lambda now: now.commit_index)
+        "index of the newest log entry that the cluster has committed", _unlabelled(lambda now: now.commit_index)
     ),
     "dfs_log_applied_index": MetricDefinition(
-        "log index up to which entries are applied on this node", _unlabelled(lambda now: now.applied_index)
+        "index of the newest log entry that this node has applied", _unlabelled(lambda now: now.applied_index)
     ),
     "dfs_keys": MetricDefinition("files in the cluster", _unlabelled(lambda now: now.keys)),
     "dfs_node_chunks": MetricDefinition("chunks stored on this node", _unlabelled(lambda now: now.chunks)),
@@ -121,21 +129,24 @@ METRICS: dict[str, MetricDefinition] = {
         _unlabelled(lambda now: sum(peer.full for peer in now.peers if peer.node == now.node)),
     ),
     "dfs_node_dead_bytes": MetricDefinition(
-        "bytes of deleted chunks that are still inside this node's packs", _unlabelled(lambda now: now.dead)
+        "space that deleted chunks still occupy in this node's pack files", _unlabelled(lambda now: now.dead)
     ),
     "dfs_node_metadata_bytes": MetricDefinition(
         "disk space of this node's log and catalog", _unlabelled(lambda now: now.metadata)
     ),
     "dfs_node_reserve_bytes": MetricDefinition(
-        "disk space that this node's chunks must leave free", _unlabelled(lambda now: now.reserve)
+        "disk space that this node keeps free and does not use for chunks", _unlabelled(lambda now: now.reserve)
     ),
     "dfs_node_held_chunks": MetricDefinition(
-        "deleted chunks that this vault keeps under its deletion hold", _unlabelled(lambda now: now.held.chunks)
+        "chunks that this vault still keeps although the cluster has deleted them",
+        _unlabelled(lambda now: now.held.chunks),
     ),
     "dfs_node_held_bytes": MetricDefinition(
-        "bytes under this vault's deletion hold", _unlabelled(lambda now: now.held.bytes)
+        "size of the deleted chunks that this vault still keeps", _unlabelled(lambda now: now.held.bytes)
     ),
-    "dfs_node_alarms": MetricDefinition("active alarms of this node", _unlabelled(lambda now: len(now.alarms))),
+    "dfs_node_alarms": MetricDefinition(
+        "number of problems that this node currently reports about itself", _unlabelled(lambda now: len(now.alarms))
+    ),
     "dfs_node_queue": MetricDefinition(
         "copies that this node still has to make or move", _unlabelled(lambda now: now.resync_length)
     ),
