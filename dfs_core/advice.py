@@ -173,6 +173,7 @@ REPAIR_SERVICE = Advice(
 SEE_SERVICE = Advice("see 'dfs-core service status'")
 MOUNT_AGAIN = Advice("run 'dfs-core unmount {directory}', then mount it again")
 START_MOUNT = Advice("'systemctl --user restart {unit}' mounts it now; 'dfs-core unmount --forget {directory}' ends it")
+RENEW_SYNC = Advice("'dfs-core folder resume {folder}' restarts it")
 SEE_FOLDERS = Advice("'dfs-core folder list' on {which} machine shows which command to run")
 STORE_AGAIN = Advice("fix the cause and run that command again, or drop the job: 'dfs-core queue remove {job}'")
 

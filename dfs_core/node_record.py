@@ -51,12 +51,22 @@ def system_path(path: str) -> Path:
     return Path(os.environ.get("DFS_SYSTEM_ROOT") or "/", path.lstrip("/"))
 
 
+def enabling_links(units: Path, unit: str) -> list[Path]:
+    """Return the symlinks that `systemctl enable` has made for the file name `unit` in the directory `units`."""
+    return [link for directory in units.glob("*.wants") if os.path.lexists(link := directory / unit)]
+
+
+def is_enabled(units: Path, unit: str) -> bool:
+    """Return whether the boot or the login starts `unit`. This needs no running systemd, which a user may not have."""
+    return any(link.parent.name.endswith(".target.wants") for link in enabling_links(units, unit))
+
+
 def is_disabled(service_file: Path, *, system: bool) -> bool:
     """Return whether `service_file` is a systemd unit that can start at boot, but is not enabled."""
     with suppress(OSError, ValueError, IndexError):
         units = system_path("/etc/systemd/system") if system else _service_files(system)[0].parent
         is_unit = service_file.suffix == ".service" and "\nWantedBy=" in service_file.read_text()
-        return is_unit and not any(units.glob(f"*.target.wants/{service_file.name}"))
+        return is_unit and not is_enabled(units, service_file.name)
     return False
 
 
@@ -76,7 +86,10 @@ def read_record(path: Path) -> RecordedNode | None:
     except (msgspec.DecodeError, UnicodeDecodeError):
         record = None
     if record is None or not record.data_dir.startswith("/") or "\0" in record.data_dir:
-        raise ConfigError(f"{path} is damaged: delete it, then run 'dfs-core service install' with --data-dir")
+        install = (
+            "sudo dfs-core service install --system" if path == system_record_path() else "dfs-core service install"
+        )
+        raise ConfigError(f"{path} is damaged: delete it, then run '{install}' with --data-dir")
     return record
 
 

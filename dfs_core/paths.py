@@ -398,13 +398,18 @@ def missing_node(data_dir: Path) -> str:
         return ""
     if record.prepared and not os.path.lexists(data_dir / MARKER_NAME):
         return "the system service has no node yet: create one with 'sudo dfs-core init' or 'sudo dfs-core join'"
-    try:
-        (data_dir / MARKER_NAME).stat()
-    except PermissionError:  # members cannot look into the system node's directory
-        return ""
-    except OSError:
+    if is_node_missing(data_dir):
         return f"this machine's node is missing from {data_dir}: {MOUNT_NODE_DISK(**_service_words(record))}"
     return ""
+
+
+def is_node_missing(data_dir: Path) -> bool:
+    """Return whether `data_dir` has no node, or its disk fails. Returns False if this user cannot look into it."""
+    try:
+        (data_dir / MARKER_NAME).stat()
+    except OSError as error:
+        return not isinstance(error, PermissionError)
+    return False
 
 
 def is_recorded(data_dir: Path) -> bool:

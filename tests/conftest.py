@@ -45,6 +45,7 @@ def pytest_configure(config: pytest.Config) -> None:
         tempfile.tempdir = None  # make tempfile read TMPDIR again
     state = tempfile.mkdtemp(prefix="dfs-", dir="/tmp")  # short: control sockets of nodes with long paths go there
     os.environ["XDG_STATE_HOME"] = state
+    os.environ.pop("SUDO_UID", None)  # advice differs under sudo
     os.environ["DFS_SYSTEM_ROOT"] = f"{state}/system"  # hides the system node of this machine
     config.add_cleanup(lambda: shutil.rmtree(state, ignore_errors=True))
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:  # a shell's background jobs inherit an ignored SIGINT

@@ -11,6 +11,7 @@ from dfs_core.advice import advice_in
 from dfs_core.cli.terminal import out, printable
 from dfs_core.client import Client
 from dfs_core.util.format import short_id
+from dfs_core.util.sudo import with_sudo
 
 _GAP = "  "  # between columns
 
@@ -88,6 +89,7 @@ def health_lines(state: str, reasons: Sequence[str]) -> list[tuple[str, str]]:
 
     The reasons get separate lines if one line would be too long, or if a reason would read as part of earlier advice.
     """
+    reasons = [*map(with_sudo, reasons)]
     line = "; ".join((state, *reasons))
     if len(line) <= _HEALTH_LINE_MAX and not any(map(advice_in, reasons[:-1])):
         return [("health", line)]

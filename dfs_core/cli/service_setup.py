@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import pwd
 import sys
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -22,9 +22,19 @@ from dfs_core.local.service_host import owner_name
 from dfs_core.local.service_plan import SYSTEM_DATA_DIR, SYSTEM_USER
 from dfs_core.local.systemd import user_units
 from dfs_core.node_record import DEFAULT_SERVICE, system_path
-from dfs_core.paths import MARKER_NAME, home, local_cluster_of, node_data_dir, own_node, record_node, recorded_node
+from dfs_core.paths import (
+    MARKER_NAME,
+    home,
+    is_node_missing,
+    is_prepared,
+    local_cluster_of,
+    node_data_dir,
+    own_node,
+    record_node,
+    recorded_node,
+)
 from dfs_core.rejection_mark import why_rejected
-from dfs_core.store.data_dir import marker_of
+from dfs_core.store.data_dir import check_unused, marker_of
 from dfs_core.system_node import system_node, system_node_in
 from dfs_core.util.format import shell_word
 
@@ -68,12 +78,14 @@ def plan_for(
     user: str = "",
     environment: Path | None = None,
     without: Collection[str] = (),
+    force: bool = False,
 ) -> ServicePlan:
     """Return the plan for the service of the node in `data_dir`, which need not exist yet.
 
     The options and the environment file of the installed service are kept, unless they are given again or named in
-    `without`. Raises InvalidInput if the environment file is missing or the node cannot run as a service, Expelled if
-    the cluster has rejected it, StoreError if its disk is not mounted, and ConfigError if its settings are invalid.
+    `without`. With `force`, the node may take the place of one whose directory is missing. Raises InvalidInput if the
+    environment file is missing or the node cannot run as a service, Expelled if the cluster has rejected it, StoreError
+    if its disk is not mounted, and ConfigError if its settings are invalid.
     """
     before = managed.installed_plan() or ServicePlan(data_dir)
     is_same = os.path.realpath(before.data_dir) == os.path.realpath(data_dir)
@@ -87,6 +99,8 @@ def plan_for(
     if why := why_rejected(data_dir):
         raise Expelled(why)
     _check_not_outdated(data_dir, before.data_dir)
+    if has_node(data_dir) and not force:
+        _check_current_is_present(managed, data_dir)
     if managed.system and not is_same:
         _check_same_cluster(managed, data_dir, before.data_dir)
     if local_cluster_of(data_dir) is not None:
@@ -113,6 +127,38 @@ def _check_not_outdated(data_dir: Path, installed: Path) -> None:
                 f"{data_dir} is an outdated copy of the node in {current}, which has run since the copy was made;"
                 f" nothing was changed. To move the node, stop it, and replace the copy with a new one of {current}"
             )
+
+
+def _check_current_is_present(managed: Service, data_dir: Path) -> None:
+    """Raise InvalidInput if `data_dir` may be an outdated copy of a node whose directory is missing.
+
+    Only a comparison with the current directory tells an outdated copy from a node that was moved.
+    """
+    if runs_node_in(managed, data_dir):
+        return
+    for current in _possible_originals(managed, data_dir):
+        if is_node_missing(current) and not is_prepared(current):
+            raise InvalidInput(
+                f"this machine's node is missing from {current}, and {data_dir} may be an outdated copy of it; nothing"
+                f" was changed. Mount the disk of {current}. Add --force only if you have moved the node to {data_dir},"
+                " or if that disk is permanently lost: an outdated copy lacks all later changes"
+            )
+
+
+def _possible_originals(managed: Service, data_dir: Path) -> Iterator[Path]:
+    """Yield the directories of this machine's nodes, except those that are known to differ from that in `data_dir`."""
+    if installed := data_dir_of(managed):
+        yield installed
+    if record := system_node():
+        with suppress(OSError, StoreError):
+            if record.cluster in ("", str(marker_of(data_dir).cluster)):
+                yield record.directory
+    with suppress(ConfigError):
+        if record := recorded_node(system=False):
+            yield record.directory
+    if managed.system:  # the user's record is not root's
+        with suppress(KeyError, OSError):
+            yield from filter(None, map(data_dir_of, user_units(pwd.getpwuid(data_dir.stat().st_uid))))
 
 
 def _check_same_cluster(managed: Service, data_dir: Path, installed: Path) -> None:
@@ -241,6 +287,7 @@ def prepare_machine(managed: Service, plan: ServicePlan) -> pwd.struct_passwd:
     for directory in directories:
         check_mounted(directory)
         check_may_create(directory)
+        check_unused(directory)
     account = _account_for(plan)
     for directory in directories:
         system_account.prepare_directory(directory, account)

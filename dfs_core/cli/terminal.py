@@ -20,6 +20,7 @@ import click
 
 from dfs_core.errors import InvalidInput
 from dfs_core.util.format import escaped
+from dfs_core.util.sudo import with_sudo
 
 _REMOVE_LINE = "\r\x1b[2K"
 _NO_TERMINAL = "this command needs a confirmation and there is no terminal: add --yes"
@@ -60,11 +61,14 @@ def out(line: str, *, end: str = "\n") -> None:
 
 
 def say(text: str) -> None:
-    """Write a one-line message for the user to standard error, prefixed with "dfs-core: ". Write errors are ignored."""
+    """Write a one-line message for the user to standard error, prefixed with "dfs-core: ". Write errors are ignored.
+
+    Under sudo, the commands that the message suggests get sudo too.
+    """
     with contextlib.suppress(OSError):
         sys.stdout.flush()
     with contextlib.suppress(OSError):
-        sys.stderr.buffer.write(_encode(f"dfs-core: {escaped(text)}\n", sys.stderr))
+        sys.stderr.buffer.write(_encode(f"dfs-core: {escaped(with_sudo(text))}\n", sys.stderr))
         sys.stderr.flush()
 
 

@@ -14,7 +14,7 @@ from contextlib import suppress
 
 from blake3 import blake3
 
-from dfs_core.client.sync_service.config import daemon_pid, default_config_dir, load_folders, now_ms
+from dfs_core.client.sync_service.config import daemon_is_outdated, daemon_pid, default_config_dir, load_folders, now_ms
 from dfs_core.errors import ConfigError, NodeFailed
 from dfs_core.local.launchd_permissions import folders_warning
 from dfs_core.local.service import FoldersPlan, LaunchdJob, Service, program, service
@@ -36,8 +36,10 @@ def ensure_running() -> str:
     """Make sure that the folder sync daemon runs now, and if possible after every reboot.
 
     If the daemon will not start at boot by itself or lacks a permission of macOS, returns instructions for the user,
-    and otherwise "". Raises NodeFailed if the daemon does not start.
+    and otherwise "". A daemon from before an upgrade is replaced. Raises NodeFailed if the daemon does not start.
     """
+    if daemon_is_outdated():
+        _stop_daemon()
     running_pid, started_ms = daemon_pid(), now_ms()
     try:
         found = folder_service()
@@ -50,8 +52,7 @@ def ensure_running() -> str:
     except (ConfigError, NodeFailed) as error:
         if running_pid:
             return ""
-        start_standalone()
-        _await_start("the output of 'dfs-core folder run'")
+        _start_standalone_and_wait()
         if isinstance(error, ConfigError):
             return (
                 "syncing now runs in the background, but this machine has no systemd: start 'dfs-core folder run' at"
@@ -72,14 +73,23 @@ def ensure_running() -> str:
 def renew() -> int:
     """Reinstall and restart the sync service, for example after an upgrade. Return the number of synced folders.
 
-    Does nothing if there are none.
+    Does nothing if there are none. If systemd cannot be reached, as after `su`, a daemon that has no service is
+    replaced by another such daemon.
     """
     count = len(load_folders())
-    if count:
-        if pid := daemon_pid():
-            _terminate(pid)
-        _install(folder_service())
-        _await_start(folder_service().logs())
+    if not count:
+        return 0
+    found = folder_service()
+    was_standalone = bool(daemon_pid()) and not found.is_installed()
+    _stop_daemon()
+    try:
+        _install(found)
+    except NodeFailed:
+        if not was_standalone:
+            raise
+        _start_standalone_and_wait()
+    else:
+        _await_start(found.logs())
     return count
 
 
@@ -92,8 +102,7 @@ def end() -> None:
     """Stop syncing all folders and remove the service. The list of synced folders is kept."""
     with suppress(ConfigError, NodeFailed):  # a leftover service does nothing without a list
         folder_service().remove()
-    if pid := daemon_pid():
-        _terminate(pid)
+    _stop_daemon()
 
 
 def _install(found: Service) -> None:
@@ -119,10 +128,20 @@ def _wait(reached: Callable[[], bool], failed: str) -> None:
         time.sleep(_POLL_S)
 
 
+def _stop_daemon() -> None:
+    if pid := daemon_pid():
+        _terminate(pid)
+
+
 def _terminate(pid: int) -> None:
     with suppress(ProcessLookupError):
         os.kill(pid, signal.SIGTERM)
     _wait(lambda: daemon_pid() != pid, f"process {pid}, which syncs the folders, did not exit when asked to stop")
+
+
+def _start_standalone_and_wait() -> None:
+    start_standalone()
+    _await_start("the output of 'dfs-core folder run'")
 
 
 def start_standalone() -> None:

@@ -8,15 +8,16 @@ from __future__ import annotations
 import os
 import pwd
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from dfs_core.local.service_host import run_program
 from dfs_core.local.service_plan import is_this_program, program
 from dfs_core.local.system_account import run_as
 from dfs_core.local.systemd import user_units
+from dfs_core.local.unit_file import CANNOT_EXECUTE
 from dfs_core.node_record import system_path
 
 _COMMAND = re.compile(r"^ExecStart=\{ path=(.*?) ; argv\[\]=(.*?) ; ignore_errors=", re.MULTILINE)
@@ -30,6 +31,7 @@ class RunningService:
     unit: str
     account: pwd.struct_passwd | None
     command: str  # one of _DAEMONS
+    lacked_program: bool = field(default=False, compare=False)  # it has stopped because its program was missing
 
     def __str__(self) -> str:
         return f"{self.unit} of {f'the user {self.account.pw_name}' if self.account else 'the system'}"
@@ -47,6 +49,10 @@ class RunningService:
         """Run systemctl with `words` for this unit, and return whether it succeeded."""
         return _systemctl(self.account, *words, "--", self.unit) is not None
 
+    def restart(self) -> bool:
+        """Request a restart without waiting for it, and return whether systemd has accepted the request."""
+        return self.control("start" if self.lacked_program else "try-restart", "--no-block")
+
     def is_active(self) -> bool:
         """Return whether the unit is running and has no restart pending."""
         shown = _systemctl(self.account, "show", "--property=ActiveState,Job", "--", self.unit) or ""
@@ -56,7 +62,7 @@ class RunningService:
 def running_services() -> list[RunningService]:
     """Return the running nodes, sync services, gateways and mounts of this installation, those of the system first.
 
-    Needs root.
+    Services that would be running if their program had not been missing are included. Needs root.
     """
     return [found for account in (None, *_users_with_systemd()) for found in _services_of(account)]
 
@@ -67,7 +73,7 @@ def disabled_clients(account: pwd.struct_passwd) -> list[RunningService]:
         RunningService(unit.path.name, account, command)
         for unit in user_units(account)
         for prefix, command in (("dfs-folders", "folder run"), ("dfs-mount-", "mount"))
-        if unit.name.startswith(prefix) and not any(unit.path.parent.glob(f"*.wants/{unit.path.name}"))
+        if unit.name.startswith(prefix) and not unit.is_enabled()
     ]
 
 
@@ -78,15 +84,25 @@ def _users_with_systemd() -> Iterator[pwd.struct_passwd]:
 
 
 def _services_of(account: pwd.struct_passwd | None) -> Iterator[RunningService]:
-    shown = _systemctl(account, "show", "--property=Id,ActiveState,ExecStart", "*.service") or ""
+    names = "Id,ActiveState,ExecStart,ExecMainStatus,ConditionResult,ConditionTimestampMonotonic,UnitFileState"
+    shown = _systemctl(account, "show", "--all", f"--property={names}", "*.service") or ""
     for block in shown.split("\n\n"):
         properties = dict(line.partition("=")[::2] for line in block.splitlines())
-        started = _COMMAND.search(block)
-        if started and properties.get("ActiveState") in ("active", "activating"):
+        started, lacked_program = _COMMAND.search(block), _lacked_program(properties)
+        if started and (lacked_program or properties.get("ActiveState") in ("active", "activating")):
             arguments = _arguments(Path(started[1]), started[2])
             for command in _DAEMONS:
                 if f"{arguments} ".startswith(f"{command} "):
-                    yield RunningService(properties["Id"], account, command)
+                    yield RunningService(properties["Id"], account, command, lacked_program)
+
+
+def _lacked_program(properties: Mapping[str, str]) -> bool:
+    """Return whether an enabled unit with these properties was skipped or has failed because it had no program."""
+    if properties.get("UnitFileState") != "enabled" or properties.get("ActiveState") not in ("inactive", "failed"):
+        return False
+    was_checked = properties.get("ConditionTimestampMonotonic", "0") != "0"  # the result is "no" before the first start
+    was_skipped = was_checked and properties.get("ConditionResult") == "no"
+    return was_skipped or properties.get("ExecMainStatus") == str(CANNOT_EXECUTE)
 
 
 def _arguments(executable: Path, command_line: str) -> str:

@@ -15,7 +15,7 @@ from dfs_core.errors import ConfigError, InvalidInput
 from dfs_core.local.service_host import COMMAND_TIMEOUT_S, owner_name, run_program
 from dfs_core.local.service_plan import SYSTEM_USER
 from dfs_core.node_record import system_path
-from dfs_core.store.data_dir import MARKER_NAME, check_unused
+from dfs_core.store.data_dir import IGNORED_NAMES, MARKER_NAME
 from dfs_core.system_node import uid_of
 from dfs_core.util.format import shell_word
 
@@ -88,9 +88,8 @@ def check_can_run(account: pwd.struct_passwd, program: Sequence[str]) -> None:
 def prepare_directory(directory: Path, account: pwd.struct_passwd) -> None:
     """Create an empty directory for a new node, or take over an empty one, and give it to `account`.
 
-    Raises StoreError if the directory contains other files.
+    The caller must have run `check_unused`. Files of the file system, such as lost+found, keep their owner.
     """
-    check_unused(directory)
     for parent in reversed(directory.parents):
         if not parent.exists():
             parent.mkdir()
@@ -98,7 +97,7 @@ def prepare_directory(directory: Path, account: pwd.struct_passwd) -> None:
     directory.mkdir(mode=0o700, exist_ok=True)
     if directory.stat().st_uid != account.pw_uid:
         for path in directory.iterdir():  # such as a node.toml that the administrator has written
-            if path.name != "lost+found":
+            if path.name not in IGNORED_NAMES:
                 os.chown(path, account.pw_uid, account.pw_gid, follow_symlinks=False)
         os.chown(directory, account.pw_uid, account.pw_gid)
 
@@ -129,7 +128,11 @@ def check_can_use_node(account: pwd.struct_passwd, data_dir: Path) -> None:
 
 
 def chown_command(user: str, directory: Path) -> str:
-    return f"sudo chown -R {shell_word(user)}: {shell_word(str(directory))}"
+    """Return the shell command that gives a node's files to `user`. It spares the lost+found of a mount point."""
+    owner, path = f"{shell_word(user)}:", shell_word(str(directory))
+    if os.path.lexists(directory / "lost+found"):
+        return f"sudo find -H {path} -name lost+found -prune -o -exec chown -h {owner} {{}} +"
+    return f"sudo chown -R {owner} {path}"
 
 
 @contextmanager

@@ -32,7 +32,7 @@ from dfs_core.local.unit_file import (
     required_files_in,
     unit_text,
 )
-from dfs_core.node_record import DEFAULT_SERVICE, system_path
+from dfs_core.node_record import DEFAULT_SERVICE, enabling_links, is_enabled, system_path
 
 _BY_SIGNAL = ("2", "3")  # CLD_KILLED, CLD_DUMPED: the status is the signal's number
 _RESTART_WAIT_S = 10.0  # after this time, the restart continues without systemctl
@@ -57,7 +57,11 @@ class SystemdUnit:
 
     def is_installed(self) -> bool:
         """Return whether the service was set up. A package's unit counts once it is enabled or adapted."""
-        return self._own.exists() or bool(self._packaged and (self._drop_in.exists() or self._links()))
+        return self._own.exists() or bool(self._packaged and (self._drop_in.exists() or self.is_enabled()))
+
+    def is_enabled(self) -> bool:
+        """Return whether the boot or the login starts the service."""
+        return is_enabled(self._own.parent, self._own.name)
 
     def is_outdated(self) -> bool:
         """Return whether a release before 0.10.0 wrote the unit file."""
@@ -109,8 +113,8 @@ class SystemdUnit:
             write_service_file(self._disk_holder, disk_holder_text(self.name).encode())
         else:
             _delete_ours(self._disk_holder)
-        for link in self._links():  # `systemctl enable` would keep those of an earlier disk or unit file
-            delete_service_file(link)
+        if self.system:
+            self._delete_links()
 
     def install(self, plan: Plan) -> None:
         """Write the unit, enable the service and (re)start it. Raises like `prepare` and `restart`."""
@@ -219,15 +223,11 @@ class SystemdUnit:
             return ""
         return f"sudo loginctl disable-linger {user_name()}"
 
-    def _links(self) -> list[Path]:
-        """Return the symlinks with which `systemctl enable` makes the boot and the mounts start a system service."""
-        starters = ("multi-user.target", "*.mount") if self.system else ()
-        return [
-            link
-            for starter in starters
-            for directory in self._own.parent.glob(f"{starter}.wants")
-            if (link := directory / self._own.name).is_symlink()
-        ]
+    def _delete_links(self) -> None:
+        """Delete the links for the boot and for mounts. `systemctl enable` keeps those of an earlier disk or file."""
+        for link in enabling_links(self._own.parent, self._own.name):
+            if link.parent.name.endswith(("multi-user.target.wants", ".mount.wants")):
+                delete_service_file(link)
 
     def _delete_drop_in(self) -> None:
         _delete_ours(self._drop_in)

@@ -9,9 +9,9 @@ from contextlib import suppress
 from pathlib import Path
 
 from dfs_core.errors import InvalidInput
-from dfs_core.local.data_disk import mount_point_of, mount_unit
+from dfs_core.local.data_disk import mount_point_of, mount_points, mount_unit
 from dfs_core.local.environment_file import check_for_systemd
-from dfs_core.local.service_host import owner_name
+from dfs_core.local.service_host import owner_name, user_home
 from dfs_core.local.service_plan import (
     FINAL_CODES,
     MADE_BY,
@@ -26,10 +26,18 @@ from dfs_core.node_record import UNIT_DESCRIPTION
 PACKAGE_PROGRAM = Path("/usr/bin/dfs-core")
 PACKAGE_PLAN = ServicePlan(SYSTEM_DATA_DIR, user=SYSTEM_USER, executable=PACKAGE_PROGRAM)
 
+CANNOT_EXECUTE = 203  # the exit code with which systemd reports that it cannot run a unit's program
+
 Plan = ServicePlan | FoldersPlan | MountPlan
 
 _PLAIN = re.compile(r"[A-Za-z0-9_@:./=+,-]+")
 _UNSTORABLE = re.compile(r"[\x00-\x1f\x7f\ud800-\udfff]")
+
+_CUMULATIVE = (
+    "ExecStart",
+    "ReadWritePaths",
+    "RestartPreventExitStatus",
+)  # a drop-in adds to these, unless it resets them
 
 _SUPERVISED = (
     "Type=notify",
@@ -93,7 +101,7 @@ def drop_in_text(plan: ServicePlan) -> str:
         if line.startswith("["):
             lines += ["", line]
         elif line not in packaged:
-            lines += [f"{name}=", line] if name in ("ExecStart", "ReadWritePaths") else [line]  # these would add up
+            lines += [f"{name}=", line] if name in _CUMULATIVE else [line]
     return "\n".join([*lines, ""]) if any("=" in line for line in lines) else ""
 
 
@@ -173,6 +181,7 @@ def mount_plan_in(text: str) -> MountPlan | None:
 def _unit(plan: ServicePlan, name: str, *, system: bool) -> list[str]:
     writes = _words(map(str, (plan.data_dir, *plan.writes)))
     lines = ["[Unit]", f"{UNIT_DESCRIPTION}{str(plan.data_dir).replace('%', '%%')}", *_dependencies(system)]
+    lines += _program_conditions(plan, system=system)
     if system:
         lines += ["Wants=network-online.target", "After=network-online.target"]
         lines += [f"RequiresMountsFor={_words(map(str, dict.fromkeys((plan.data_dir, *plan.writes, *plan.mounts))))}"]
@@ -195,7 +204,7 @@ def _unit(plan: ServicePlan, name: str, *, system: bool) -> list[str]:
     lines += [
         f"ExecStart={_words(plan.command).replace('$', '$$')}",
         *_SUPERVISED,
-        f"RestartPreventExitStatus={' '.join(map(str, FINAL_CODES))}",
+        _final_codes(plan, FINAL_CODES, system=system),
         "TimeoutStopSec=60",
         "KillMode=mixed",
         "LimitNOFILE=65536",
@@ -222,6 +231,35 @@ def _dependencies(system: bool) -> list[str]:
     ]
 
 
+def _program_conditions(plan: Plan, *, system: bool) -> list[str]:
+    """Return the conditions under which systemd skips a unit whose program is gone, instead of retrying it.
+
+    While the program's disk is not mounted, the unit is not skipped, so that it starts when the disk arrives.
+    """
+    executable = plan.command[0].replace("%", "%%")
+    if disk := _program_disk(plan, system=system):
+        return [
+            f"ConditionFileIsExecutable=|{executable}",
+            f"ConditionPathIsMountPoint=|!{str(disk).replace('%', '%%')}",
+        ]
+    return [f"ConditionFileIsExecutable={executable}"]
+
+
+def _final_codes(plan: Plan, codes: Iterable[int], *, system: bool) -> str:
+    """Return the setting that prevents a restart after `codes`, and after a start without the program.
+
+    The conditions do not suffice, because newer versions of systemd do not check them before an automatic restart.
+    """
+    without_program = () if _program_disk(plan, system=system) else (CANNOT_EXECUTE,)
+    return f"RestartPreventExitStatus={' '.join(map(str, (*codes, *without_program)))}"
+
+
+def _program_disk(plan: Plan, *, system: bool) -> Path | None:
+    """Return the mount point of the program's disk if that may be mounted after the unit has started, or else None."""
+    present = {Path("/usr"), *(() if system else mount_points(user_home()))}
+    return next((point for point in mount_points(Path(plan.command[0]))[-1:] if point not in present), None)
+
+
 def _folders_unit(plan: FoldersPlan) -> list[str]:
     """Return the lines of the folder sync daemon's unit file.
 
@@ -232,12 +270,13 @@ def _folders_unit(plan: FoldersPlan) -> list[str]:
         "[Unit]",
         "Description=dfs: keeps folders in sync",
         *_dependencies(system=False),
+        *_program_conditions(plan, system=False),
         "",
         "[Service]",
         f"Environment={_quoted(f'DFS_HOME={plan.home}')}",
         f"ExecStart={_words(plan.command).replace('$', '$$')}",
         *_SUPERVISED,
-        f"RestartPreventExitStatus={FINAL_CODES[0]}",
+        _final_codes(plan, FINAL_CODES[:1], system=False),
         "",
         "[Install]",
         "WantedBy=default.target",
@@ -258,13 +297,14 @@ def _mount_unit(plan: MountPlan) -> list[str]:
         "[Unit]",
         f"Description=dfs: mounts {str(plan.directory).replace('%', '%%')} read-only",
         *_dependencies(system=False),
+        *_program_conditions(plan, system=False),
         "",
         "[Service]",
         f"Environment={_words(variables)}",
         f"ExecStart={_words(plan.command).replace('$', '$$')}",
         # A mount exits with 0 when its directory is unmounted, for example in a file manager, and must then stay so.
         *(line.replace("Restart=always", "Restart=on-failure") for line in _SUPERVISED),
-        f"RestartPreventExitStatus={FINAL_CODES[0]}",
+        _final_codes(plan, FINAL_CODES[:1], system=False),
         "TimeoutStopSec=20",
         "KillMode=mixed",  # the mount runs fusermount3 while it stops
         "",

@@ -832,6 +832,15 @@ def without_lingering(*_):
         yield
 
 
+@contextmanager
+def with_outdated_sync_service(*_):
+    with (
+        ON_MACHINES[advice.SEE_FOLDERS](),
+        patch("dfs_core.client.sync_service.config.daemon_is_outdated", return_value=True),
+    ):
+        yield
+
+
 FAILED = ServiceState("dfs", "/etc", installed=True, state="failed")
 ON_MACHINES: dict[Advice, Callable[[World, NodeStatus], Any]] = {
     advice.CONNECT_DISK: lambda *_: patch.object(mounts, "mount_of", side_effect=OSError(5, "Input/output error")),
@@ -858,6 +867,7 @@ ON_MACHINES: dict[Advice, Callable[[World, NodeStatus], Any]] = {
     advice.SEE_FOLDERS: lambda *_: patch(
         "dfs_core.client.sync_service.config.load_folders", return_value=[SyncedFolder("1", "/srv/letters", "letters")]
     ),
+    advice.RENEW_SYNC: with_outdated_sync_service,
     advice.KEEP_RUNNING: without_lingering,
     advice.REPAIR_SERVICE: lambda *_: patch(
         "dfs_core.local.service.services_of", return_value=[replace(FAILED, missing="its program is missing")]

@@ -12,6 +12,7 @@ import pytest
 
 from dfs_core import __version__
 from dfs_core.cli.service_report import is_running
+from dfs_core.client.sync_service.config import SyncedFolder, daemon_pid, edit_folders
 from tests.support.cli import Cli
 from tests.support.systemd import install_systemd
 
@@ -67,6 +68,27 @@ def test_a_service_runs_the_node_and_syncs_folders_until_it_is_removed(systemd, 
     assert systemd.run("folder", "list").returncode == systemd.run("service", "status").returncode == 13
     assert not unit.exists() and not (tmp_path / "systemd/user/dfs.service").exists()
     assert (tmp_path / "home/node/marker").exists()
+
+
+@pytest.mark.slow
+def test_a_sync_without_a_service_is_reported_and_restarted_after_an_upgrade(systemd, tmp_path):
+    """As after `sudo -iu USER`, systemd does not answer. The daemon of an older release leaves no runner.program."""
+    (tmp_path / "systemctl").write_text("#!/bin/sh\necho 'Failed to connect to bus' >&2\nexit 1\n")
+    config_dir = tmp_path / "home/client/synced"
+    with edit_folders(config_dir) as folders:
+        folders.append(SyncedFolder("1", str(tmp_path / "letters"), "letters"))
+    try:
+        systemd.ok("folder", "resume")
+        for command in ("folder resume letters", "service restart"):
+            before = daemon_pid(config_dir)
+            (config_dir / "runner.program").unlink()
+            for report in (("doctor",), ("folder", "list")):
+                assert b"'dfs-core folder resume letters' restarts it" in systemd.run(*report).stdout
+            systemd.ok(*command.split())
+            assert daemon_pid(config_dir) not in (0, before)
+            assert b"upgraded" not in systemd.run("folder", "list").stdout
+    finally:
+        systemd.ok("folder", "remove", "letters")
 
 
 def test_systemd_finds_nothing_wrong_with_the_units(systemd, tmp_path):

@@ -189,11 +189,14 @@ def assert_waits_for_the_disk(machine: Machine) -> None:
 
 @pytest.mark.parametrize("reboots", [True, False], ids=["late at boot", "mounted again"])
 def test_the_node_starts_when_its_disk_is_mounted(cluster, reboots):
+    cluster.nas.run(f"mkdir -p /srv/copy; cp -a {ON_DISK}/marker /srv/copy")
     cluster.nas.unplug_disk()
     try:
         if reboots:
             cluster.nas.reboot()
         assert_waits_for_the_disk(cluster.nas)
+        refused = cluster.nas.attempt("dfs-core service install --system --data-dir /srv/copy")
+        assert refused.returncode != 0 and f"Mount the disk of {ON_DISK}" in refused.stderr
     finally:
         cluster.nas.plug_disk()
     cluster.wait_until_healthy()
@@ -249,6 +252,11 @@ def test_a_removal_keeps_the_data_and_a_new_installation_brings_the_node_back(cl
     machine.run("! pgrep --full 'dfs[-_]core'")
     machine.run("test ! -e /usr/lib/dfs")
     assert (machine.run(secrets), checksums(machine)) == before
+    if removal == manual.PURGE:  # the sync service is still enabled, but has no program
+        machine.reboot()
+        show = "XDG_RUNTIME_DIR=/run/user/$UID systemctl --user show dfs-folders --value --property"
+        machine.soon(f'test "$({show}=ConditionTimestampMonotonic)" -gt 0', ADMIN)
+        assert machine.run(f"{show}=ActiveState; {show}=NRestarts", ADMIN).split() == ["inactive", "0"]
 
     install(machine)
     if removal == manual.PURGE:

@@ -25,6 +25,7 @@ from dfs_core.errors import DfsError, InvalidInput, NotFound
 from dfs_core.model.access_rules import BucketScope, parse_bucket
 from dfs_core.model.imported_keys import ALL_KEYS, NO_KEYS, ImportedKeys
 from dfs_core.util.format import format_wall, shell_word
+from dfs_core.util.sudo import with_sudo
 
 if TYPE_CHECKING:
     from dfs_core.client import Client
@@ -164,7 +165,7 @@ def create(
             out_json(created)
             return 0
         if secret:
-            out(f"imported the access key {printable(key_id)}; 'dfs-core access revoke' revokes it")
+            out(with_sudo(f"imported the access key {printable(key_id)}; 'dfs-core access revoke' revokes it"))
             if len(secret) < _SAFE_SECRET_LENGTH:
                 say(f"the secret has only {len(secret)} characters and could be guessed: replace this access key soon")
             return 0

@@ -49,6 +49,7 @@ from dfs_core.errors import LOSES_MAJORITY, InvalidInput, Refused
 from dfs_core.limits import BAN_S_DEFAULT
 from dfs_core.paths import local_add_command
 from dfs_core.util.format import counted, format_duration, format_size, short_id
+from dfs_core.util.sudo import with_sudo
 
 if TYPE_CHECKING:
     from dfs_core.client import (
@@ -89,7 +90,7 @@ def _show_status(found: NodeStatus, mounts: Sequence[str]) -> None:
             *health_lines(found.health, found.reasons),
             *_repair_fields(found),
             *([("vault backup", found.vaults.text)] if found.vaults.text else []),
-            *(("this node", alarm) for alarm in found.alarms),
+            *(("this node", with_sudo(alarm)) for alarm in found.alarms),
             ("node", f"{_node_label(found)}, {found.role}, {found.state}"),
             ("listening", f"{found.listen}, for {format_duration(found.up_s)}"),
             (
@@ -106,7 +107,7 @@ def _show_status(found: NodeStatus, mounts: Sequence[str]) -> None:
         ]
     )
     for gap in found.gaps:
-        out(f"! {gap}")
+        out(f"! {with_sudo(gap)}")
     for move in found.unfinished_moves:
         out(f"! {printable(describe_move(move))}")
     if found.durability != "durable":
@@ -114,7 +115,7 @@ def _show_status(found: NodeStatus, mounts: Sequence[str]) -> None:
     if found.damaged:
         out(f"! {counted(found.damaged, 'damaged copy')} found and quarantined since this node started")
     if not found.recovery_confirmed and found.role == "full":
-        out(f"! the recovery sheet is not confirmed to be in a safe place{ARROW}{KEEP_SHEET()}")
+        out(f"! the recovery sheet is not confirmed to be in a safe place{ARROW}{with_sudo(KEEP_SHEET())}")
 
 
 def _free_space_text(found: NodeStatus) -> str:
@@ -331,7 +332,7 @@ def _show(as_json: bool, where: NodeSelector) -> int:
         out("")
         out_fields(
             [
-                ("copies", f"{found.copies} by default; 'dfs-core copies' lists the exceptions"),
+                ("copies", with_sudo(f"{found.copies} by default; 'dfs-core copies' lists the exceptions")),
                 ("stored", _stored_text(found)),
                 *_free_space_fields(found),
                 ("revision", f"{found.revision:,}"),
@@ -457,11 +458,12 @@ async def drain(client: Client, node: str, undo: bool, no_wait: bool, yes: bool)
     if undo:
         out(f"{label_of(chosen)} stores chunks again")
     elif no_wait:
-        out(f"{label_of(chosen)} is draining; 'dfs-core layout' shows the progress")
+        out(with_sudo(f"{label_of(chosen)} is draining; 'dfs-core layout' shows the progress"))
     else:
         await _watch_drain(client, chosen.node)
         elsewhere = " on another full node" if chosen.node == (await client.status()).node else ""
-        out(f"{label_of(chosen)} is empty and can be removed: 'dfs-core remove {label_of(chosen)}'{elsewhere}")
+        remove = with_sudo(f"'dfs-core remove {label_of(chosen)}'")
+        out(f"{label_of(chosen)} is empty and can be removed: {remove}{elsewhere}")
 
 
 async def _watch_drain(client: Client, node: str) -> None:

@@ -65,6 +65,7 @@ from dfs_core.rejection_mark import why_rejected
 from dfs_core.system_node import system_node_in
 from dfs_core.util.format import counted, format_duration, format_size
 from dfs_core.util.installation import how_to_install
+from dfs_core.util.sudo import with_sudo
 
 if TYPE_CHECKING:
     from dfs_core.client import Client, MemberExamined, NodeStatus
@@ -119,7 +120,7 @@ def _show(finding: Finding) -> None:
     label = "fsync" if finding.check == "syncing" else finding.check  # --json keeps the older name
     out(f"{mark:5}  {label:15}  {printable(finding.text)}")
     if finding.advice:
-        out(f"{'':24}→ {printable(finding.advice)}")
+        out(f"{'':24}→ {printable(with_sudo(finding.advice))}")
 
 
 def _findings(where: NodeSelector) -> list[Finding]:
@@ -385,8 +386,8 @@ def _check_queue() -> Iterator[Finding]:
 
 def _check_synced_folders() -> Iterator[Finding]:
     """Yield a finding for each synced folder that is waiting for confirmation, is failing, or is not being synced."""
-    from dfs_core.client.sync_service.config import load_folders
-    from dfs_core.client.sync_service.state import current_state
+    from dfs_core.client.sync_service.config import daemon_is_outdated, load_folders
+    from dfs_core.client.sync_service.state import OUTDATED, current_state, how_to_renew
     from dfs_core.client.sync_service.status_text import summary
 
     with suppress(ConfigError):  # without a home directory, there are no synced folders
@@ -394,6 +395,8 @@ def _check_synced_folders() -> Iterator[Finding]:
             state = current_state(folder)
             if state.state in ("waits", "trouble", "stopped"):
                 yield Finding("folders", "wrong", f"{folder.path}: {summary(state)}", SEE_FOLDERS(which="this"))
+        if daemon_is_outdated() and (active := [folder for folder in load_folders() if not folder.paused]):
+            yield Finding("folders", "wrong", OUTDATED, how_to_renew(active[0]))
         if load_folders():
             yield from _check_sync_service()
 

@@ -24,6 +24,7 @@ from dfs_core.client.space_text import (
 )
 from dfs_core.errors import Refused
 from dfs_core.util.format import format_size
+from dfs_core.util.sudo import with_sudo
 
 if TYPE_CHECKING:
     from dfs_core.client import Client, FreeableFound, SpaceAccount
@@ -108,4 +109,5 @@ def _show(found: FreeableFound, chosen: tuple[str, ...]) -> None:
     if rows:
         out_table(("WHAT", "NUMBER", "SIZE", "ON DISK", "WHAT YOU LOSE"), rows, right=frozenset((1, 2, 3)))
     if others := [each.kind for each in available(found) if each.kind not in chosen]:
-        out(f"not selected: {' and '.join(others)}; to delete these, run 'dfs-core free {' '.join(others)}'")
+        advice = with_sudo(f"to delete these, run 'dfs-core free {' '.join(others)}'")
+        out(f"not selected: {' and '.join(others)}; {advice}")

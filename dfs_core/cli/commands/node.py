@@ -17,6 +17,7 @@ from dfs_core.disk import presence
 from dfs_core.errors import ConfigError, DfsError, Expelled, InvalidInput
 from dfs_core.paths import default_node, operator_dir, service_restart
 from dfs_core.util.format import format_size, shell_word, short_id
+from dfs_core.util.sudo import with_sudo
 
 _SHEET_INSTRUCTIONS = (
     "Print this sheet or write it down, and keep it away from these machines. Everything in the cluster is encrypted:",
@@ -126,7 +127,7 @@ def init(
     out(created.recovery_sheet)
     out("")
     for line in _SHEET_INSTRUCTIONS:
-        out(line)
+        out(with_sudo(line))
     if start and not place.is_system:
         say(f"node {short_id(created.node_id)} was created in {created.data_dir} and is starting")
         return run_here(data_dir)

@@ -16,6 +16,7 @@ import click
 from dfs_core.advice import REPAIR_SERVICE, with_advice
 from dfs_core.cli import service_setup, user_services
 from dfs_core.cli.commands.node import data_dir_option, node
+from dfs_core.cli.commands.node_option_hint import PassesNodeOptions
 from dfs_core.cli.options import PATH, Command, json_option
 from dfs_core.cli.output import out_fields, out_json
 from dfs_core.cli.repeated_options import refuse_repeated_options
@@ -61,7 +62,7 @@ def service_command() -> None:
     """
 
 
-@service_command.command()
+@service_command.command(cls=PassesNodeOptions)
 @click.argument("node_options", metavar="[-- OPTION...]", nargs=-1, type=click.UNPROCESSED)
 @data_dir_option
 @click.option(
@@ -77,6 +78,11 @@ def service_command() -> None:
     multiple=True,
     help="Remove an option that the installed service has, like metrics or environment.",
 )
+@click.option(
+    "--force",
+    is_flag=True,
+    help="Use this data directory although the current one is missing: it was moved, or is lost.",
+)
 @click.option("--print", "only_print", is_flag=True, help="Only print the unit file.")
 @_service_options
 def install(
@@ -85,6 +91,7 @@ def install(
     user: str,
     environment: Path | None,
     without: tuple[str, ...],
+    force: bool,
     only_print: bool,
     system: bool,
     unit: str,
@@ -116,7 +123,7 @@ def install(
         service_setup.check_root()
     directory = (data_dir or service_setup.default_data_dir(managed)).absolute()
     plan = service_setup.plan_for(
-        managed, directory, options=node_options, user=user, environment=environment, without=without
+        managed, directory, options=node_options, user=user, environment=environment, without=without, force=force
     )
     # A misspelt or repeated option is reported now, not in the log.
     context = node.make_context("dfs-core node", list(plan.options))
@@ -286,7 +293,7 @@ def _running_services() -> list[RunningService]:
 def _restart_each(services: list[RunningService]) -> bool:
     """Restart the services without waiting for them, and return whether there are any."""
     for found in services:
-        if found.control("try-restart", "--no-block"):
+        if found.restart():
             out(f"restarting {found}")
         else:
             say(f"{found} could not be restarted")

@@ -17,6 +17,7 @@ from pathlib import Path
 
 import msgspec
 
+import dfs_core
 from dfs_core.disk import presence
 from dfs_core.disk.fsync import fsync_path
 from dfs_core.errors import ConfigError, InvalidInput, NotFound
@@ -25,6 +26,7 @@ from dfs_core.system_node import system_node_in
 from dfs_core.util.format import shell_word
 
 LIST_NAME, LOCK_NAME, PID_FILE_NAME = "folders.json", "lock", "runner"
+_PROGRAM_FILE_NAME = "runner.program"  # beside the pid file, whose format older releases must still be able to read
 WAKE_SIGNAL = signal.SIGUSR1
 ID_PREFIX_MIN = 4  # minimum length of an id prefix; a shorter one could be the name of a folder that is not listed
 
@@ -161,6 +163,7 @@ def daemon_lock(config_dir: Path) -> Iterator[bool]:
                 return
             time.sleep(0.05)
         lock.truncate(0)
+        replace_file(config_dir / _PROGRAM_FILE_NAME, _program_identity(os.getpid(), dfs_core.__file__))
         lock.write(str(os.getpid()))
         lock.flush()
         yield True
@@ -183,6 +186,22 @@ def daemon_pid(config_dir: Path | None = None) -> int:
         if not _try_lock(lock.fileno(), fcntl.LOCK_SH):
             return int(lock.read())
     return 0
+
+
+def daemon_is_outdated(config_dir: Path | None = None) -> bool:
+    """Return whether the sync daemon runs another version of dfs, or one that was replaced since. Does blocking I/O."""
+    if not (pid := daemon_pid(config_dir)):
+        return False
+    with contextlib.suppress(OSError, ValueError, LookupError, TypeError):  # releases before 0.10.0 write no such file
+        recorded = json.loads(((config_dir or default_config_dir()) / _PROGRAM_FILE_NAME).read_bytes())
+        return bool(recorded != _program_identity(pid, recorded["module"]))
+    return True
+
+
+def _program_identity(pid: int, module: str) -> dict[str, object]:
+    """Return values that change when the installation with the file `module` is upgraded or installed again."""
+    found = Path(module).stat()
+    return {"pid": pid, "version": dfs_core.__version__, "module": module, "file": [found.st_ino, found.st_mtime_ns]}
 
 
 def wake_daemon(config_dir: Path | None = None) -> bool:

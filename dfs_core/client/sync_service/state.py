@@ -10,9 +10,18 @@ from typing import Literal
 
 import msgspec
 
-from dfs_core.client.sync_service.config import SyncedFolder, daemon_pid, default_config_dir, replace_file
+from dfs_core.advice import RENEW_SYNC
+from dfs_core.client.sync_service.config import (
+    SyncedFolder,
+    daemon_is_outdated,
+    daemon_pid,
+    default_config_dir,
+    replace_file,
+)
+from dfs_core.util.format import shell_word
 
 LISTED_MAX = 200  # maximum number of pending files, and of problems, in a state
+OUTDATED = "the sync service has not been restarted since dfs was upgraded"
 
 FolderStatus = Literal["starting", "same", "working", "waits", "trouble", "paused", "stopped"]
 
@@ -100,12 +109,20 @@ def question_digests(questions: Sequence[Question]) -> tuple[str, ...]:
 def current_state(folder: SyncedFolder, config_dir: Path | None = None) -> FolderState:
     """Return a folder's state as it should be shown to the user. Does blocking I/O.
 
-    The saved status is overridden by "paused" if the folder is paused, or by "stopped" if no daemon is running.
+    The saved status is overridden by "paused" if the folder is paused, or by "stopped" if no daemon is running. A
+    daemon that was not restarted after an upgrade adds a note.
     """
     state = read_state(folder, config_dir)
     if folder.paused:
         return msgspec.structs.replace(state, state="paused")
+    if daemon_is_outdated(config_dir):
+        return msgspec.structs.replace(state, notes=(OUTDATED, how_to_renew(folder), *state.notes))
     return state if daemon_pid(config_dir) else msgspec.structs.replace(state, state="stopped")
+
+
+def how_to_renew(folder: SyncedFolder) -> str:
+    """Return the advice for an outdated daemon. It names `folder`, so that other folders stay paused."""
+    return RENEW_SYNC(folder=shell_word(folder.key))
 
 
 def write_state(state: FolderState, config_dir: Path) -> None:

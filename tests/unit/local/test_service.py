@@ -13,10 +13,13 @@ from click.testing import CliRunner
 
 from dfs_core.cli.main import dfs_core_command
 from dfs_core.cli.run import EXIT_CODES
+from dfs_core.client.sync_service.config import daemon_is_outdated, daemon_lock
 from dfs_core.errors import ConfigError, InvalidInput, NodeFailed
 from dfs_core.local import folder_service, launchd
 from dfs_core.local.running_services import running_services
-from dfs_core.local.service import FINAL_CODES, MADE_BY, ServicePlan, program, service
+from dfs_core.local.service import FINAL_CODES, MADE_BY, FoldersPlan, ServicePlan, program, service
+from dfs_core.local.service_plan import MountPlan
+from dfs_core.local.system_account import chown_command, prepare_directory
 
 
 @pytest.fixture
@@ -33,8 +36,24 @@ def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 def test_a_node_that_must_not_start_again_is_not_started_again(machine):
     assert {EXIT_CODES["expelled"], EXIT_CODES["invalid"]} == set(FINAL_CODES)
-    text = service("dfs", system=False, folder=machine).text(ServicePlan(machine))
-    assert "RestartPreventExitStatus=2 15" in text.splitlines()
+    text = service("dfs", system=False, folder=machine).text(ServicePlan(machine, executable=Path("/usr/bin/dfs-core")))
+    assert "RestartPreventExitStatus=2 15 203" in text.splitlines()
+
+
+@pytest.mark.parametrize("plan", [ServicePlan(Path("/n")), FoldersPlan(Path("/h")), MountPlan(Path("/m"), "", (), ())])
+def test_a_unit_without_its_program_is_retried_only_while_the_programs_disk_is_missing(machine, monkeypatch, plan):
+    def settings(executable: str) -> tuple[list[str], bool]:
+        monkeypatch.setattr("dfs_core.local.service_plan.program", lambda *words: [executable, *words])
+        lines = service("dfs", system=False).text(plan).splitlines()
+        (final,) = (line for line in lines if line.startswith("RestartPreventExitStatus="))
+        return [line for line in lines if line.startswith("Condition")], "203" not in final
+
+    (machine / "etc").mkdir()
+    (machine / "etc/fstab").write_text(f"LABEL=late /late ext4 nofail\nLABEL=home {machine} ext4 defaults\n")
+    assert settings("/usr/100% a/dfs-core") == (["ConditionFileIsExecutable=/usr/100%% a/dfs-core"], False)
+    assert settings(f"{machine}/dfs-core") == ([f"ConditionFileIsExecutable={machine}/dfs-core"], False)
+    either = ["ConditionFileIsExecutable=|/late/dfs-core", "ConditionPathIsMountPoint=|!/late"]
+    assert settings("/late/dfs-core") == (either, True)
 
 
 def test_a_system_unit_may_write_only_to_the_nodes_directories(machine):
@@ -161,11 +180,15 @@ def test_folders_are_synced_even_if_no_service_can_be_installed(machine, monkeyp
 
 
 def test_an_upgrade_finds_only_the_daemons_of_this_installation(machine):
-    ours = " ".join(program())
+    ours, checked = " ".join(program()), "UnitFileState=enabled\nConditionTimestampMonotonic=7\nConditionResult"
     units = {
         "dfs": (f"{ours} node --data-dir /var/lib/dfs", "active"),
         "failing": (f"{ours} folder run", "activating"),
-        "stopped": (f"{ours} node", "inactive"),
+        "stopped": (f"{ours} node", f"inactive\n{checked}=yes"),
+        "skipped": (f"{ours} mount /a", f"inactive\n{checked}=no"),
+        "gave up": (f"{ours} node", f"failed\n{checked}=yes\nExecMainStatus=203"),
+        "never started": (f"{ours} node", f"inactive\n{checked}=no\nConditionTimestampMonotonic=0"),
+        "disabled": (f"{ours} node", f"inactive\n{checked}=no\nUnitFileState=disabled"),
         "backup": (f"{ours} store -r /srv", "activating"),
         "other": ("/opt/other/bin/dfs-core node", "active"),
     }
@@ -177,4 +200,34 @@ def test_an_upgrade_finds_only_the_daemons_of_this_installation(machine):
         )
     )
     (machine / "systemctl").write_text(f"#!/bin/sh\ncat {machine}/shown\n")
-    assert [(found.unit, found.syncs_folders) for found in running_services()] == [("dfs", False), ("failing", True)]
+    assert [(found.unit, found.command, found.lacked_program) for found in running_services()] == [
+        ("dfs", "node", False),
+        ("failing", "folder run", False),
+        ("skipped", "mount", True),
+        ("gave up", "node", True),
+    ]
+
+
+def test_a_sync_daemon_is_outdated_once_its_installation_is_replaced(machine, monkeypatch):
+    for name in ("installed", "new"):
+        (machine / name).touch()
+    monkeypatch.setattr("dfs_core.__file__", str(machine / "installed"))
+    with daemon_lock(machine):
+        assert not daemon_is_outdated(machine)
+        (machine / "new").replace(machine / "installed")
+        assert daemon_is_outdated(machine)
+    assert not daemon_is_outdated(machine)
+
+
+def test_only_the_files_of_a_node_change_their_owner(machine, monkeypatch):
+    """Only root can give files away, so both the function and the program chown only name the files."""
+    disk, changed = machine / "disk", []
+    (disk / "lost+found").mkdir(parents=True)
+    for name in ("lost+found/#12", ".DS_Store", "node.toml"):
+        (disk / name).touch()
+    monkeypatch.setattr(os, "chown", lambda path, *_, **__: changed.append(path))
+    prepare_directory(disk, pwd.struct_passwd(("dfs", "", os.getuid() + 1, 1, "", "", "")))
+    assert changed == [disk / "node.toml", disk]
+    (machine / "chown").symlink_to("/bin/echo")
+    named = subprocess.check_output(chown_command("dfs", disk).removeprefix("sudo "), shell=True, text=True)
+    assert f"{disk}/node.toml" in named and "lost+found" not in named

@@ -11,7 +11,7 @@ from click.testing import CliRunner, Result
 
 from dfs_core.cli import service_report, service_setup
 from dfs_core.cli.commands.node import how_to_start
-from dfs_core.cli.main import dfs_core_command
+from dfs_core.cli.main import dfs_core_command, main
 from dfs_core.cli.new_node import place_for_node
 from dfs_core.client.sync_service.add import examine, new_synced_folder
 from dfs_core.client.sync_service.config import NodeTarget, SyncedFolder, edit_folders
@@ -255,6 +255,42 @@ async def test_an_outdated_copy_of_the_node_does_not_replace_its_service(own_wor
         assert installed("--data-dir", machine / "node").data_dir == machine / "node", "another node"
 
 
+@pytest.mark.parametrize(("had", "wants"), [("user", "user"), ("system", "system"), ("system", "user")])
+def test_no_other_directory_takes_the_place_of_a_missing_one_by_accident(machine, monkeypatch, had, wants):
+    monkeypatch.setattr(os, "geteuid", lambda: 0)
+    for check in ("check_can_run", "check_can_use_node"):
+        monkeypatch.setattr(f"dfs_core.local.system_account.{check}", lambda *_: None)
+    options = {"user": (), "system": ("--system", "--user", str(os.getuid()))}
+    old, current = machine / "node", Path(shutil.copytree(machine / "node", machine / "disk/dfs"))
+    assert run("service", "install", *options[had], "--data-dir", current).exception is None
+    (machine / "disk").rename(machine / "unplugged")
+    again = ("service", "install", *options[wants], "--data-dir", old)
+    refusal = str(run(*again).exception)
+    assert f"Mount the disk of {current}" in refusal and "--force" in refusal
+    assert not services_of(old) and services_of(current)
+    assert run(*again, "--force").exception is None and services_of(old)
+    assert run(*again).exception is None
+
+
+def test_a_directory_with_other_files_is_not_given_to_a_system_node(machine, monkeypatch):
+    monkeypatch.setattr(os, "geteuid", lambda: 0)
+    monkeypatch.setattr(os, "chown", lambda path, *_, **__: pytest.fail(f"{path} has changed its owner"))
+    (machine / "disk/photos").mkdir(parents=True)
+    for options in (
+        ("--data-dir", machine / "disk"),
+        ("--data-dir", machine / "new", "--chunks", f"file://{machine}/disk", "--capacity", "1G"),
+    ):
+        assert "it contains 'photos'" in str(run("init", "--system", *options).exception)
+    assert not (machine / "new").exists()
+
+
+def test_an_option_of_the_node_before_the_dashes_gets_a_command_that_works(machine, capsys):
+    assert main(["service", "install", "--listen", "127.0.0.1:7", "--data-dir", "node", "--map-port"]) == 2
+    _, *words = capsys.readouterr().err.partition("did you mean: ")[2].split()
+    assert run(*words).exception is None
+    assert service("dfs", system=False).installed_plan().options == ("--listen", "127.0.0.1:7", "--map-port")
+
+
 def test_bad_options_leave_the_service_as_it_was(machine, monkeypatch):
     """This systemctl reports a failure while the unit has a certain option."""
     monkeypatch.setattr(service_report, "is_running", lambda _: True)
@@ -315,6 +351,7 @@ def test_a_cluster_is_restored_as_the_node_of_a_prepared_system_service(machine,
 def test_a_new_system_service_enables_the_sync_service_that_its_removal_disabled(machine, monkeypatch):
     use_sudo(monkeypatch, 1000, machine / "ann")
     monkeypatch.setattr(service_setup, "install_service", lambda *_: None)
+    monkeypatch.setattr(service_report, "START_S", 0)
     controlled = []
     monkeypatch.setattr(RunningService, "control", lambda self, verb, *_: not controlled.append((verb, self.unit)))
     units = machine / "ann/.config/systemd/user"
@@ -366,6 +403,15 @@ def test_root_is_advised_to_leave_out_sudo_if_the_user_has_a_node(machine, usual
     assert "dfs-core init" in meant_node().advice
     shutil.copytree(machine / "node", machine / "ann/.local/share/dfs/node")
     assert meant_node().advice == "root has no node, but ann has one: run the same command without sudo"
+
+
+async def test_advice_that_is_printed_under_sudo_has_sudo(world, machine, monkeypatch):
+    use_sudo(monkeypatch, 1000, machine / "ann")
+    created = run("init", "--data-dir", machine / "new", "--listen", "127.0.0.1:0", "--capacity", "1G").output
+    assert "run: sudo dfs-core recovery confirm" in created and "'sudo dfs-core settings copies 2'" in created
+    for command in ("status", "doctor"):
+        assert "'sudo dfs-core recovery show'" in (await world.run(command))[1]
+    assert "run 'dfs-core join INVITATION'" in (await world.run("invite"))[1], "that is another machine"
 
 
 async def test_root_does_not_sync_the_directory_of_a_user_through_sudo(world, machine, monkeypatch):

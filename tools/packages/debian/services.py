@@ -1,19 +1,19 @@
 """Stop the services of the Debian package when it is removed, and start them when it is installed again.
 
 The package's scripts run this with its own Python. The services stay enabled in between. After a reboot the list of
-stopped services is gone, but then the services of users keep retrying by themselves.
+stopped services is gone, but systemd then knows which services of users it has skipped for lack of their program.
 """
 
 from __future__ import annotations
 
 import json
 import pwd
-import subprocess
 import sys
 from contextlib import suppress
 from pathlib import Path
 
 from dfs_core.local.running_services import RunningService, running_services
+from dfs_core.local.systemd import SystemdUnit
 
 _STOPPED = Path("/run/dfs-package-stopped")
 
@@ -29,15 +29,16 @@ def stop() -> None:
 
 
 def start() -> None:
-    """Start the package's node if it is enabled, and the services that `stop` has recorded."""
+    """Start the package's node if it is enabled, the services that `stop` has recorded, and the skipped ones."""
     has_other_unit = Path("/etc/systemd/system/dfs.service").exists()
-    is_enabled = subprocess.run(["systemctl", "--quiet", "is-enabled", "dfs.service"], check=False).returncode == 0
+    is_enabled = SystemdUnit("dfs", system=True).is_enabled()
     services = [RunningService("dfs.service", None, "node")] if is_enabled and not has_other_unit else []
     for unit, uid, command in json.loads(_STOPPED.read_text()) if _STOPPED.exists() else ():
         if (unit, uid) == ("dfs.service", None) and not is_enabled:  # the package was purged
             continue
         with suppress(KeyError):  # the user was deleted
             services.append(RunningService(unit, None if uid is None else pwd.getpwuid(uid), command))
+    services += [found for found in running_services() if found.lacked_program]
     _STOPPED.unlink(missing_ok=True)
     for service in dict.fromkeys(services):
         print(f"{'started' if service.control('start') else 'could not start'} {service}")
