@@ -11,7 +11,7 @@ from dfs_core.client.read_scope import confirmed_reads
 from dfs_core.gateway.acls import PUBLIC_READ
 from dfs_core.gateway.errors import S3Error
 from dfs_core.s3_import.comparison import Comparison, Options, for_each
-from dfs_core.s3_import.key_diff import CHANGED, IN_CLUSTER, KeyDiff, diff_key
+from dfs_core.s3_import.key_diff import CHANGED, IN_CLUSTER, KeyDiff, diff_key, lacks_purged
 from dfs_core.s3_import.key_writer import KeyWriter
 from dfs_core.s3_import.local_bucket import digest, settle
 from dfs_core.s3_import.provenance import FolderRecord, Records
@@ -123,11 +123,18 @@ class BucketImport:
             what = counted(count, "version" if found.rules.every_version else "object")
             verb, pronoun = ("is", "it") if count == 1 else ("are", "them")
             self._note(f"{what} deleted at the source {verb} still here: --delete removes {pronoun}")
+        if count := found.stats.deleted_here:
+            self._note(
+                f"did not copy again what was deleted in the cluster ({counted(count, 'object')}):"
+                " to import that too, repeat the command with --replace"
+            )
 
     def _name_kept(self, found: Comparison, diff: KeyDiff) -> None:
         if diff.kept:
             found.stats.kept_local += 1
             self._report(f"{found.name_of(diff)}: {diff.kept}, so it is skipped")
+        elif diff.purged:
+            self._report(f"{found.name_of(diff)}: {lacks_purged(diff.purged)}, and is imported without that data")
         if diff.kept_lock:
             self._report(f"{found.name_of(diff)}: keeps a retention or legal hold that was set in the cluster")
 
@@ -214,7 +221,7 @@ class BucketImport:
         `confirm` is called at most once, before any change, if the effects that were just reported need a confirmation.
         With `yes`, they are confirmed in advance.
         """
-        async with self._compared(self._options) as found:
+        async with self._compared(self._options) as found, found.ledger.saving():
             await self._name_keys(found)
             declined = await self._ask(found, confirm, yes)
             if not found.local_settings.exists and (found.has_settings or found.keys.admitted.all_but):
@@ -315,6 +322,7 @@ class BucketImport:
             found.origin,
             found.bucket,
             self._records,
+            found.ledger,
             rules,
             stats,
             permission=permission,

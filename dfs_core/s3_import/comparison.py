@@ -18,6 +18,7 @@ from dfs_core.model.s3_versioning import ENABLED
 from dfs_core.s3_import.description import Author, LocalHistory, SourceVersion
 from dfs_core.s3_import.key_diff import KeyDiff, Rules, diff_key
 from dfs_core.s3_import.key_reach import KeyReach, key_reach
+from dfs_core.s3_import.ledger import Ledger, possible_fingerprints
 from dfs_core.s3_import.local_bucket import LocalBucket, LocalSettings
 from dfs_core.s3_import.local_description import LocalDescriber
 from dfs_core.s3_import.provenance import Origin
@@ -78,6 +79,7 @@ class Comparison:
         self.bucket = LocalBucket(client, folder.partition("/")[0], managed=self.has_settings)
         self.source_settings: SourceSettings | None = None
         self.spool, self.stats = Spool(), ImportStats()
+        self.ledger = Ledger(client, self.bucket.name, self.spool)
         self.notes: list[str] = []  # what cannot be imported, apart from single objects
         self.losses = Tally()  # what single objects cannot bring along
         self.unread = Tally()  # the permissions that the source's access key lacks
@@ -95,6 +97,7 @@ class Comparison:
     async def run(self, aliases: set[str]) -> None:
         """Compute the difference. See `Origin` for `aliases`."""
         await self._prepare(aliases)
+        await self.ledger.load()
         async for batch in self._source_keys():
             self.is_source_empty &= not batch
             await for_each(batch, self._compare_listed)
@@ -207,8 +210,9 @@ class Comparison:
         async def describe(at: int) -> None:
             async with self._requests:
                 if version := await self._describe(listed[at], local):
-                    described[at] = version
+                    described[at] = version._replace(purged=self._is_purged(key, version.listed, local))
 
+        self.ledger.add(local.fingerprints)  # an older release or an interrupted import may not have recorded them
         await for_each(range(len(listed)), describe)
         diff = diff_key(key, [described[at] for at in sorted(described)], local, self.rules)
         if not listed and (diff.removed or diff.left) and await self._source.exists(name):
@@ -218,6 +222,11 @@ class Comparison:
         if diff.differences or diff.has_steps or diff.adopted:
             self.spool.add_diff(diff)
         self._progress(f"{self._folder}: {self.stats.equal + self.stats.different} compared")
+
+    def _is_purged(self, key: str, found: SourceObject, local: LocalHistory) -> bool:
+        """Return whether a listed version was imported before, and is no longer in the history of `key`."""
+        possible = possible_fingerprints(key, found.etag, found.size, found.modified_ms)
+        return not found.removed and possible.isdisjoint(local.fingerprints) and self.ledger.has_any(possible)
 
     async def _describe(self, found: SourceObject, local: LocalHistory) -> SourceVersion | None:
         """Describe a listed version. Returns None if the source does not have it after all."""
@@ -270,6 +279,7 @@ class Comparison:
         stats.equal += bool(diff.source) and not diff.differences and not refused
         stats.already_imported += diff.equal
         stats.deleted_at_source += diff.left
+        stats.deleted_here += diff.is_deleted_here
         compared = diff.local.shown if self.rules.every_version else diff.local.shown[-1:]
         self.imported += sum(not each.removed and each.author is Author.THIS_SOURCE for each in compared)
         self.to_drop += diff.dropped

@@ -68,7 +68,8 @@ class SourceVersion(NamedTuple):
     """A version at the source.
 
     `obstacle` says why it cannot be imported, and `losses` what it loses on the way. `served_etag` is the ETag header,
-    which some services spell differently from their listing.
+    which some services spell differently from their listing. `purged` says that an import has stored the version, and
+    that it has since been deleted permanently in the cluster.
     """
 
     described: Version
@@ -76,6 +77,7 @@ class SourceVersion(NamedTuple):
     obstacle: str = ""
     losses: tuple[str, ...] = ()
     served_etag: str = ""
+    purged: bool = False
 
 
 class Author(Enum):
@@ -118,10 +120,10 @@ class LocalHistory(NamedTuple):
 
     `newest` is the last of them, or the removal of a key in a bucket without versioning, which S3 does not show.
     `null_marker` is the number of the delete marker that is recorded as having the id `null` at the source, or 0.
-    `was_imported` says that an import stored some version in the key's history, visible or not.
+    `fingerprints` identify the versions in the key's history that imports stored, visible or not (`ledger.py`).
     """
 
     shown: tuple[LocalVersion, ...] = ()
     newest: LocalVersion | None = None
     null_marker: int = 0
-    was_imported: bool = False
+    fingerprints: frozenset[bytes] = frozenset()

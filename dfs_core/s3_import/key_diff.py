@@ -20,9 +20,11 @@ from dfs_core.gateway.metadata import MODIFIED
 from dfs_core.s3_import.description import COMPLIANCE, Author, LocalHistory, LocalVersion, Lock, SourceVersion, Version
 from dfs_core.s3_import.provenance import FOLLOWS, FROM
 from dfs_core.s3_import.source import SourceObject
+from dfs_core.util.format import counted
 
 IN_CLUSTER = "the cluster"
 CHANGED = "was changed in the cluster"
+_DELETED, _PURGED = "was deleted in the cluster", "was deleted permanently in the cluster after an earlier import"
 _MARKER = SourceVersion(Version(removed=True), SourceObject("", 0, "", 0, removed=True))
 _MISSING, _NOT_THERE = "is missing in the cluster", "does not exist at the source"
 _LOCKED_LEFTOVER = "the removal of versions that are locked in compliance mode in the cluster"
@@ -82,6 +84,7 @@ class KeyDiff:
     dropped: int = 0  # those of them that have data, unlike delete markers
     left: int = 0  # versions that only --delete would remove
     kept: str = ""  # says what has happened to the key in the cluster, if it is skipped for that reason
+    purged: int = 0  # older versions that are left out, although the key is not skipped (`_without_purged`)
     kept_lock: bool = False  # a lock that was set in the cluster stays
     own_marker: bool = False  # a delete marker stays that no import is known to have added
     own_versions: list[LocalVersion] = field(default_factory=list)  # no import of this source stored or removes them
@@ -90,6 +93,11 @@ class KeyDiff:
     @property
     def has_steps(self) -> bool:
         return bool(self.locks or self.appends or self.removals) or self.null_marker is not None
+
+    @property
+    def is_deleted_here(self) -> bool:
+        """Whether the object or some of its versions are not copied because of a deletion in the cluster."""
+        return self.kept in (_DELETED, _PURGED) or bool(self.purged and not self.kept)
 
     @property
     def has_leftovers(self) -> bool:
@@ -129,9 +137,11 @@ def _compare_current(diff: KeyDiff, rules: Rules) -> None:
         diff.equal = 1
         _compare_lock(diff, rules, newest, wanted, newest.own_lock)
     else:
-        diff.differs(_describe(diff.local, wanted))
+        diff.differs(_PURGED if wanted.purged else _describe(diff.local, wanted))
         if newest is not None and _is_local_change(newest, wanted) and not rules.replace:
             diff.kept = _local_change(diff.local)
+        elif wanted.purged and not rules.replace:
+            diff.kept = _PURGED
         else:
             copies = [newest] if newest is not None and same else []
             diff.appends.append(_append(wanted, copies, [newest] if newest else []))
@@ -145,6 +155,9 @@ class _HistoryComparison:
         self._source, self._shown = _importable(diff.source, diff.local.shown), list(diff.local.shown)
         if not rules.keeps_versions:
             self._skip_expired()
+        self._is_purged = False  # the key is skipped, because the import would bring the object itself back
+        if not rules.replace:
+            self._skip_purged()
         self._position = _positions(self._source, self._shown)  # by local version number: its index in `_source`
         self._copies: dict[int, list[LocalVersion]] = defaultdict(list)  # the reverse
         for each in self._shown:
@@ -162,6 +175,17 @@ class _HistoryComparison:
                 self._source[positions[self._shown[known[-1]].number] :],
                 self._shown[known[-1] :],
             )
+
+    def _skip_purged(self) -> None:
+        """Leave out the versions that were deleted permanently in the cluster, or else the whole key."""
+        rest = _without_purged(self._source, self._shown)
+        if not (count := len(self._source) - len(rest)):
+            return
+        only_markers_return = not self._shown and all(each.described.removed for each in rest)
+        self._is_purged = self._source[-1].purged or only_markers_return
+        self._diff.differs(_PURGED if self._is_purged else lacks_purged(count))
+        if not self._is_purged:
+            self._source, self._diff.purged = rest, count
 
     def _is_imported(self, local: LocalVersion) -> bool:
         return local.author is Author.THIS_SOURCE or local.number in self._position
@@ -188,14 +212,17 @@ class _HistoryComparison:
         if newest is not None and source and not self._rules.replace and self._is_changed_here(newest):
             diff.kept = _local_change(diff.local)
             diff.differs(_describe(diff.local, source[-1]))
-        if missing := range(len(self._matched), len(source)):
+        elif self._is_purged:
+            diff.kept = _PURGED
+        if (missing := range(len(self._matched), len(source))) and not self._is_purged:
             first, copies = source[missing[0]], self._copies[missing[0]]
             exists = any(not each.removed for each in self._shown)
             changed = _aspects(copies[-1], first) if copies and not first.described.removed else []
             diff.differs(_differs_in(changed) if changed else "has different versions" if exists else _MISSING)
         numbers = {each.number for each in self._matched}
         for each in self._shown:
-            if each.number not in numbers:
+            # Without the source's current version, a removal could make a version current that is so on neither side.
+            if each.number not in numbers and diff.kept != _PURGED:
                 self._compare_surplus(each)
         if not diff.kept:
             diff.appends += map(self._append, missing)
@@ -324,6 +351,20 @@ def _importable(source: Sequence[SourceVersion], shown: Sequence[LocalVersion]) 
     return [*found, _MARKER] if found and found[-1] is not source[-1] and not found[-1].described.removed else found
 
 
+def _without_purged(source: Sequence[SourceVersion], shown: Sequence[LocalVersion]) -> list[SourceVersion]:
+    """Leave out the versions that were deleted permanently in the cluster, and the older ones that it does not have.
+
+    An import without --versions has not stored the older ones, but a user who purges a file means these too.
+    """
+    last = max((at for at, each in enumerate(source) if each.purged), default=-1)
+    here = set(_positions(source, shown).values()) if last >= 0 else set()
+    return [each for at, each in enumerate(source) if at > last or at in here or each.described.removed]
+
+
+def lacks_purged(count: int) -> str:
+    return f"lacks {counted(count, 'older version')} after a permanent deletion in the cluster"
+
+
 def _positions(source: Sequence[SourceVersion], shown: Sequence[LocalVersion]) -> dict[int, int]:
     """Return, by version number, the index in `source` of each local version that is a copy of one there.
 
@@ -366,10 +407,10 @@ def _local_change(history: LocalHistory) -> str:
     """Return in words what has happened in the cluster to a key that an import must not overwrite."""
     assert history.newest is not None
     if history.newest.removed:
-        return "was deleted in the cluster"
+        return _DELETED
     if history.newest.author is Author.OTHER_SOURCE:
         return "was imported from another source"
-    return CHANGED if history.was_imported else "was stored in the cluster, not by an import"
+    return CHANGED if history.fingerprints else "was stored in the cluster, not by an import"
 
 
 def _describe(history: LocalHistory, wanted: SourceVersion) -> str:

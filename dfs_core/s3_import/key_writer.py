@@ -18,6 +18,7 @@ from dfs_core.gateway.tags import TAGGING, written_tags
 from dfs_core.model.object_acl import ACL, ACL_PERMISSION
 from dfs_core.s3_import.description import CONTENT_ATTRIBUTES, PRIVATE, LocalVersion, Lock, SourceVersion
 from dfs_core.s3_import.key_diff import Append, KeyDiff, LockChange, Rules
+from dfs_core.s3_import.ledger import Ledger, fingerprint
 from dfs_core.s3_import.local_bucket import LocalBucket
 from dfs_core.s3_import.local_description import read_lock
 from dfs_core.s3_import.provenance import KeyRecord, Origin, Records
@@ -39,6 +40,7 @@ class KeyWriter:
         origin: Origin,
         bucket: LocalBucket,
         records: Records,
+        ledger: Ledger,
         rules: Rules,
         stats: ImportStats,
         *,
@@ -47,7 +49,7 @@ class KeyWriter:
         """`permission` is the id of the permission for public ACLs. Without one, such objects are stored as private."""
         self._client, self._source, self._describer, self._origin = client, source, describer, origin
         self._bucket, self._records, self._rules, self._stats = bucket, records, rules, stats
-        self._permission = permission
+        self._ledger, self._permission = ledger, permission
 
     async def apply(self, diff: KeyDiff) -> None:
         """Carry out the steps of `diff`. Raises VersionChanged if the local key has changed since the comparison."""
@@ -166,7 +168,7 @@ class KeyWriter:
             attributes=attributes,
             expects=expects,
         )
-        await self._lock_new(stored, step)
+        await self._finish_new(key, stored, step)
         self._stats.already_imported += 1
         self._stats.metadata_updated += not step.only_moves
         return stored
@@ -196,7 +198,7 @@ class KeyWriter:
                 )
         finally:
             content.close()
-        await self._lock_new(stored, step)
+        await self._finish_new(key, stored, step)
         self._stats.copied += 1
         self._stats.bytes += found.size
         return stored
@@ -219,7 +221,10 @@ class KeyWriter:
             raise failure
         return newer, await self._source.content(newer.listed)
 
-    async def _lock_new(self, stored: FileStored, step: Append) -> None:
+    async def _finish_new(self, key: str, stored: FileStored, step: Append) -> None:
+        """Record a version that was just stored as imported, and lock it."""
+        found = step.version.listed
+        self._ledger.add([fingerprint(key, found.etag, found.size, found.modified_ms)])
         lock = step.own_lock.raised_to(step.version.described.lock)
         wanted = RequestedLock(lock.mode or "-", _until(lock), 1 if lock.hold else -1)
         if not lock.mode and not self._rules.has_locks:

@@ -23,6 +23,7 @@ from dfs_core.s3_import.description import (
     Lock,
     Version,
 )
+from dfs_core.s3_import.ledger import fingerprint
 from dfs_core.s3_import.local_bucket import LocalBucket, LocalSettings
 from dfs_core.s3_import.provenance import FOLLOWS, KeyRecord, Origin, Records, lock_at_import
 from dfs_core.s3_import.source import SourceObject
@@ -84,7 +85,11 @@ class LocalDescriber:
             found.append(self._with_hidden(version, entries, authors))
         shown = tuple(each for each in found if each.number in numbers)
         null_marker = await NullMarkers(self._client).read(key) if any(each.removed for each in shown) else 0
-        return LocalHistory(shown, found[-1], null_marker, set(authors.values()) != {Author.LOCAL})
+        imported = (each for each in entries if not each.removed and authors[each.version] is not Author.LOCAL)
+        return LocalHistory(shown, found[-1], null_marker, frozenset(map(self._fingerprint, imported)))
+
+    def _fingerprint(self, entry: KeyEntry) -> bytes:
+        return fingerprint(entry.key, self._imported_etag(entry) or "", entry.size, _modified_ms(entry))
 
     async def _entries(self, key: str) -> list[KeyEntry]:
         """Return all versions and removals of `key`, oldest first.
@@ -137,12 +142,12 @@ class LocalDescriber:
         entry, attributes = version.entry, version.entry.attributes
         is_public = has_public_acl(attributes) and await self._bucket.has_public_acl(entry)
         is_private = self._public_bucket_acl and attributes.get(ACL) == PRIVATE
-        etag, modified = self._imported_etag(entry), attributes.get(MODIFIED, "")
+        etag = self._imported_etag(entry)
         described = Version(
             id=attributes.get(SOURCE_VERSION_ID, ""),
             size=entry.size if etag is not None else -1,
             etag=etag or "",
-            modified_ms=int(modified) if modified.isdecimal() else entry.mtime_ns // 1_000_000,  # release 0.7.0
+            modified_ms=_modified_ms(entry),
             metadata={name: text for name, text in attributes.items() if _is_metadata(name)},
             tags=tags_of(attributes),
             acl=PUBLIC_READ if is_public else PRIVATE if is_private else "",
@@ -176,6 +181,12 @@ async def read_lock(client: Client, number: int) -> Lock:
     return (
         Lock(found.mode, found.until_ms, found.hold) if found.until_ms > time.time() * 1000 else Lock(hold=found.hold)
     )
+
+
+def _modified_ms(entry: KeyEntry) -> int:
+    """Return the modification time that an imported version had at the source."""
+    modified = entry.attributes.get(MODIFIED, "")
+    return int(modified) if modified.isdecimal() else entry.mtime_ns // 1_000_000  # release 0.7.0
 
 
 def _own_part(lock: Lock, imported: Sequence[Lock]) -> Lock:

@@ -2,6 +2,7 @@
 
 A version carries this in its attributes. Delete markers and locks have no attributes, so hidden keys record them, along
 with the user's confirmations. If such a record is lost, the marker or lock counts as a local change and is kept.
+`ledger.py` records the versions that may since have been deleted permanently.
 """
 
 from __future__ import annotations
@@ -119,7 +120,7 @@ class Records:
     """The hidden records of the imports into one folder. Their keys are hashes, so that they outlive no file name."""
 
     def __init__(self, client: Client, folder: str) -> None:
-        self._client, self._prefix = client, f"{IMPORT_RECORDS}{_digest(folder)}/"
+        self._client, self._prefix = client, records_prefix(folder)
 
     async def read(self, kind: type[Record], key: str = "") -> Record:
         """Return the record of `key`, or of the folder if no key is given. It is empty if there is none."""
@@ -130,6 +131,10 @@ class Records:
 
     async def write(self, record: KeyRecord | FolderRecord | AccountRecord, key: str = "") -> None:
         await self._client.store(self._prefix + _digest(key), msgspec.json.encode(record))
+
+
+def records_prefix(folder: str) -> str:
+    return f"{IMPORT_RECORDS}{_digest(folder)}/"
 
 
 def _digest(text: str) -> str:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import pickle
 import zlib
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 import apsw
 
@@ -20,7 +20,7 @@ class Spool:
         self._database = apsw.Connection("")  # SQLite creates a private file, and unlinks it at once
         self._database.execute(
             "PRAGMA journal_mode = OFF; CREATE TABLE seen (key TEXT PRIMARY KEY) WITHOUT ROWID;"
-            " CREATE TABLE diff (data BLOB); BEGIN"
+            " CREATE TABLE diff (data BLOB); CREATE TABLE ledger (fingerprint BLOB PRIMARY KEY) WITHOUT ROWID; BEGIN"
         ).fetchall()
 
     def close(self) -> None:
@@ -28,18 +28,24 @@ class Spool:
 
     def add_key(self, key: str) -> bool:
         """Note that `key` is being compared. Returns False if it was noted before."""
-        self._write("INSERT OR IGNORE INTO seen VALUES (?)", key)
+        self._write("INSERT OR IGNORE INTO seen VALUES (?)", [key])
         return self._database.changes() > 0
 
     def add_diff(self, diff: KeyDiff) -> None:
-        self._write("INSERT INTO diff VALUES (?)", zlib.compress(pickle.dumps(diff), 1))
+        self._write("INSERT INTO diff VALUES (?)", [zlib.compress(pickle.dumps(diff), 1)])
 
     def diffs(self) -> Iterator[KeyDiff]:
         for (data,) in self._database.execute("SELECT data FROM diff ORDER BY rowid"):
             yield pickle.loads(zlib.decompress(data))
 
-    def _write(self, statement: str, value: str | bytes) -> None:
+    def add_fingerprints(self, fingerprints: Iterable[bytes]) -> None:
+        self._write("INSERT OR IGNORE INTO ledger VALUES (?)", sorted(fingerprints))
+
+    def has_fingerprint(self, fingerprint: bytes) -> bool:
+        return bool(self._database.execute("SELECT 1 FROM ledger WHERE fingerprint = ?", (fingerprint,)).fetchall())
+
+    def _write(self, statement: str, values: Iterable[str | bytes]) -> None:
         try:
-            self._database.execute(statement, (value,))
+            self._database.executemany(statement, ((value,) for value in values))
         except (apsw.FullError, apsw.IOError, apsw.CantOpenError) as error:
             raise DfsError(f"the comparison cannot write its temporary file: {error}; set TMPDIR") from None

@@ -15,7 +15,9 @@ _IDS_SHOWN = 5
 
 def verify_advice(diff: KeyDiff) -> Iterator[str]:
     """Yield advice for the differences of a key that a plain repetition of the import would leave."""
-    if diff.kept:
+    if diff.is_deleted_here:
+        yield "an import with --replace copies it again"
+    elif diff.kept:
         yield "an import with --replace overwrites that"
     elif diff.own_versions and diff.source:
         ids = [NULL if each.is_null else str(each.number) for each in diff.own_versions]
@@ -63,6 +65,7 @@ class ImportStats:
     kept_local: int = 0  # skipped because they were changed locally
     removed: int = 0
     deleted_at_source: int = 0  # deleted at the source, but still present locally
+    deleted_here: int = 0  # keys that lack an object or version because it was deleted locally
     etag_changed: int = 0  # their ETag at the source is not the MD5 of the content
     equal: int = 0  # keys without a difference
     different: int = 0  # keys and settings with a difference, before the import changed anything

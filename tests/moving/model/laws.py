@@ -4,7 +4,7 @@ import re
 from collections.abc import Iterator
 
 from .operations import LOCAL
-from .reader import Bucket, Lock, Version
+from .reader import Bucket, Lock, Version, uploads
 from .run import Run
 
 _FOREIGN = "that no import of this source stored"
@@ -102,6 +102,12 @@ def local_files_are_kept(run: Run) -> Iterator[str]:
                 yield f"{name}/{key}: the local file got a lifecycle rule without a confirmation"
 
 
+def purged_data_stays_deleted(run: Run) -> Iterator[str]:
+    if "--replace" not in run.options:
+        for name, key, content, _ in run.purged & uploads(run.after):
+            yield f"{name}/{key}: {content} is back, although it was deleted permanently in the cluster"
+
+
 def _current(bucket: Bucket, key: str) -> str:
     return bucket.current[key].content if key in bucket.current else ""
 
@@ -116,6 +122,7 @@ IMPORT_LAWS = (
     nothing_more_deletable,
     imported_data_is_kept,
     local_files_are_kept,
+    purged_data_stays_deleted,
 )
 
 

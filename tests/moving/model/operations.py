@@ -56,6 +56,7 @@ class User:
         self.name, self.reader, self.rng, self.keys, self.log = name, reader, rng, keys, log
         self.bucket = ""
         self.touched: set[tuple[str, str]] = set()  # buckets and keys that were changed; the key "" means settings
+        self.deleted: set[tuple[str, str, str]] = set()  # the bucket, key and id of each version deleted by its id
         self.steps = self._contents = 0
 
     def act(self, weights: dict[Operation, int], count: int) -> None:
@@ -79,6 +80,8 @@ class User:
         self.log.append(f"{self.name}: {method}({shown}) {reply.get('VersionId', '')}")
         self.steps += 1
         self.touched.add((self.bucket, arguments.get("Key", "")))
+        if method == "delete_object" and "VersionId" in arguments:
+            self.deleted.add((self.bucket, arguments["Key"], arguments["VersionId"]))
         return reply
 
     def chance(self, probability: float) -> bool:
@@ -176,12 +179,12 @@ def delete_marker(user: User) -> None:
     user.call("delete_object", **user.version(marker=True))
 
 
-@operation(source=5, cluster=1)
+@operation(source=5, cluster=3)
 def delete_version(user: User) -> None:
     user.call("delete_object", **user.version())
 
 
-@operation(source=1)
+@operation(source=1, cluster=3)
 def purge(user: User) -> None:
     purged = user.version()["Key"]
     for key, version_id, _ in user.reader.listing(user.bucket):

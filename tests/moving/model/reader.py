@@ -64,6 +64,17 @@ class Bucket:
 
 
 Snapshot = dict[str, Bucket]
+Upload = tuple[str, str, str, datetime | None]  # the bucket, key, content and time of a version
+
+
+def uploads(snapshot: Snapshot) -> set[Upload]:
+    return {
+        (name, key, each.content, each.modified)
+        for name, bucket in snapshot.items()
+        for key, versions in bucket.versions.items()
+        for each in versions
+        if each.content
+    }
 
 
 def _sorted(value: Any) -> Any:

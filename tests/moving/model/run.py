@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from .differences import OF_VERSIONS, Difference, differences
-from .reader import Bucket, Snapshot
+from .reader import Bucket, Snapshot, Upload
 
 _OF_KEY = ("current", "history", *OF_VERSIONS)
 _PUBLIC = ("policy", "acl", "public")
@@ -41,6 +41,7 @@ class Run:
     edited: set[tuple[str, str]]  # the buckets and keys that were ever changed in the cluster; "" means settings
     confirmed: list[str]  # the questions that this run and earlier ones printed with --yes
     finished: Snapshot  # the cluster after the last import without a fault; a later one may have left settings paused
+    purged: set[Upload]  # imported versions that a user deleted by id in the cluster, and that have not come back
 
     def buckets(self) -> Iterator[tuple[str, Bucket, Bucket, Bucket]]:
         """Yield the name of each bucket of the cluster, and its state at the source, before and after the run."""

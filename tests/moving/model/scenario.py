@@ -10,7 +10,7 @@ from tests.support.cli import Cli
 from . import laws
 from .operations import AT_FIRST, AT_SOURCE, IN_CLUSTER, LOCAL, User, draw_keys, retag
 from .proxy import FAULT_KINDS, Fault, Proxy
-from .reader import Reader, Snapshot
+from .reader import Reader, Snapshot, Upload, uploads
 from .run import Run
 
 _SETTINGS_CACHE_S = 1.1  # a gateway keeps the settings of a bucket for a second
@@ -43,6 +43,8 @@ class Scenario:
         self._here: Snapshot = {}
         self._confirmed: list[str] = []
         self._finished: Snapshot = {}
+        self._purged: set[Upload] = set()
+        self._imported: set[Upload] = set()  # the source's versions that an import without a fault left in the cluster
 
     def run(self, rounds: int) -> None:
         rng = self._rng
@@ -65,7 +67,14 @@ class Scenario:
         time.sleep(_SETTINGS_CACHE_S)
         self._there = self._source.snapshot()
         if edit:
-            self._here = self._cluster.snapshot()
+            before, self._here = self._here, self._cluster.snapshot()
+            self._note_purged(before)
+
+    def _note_purged(self, before: Snapshot) -> None:
+        for upload in (uploads(before) - uploads(self._here)) & self._imported:
+            name, key, content, _ = upload
+            if all((name, key, each.id) in self._local.deleted for each in before[name].copies(key, content)):
+                self._purged.add(upload)
 
     def _scope(self) -> list[str]:
         return ["--versions"] if self._versions else []
@@ -100,7 +109,8 @@ class Scenario:
         if "--yes" in options and "--dry-run" not in options:
             self._confirmed += re.findall(".*: confirmed: (?!--delete).*", output)
         sides = (self._there, self._here, self._here)
-        return Run(options, process.returncode, output, *sides, self._local.touched, self._confirmed, self._finished)
+        earlier = (self._local.touched, self._confirmed, self._finished, self._purged)
+        return Run(options, process.returncode, output, *sides, *earlier)
 
     def _look(self) -> Snapshot:
         time.sleep(_SETTINGS_CACHE_S)
@@ -112,6 +122,9 @@ class Scenario:
         if fault is None and "no objects were copied" not in run.output:
             self._finished = run.after
         _check(run, *laws.IMPORT_LAWS)
+        self._purged -= uploads(run.after)
+        if fault is None:
+            self._imported |= uploads(run.after) & uploads(run.source)
         if run.code != 0 and fault is None:
             assert "--yes" not in options and "not confirmed" in run.output, "the import failed without a fault"
         return run

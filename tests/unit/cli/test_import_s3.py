@@ -85,12 +85,16 @@ async def test_a_prefix_without_objects_is_an_error_unless_it_was_imported(impor
 
 
 @pytest.mark.slow
-async def test_a_purged_object_is_copied_again_as_the_manual_says(import_from, at, world):
+async def test_a_purged_folder_is_imported_again_only_with_replace(import_from, at, world):
     with serving() as service:
         service.objects["purged"] = b"x"
         await import_from(service, "s3://bucket")
-        assert (await at("rm", "--purge", "--yes", "f/purged")).code == 0
-        assert "1 copied" in (await import_from(service, "s3://bucket")).out
+        assert (await at("rm", "-r", "--purge", "--yes", "f")).code == 0
+        for options, code in (([], 0), (["--dry-run"], 0), (["--verify"], 1)):
+            ended = await import_from(service, "s3://bucket", *options)
+            assert ended.code == code and "f/purged: was deleted permanently in the cluster" in ended.err
+            assert "with --replace" in ended.err and not await versions(world.client)
+        assert "1 copied" in (await import_from(service, "s3://bucket", "--replace")).out
     assert await world.client.retrieve("f/purged") == b"x"
 
 

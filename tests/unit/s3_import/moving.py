@@ -49,6 +49,11 @@ class Moving:
             (each["VersionId"] for each in listed.get("Versions", []) + listed.get("DeleteMarkers", [])), key=int
         )
 
+    async def contents(self, key: str) -> list[bytes]:
+        """Return the content of each version of a key in the bucket `new`, oldest first."""
+        history = (await self.world.client.page_history(f"new/{key}")).entries
+        return [await self.world.client.retrieve(each.key, version=each.version) for each in reversed(history)]
+
     async def ask(self, name, **arguments):
         return await asyncio.to_thread(getattr(self._s3, name), **arguments)
 
