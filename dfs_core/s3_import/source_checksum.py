@@ -9,22 +9,24 @@ from dfs_core.errors import DfsError
 from dfs_core.gateway import checksums
 
 _TYPE = "x-amz-checksum-type"
+_PART_COUNT = re.compile(r'-(\d{1,5})"?$')
 
 
 def parts_to_measure(headers: Mapping[str, str]) -> int:
-    """Return the number of parts if the checksum in `headers` may be a composite one without its suffix, or else 0.
+    """Return the number of parts if the checksum in `headers` is or may be a composite one, or else 0.
 
-    Garage sends the composite checksum of a multipart object without "-N" and without a type. It then looks like the
-    checksum of the whole content, and only the sizes of the parts can show which of the two it is.
+    A composite checksum covers the checksums of the parts, and ends in "-N". Garage sends it without that suffix and
+    without a type. It then looks like the checksum of the whole content, and only the parts can show which it is.
     """
-    header, parts = _header(headers), re.search(r'-(\d{1,5})"?$', headers.get("etag", ""))
-    if not header or "-" in headers[header] or headers.get(_TYPE) == "FULL_OBJECT":
+    header = _header(headers)
+    if not header or headers.get(_TYPE) == "FULL_OBJECT":
         return 0
+    parts = _PART_COUNT.search(headers[header]) or _PART_COUNT.search(headers.get("etag", ""))
     return int(parts[1]) if parts else 0
 
 
 class SourceChecksum:
-    """The check of one download. With `part_sizes`, the composite checksum of those parts is accepted too."""
+    """The check of one download. A composite checksum can be checked only if `part_sizes` are known."""
 
     def __init__(self, headers: Mapping[str, str], part_sizes: Sequence[int]) -> None:
         self._header = _header(headers)
@@ -46,12 +48,13 @@ class SourceChecksum:
 
     def attributes(self) -> dict[str, str]:
         """Return the checksum as the gateway stores it. Raises DfsError if the data does not match it."""
-        if self._whole is None:
+        if self._whole is None and not self._parts:
             return {self._header: self._expected, _TYPE: "COMPOSITE"} if self._header else {}
-        if checksums.encoded(self._whole.digest()) == self._expected:
+        if self._whole and checksums.encoded(self._whole.digest()) == self._expected:
             return {self._header: self._expected, _TYPE: "FULL_OBJECT"}
         digests = [(hasher.digest(), size) for hasher, size in self._parts]
-        composite = f"{self._expected}-{len(digests)}"  # without the suffix, S3 clients would reject their downloads
+        # Without the suffix, S3 clients would reject their downloads.
+        composite = f"{self._expected.partition('-')[0]}-{len(digests)}"
         if digests and checksums.combined(self._algorithm, digests, full_object=False) == composite:
             return {self._header: composite, _TYPE: "COMPOSITE"}
         raise DfsError("the downloaded data does not match the source's checksum")

@@ -67,7 +67,9 @@ class ObjectReader:
             if response.status not in (200, 206) or not length.isdecimal():
                 return []
             sizes.append(int(length))
-        return sizes if sum(sizes) == self._found.size else []
+            if sizes[0] == self._found.size:  # there is one part, or the service ignores the parameter
+                break
+        return sizes if (len(sizes), sum(sizes)) == (count, self._found.size) else []
 
     def _looks_unpacked(self, response: Response) -> bool:
         """Return whether the service may have decompressed an object that has `Content-Encoding: gzip`.

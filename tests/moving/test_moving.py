@@ -192,12 +192,20 @@ def test_buckets_of_garage_are_the_same_after_the_move(garage, here):
 
 
 def test_multipart_objects_of_garage_are_imported_with_a_checksum_that_clients_accept(garage, here):
-    there, now = client(garage.url, garage), here.take_key(garage)
+    move_multipart_object(garage, here)
+
+
+def test_multipart_objects_of_minio_are_imported_with_a_checksum_that_clients_accept(minio, here):
+    move_multipart_object(minio, here)
+
+
+def move_multipart_object(store, here):
+    there, now = client(store.url, store), here.take_key(store)
     there.create_bucket(Bucket="photos")
     data = random.Random(1).randbytes(9 * 2**20)
     there.upload_fileobj(io.BytesIO(data), "photos", "film")
     checksum = there.head_object(Bucket="photos", Key="film", ChecksumMode="ENABLED")["ChecksumCRC32"]
-    code, output = here.import_from(garage, "s3://photos")
+    code, output = here.import_from(store, "s3://photos")
     assert code == 0, output
     found = now.get_object(Bucket="photos", Key="film", ChecksumMode="ENABLED")
     assert found["Body"].read() == data and found["ChecksumCRC32"] == checksum.removesuffix("-2") + "-2"
