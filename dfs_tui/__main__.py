@@ -135,6 +135,9 @@ def options_of(arguments: Sequence[str] | None) -> argparse.Namespace:
     options = parser.parse_args(arguments)
     if options.detached and options.owned:
         parser.error("--detached and --owned cannot be used together")
+    for name in ("data_dir", "control", "connect"):
+        if "" in (getattr(options, name) or ()):  # an unset shell variable must not select another cluster
+            parser.error(f"--{name.replace('_', '-')} is empty: give it a value, or leave it out")
     if options.replay:
         options.read_only = True
     return options

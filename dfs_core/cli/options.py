@@ -100,13 +100,14 @@ class WholeNumber(click.IntRange):
 
 
 def not_empty(ctx: click.Context, param: click.Parameter, value: str | tuple[str, ...]) -> str | tuple[str, ...]:
-    """Refuse an empty value on the command line. This is the callback of options that restrict a command.
+    """Refuse an empty value on the command line. This is the callback of options that restrict or direct a command.
 
-    Such a value is usually an unset shell variable, and must not have the effect of leaving the restriction out.
+    Such a value is usually an unset shell variable. It must not lift a restriction, or send data to a default place.
     """
     is_given = ctx.get_parameter_source(param.name or "") is click.core.ParameterSource.COMMANDLINE
     if is_given and "" in (value if isinstance(value, tuple) else (value,)):
-        raise click.UsageError(f"{param.opts[0]} is empty: give it a value, or leave it out", ctx)
+        name = param.opts[0] if isinstance(param, click.Option) else param.human_readable_name.strip("[]")
+        raise click.UsageError(f"{name} is empty: give it a value, or leave it out", ctx)
     return value
 
 
@@ -216,7 +217,7 @@ def node_options(command: Command, *, operators: bool = True) -> Command:
     def setter(name: str) -> Callable[[click.Context, click.Parameter, Any], Any]:
         def callback(ctx: click.Context, param: click.Parameter, value: Any) -> Any:
             where = ctx.params.setdefault("where", NodeSelector(None, None))
-            setattr(where, name, value)
+            setattr(where, name, not_empty(ctx, param, value))
             return value
 
         return callback

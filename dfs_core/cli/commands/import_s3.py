@@ -10,7 +10,7 @@ from urllib.parse import urlencode
 
 import click
 
-from dfs_core.cli.options import KEY, node_options, yes_option
+from dfs_core.cli.options import KEY, node_options, not_empty, yes_option
 from dfs_core.cli.run import OK, PARTIAL, NodeSelector, with_client
 from dfs_core.cli.terminal import StatusLine, confirmed, out, printable, say
 from dfs_core.errors import DfsError, InvalidInput
@@ -24,8 +24,14 @@ _PROGRESS_S = 0.2  # minimum interval between progress updates
 
 @click.command()
 @click.argument("source", metavar="s3://[BUCKET[/PREFIX]]")
-@click.argument("folder", type=KEY, required=False, metavar="[FOLDER]")
-@click.option("--endpoint", metavar="URL", default="", help="Source service, like http://minio:9000. Default: Amazon.")
+@click.argument("folder", type=KEY, required=False, metavar="[FOLDER]", callback=not_empty)
+@click.option(
+    "--endpoint",
+    metavar="URL",
+    default="",
+    callback=not_empty,
+    help="Source service, like http://minio:9000. Default: Amazon.",
+)
 @click.option("--versions", is_flag=True, help="Copy all versions of each object, with delete markers.")
 @click.option(
     "--delete",
