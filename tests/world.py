@@ -28,7 +28,7 @@ from dfs_core.encoding.control_messages import EventRecorded, FileMoved, NodeSta
 from dfs_core.encoding.message_base import Message
 from dfs_core.errors import PeerUnreachable
 from dfs_core.limits import CHUNK_BYTES_MIN, GIB, MIB
-from dfs_core.model.ids import Address, NodeId
+from dfs_core.model.ids import IMPORT_RECORDS, Address, NodeId
 from dfs_core.replication.event_bus import Subscription
 from dfs_core.server import Node, NodeConfig
 from dfs_core.server.cluster_init import InitResult, init
@@ -265,10 +265,10 @@ class World:
             await until(lambda: self.node.full.writer.chunk_bytes() == MIB)
 
     async def empty(self) -> None:
-        """Delete all keys with their history."""
+        """Delete all keys with their history, and the records of imports."""
         self.calm()
-        for removed in (False, True):
-            while page := (await self.client.page_keys(removed=removed, folders=True)).entries:
+        for prefix, removed in (("", False), ("", True), (IMPORT_RECORDS, False)):
+            while page := (await self.client.page_keys(prefix, removed=removed, folders=True)).entries:
                 await self.client.remove([entry.key for entry in page], purge=True)
 
     def lose(self, address: str, node: str) -> None:

@@ -37,7 +37,7 @@ def fingerprint(key: str, etag: str, size: int, modified_ms: int) -> bytes:
 
 
 def possible_fingerprints(key: str, etag: str, size: int, modified_ms: int) -> set[bytes]:
-    """Return the fingerprints that a listed version can have. Listings round its time, and a header has only seconds."""
+    """Return the fingerprints that a version can have, since listings round its time and headers have only seconds."""
     times = {modified_ms - 1, modified_ms, modified_ms + 1, modified_ms - modified_ms % 1000}
     return {fingerprint(key, etag, size, each) for each in times}
 
