@@ -179,17 +179,27 @@ def delete_marker(user: User) -> None:
     user.call("delete_object", **user.version(marker=True))
 
 
-@operation(source=5, cluster=3)
+@operation(source=5, cluster=1)
 def delete_version(user: User) -> None:
     user.call("delete_object", **user.version())
 
 
-@operation(source=1, cluster=3)
+@operation(source=1, cluster=1)
 def purge(user: User) -> None:
     purged = user.version()["Key"]
     for key, version_id, _ in user.reader.listing(user.bucket):
         if key == purged:
             user.call("delete_object", Key=key, VersionId=version_id)
+
+
+def delete_imported(user: User, cluster: Snapshot) -> None:
+    """Permanently delete one version in each bucket. The few random operations in the cluster would rarely do that."""
+    for name, bucket in sorted(cluster.items()):
+        user.bucket = name
+        found = [(key, each.id) for key, all_ in sorted(bucket.versions.items()) for each in all_ if each.content]
+        for key, version_id in user.rng.sample(found, min(1, len(found))):
+            with suppress(Impossible):
+                user.call("delete_object", Key=key, VersionId=version_id)
 
 
 @operation(source=6, cluster=1)

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable
 from tests.support.cli import Cli
 
 from . import laws
-from .operations import AT_FIRST, AT_SOURCE, IN_CLUSTER, LOCAL, User, draw_keys, retag
+from .operations import AT_FIRST, AT_SOURCE, IN_CLUSTER, LOCAL, User, delete_imported, draw_keys, retag
 from .proxy import FAULT_KINDS, Fault, Proxy
 from .reader import Reader, Snapshot, Upload, uploads
 from .run import Run
@@ -61,12 +61,13 @@ class Scenario:
 
     def _operate(self, count: int) -> None:
         self._remote.act(AT_SOURCE, count - retag(self._remote, self._there))
-        edit = self._local_edits and self._rng.random() < 0.6
-        if edit:
+        if self._local_edits:
+            delete_imported(self._local, self._here)
+        if self._local_edits and self._rng.random() < 0.6:
             self._local.act(IN_CLUSTER, self._rng.randint(2, 4))
         time.sleep(_SETTINGS_CACHE_S)
         self._there = self._source.snapshot()
-        if edit:
+        if self._local_edits:
             before, self._here = self._here, self._cluster.snapshot()
             self._note_purged(before)
 
