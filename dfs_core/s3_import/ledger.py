@@ -22,7 +22,7 @@ from dfs_core.s3_import.provenance import records_prefix
 from dfs_core.s3_import.spool import Spool
 
 _FINGERPRINT_BYTES = 8
-_SEGMENT_BYTES = 1024 * 1024  # smaller segments are merged
+SEGMENT_BYTES = 1024 * 1024  # smaller segments are merged
 _SMALL_SEGMENTS_MAX = 256
 _SAVE_INTERVAL_S = 0.1
 _LAST_SAVE_S = 2.0  # how long an interrupted import may take to save
@@ -100,8 +100,8 @@ class Ledger:
         if not (merged or unsaved):
             return
         data = b"".join(set(_split(b"".join(merged.values())))) + unsaved
-        for start in range(0, len(data) + 1, _SEGMENT_BYTES):  # the last segment is always small
-            key, segment = self._prefix + secrets.token_hex(16), data[start : start + _SEGMENT_BYTES]
+        for start in range(0, len(data) + 1, SEGMENT_BYTES):  # the last segment is always small
+            key, segment = self._prefix + secrets.token_hex(16), data[start : start + SEGMENT_BYTES]
             await self._client.store(key, segment)
             self._note_segment(key, segment)
         del self._unsaved[: len(unsaved)]
@@ -113,7 +113,7 @@ class Ledger:
             self._small = {key: segment for key, segment in self._small.items() if key not in merged}
 
     def _note_segment(self, key: str, data: bytes) -> None:
-        if len(data) < _SEGMENT_BYTES:
+        if len(data) < SEGMENT_BYTES:
             self._small[key] = data
 
 

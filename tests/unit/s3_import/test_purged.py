@@ -90,7 +90,7 @@ async def test_a_running_import_records_exactly_what_it_has_copied(moving, monke
 
 
 async def test_concurrent_imports_lose_no_fingerprint_when_they_merge_segments(world, monkeypatch):
-    monkeypatch.setattr(ledger, "_SEGMENT_BYTES", 40)
+    monkeypatch.setattr(ledger, "SEGMENT_BYTES", 40)
     fingerprints = [ledger.fingerprint("new/a", "etag", size, 0) for size in range(24)]
 
     async def loaded():
