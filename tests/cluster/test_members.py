@@ -56,6 +56,7 @@ def test_the_leader_of_two_voters_may_be_removed(tmp_path, via, slow_s):
     simulated(tmp_path, work, nodes=2)
 
 
+@pytest.mark.slow
 def test_the_only_node_that_is_always_on_may_be_removed(tmp_path):
     """The other nodes are intermittent, so they become voters only through the removal."""
 

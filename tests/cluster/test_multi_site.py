@@ -159,6 +159,7 @@ def test_small_files_leave_the_leader_once_for_all_distant_members(tmp_path, wit
     run_with_distant_sites(tmp_path, witness=witness, scenario=scenario)
 
 
+@pytest.mark.slow
 def test_without_forwarding_small_files_leave_the_leader_once_for_each_distant_member(tmp_path, monkeypatch):
     monkeypatch.setattr(EntryForwarder, "chain", lambda self, nodes: ())
 

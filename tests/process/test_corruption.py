@@ -179,6 +179,7 @@ async def test_a_chunk_with_only_damaged_copies_is_not_returned_and_a_new_upload
     await copies_are(cluster, "none/left", 3)
 
 
+@pytest.mark.slow
 async def test_a_node_rebuilds_its_damaged_catalog(cluster, cli):
     await store(cluster, "rows", content("rows", 1 * MIB))
     node = cluster.node("n3")

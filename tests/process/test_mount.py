@@ -150,6 +150,7 @@ def test_changes_appear_and_an_open_file_keeps_its_version(node, mounts):
 
 
 @pytest.mark.parametrize("gap", ["dropped events", "reconnect"])
+@pytest.mark.slow
 def test_changes_whose_events_are_lost_appear(node, mounts, monkeypatch, gap):
     node.store(f"{gap}/first")
     mounted = mounts.start(gap, *node.option)

@@ -91,6 +91,7 @@ def test_a_sync_without_a_service_is_reported_and_restarted_after_an_upgrade(sys
         systemd.ok("folder", "remove", "letters")
 
 
+@pytest.mark.slow
 def test_systemd_finds_nothing_wrong_with_the_units(systemd, tmp_path):
     folder = tmp_path / "a folder with 100% of $HOME"
     systemd.ok("init", "--data-dir", folder, "--listen", "127.0.0.1:0", "--capacity", "1G")

@@ -39,6 +39,7 @@ def pages_with_frames(cluster: LocalCluster) -> int:
         return catalog.execute("SELECT count(*) FROM page WHERE chunk_bytes = 0").fetchone()[0]
 
 
+@pytest.mark.slow
 def test_below_level_9_its_pages_and_its_setting_have_the_outcomes_of_0_9_0(tmp_path):
     then = run("tests.released.level_8_outcomes", released(RELEASES["0.9.0"]), str(tmp_path / "then")).splitlines()
     assert outcomes(tmp_path / "now") == then

@@ -34,6 +34,7 @@ def test_the_etag_of_a_large_upload_to_a_presigned_url_is_its_md5(endpoint, s3, 
 # -- storage classes
 
 
+@pytest.mark.slow
 def test_the_class_of_an_object_is_changed_by_copying_it_onto_itself(s3, bucket):
     s3.put_object(Bucket=bucket, Key="k", Body=b"x", Metadata={"who": "me"}, StorageClass="GLACIER")
     itself = {"Bucket": bucket, "Key": "k", "CopySource": f"{bucket}/k"}
@@ -126,6 +127,7 @@ def test_a_completed_multipart_upload_returns_the_object_url(endpoint, s3, bucke
     assert (status, b"<Code>InvalidPartNumber<" in response) == (416, True)
 
 
+@pytest.mark.slow
 def test_each_field_of_a_form_may_use_the_filename_variable(endpoint, s3, bucket):
     fields = {"x-amz-meta-name": "${filename}", "Content-Disposition": 'inline; filename="${filename}"'}
     conditions = [["starts-with", "$x-amz-meta-name", "a."], ["starts-with", "$Content-Disposition", ""]]

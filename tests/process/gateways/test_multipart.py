@@ -117,6 +117,7 @@ def test_an_object_that_is_copied_in_ranges_is_neither_read_nor_written(cluster,
     asyncio.run(served(cluster, endpoint, work))
 
 
+@pytest.mark.slow
 def test_a_wrong_hash_harms_only_the_file_that_was_made_with_it(cluster, tmp_path):
     async def work() -> None:
         async with Client.connect(cluster.nodes()[0].control) as client:

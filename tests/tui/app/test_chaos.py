@@ -106,6 +106,7 @@ async def test_chaos_spares_nodes_that_are_still_needed():
         await drive.until(lambda: "skips n" in "".join(line.text for line in drive.app.bridge.log.lines.values()))
 
 
+@pytest.mark.slow
 async def test_where_chaos_is_disabled_the_reason_is_shown():
     async with dashboard(nodes=2) as drive:
         for arguments, said in ((("5s",), "duration must"), (("30s", "x"), "seed must be"), ((), "3 running local")):

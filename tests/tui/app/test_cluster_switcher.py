@@ -287,6 +287,7 @@ async def left(drive):
 @pytest.mark.parametrize(
     ("option", "key", "stopped"), [("", "k", False), ("", "s", True), ("leave", "", False), ("stop", "", True)]
 )
+@pytest.mark.slow
 async def test_quitting_asks_whether_started_nodes_keep_running_unless_an_option_says_so(option, key, stopped):
     async with dashboard() as drive:
         close = started(drive)

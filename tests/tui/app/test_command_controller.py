@@ -176,6 +176,7 @@ async def test_repeating_a_dangerous_action_asks_again(drive):
     await drive.until(lambda: drive.cluster.nodes["n2"].state == "killed")
 
 
+@pytest.mark.slow
 async def test_an_action_can_be_repeated_from_its_details(drive):
     await drive.press("4")
     key = drive.app.keys.pane.table.cursor_id

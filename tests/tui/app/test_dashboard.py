@@ -23,6 +23,7 @@ from tests.tui.generated.source import GeneratedSource
 from tests.tui.worlds import HandClock
 
 
+@pytest.mark.slow
 async def test_every_action_of_the_key_table_and_on_a_node_can_be_carried_out(drive):
     carried_out = {name for part in drive.app.controllers for name in dir(part)}
     assert {f"do_{each.id}" for each in ACTIONS if not each.id.startswith("view_")} <= carried_out
@@ -101,6 +102,7 @@ async def test_a_click_on_a_tab_or_a_hint_equals_its_key(drive):
     assert "enter runs it" in drive.text
 
 
+@pytest.mark.slow
 async def test_the_first_report_and_a_killed_node_are_shown_immediately():
     clock = HandClock()
     cluster = GeneratedCluster(seed=7, keys_wanted=5, busy=False)

@@ -11,6 +11,7 @@ from dfs_tui.widgets.cells import UNICODE
 from tests.tui.app_driver import make_tree
 
 
+@pytest.mark.slow
 async def test_a_key_after_enter_goes_to_the_view_and_not_into_the_destination(tmp_path, drive):
     drive.app.transfers.open_store([str(make_tree(tmp_path))])
     await drive.look()

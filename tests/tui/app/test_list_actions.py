@@ -31,6 +31,7 @@ async def test_keys_are_filtered_while_typing_and_letters_trigger_no_command(dri
     assert "No file matches qKtaS" in drive.text
 
 
+@pytest.mark.slow
 async def test_keys_that_are_waiting_behind_enter_go_to_the_filtered_list(drive):
     await drive.press("4", "slash")
     await drive.burst("notes\rj")

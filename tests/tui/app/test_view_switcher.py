@@ -55,6 +55,7 @@ async def test_a_frozen_screen_stays_unchanged_and_loses_no_event(drive):
     assert "FROZEN" not in drive.text
 
 
+@pytest.mark.slow
 async def test_too_many_delayed_events_unfreeze_the_screen(monkeypatch):
     monkeypatch.setattr(event_bridge, "FROZEN_MAX", 100)
     async with dashboard() as drive:

@@ -100,6 +100,7 @@ async def test_a_question_does_not_open_while_something_else_is_typed(typed, vie
     assert len(drive.app.screen_stack) == 1
 
 
+@pytest.mark.slow
 async def test_a_letter_that_was_on_its_way_does_not_answer_a_late_question(held, drive):
     await drive.press("2", "D")
     later = SimpleNamespace(monotonic=lambda: time.monotonic() + 60)

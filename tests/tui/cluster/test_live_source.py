@@ -107,6 +107,7 @@ async def test_an_upload_continues_after_a_lost_link(tmp_path, world):
             assert await world.client.retrieve(world.key(name)) == (tmp_path / name).read_bytes()
 
 
+@pytest.mark.slow
 async def test_an_upload_continues_after_a_commit_that_an_election_has_outlasted(tmp_path, world):
     (tmp_path / "in").write_bytes(b"x")
 

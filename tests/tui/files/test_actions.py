@@ -212,6 +212,7 @@ async def test_a_file_is_previewed_and_the_arrows_switch_to_adjacent_files(drive
     assert drive.app.keys.pane.table.cursor_id == second
 
 
+@pytest.mark.slow
 async def test_a_filter_by_node_asks_which_keys_it_holds_and_counts_those_that_are_not_known(monkeypatch, drive):
     await drive.press("4")
     with monkeypatch.context() as patch:
@@ -406,6 +407,7 @@ async def test_the_history_of_a_missing_file_shows_the_error(drive):
     await drive.sees("Cannot load the history: no such key: never")
 
 
+@pytest.mark.slow
 async def test_keys_with_the_same_name_are_not_moved_over_each_other():
     async with dashboard(folders=True) as drive:
         for key in ("a/same", "b/same"):
@@ -547,6 +549,7 @@ async def test_a_folder_is_not_deleted_or_copied_until_the_listing_has_passed_it
 
 
 @pytest.mark.parametrize("since", ["time", "action"])
+@pytest.mark.slow
 async def test_undo_asks_first_if_the_change_is_old_or_another_action_has_followed(since, drive):
     key, bridge = min(drive.cluster.keys), drive.app.bridge
     await bridge.files.remove([key])

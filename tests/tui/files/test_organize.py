@@ -166,6 +166,7 @@ def test_the_preview_of_a_folder_says_how_much_it_leaves_out(files, last):
     assert len(lines) == 3 and text_of(lines[-1]).startswith(last)
 
 
+@pytest.mark.slow
 async def test_files_are_not_moved_to_where_other_selected_files_are():
     async with dashboard(folders=True, keys=0) as drive:
         for key in ("a/a/a/f", "d/x", "e/d/x"):

@@ -208,6 +208,7 @@ async def test_the_commands_for_draining_and_undraining_are_distinct(drive):
     await drive.sees("Stop draining n2?")
 
 
+@pytest.mark.slow
 async def test_a_question_names_what_would_be_lost_or_that_it_is_not_known(drive):
     asked = mock.AsyncMock(return_value=preview_of(5, 10, 20, 10, at_risk_chunks=3, lost_chunks=2))
     drive.answer(preview_layout=asked)

@@ -254,6 +254,7 @@ async def test_gateways_access_keys_and_operators_are_listed(drive):
     await drive.sees("Could not list the access keys: no majority")
 
 
+@pytest.mark.slow
 async def test_a_synced_folder_is_listed_as_an_ongoing_transfer(drive):
     told = drive.app.bridge.view.reports["n1"].report
     folder = watched_of("/srv/photos", "photos", "up", drive.clock.wall(), problem="the disk is full")

@@ -45,6 +45,7 @@ async def test_old_versions_are_purged_only_after_a_typed_confirmation(drive):
     assert drive.cluster.freed == {"deleted", "versions"}
 
 
+@pytest.mark.slow
 async def test_the_view_says_that_it_measures_and_that_its_figures_are_out_of_date(drive):
     await drive.press("u")
     await drive.sees("measured at")
@@ -68,6 +69,7 @@ async def test_the_view_says_that_it_measures_and_that_its_figures_are_out_of_da
     await drive.until(lambda: "changed since" not in drive.text and "measuring" not in drive.text)
 
 
+@pytest.mark.slow
 async def test_missing_figures_are_marked(drive):
     await drive.press("u")
     await drive.sees("after 30 d")

@@ -52,6 +52,7 @@ async def test_a_folder_that_needs_confirmation_is_reported_and_can_be_confirmed
     await drive.until(lambda: "paused" in drive.text)
 
 
+@pytest.mark.slow
 async def test_the_question_about_a_restored_folder_offers_versions_instead_of_a_deletion(drive):
     question = Question("/srv/letters", "3 files went back", "store the older versions", 3, went_back=True)
     keep("/srv/letters", state="waits", questions=(question,))
@@ -100,6 +101,7 @@ def test_a_stopped_sync_service_is_shown_with_the_shortcut_that_starts_it():
     assert "dfs-core folder resume" in stopped_text(changeable=False)
 
 
+@pytest.mark.slow
 async def test_no_folder_can_be_synced_with_the_demo(drive):
     drive.app.clusters.known = {DEMO: lambda: drive.app.bridge.source}
     await drive.press("8", "A")
@@ -140,6 +142,7 @@ async def test_a_conflict_marks_the_tab_and_a_download_only_folder_cannot_keep_t
     assert (home / "letters/tea.txt").read_text() == "theirs"
 
 
+@pytest.mark.slow
 async def test_a_large_window_shows_the_settings_of_the_selected_folder(drive):
     await drive.press("8")
     await drive.sees("How sync works")

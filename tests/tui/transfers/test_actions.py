@@ -209,6 +209,7 @@ async def test_enter_opens_a_retrieved_file_but_a_program_only_after_a_question(
     await drive.sees(f"{open_with.program()} ")
 
 
+@pytest.mark.slow
 async def test_only_files_on_this_machine_are_opened_and_none_in_a_browser(tmp_path, opened, drive):
     await drive.press("5")
     drive.app.perform("open")

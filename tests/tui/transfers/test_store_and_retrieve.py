@@ -71,6 +71,7 @@ async def test_the_next_run_suggests_the_last_target_folder(tmp_path):
         assert drive.app.preferences.saved_state.place == f"{folder}/", "it may be there again the next time"
 
 
+@pytest.mark.slow
 async def test_a_target_on_a_disk_that_hangs_does_not_block_the_dashboard(tmp_path, monkeypatch):
     (tmp_path / "state.json").write_text(state_to_json(SavedState(place="/dead/mount/", flat=True)))
     hangs = threading.Event()

@@ -186,6 +186,7 @@ async def test_a_typed_name_is_kept_after_another_drop():
         await dialog.sees("mine yours")
 
 
+@pytest.mark.slow
 async def test_files_are_left_out_by_patterns():
     async with shown(lambda: dialog_of("/d/pics"), (80, 30)) as dialog:
         await dialog.sees("9 files")

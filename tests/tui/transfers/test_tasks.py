@@ -69,6 +69,7 @@ async def test_an_existing_file_is_kept_skipped_or_replaced(world, tmp_path):
     assert [*bridge.log.lines.values()][-1].text.endswith("replacing the existing file")
 
 
+@pytest.mark.slow
 async def test_a_folder_is_retrieved_also_by_a_dashboard_that_only_reads(world, tmp_path):
     await world.put("pics/a", "pics/sub/b", data=b"hello")
     await world.put("pics/large", data=bytes(9 << 20))

@@ -92,6 +92,7 @@ def test_a_delimited_listing_at_a_point_in_time_has_the_folders_that_had_files_t
     check()
 
 
+@pytest.mark.slow
 def test_folders_are_as_large_as_all_files_in_them(story, monkeypatch):
     monkeypatch.setattr(folder_queries, "BLOCK_KEYS", 3)
 

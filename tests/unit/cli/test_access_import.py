@@ -81,6 +81,7 @@ def test_a_service_account_still_expires_after_its_import(tmp_path):
     assert {each.id: may_read(each) for each in found} == {"anna": True, "future": True, "past": False}
 
 
+@pytest.mark.slow
 async def test_an_import_names_what_it_leaves_out_and_a_repetition_names_what_has_changed(own_at, own_world, tmp_path):
     async def results(*options, **parts):
         ended = await own_at("access", "import", str(export(tmp_path, EVERYTHING, **parts)), "--json", *options)

@@ -182,6 +182,7 @@ async def test_the_dashboard_moves_numbers_with_a_folder_and_back_with_its_undo(
     assert (await numbers(world), await world.names()) == ({"a": 4, "few": 1}, ["a/x", "few/y"])
 
 
+@pytest.mark.slow
 async def test_a_directory_that_is_renamed_in_a_synced_folder_keeps_its_number(world, tmp_path):
     async def sync():
         return await synchronise_key(world.client, tmp_path, Direction.BOTH, world.key("k"), delete=True)

@@ -153,6 +153,7 @@ async def test_the_service_is_asked_for_the_region_of_the_bucket(import_from):
     assert len(asked) > 2 and all("eu-central-1" in line for line in asked[1:])
 
 
+@pytest.mark.slow
 async def test_the_import_stops_with_one_message_once_the_source_is_gone(import_from, monkeypatch):
     monkeypatch.setattr(source_connection, "RETRY_DELAYS_S", (0.0,))
     downloads = []

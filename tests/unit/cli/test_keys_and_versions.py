@@ -26,6 +26,7 @@ async def store(world, *keys, data=b"x"):
         await world.client.store(key, data)
 
 
+@pytest.mark.slow
 async def test_keys_are_escaped_on_a_terminal_and_unchanged_in_a_pipe(at, world):
     await store(world, EVIL)
     assert (await at("ls")).out == EVIL + "\n"
@@ -143,6 +144,7 @@ JOURNALS = {
 }
 
 
+@pytest.mark.slow
 async def test_restoring_a_folder_leaves_out_the_journals_and_lock_files_of_existing_files(at, world):
     journals = [name for names in JOURNALS.values() for name in names]
     lost = ["letter", "repo/Cargo.lock", "repo/poetry.lock", "travel-journal"]

@@ -183,6 +183,7 @@ def test_the_qr_code_on_a_terminal_contains_the_sheet():
     assert RecoverySheet.parse(read(rows)) == SHEET
 
 
+@pytest.mark.slow
 def test_the_qr_code_has_a_quiet_zone_and_a_maximum_length_and_can_be_an_image():
     rows = qr_matrix("A" * BYTES_MAX)
     edges = [*rows[:QUIET_ZONE], *rows[-QUIET_ZONE:], *(row[:QUIET_ZONE] + row[-QUIET_ZONE:] for row in rows)]

@@ -110,6 +110,7 @@ async def test_content_that_the_cluster_has_is_not_sent(world, laptop, file, mon
 
 
 @pytest.mark.parametrize("seed", range(4))
+@pytest.mark.slow
 async def test_edits_cost_about_their_size_in_both_directions(world, laptop, file, seed):
     random, copy = Random(seed), file.with_name("copy")
     copy.write_bytes(file.read_bytes())

@@ -130,6 +130,7 @@ async def test_a_new_file_takes_little_memory_until_it_is_stored(world, folder, 
     assert 100 < plan_bytes / count < 600, "a million files need this many megabytes"
 
 
+@pytest.mark.slow
 async def test_sync_down_copies_stored_changes_to_the_folder(world, folder):
     for name in ("a", "d/b", "d/c"):
         await put(world, f"{name}", name.encode(), mtime_ns=5, mode=0o640)
@@ -594,6 +595,7 @@ async def test_on_a_usb_stick_a_change_is_stored_that_kept_the_date(world, usb_s
     assert await in_store(world) == {key: b"two", "other": b"other"}
 
 
+@pytest.mark.slow
 async def test_on_a_usb_stick_only_files_that_may_have_changed_are_read_again(world, usb_stick, own_record):
     photo = write(usb_stick / "photo", "one")
     write(usb_stick / "other", "other")
@@ -666,6 +668,7 @@ async def test_a_symlink_stays_until_the_stored_content_differs_and_its_target_n
 
 
 @pytest.mark.parametrize(("here", "there"), [(UP, DOWN), (BOTH, BOTH)])
+@pytest.mark.slow
 async def test_folders_without_files_and_permissions_of_folders_follow_as_well(world, folder, here, there):
     """Also a renamed folder leaves no empty one, and a removed one does not come back."""
     other = folder.with_name("other")
@@ -696,6 +699,7 @@ async def test_a_partial_sync_removes_all_directories_that_it_empties(world, fol
     assert [path.name for path in folder.iterdir()] == ["a"]
 
 
+@pytest.mark.slow
 async def test_a_file_and_a_folder_of_one_name_replace_each_other(world, folder):
     other = folder.with_name("other")
     write(folder / "x", "file")
@@ -790,6 +794,7 @@ async def test_a_file_that_another_computer_edits_while_its_key_is_removed_stays
     assert on_disk(folder) == await in_store(world) == {"edited": b"new", "other": b"other"}
 
 
+@pytest.mark.slow
 async def test_nothing_is_decided_without_a_leader(world, folder, monkeypatch):
     """Keys that were changed wait for it only once, however many they are."""
     monkeypatch.setattr(batch_listing_and_hashing, "LEADER_WAIT_S", 0.0)
@@ -822,6 +827,7 @@ async def test_a_version_number_that_an_older_cluster_reused_hides_no_change(wor
     assert {*on_disk(folder).values()} == {*(await in_store(world)).values()} == both
 
 
+@pytest.mark.slow
 async def test_only_named_parts_are_compared(world, folder):
     fill(folder, "a", "d/b", "d/e/c", "d.txt", "x.o")
     write(folder / ".dfsignore", "*.o\n")

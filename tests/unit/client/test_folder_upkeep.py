@@ -102,6 +102,7 @@ async def test_a_mass_deletion_is_confirmed_once(world, pair, answer):
         await sync(world, b)
 
 
+@pytest.mark.slow
 async def test_the_last_two_files_are_deleted_without_a_question(world, tmp_path):
     a, b = tmp_path / "a", tmp_path / "b"
     fill(a, "scan 1", "scan 2")

@@ -237,6 +237,7 @@ async def test_a_pattern_that_a_user_removes_ends_on_all_machines(world, a, b, h
 
 
 @pytest.mark.parametrize("events", [(), ("p/.env",)])
+@pytest.mark.slow
 async def test_an_arriving_ignore_file_applies_before_anything_is_uploaded(world, a, b, events):
     fill(b.path, "p/main")
     await b.sync()
@@ -300,6 +301,7 @@ async def test_an_ignore_file_that_is_open_for_writing_exposes_nothing(world, fo
     assert await world.names() == ["k/.dfsignore"]
 
 
+@pytest.mark.slow
 async def test_an_invalid_line_stops_uploads_and_deletes_nothing_until_it_is_corrected(world, tmp_path):
     machine = Machine(world, tmp_path / "a")
     fill(machine.path, "old")

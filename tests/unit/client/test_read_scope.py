@@ -112,6 +112,7 @@ async def test_the_blocking_client_and_fsspec_follow_the_flag(world):
     assert await world.names() == ["d/a"]
 
 
+@pytest.mark.slow
 async def test_commands_warn_or_refuse(world, tmp_path):
     """In this world a write would succeed, as it does when the leader returns between the read and the write.
 

@@ -401,6 +401,7 @@ async def test_names_that_a_file_system_considers_equal_lose_no_file(client, put
 # -- cost, and going on
 
 
+@pytest.mark.slow
 async def test_partial_files_of_interrupted_runs_are_removed(client, put, tmp_path, monkeypatch):
     await put_all(client, {f"t/{number}": b"%d" % number for number in range(200)})
     for name, content in (("7", "0" * 64), ("8", "1" * 64), ("not of this tree", "2" * 64)):

@@ -268,6 +268,7 @@ async def test_a_folder_with_a_failed_file_is_not_in_sync(machine, world, folder
         await answer_when(world.names, lambda names: "k/new" in names)
 
 
+@pytest.mark.slow
 async def test_an_idle_folder_is_not_in_sync_while_its_node_has_no_leader(machine, world, monkeypatch):
     monkeypatch.setattr(worker, "LEADER_CHECK_S", 0.05)
     async with machine.running(is_same):

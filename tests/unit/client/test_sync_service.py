@@ -88,6 +88,7 @@ async def test_what_looks_like_a_missing_disk_waits_for_an_answer_while_all_else
             assert await world.names() == [f"k/{name}" for name in left]
 
 
+@pytest.mark.slow
 async def test_a_folder_that_is_gone_is_neither_made_nor_emptied_and_may_come_back(machine, world, folder, tmp_path):
     machine.add(folder)
     (folder / "a").write_text("a")
@@ -212,6 +213,7 @@ async def test_a_folder_is_not_reported_in_sync_while_changes_are_debounced(mach
         assert (state.pending_files, summary(state)) == (0, "comparing")
 
 
+@pytest.mark.slow
 async def test_a_download_only_folder_waits_for_files_and_can_be_recreated(machine, world, folder):
     machine.add(folder, direction="down")
     async with machine.running(is_same):
@@ -226,6 +228,7 @@ async def test_a_download_only_folder_waits_for_files_and_can_be_recreated(machi
     assert on_disk(folder) == {"a": b"x"}
 
 
+@pytest.mark.slow
 async def test_a_folder_resumes_soon_after_the_cluster_has_a_leader_again(machine, world, folder, monkeypatch):
     machine.add(folder)
     monkeypatch.setattr(worker, "ERROR_RETRY_S", (3600.0,))
@@ -248,6 +251,7 @@ async def test_a_folder_resumes_soon_after_the_cluster_has_a_leader_again(machin
 
 
 @pytest.mark.parametrize("next_", ["is stored", "is refused at first", "comes from others"])
+@pytest.mark.slow
 async def test_an_upload_whose_response_was_lost_causes_no_conflict_later(machine, world, folder, monkeypatch, next_):
     others = next_ == "comes from others"
     machine.add(folder)
@@ -314,6 +318,7 @@ async def test_unwatchable_directories_are_reported_with_the_remedy(machine, tmp
     assert "sudo sysctl fs.inotify.max_user_watches" in " ".join(details(load_folders(machine.place)[0], state))
 
 
+@pytest.mark.slow
 async def test_a_conflict_is_listed_until_somebody_has_chosen(machine, world, folder):
     await world.put("k/letter.txt", data=b"theirs")
     machine.add(folder)

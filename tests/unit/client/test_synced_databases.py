@@ -196,6 +196,7 @@ async def test_the_sync_service_continues_when_a_reader_closes_the_database(worl
     assert databases(a) == ["1b"]
 
 
+@pytest.mark.slow
 async def test_locks_reveal_a_program_that_cannot_be_inspected(sync, start, a, b, monkeypatch):
     monkeypatch.setattr("dfs_core.client.sqlite_files.PROC", str(b))
     start(a).add(1)
@@ -264,6 +265,7 @@ async def test_stored_journals_are_applied_and_go_with_the_next_upload(world, sy
     assert [one.key async for one in world.client.keys(world.key("k/db"))] == [world.key("k/db")]
 
 
+@pytest.mark.slow
 async def test_the_removal_of_a_stored_journal_commits_its_transaction(world, sync, start, a, b):
     program = start(a, "delete").add(1).run(*UNFINISHED)
     journal = (a / "db-journal").read_bytes()
@@ -287,6 +289,7 @@ async def test_a_journal_makes_sync_delete_no_other_file(sync, start, a, tmp_pat
     assert (len((await sync(a)).problems), outside.exists()) == (1, True)
 
 
+@pytest.mark.slow
 async def test_a_journal_without_its_database_does_not_damage_one_that_arrives(sync, start, a, b):
     start(a).add("a").close()
     await sync(b, a)
@@ -434,6 +437,7 @@ async def test_a_database_that_is_replaced_under_its_program_waits(sync, conflic
     assert databases(a) == ["1a"]
 
 
+@pytest.mark.slow
 async def test_a_checkpoint_does_not_separate_a_database_from_its_journal(sync, start, a, b):
     program = start(a).add(1)
     await sync(a)

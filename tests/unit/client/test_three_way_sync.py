@@ -224,6 +224,7 @@ async def test_a_transfer_leaves_a_base_that_removes_nothing(world, folder, othe
     assert await both(world, folder) == ["remove there"], "it is still known to have been on both sides"
 
 
+@pytest.mark.slow
 async def test_the_bases_of_transfers_are_bounded(world, folder, own_record, monkeypatch):
     monkeypatch.setattr(transfer_base, "UNUSED_BASES_MAX", 2)
     monkeypatch.setattr(transfer_base, "SPARE_ENTRIES_MAX", 1)
@@ -244,6 +245,7 @@ async def test_the_bases_of_transfers_are_bounded(world, folder, own_record, mon
 
 
 @pytest.mark.parametrize(("copy", "answer"), [(shutil.copy2, "confirm"), (shutil.copy, "bring back")])
+@pytest.mark.slow
 async def test_a_restored_folder_waits_for_an_answer(world, folder, other, copy, answer):
     fill(folder, "a", "b", "c", "d", "deleted/since")
     await both(world, folder)
@@ -272,6 +274,7 @@ async def test_a_restored_folder_waits_for_an_answer(world, folder, other, copy,
     assert await both(world, folder) == []
 
 
+@pytest.mark.slow
 async def test_renaming_files_that_look_alike_takes_one_request_for_each_hash(world, folder, other):
     for number in range(20):
         write(folder / f"old/{number}", f"{number:02}", when_ns=10**18)
@@ -300,6 +303,7 @@ async def test_a_key_that_this_disk_refused_is_not_removed(world, folder, comman
     assert (await synchronise(world, folder, UP, delete=True)).acts == ["remove a"]
 
 
+@pytest.mark.slow
 async def test_the_sync_service_brings_back_the_newer_files_of_a_restored_folder(world, folder, tmp_path):
     fill(folder, "a", "b", "c")
     await both(world, folder)

@@ -135,6 +135,7 @@ async def test_a_bucket_policy_can_narrow_a_key_policy_but_not_widen_it(store, a
 
 
 @pytest.mark.usefixtures("imported")
+@pytest.mark.slow
 async def test_an_imported_key_can_do_nothing_in_a_folder_that_no_s3_client_created(ask, answer):
     assert await ask("PUT", "/one") == 200 and await ask("PUT", "/one?versioning", VERSIONED) == 200
     for kind, method, what in ACTIONS:
@@ -149,6 +150,7 @@ async def test_an_imported_key_can_do_nothing_in_a_folder_that_no_s3_client_crea
 
 
 @pytest.mark.usefixtures("imported")
+@pytest.mark.slow
 async def test_a_bucket_admits_imported_keys_until_it_is_renamed_or_deleted_and_its_copy_does_not(store, ask, answer):
     made, moved = f"made/{FOLDER_PART}", f"moved/{FOLDER_PART}"
     assert await ask("PUT", "/made?versioning", VERSIONED) == await ask("PUT", "/other") == 200

@@ -83,6 +83,7 @@ async def test_an_idle_upload_is_no_longer_tracked(hashes, monkeypatch):
     await until(lambda: not hashes.buffered)
 
 
+@pytest.mark.slow
 async def test_a_client_that_leaves_while_its_part_is_hashed_spoils_no_hash(hashes):
     content = os.urandom(1 << 20) * 32
 

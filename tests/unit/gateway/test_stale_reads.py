@@ -75,6 +75,7 @@ async def test_without_a_leader_every_request_gets_a_503_and_changes_nothing(own
         assert await send("GET", "/box/a") == (200, None, b"Monday")
 
 
+@pytest.mark.slow
 async def test_a_refused_read_names_the_option_that_allows_it(own_world):
     async with gateway(own_world) as send:
         with own_world.without_leader():

@@ -84,6 +84,7 @@ def mark(child: subprocess.Popen[bytes]) -> str:
     return process.start_mark(child.pid) or ""
 
 
+@pytest.mark.slow
 async def test_a_frozen_process_resumes_after_the_given_time(child, tmp_path, monkeypatch):
     """No module in the current folder shadows an import of the guard."""
     (tmp_path / "select.py").write_text("raise SystemExit('not this one')")
@@ -126,6 +127,7 @@ async def test_a_frozen_process_resumes_when_the_caller_ends_or_the_guard_is_ter
         guard.kill()
 
 
+@pytest.mark.slow
 async def test_an_ended_process_or_another_one_with_its_id_is_not_frozen(child):
     known = mark(child)
     assert not await freeze(child.pid, "the mark of another process", LONG_S)

@@ -223,6 +223,7 @@ async def store(seat: Seat, first: int, count: int) -> None:
         await seat.consensus.propose(commit(number, f"key{number % 10}"))
 
 
+@pytest.mark.slow
 async def test_a_log_grows_to_at_most_twice_its_kept_size(seats):
     seat = await leader_of(seats)
     upkeep, largest = upkeep_of(seat), 0

@@ -60,6 +60,7 @@ async def test_versions_deleted_at_the_source_are_removed_on_request(moving):
     assert await moving.differences() == 1, "the other one is only here"
 
 
+@pytest.mark.slow
 async def test_a_version_is_found_by_its_old_id(moving):
     """Programs may have saved the old id. MinIO's ids are not numeric, so the test gives an entry such an id."""
     client = moving.world.client

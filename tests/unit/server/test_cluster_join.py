@@ -112,6 +112,7 @@ async def test_local_problems_are_found_before_the_invitation_is_used(world, tmp
     assert not (tmp_path / "third").exists(), "its own files are deleted"
 
 
+@pytest.mark.slow
 async def test_a_join_that_was_cut_off_is_finished_by_repeating_it(world, tmp_path, monkeypatch):
     """The node may have been admitted, so its key stays."""
     for name, patched in {"set_up_member": Mock(side_effect=StoreError("cut off")), "REDEEM_TIMEOUT_S": 0.0}.items():

@@ -69,6 +69,7 @@ async def test_each_permission_allows_its_requests_and_no_more(node, client, ent
     assert not (await reader.page_keys()).entries
 
 
+@pytest.mark.slow
 async def test_the_number_of_copies_follows_a_folder_that_is_moved_by_an_operator_who_may_only_store(client, enter):
     storer = await enter("storer", "store")
     await client.store("taxes/a", b"a")

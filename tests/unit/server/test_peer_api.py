@@ -89,6 +89,7 @@ async def test_chunks_are_on_disk_when_the_holder_answers(world, store):
     assert (after.stored_bytes - before.stored_bytes, after.served_bytes) == (13, before.served_bytes)
 
 
+@pytest.mark.slow
 async def test_a_chunk_is_accepted_from_one_repair_at_a_time(world, store, monkeypatch):
     async def offer(by):
         return list((await ask(world, OfferChunks(BOTH), by=by)).states)

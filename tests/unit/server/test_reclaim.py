@@ -26,6 +26,7 @@ async def freeable(world: World) -> dict[str, tuple[int, int]]:
     return {each.kind: (each.count, each.bytes // CHUNK) for each in (await world.client.free()).kinds if each.count}
 
 
+@pytest.mark.slow
 async def test_each_kind_frees_its_estimate_and_nothing_else_and_nothing_during_a_gc_pause(own_world):
     client, held = own_world.client, own_world.chunks[own_world.node.node_id].chunks
     shared, last = os.urandom(CHUNK), os.urandom(3 * CHUNK)

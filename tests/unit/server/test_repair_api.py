@@ -144,6 +144,7 @@ async def test_verifying_a_key_checks_every_chunk_of_one_version(world):
     assert (found.chunks, found.good) == (0, 0)
 
 
+@pytest.mark.slow
 async def test_a_damaged_copy_is_quarantined_reported_and_replaced(own_world):
     client, vault = own_world.client, await own_world.join()
     here, there = own_world.chunks[own_world.node.node_id], own_world.chunks[vault.node_id]

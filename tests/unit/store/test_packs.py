@@ -93,6 +93,7 @@ async def test_a_damaged_byte_loses_at_most_its_own_chunk(tmp_path, with_index):
         shutil.rmtree(folder)
 
 
+@pytest.mark.slow
 async def test_a_damaged_or_truncated_index_is_rebuilt(tmp_path):
     await (await filled(tmp_path)).close()
     (index,) = files_in(tmp_path, ".index")
@@ -266,6 +267,7 @@ async def test_a_full_chunk_store_reclaims_the_space_of_deleted_chunks(tmp_path,
     await store.close()
 
 
+@pytest.mark.slow
 async def test_a_few_deleted_chunks_are_reclaimed_once_space_is_low(tmp_path, monkeypatch):
     monkeypatch.setattr(packs, "PACK_BYTES", 4 * MIB)
     contents = [os.urandom(256 * KIB) for _ in range(128)]

@@ -69,6 +69,7 @@ async def content_of(node, kept):
     return target.getvalue()
 
 
+@pytest.mark.slow
 async def test_a_sealed_snapshot_round_trips_even_if_one_chunk_of_a_group_is_missing(node, tmp_path):
     for number in range(40):
         await node.store(f"a/rather/long/key/number/{number:04d}" * 20, b"x" * 4000)
