@@ -1,14 +1,13 @@
 """Run the console blocks of the guides to setting up and operating a cluster exactly as printed."""
 
 import re
-import textwrap
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from tests.support.emergencies import Machine, await_connected, eventually, invitation_in
-from tests.support.manual import choose_free_ports, commands, connect, run, shell_environment
+from tests.support.manual import blocks_under, choose_free_ports, commands, connect, run, shell_environment
 from tests.support.programs import place_of
 from tests.support.systemd import install_systemd
 
@@ -67,13 +66,6 @@ def test_the_commands_of_the_operations_manual_work_in_order(linux, shell, tmp_p
     assert done.returncode == 0, done.stderr
     assert "Traceback" not in done.stderr
     assert (tmp_path / "work" / "backup" / "one.jpg").stat().st_size == 3_000_000
-
-
-def blocks_under(page: str, heading: str) -> list[list[str]]:
-    """Return the commands of each console block between `heading` and the next heading."""
-    text = (ROOT / "docs" / page).read_text(encoding="utf-8")
-    (section,) = re.findall(rf"^#+ {re.escape(heading)}\n(.*?)(?=^#+ |\Z)", text, re.MULTILINE | re.DOTALL)
-    return [commands(textwrap.dedent(block)) for block in re.findall(r"```console\n(.*?)```", section, re.DOTALL)]
 
 
 def follow(machine: Machine, block: list[str], invitation: str = "", **variables: str) -> str:

@@ -1,12 +1,16 @@
-"""The object storage backend satisfies the chunk store contract on a real SeaweedFS."""
+"""The object storage backend satisfies the chunk store contract on a real SeaweedFS, and serves a vault."""
 
 import os
+import subprocess
 from collections.abc import Iterator
+from urllib.request import urlopen
 from uuid import uuid4
 
 import pytest
 
 from dfs_core.testing.store_contract import ChunkStoreContract
+from tests.support.emergencies import eventually, invitation_in
+from tests.support.manual import blocks_under
 from tests.support.objects import opened
 from tests.support.programs import found, place_of
 from tests.support.seaweed import KEY, SECRET, Seaweed
@@ -36,3 +40,22 @@ class TestSeaweed(ChunkStoreContract):
         made = await opened(f"s3://vaults/{uuid4().hex}?endpoint={seaweed.url}", tmp_path)
         yield made
         await made.close()
+
+
+@pytest.mark.slow
+def test_the_commands_for_a_vault_in_a_bucket_work(weed, seaweed, site):
+    ((export, join, node),) = blocks_under("vaults.md", "A vault in a bucket")
+    export = export.replace("…", KEY, 1).replace("…", SECRET, 1)
+    desk, vault = site.machine("desk"), site.machine("vault")
+    desk.run("dfs-core init > /dev/null")
+    desk.start()
+    join = join.replace("dfs1-…", invitation_in(desk.run("dfs-core invite --role vault")))
+    vault.run(f"{export}; " + join.replace("BUCKET", "vaults").replace("https://s3.example.com", seaweed.url))
+    with subprocess.Popen(["sh", "-c", f"{export}; exec {node}"], env=vault.environment) as running:
+        try:
+            desk.store("photo.jpg")
+            eventually(lambda: vault.status().get("chunks"))
+        finally:
+            running.terminate()
+    with urlopen(f"{seaweed.filer_url}/buckets/vaults/vault1/") as listing:
+        assert listing.status == 200

@@ -2,8 +2,10 @@
 
 import contextlib
 import os
+import re
 import signal
 import subprocess
+import textwrap
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -12,9 +14,18 @@ from tests.support.cli import Cli, draw_base_port
 from tests.support.keyboard import answering_yes
 from tests.support.shim import shim
 
+DOCS = Path(__file__).parents[2] / "docs"
+
 
 def commands(block: str) -> list[str]:
     return [line[2:] for line in block.splitlines() if line.startswith("$ ")]
+
+
+def blocks_under(page: str, heading: str) -> list[list[str]]:
+    """Return the commands of each console block between `heading` and the next heading."""
+    text = (DOCS / page).read_text(encoding="utf-8")
+    (section,) = re.findall(rf"^#+ {re.escape(heading)}\n(.*?)(?=^#+ |\Z)", text, re.MULTILINE | re.DOTALL)
+    return [commands(textwrap.dedent(block)) for block in re.findall(r"```console\n(.*?)```", section, re.DOTALL)]
 
 
 @contextlib.contextmanager

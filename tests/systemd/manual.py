@@ -1,4 +1,4 @@
-"""The commands that the manual gives for installing, upgrading and removing dfs, read from its pages.
+"""The commands that the manual gives for installing, configuring, upgrading and removing dfs, read from its pages.
 
 Importing this module fails if a page has lost one of them. `make test` imports it, so that an edit of the manual cannot
 break `make systemd` unnoticed.
@@ -31,6 +31,12 @@ def command_after(words: str, text: str) -> str:
     return found[1]
 
 
+def settings(text: str) -> str:
+    """Return the lines for node.toml in `text`."""
+    (block,) = re.findall(r"```toml\n(.*?)```", text, re.S)
+    return block
+
+
 _QUICK_START = section(ROOT / "docs/quickstart.md", "Three machines")
 INSTALL, FIRST_MACHINE, OTHER_MACHINE, ADMIT_USER, ADD_FOLDER = scripts(_QUICK_START)
 
@@ -45,5 +51,17 @@ _ENVIRONMENT = section(_INSTALLING, "A virtual environment")
 ACTIVATE = scripts(_ENVIRONMENT)[0].splitlines()[1]
 UPGRADE_ENVIRONMENT = command_after("To upgrade, run", _ENVIRONMENT)
 RESTART = command_after("in a copy of the new release, and then", _ENVIRONMENT)
+(RENEW_ENVIRONMENT,) = scripts(section(_INSTALLING, "After an upgrade of Debian"))
 (MOVE_TO_PACKAGE,) = scripts(section(_INSTALLING, "Moving to the Debian package"))
 RENEW_UNIT = command_after("installed the service, run", section(ROOT / "docs/upgrading.md", "0.10.0"))
+
+_SERVICES = ROOT / "docs/services.md"
+(ADD_TO_GROUP,) = scripts(section(_SERVICES, "Who may use the system node"))
+(MOVE_TO_DISK,) = scripts(section(_SERVICES, "Keeping the data on another disk"))
+
+_HTTP, _HTTPS = (
+    section(ROOT / "docs/gateways.md", each) for each in ("Starting the gateway", "HTTPS for other machines")
+)
+HTTP_SETTINGS, HTTPS_SETTINGS = settings(_HTTP), settings(_HTTPS)
+(RESTART_SYSTEM_NODE,) = scripts(_HTTP)
+CREATE_CERTIFICATE, INSTALL_CERTIFICATE = scripts(_HTTPS)

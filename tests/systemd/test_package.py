@@ -5,6 +5,7 @@ systemd and apt.
 """
 
 import re
+import shlex
 import shutil
 import time
 from pathlib import Path
@@ -32,7 +33,7 @@ class Cluster(NamedTuple):
         on_each(self, lambda machine: machine.soon("dfs-core health"))
 
     def data_dir(self, machine: Machine) -> str:
-        return ON_DISK if machine is self.nas else "/var/lib/dfs"
+        return machine.run(f"test -d {ON_DISK} && echo {ON_DISK} || echo /var/lib/dfs")
 
 
 def install(machine: Machine, command: str = manual.INSTALL, directory: str = SHARE) -> None:
@@ -108,7 +109,7 @@ def test_other_users_cannot_use_the_node_until_they_join_the_group(cluster):
             refused = machine.attempt(f"dfs-core {command}", "bob", login=True)
             assert refused.returncode != 0 and refused.stdout == ""
             assert "usermod -aG dfs bob" in refused.stderr
-    cluster.nas.run("usermod -aG dfs bob")
+    cluster.nas.login(manual.ADD_TO_GROUP.replace("NAME", "bob"))
     cluster.nas.login("dfs-core store bob.txt", "bob")
 
 
@@ -213,6 +214,32 @@ def test_the_disk_cannot_be_unmounted_while_the_node_uses_it(cluster):
         eventually(lambda: assert_waits_for_the_disk(nas))
         nas.run("mount /mnt/data")
         cluster.wait_until_healthy()
+
+
+def test_a_node_moves_to_another_disk(cluster):
+    cluster.server.login(manual.MOVE_TO_DISK)
+    cluster.wait_until_healthy()
+    cluster.server.run("rm -r /var/lib/dfs.old")
+    cluster.server.reboot()
+    assert ON_DISK in cluster.server.soon("dfs-core status", ADMIN)
+    assert_synced(*cluster)
+
+
+def test_the_gateway_of_a_system_node_serves_http_and_then_https(cluster):
+    nas, request = cluster.nas, r"printf 'GET / HTTP/1.1\r\nHost: nas\r\nConnection: close\r\n\r\n'"
+    original = nas.run(f"cat {ON_DISK}/node.toml || true")
+
+    def configure(lines: str) -> None:
+        nas.run(f"printf '%s\\n' {shlex.quote(lines)} {shlex.quote(original)} >{ON_DISK}/node.toml")
+        nas.login(manual.RESTART_SYSTEM_NODE)
+
+    configure(manual.HTTP_SETTINGS)
+    assert "AccessDenied" in nas.soon(f"exec 3<>/dev/tcp/127.0.0.1/7480; {request} >&3; cat <&3")
+    nas.login(f"{manual.CREATE_CERTIFICATE}\n{manual.INSTALL_CERTIFICATE}")
+    configure(manual.HTTPS_SETTINGS)
+    cluster.laptop.run(f"echo {shlex.quote(nas.login('cat gateway.crt'))} >gateway.crt", ADMIN)
+    client = "openssl s_client -quiet -CAfile gateway.crt -verify_hostname nas -verify_return_error"
+    cluster.laptop.soon(f"{request} | {client} -connect {nas.address}:7480 | grep AccessDenied", ADMIN)
 
 
 def newer_package(package: Path, directory: Path) -> None:

@@ -100,6 +100,12 @@ def test_an_upgrade_with_pip_keeps_the_files_and_restarts_both_services(machines
     assert_survives_a_reboot(first, second)
 
 
+def test_an_environment_that_has_lost_its_packages_is_created_again(machines):
+    first, second = machines
+    first.run("mv dfs-env/lib/python3.* dfs-env/lib/python3.9; ! dfs-env/bin/dfs-core --version 2>/dev/null", ADMIN)
+    upgrade(first, second, f"rm -rf dfs copy; cp -r {SHARE}/new dfs; cd dfs\n{manual.RENEW_ENVIRONMENT}")
+
+
 def test_a_move_to_the_package_keeps_the_files_and_replaces_both_services(machines):
     first, second = machines
     upgrade(second, first, f"cd {SHARE}\n{manual.MOVE_TO_PACKAGE}")
