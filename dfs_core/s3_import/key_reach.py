@@ -11,6 +11,7 @@ from dfs_core.s3_import.local_bucket import LocalSettings
 from dfs_core.s3_import.own_folders import allow_command, reaches
 from dfs_core.s3_import.settings_diff import Question
 from dfs_core.s3_import.source import SourceBucket
+from dfs_core.util.format import shell_word
 
 
 class KeyReach(NamedTuple):
@@ -43,6 +44,9 @@ async def key_reach(client: Client, source: SourceBucket, folder: str, here: Loc
             advice = f"to allow that, run {allow_command(bucket, closed)}"
             notes.append(f"the imported access keys {', '.join(closed)} cannot use {bucket}/; {advice}")
         names = [name for name in covering if admitted.includes(name)]
+        if names and has_names_of_minio:  # an export of users does not say which server it is from
+            advice = f"if they are users of another MinIO, run 'dfs-core access deny {shell_word(bucket)} --all'"
+            notes.append(f"the imported access keys {', '.join(names)} can use {bucket}/; {advice}")
         who = f"the imported access keys {', '.join(names)} would" if names else ""
     if not who or has_names_of_minio:
         return KeyReach(admitted, notes, [])

@@ -238,6 +238,7 @@ def test_a_key_for_all_buckets_reaches_no_folder_that_minio_did_not_have(here, m
     for words in ("s3://after", "s3://part/in part/in", "s3://renamed other", "s3://mixed"):
         code, said = here.import_from(minio, *words.split(), "--yes")
         assert code == 0, said
+        assert ("keys anna can use after/" in said) == (words == "s3://after")
     assert "'dfs-core access allow mixed anna'" in said
     anna = client(here.url, Store(here.url, "anna", "secret of anna"))
     anna.create_bucket(Bucket="hers")
