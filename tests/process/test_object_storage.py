@@ -47,6 +47,7 @@ def test_the_commands_for_a_vault_in_a_bucket_work(weed, seaweed, site):
     ((export, join, node),) = blocks_under("vaults.md", "A vault in a bucket")
     export = export.replace("…", KEY, 1).replace("…", SECRET, 1)
     desk, vault = site.machine("desk"), site.machine("vault")
+    vault.environment["AWS_EC2_METADATA_DISABLED"] = "true"
     desk.run("dfs-core init > /dev/null")
     desk.start()
     join = join.replace("dfs1-…", invitation_in(desk.run("dfs-core invite --role vault")))

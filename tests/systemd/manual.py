@@ -59,9 +59,8 @@ _SERVICES = ROOT / "docs/services.md"
 (ADD_TO_GROUP,) = scripts(section(_SERVICES, "Who may use the system node"))
 (MOVE_TO_DISK,) = scripts(section(_SERVICES, "Keeping the data on another disk"))
 
-_HTTP, _HTTPS = (
-    section(ROOT / "docs/gateways.md", each) for each in ("Starting the gateway", "HTTPS for other machines")
-)
+_GATEWAYS = ROOT / "docs/gateways.md"
+_HTTP, _HTTPS = section(_GATEWAYS, "Starting the gateway"), section(_GATEWAYS, "HTTPS for other machines")
 HTTP_SETTINGS, HTTPS_SETTINGS = settings(_HTTP), settings(_HTTPS)
 (RESTART_SYSTEM_NODE,) = scripts(_HTTP)
 CREATE_CERTIFICATE, INSTALL_CERTIFICATE = scripts(_HTTPS)
