@@ -81,12 +81,12 @@ def test_garbage_collection_is_normal_after_importing():
     program = """
 import gc
 from dfs_core.util.process_setup import end_imports, begin_imports
-usual = gc.get_threshold()
+usual, frozen = gc.get_threshold(), gc.get_freeze_count()  # Python 3.12 starts with frozen objects
 end_imports()
-assert gc.get_freeze_count() == 0, "nobody has said before that it was importing"
+assert gc.get_freeze_count() < frozen + 1000, "nobody has said before that it was importing"
 begin_imports()
 assert gc.get_threshold() > usual
 end_imports()
-assert gc.get_threshold() == usual and gc.get_freeze_count() > 1000
+assert gc.get_threshold() == usual and gc.get_freeze_count() > frozen + 1000
 """
     assert run(program).returncode == 0

@@ -187,7 +187,7 @@ def looks_during(cluster, supervisor, error=None):
 
 
 async def test_nodes_added_concurrently_are_reported_with_distinct_names(supervisor, cluster):
-    assert await asyncio.gather(supervisor.add(NewNode()), supervisor.add(NewNode())) == ["n3", "n4"]
+    assert sorted(await asyncio.gather(supervisor.add(NewNode()), supervisor.add(NewNode()))) == ["n3", "n4"]
     seen = looks_during(cluster, supervisor)
     assert await supervisor.add(NewNode()) == "n5"
     assert seen[0]["n5"].error == "joined, starting"
