@@ -5,10 +5,12 @@ Everything is below `DFS_HOME`, or the platform's directory for application data
 A machine can have a node of its own (`dfs-core init` or `join`) and a "local cluster" of several nodes (`dfs-core local
 up`, the dashboard). If a command names no node, it uses the machine's own node, even if that is not running. Falling
 back to the local cluster would send files to the wrong cluster whenever the own node is stopped. The local cluster is
-therefore the default only on a machine without a node of its own.
+therefore the default only on a machine without a node of its own. A machine with neither uses the cluster that it has
+joined as an operator.
 
 The machine's node is the user's own one, or else the system node (`node_record.py`, `system_node.py`). A `DFS_HOME`
-other than the usual one hides the system node, and so does the local cluster of a user who may not use that node.
+other than the usual one hides the system node, and a user who may not use that node hides it with a local cluster or
+an operator's certificate.
 """
 
 from __future__ import annotations
@@ -215,10 +217,44 @@ def default_node() -> Path | None:
     record = recorded_node(system=True) if _is_default_home() else None
     if record is None:
         return None
-    with contextlib.suppress(ConfigError):  # without a home directory, there is no local cluster
-        if _exists(local_root() / CLUSTER_NAME) and not may_use(record, os.getuid()):
+    with contextlib.suppress(ConfigError):  # an unreadable home directory does not hide the system node
+        if (_has_local_cluster() or _is_operator()) and not may_use(record, os.getuid()):
             return None
     return record.directory
+
+
+def uses_operator() -> bool:
+    """Return whether commands that name no node use the cluster that this user has joined as an operator."""
+    return _is_operator() and default_node() is None and not _has_local_cluster()
+
+
+def local_cluster_warning() -> str:
+    """Return a warning if commands that name no node use the local cluster although this user is an operator, or "".
+
+    Scripts rely on that choice. But the user may have created the local cluster only to try dfs, and forgotten it.
+    """
+    if not (_is_operator() and default_node() is None and _has_local_cluster()):
+        return ""
+    return (
+        "this uses the local cluster. For the cluster that you have joined, add --operator-dir"
+        f" {shell_word(str(operator_dir()))}. If you no longer need the local cluster and its files, run"
+        f" 'dfs-core local down' and delete {shell_word(str(local_root()))}"
+    )
+
+
+def _is_operator() -> bool:
+    try:
+        return _exists(operator_dir())
+    except ConfigError:  # the user has no home directory
+        return False
+
+
+def _has_local_cluster() -> bool:
+    try:
+        root = local_root()
+    except ConfigError:  # the user has no home directory
+        return False
+    return _exists(root / CLUSTER_NAME)
 
 
 def meant_node(data_dir: str | os.PathLike[str] | None = None) -> SelectedNode:
@@ -237,7 +273,7 @@ def meant_node(data_dir: str | os.PathLike[str] | None = None) -> SelectedNode:
         return selected
     with contextlib.suppress(ConfigError):  # errors of an unused local cluster do not matter
         for node in _local_data_dirs(local_root())[:1]:
-            other = f"; to use the local cluster instead, add --data-dir {_quoted(str(node))}"
+            other = f"; to use the local cluster instead, add --data-dir {shell_word(str(node))}"
             return selected._replace(advice=selected.advice + other)
     return selected
 
@@ -315,8 +351,8 @@ def _local_node(root: Path) -> SelectedNode:
     nodes = _local_data_dirs(root)
     if not nodes and (user := _sudo_user_with_node()):
         return SelectedNode((), f"root has no node, but {user} has one: run the same command without sudo")
-    if not nodes and _exists(operator_dir()):
-        return SelectedNode((), "to reach a remote cluster with your operator certificate, add --connect HOST:PORT")
+    if not nodes and _is_operator():
+        return SelectedNode((), "this machine is an operator: reach its cluster with --connect or Client.connect_tls")
     if not nodes:
         return SelectedNode((), f"{MAKE_NODE()}, or try dfs out with 'dfs-core local up'")
     sockets = tuple(find_control_socket(node) for node in nodes)
@@ -369,7 +405,7 @@ def _how_to_start_recorded(record: RecordedNode) -> str:
         return START_SERVICE(verb=_start_verb(record), **_service_words(record))
     if not record.user:
         return ""
-    return f"start it with 'sudo dfs-core service install --system --data-dir {_quoted(record.data_dir)}'"
+    return f"start it with 'sudo dfs-core service install --system --data-dir {shell_word(record.data_dir)}'"
 
 
 def service_restart(data_dir: Path) -> str:
@@ -448,12 +484,7 @@ def _option_unless_default(option: str, directory: Path, default: Callable[[], P
     with contextlib.suppress(ConfigError):  # there is no default without a home directory
         if directory == default():
             return ""
-    return f" {option} {_quoted(str(directory))}"
-
-
-def _quoted(directory: str) -> str:
-
-    return shell_word(directory)
+    return f" {option} {shell_word(str(directory))}"
 
 
 def _from_environment(name: str) -> Path | None:

@@ -24,9 +24,9 @@ if TYPE_CHECKING:
 
 LOCAL = "local"  # label of the cluster of `dfs-core local`
 
-OWN_NODE_LABEL = (
-    "this machine"  # label of the cluster of the node that 'dfs-core init' or 'join' created on this machine
-)
+OWN_NODE_LABEL = "this machine"  # label of the cluster of the node that 'dfs-core init' or 'join' created here
+
+JOINED_LABEL = "joined cluster"  # label of the cluster that this machine has joined as an operator
 
 EPILOG = """\
 Without options, dfs-tui shows this machine's own node, if 'dfs-core init' or 'dfs-core join' has created one.
@@ -275,11 +275,11 @@ def _as_path(name: str) -> str:
 def clusters_of(options: argparse.Namespace) -> list[Cluster]:
     """Return the clusters that the command line selects, grouped by option.
 
-    Without any option, this is the cluster of this machine's own node, or else the local cluster. Raises DfsError if it
-    cannot be determined whether this machine has a node.
+    Without any option, this is the cluster that commands use by default, or else a new local cluster. Raises DfsError
+    if it cannot be determined whether this machine has a node.
     """
     from dfs_core.local import local_root
-    from dfs_core.paths import default_node
+    from dfs_core.paths import default_node, uses_operator
     from dfs_tui.cluster import connect as places
     from dfs_tui.widgets.format import printable
 
@@ -299,6 +299,8 @@ def clusters_of(options: argparse.Namespace) -> list[Cluster]:
     own = None if found or wants_local else default_node()
     if own is not None:
         found.append(_own_cluster(own))
+    if not (found or wants_local) and uses_operator():
+        found.append(_joined_cluster(options))
     if not found or wants_local:
         local_root()  # raises DfsError, with the reason, if the local cluster has no directory to live in
         found.append(_local_cluster(options))
@@ -309,6 +311,20 @@ def _own_cluster(data_dir: Path) -> Cluster:
     from dfs_tui.cluster.connect import attached
 
     return Cluster(OWN_NODE_LABEL, partial(attached, data_dir=str(data_dir), label=OWN_NODE_LABEL), str(data_dir))
+
+
+def _joined_cluster(options: argparse.Namespace) -> Cluster:
+    """Return the cluster of this machine's operator certificate. Raises ConfigError if no node's address is known."""
+    from dfs_core.client.operator_connection import Operator
+    from dfs_core.errors import ConfigError
+    from dfs_core.paths import expand_path, operator_dir
+    from dfs_tui.cluster.connect import connected
+
+    operator = Operator.load(expand_path(options.operator_dir) if options.operator_dir else operator_dir())
+    if not (addresses := ",".join(operator.candidates("", others=True))):
+        raise ConfigError("this machine is an operator, but knows no node's address: add --connect HOST:PORT")
+    make = partial(connected, address=addresses, operator_folder=options.operator_dir, label=JOINED_LABEL)
+    return Cluster(JOINED_LABEL, make, addresses)
 
 
 def _local_cluster(options: argparse.Namespace) -> Cluster:

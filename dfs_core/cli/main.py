@@ -167,8 +167,8 @@ def dfs_core_command() -> None:
     """Store files on several of your own machines, and retrieve them from any of them.
 
     Commands use this machine's node ('dfs-core init' or 'join') or, if there is none, the local cluster ('dfs-core
-    local up'). --connect, --data-dir and --control select another node. Run 'dfs-core COMMAND --help' for details of a
-    command.
+    local up'), or else the cluster that this machine has joined as an operator. --connect, --data-dir and --control
+    select another node. Run 'dfs-core COMMAND --help' for details of a command.
     """
 
 

@@ -155,8 +155,17 @@ class NodeSelector:
         return tuple(word for name, value in given if value for word in (name, str(value)))
 
     @property
+    def is_default(self) -> bool:
+        """Whether neither an option nor DFS_CONNECT selects a node."""
+        return not (self.arguments() or os.environ.get("DFS_CONNECT"))
+
+    @property
     def is_remote(self) -> bool:
         """Whether the command connects to a remote node over TLS as an operator, rather than to a local socket."""
+        from dfs_core.paths import uses_operator
+
+        if self.is_default:
+            return uses_operator()
         named = self.connect or os.environ.get("DFS_CONNECT", "")
         return bool(self.operator_dir or (named and not (self.control or self.data_dir)))
 
@@ -171,6 +180,10 @@ def with_client(
     command warns once if it reads a stale result.
     """
     from dfs_core.client.read_scope import track_reads  # `--help` needs no client
+    from dfs_core.paths import local_cluster_warning
+
+    if where.is_default and (warning := local_cluster_warning()):
+        say(warning)
 
     async def run() -> Result:
         async with await _connect_when_started(where, wait_s, moves=long_running) as client:
@@ -224,7 +237,7 @@ async def _connect_when_started(where: NodeSelector, wait_s: float, *, moves: bo
 
 
 async def connected(where: NodeSelector, *, moves: bool = False) -> Client:
-    """Connect to the selected node: over TLS with --connect or --operator-dir, otherwise through its control socket.
+    """Connect to the selected node: over TLS as an operator, and otherwise through its control socket.
 
     If `moves` is set, a TLS client uses any other full node while its node is down.
     """

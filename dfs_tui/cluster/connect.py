@@ -130,10 +130,11 @@ def attached(clock: Clock, *, control: str = "", data_dir: str = "", label: str 
 
 
 @lazy
-def connected(clock: Clock, address: str, operator_folder: str = "") -> Source:
+def connected(clock: Clock, address: str, operator_folder: str = "", label: str = "") -> Source:
     """Return a source for a remote cluster, reached with an operator certificate through the node at HOST:PORT.
 
     After the first successful connection, the source falls back to the other nodes if this one is unreachable.
+    `label` is the name shown on screen, and defaults to the address.
     """
     from dfs_core.client import Client, PeerUnreachable
     from dfs_tui.cluster.live_source import LiveSource
@@ -152,7 +153,7 @@ def connected(clock: Clock, address: str, operator_folder: str = "") -> Source:
         has_connected = True
         return client
 
-    source = LiveSource(clock, address, dial=dial, dial_work=partial(dial, moves=True))
+    source = LiveSource(clock, label or address, dial=dial, dial_work=partial(dial, moves=True))
     source.selected_by = (
         "--connect",
         address,

@@ -42,8 +42,10 @@ A command sends its requests to one node. The command chooses the first node in 
    node in `$DFS_HOME/node`. On Linux, `DFS_HOME` defaults to `~/.local/share/dfs`, the directory for user data.
 6. The [system node](../services.md#who-may-use-the-system-node), which is recorded in `/etc/dfs/node.json`. The command
    skips the system node if you have changed `DFS_HOME`. The command also skips it if you lack permission to use it and
-   you have a local cluster.
-7. The first node of the [local cluster](#local-clusters) that responds.
+   you have a local cluster or are an operator.
+7. The first node of the [local cluster](#local-clusters) that responds. If this machine is also an
+   [operator](#a-node-on-another-machine), the command warns that it uses the local cluster.
+8. The first node that responds in the cluster that this machine has joined as an operator.
 
 If the selected node is not running, the command prints how to start it. The command does not try the next item of the
 list, so a file never goes to the wrong cluster. If a machine has both its own node and a local cluster, select a node
@@ -65,9 +67,9 @@ An *operator* is a machine that uses a cluster over TLS and stores nothing itsel
 operator's credentials in an *operator directory*. You can name the operator directory with `--data-dir`, or else with
 `DFS_OPERATOR_DIR`. The default is `$DFS_HOME/operator`.
 
-On an operator, `--connect HOST:PORT` selects any node of the cluster. If you give several addresses, as in
-`--connect A:7000,B:7000` or in `DFS_CONNECT`, the command uses the first node that responds. If you give only
-`--operator-dir`, the command also uses the first node that responds.
+An operator remembers the addresses of the nodes. `--connect HOST:PORT` selects a particular node. If you
+give several addresses, as in `--connect A:7000,B:7000` or in `DFS_CONNECT`, the command uses the first node that
+responds. If you give only `--operator-dir`, the command also uses the first node that responds.
 
 An operator has the [permissions](permissions.md#nodes-operators-and-programs) that `invite --can` gave it. No operator
 can invite full nodes, handle the cluster's secrets or choose who gets alerts; do these things on the machine of a full

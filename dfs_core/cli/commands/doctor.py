@@ -104,7 +104,7 @@ def doctor(as_json: bool, where: NodeSelector) -> int:
     mounts. If the node is not running, only the machine is checked. On an operator's machine, the certificate, the
     connection and the node that responds are checked. The exit code is 1 if a problem is found.
     """
-    findings = _check_operator() if _is_operator_machine(where) else _findings(where)
+    findings = _check_operator() if where.is_default and where.is_remote else _findings(where)
     is_stopped = any(finding.text == _NOT_RUNNING for finding in findings)
     findings += [*_check_queue(), *_check_synced_folders(), *_check_mounts(node_is_stopped=is_stopped)]
     for finding in findings:
@@ -143,13 +143,6 @@ def _findings(where: NodeSelector) -> list[Finding]:
 
 
 # -- an operator's machine
-
-
-def _is_operator_machine(where: NodeSelector) -> bool:
-    """Return whether no node is selected, and this machine has an operator's certificate instead of a node."""
-    if where.arguments() or where.is_remote or meant_node().sockets:
-        return False
-    return os.path.lexists(operator_dir())
 
 
 def _check_operator() -> list[Finding]:

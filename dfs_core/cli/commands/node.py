@@ -15,7 +15,7 @@ from dfs_core.cli.options import CAPACITY, DURATION, PATH, json_option, not_empt
 from dfs_core.cli.terminal import confirmed, out, say
 from dfs_core.disk import presence
 from dfs_core.errors import ConfigError, DfsError, Expelled, InvalidInput
-from dfs_core.paths import default_node, operator_dir, service_restart
+from dfs_core.paths import default_node, operator_dir, service_restart, uses_operator
 from dfs_core.util.format import format_size, shell_word, short_id
 from dfs_core.util.sudo import with_sudo
 
@@ -176,7 +176,7 @@ def join(
     The inviting node must be running. Afterwards, run the new node with 'dfs-core node', or add --start to run it
     immediately. With --system, a service runs the node at once.
 
-    An operator invitation creates no node, but a directory with the credentials that --connect uses. That directory is
+    An operator invitation creates no node, but a directory with the credentials for the cluster. That directory is
     --data-dir, else DFS_OPERATOR_DIR, else 'operator' below DFS_HOME.
     """
     from dfs_core.cli.new_node import NodePlace, place_for_node
@@ -208,8 +208,9 @@ def join(
         return place.start_service() if place.is_system else run_here(data_dir) if start else 0
     if operator:
         out(f"joined cluster {joined.cluster_id} as operator {short_id(joined.node_id)}")
-        dir_argument = f" --operator-dir {data_dir}" if data_dir else ""
-        say(f"try it with the address of a node: dfs-core status --connect HOST:PORT{dir_argument}")
+        is_default = not data_dir and uses_operator()
+        option = "" if is_default else f" --operator-dir {shell_word(str(place.directory))}"
+        say(f"try it: dfs-core status{option}")
         return 0
     out(f"joined cluster {joined.cluster_id} as {joined.role} node {short_id(joined.node_id)}")
     if place.is_system:

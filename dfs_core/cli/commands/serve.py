@@ -79,7 +79,7 @@ def s3(
     from dfs_core.gateway.run import check_listen, read_address, serve
 
     if where.is_remote:
-        raise InvalidInput("the S3 gateway needs a full node on this machine; leave out --connect and --operator-dir")
+        raise InvalidInput("the S3 gateway needs a full node on this machine, and cannot run as an operator")
     host, port = read_address(listen)
     check_listen(host, certificate)
     if until_input_ends:  # The node passes the URL in the environment, because all local users can read command lines.

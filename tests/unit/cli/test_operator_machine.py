@@ -10,10 +10,12 @@ from dfs_core.client.operator_connection import IDENTITY_PATH, Operator
 from dfs_core.client.sync_service.config import NodeTarget, default_config_dir, load_folders
 from dfs_core.client.sync_service.connections import connect
 from dfs_core.local import folder_service
-from dfs_core.paths import operator_dir
+from dfs_core.paths import CLUSTER_NAME, local_root, operator_dir
 from dfs_core.server import Node, NodeConfig
 from dfs_core.server.cluster_init import init
 from dfs_core.server.cluster_join import join
+from dfs_tui.__main__ import clusters_of, options_of
+from dfs_tui.cluster.connect import dial
 from tests.support.sync_machines import Machine, soon
 from tests.world import status_when, until
 
@@ -97,6 +99,22 @@ async def test_a_new_node_is_accepted_but_one_of_another_cluster_is_not(own_worl
         adding = ("folder", "add", tmp_path / "letters", "--yes", "--connect")
         assert (await dfs(*adding, address(new))).code == 0
         assert "another cluster" in (await dfs(*adding, address(other), "--operator-dir", tmp_path / "second")).err
+
+
+async def test_commands_and_the_dashboard_use_the_joined_cluster_and_warn_if_a_local_one_hides_it(own_world, tmp_path):
+    await become_operator(own_world)
+    (tmp_path / "tax.txt").write_text("tax")
+    assert (await dfs("put", tmp_path / "tax.txt", "letters/")).code == 0
+    assert await own_world.client.retrieve("letters/tax.txt") == b"tax"
+    (shown,) = clusters_of(options_of([]))
+    async with await dial(shown.location) as client:
+        assert (await client.status()).cluster == (await own_world.client.status()).cluster
+
+    local_root().mkdir()
+    (local_root() / CLUSTER_NAME).write_text("{}")
+    hidden = await dfs("ls")
+    assert hidden.code != 0 and "this uses the local cluster" in hidden.err
+    assert "letters" in (await dfs("ls", "--operator-dir", operator_dir())).out
 
 
 async def test_adding_a_folder_again_changes_only_its_address(own_world, tmp_path):
