@@ -32,7 +32,10 @@ START_SERVICE = Advice(
     "'dfs-core service status{options}' shows why, and '{sudo}dfs-core service {verb}{options}' starts it",
     verb="restart",
 )
-MOUNT_NODE_DISK = Advice("mount its disk; if the node no longer exists, run '{sudo}dfs-core service remove{options}'")
+MOUNT_NODE_DISK = Advice(
+    "mount its disk; if the node no longer exists, run '{sudo}dfs-core service remove{options}', which makes dfs forget"
+    " the node, so that this machine can get a new one"
+)
 
 # a node is unreachable, or too few voters are reachable
 START = Advice("start {it}, or check the network between the machines")
@@ -175,6 +178,8 @@ MOUNT_AGAIN = Advice("run 'dfs-core unmount {directory}', then mount it again")
 START_MOUNT = Advice("'systemctl --user restart {unit}' mounts it now; 'dfs-core unmount --forget {directory}' ends it")
 RENEW_SYNC = Advice("'dfs-core folder resume {folder}' restarts it")
 SEE_FOLDERS = Advice("'dfs-core folder list' on {which} machine shows which command to run")
+FIX_FOLDER = Advice("if no node responds, start the nodes or check the network; syncing resumes once the cause is gone")
+SEE_UNSYNCED_FILES = Advice("'dfs-core folder list' shows why; each file is synced once the cause is gone")
 STORE_AGAIN = Advice("fix the cause and run that command again, or drop the job: 'dfs-core queue remove {job}'")
 
 

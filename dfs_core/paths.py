@@ -148,21 +148,24 @@ def record_node(
     write_record(_record_path(system), record)
 
 
-def forget_service(service: str, *, system: bool) -> None:
+def forget_service(service: str, *, system: bool) -> Path | None:
     """Record that `service` no longer exists. Call this before its file is deleted, and also if it is not installed.
 
-    The node stays this machine's node as long as its data is there; otherwise the record is deleted. Raises ConfigError
-    if the record cannot be written.
+    The node stays this machine's node as long as its data is there; otherwise the record is deleted. Returns the
+    directory of a missing node that is forgotten in this way. Raises ConfigError if the record cannot be written.
     """
     try:
         known = recorded_node(system=system)
     except ConfigError:  # a damaged record is of no use
         write_record(_record_path(system), None)
-        return
+        return None
     if known is not None and known.service in (service, ""):
         keep = _exists(known.directory / MARKER_NAME) and (system or known.directory != home() / "node")
         without_service = msgspec.structs.replace(known, service="", service_file="")
         write_record(_record_path(system), without_service if keep else None)
+        if not known.prepared and is_node_missing(known.directory):
+            return known.directory
+    return None
 
 
 def _record_path(system: bool) -> Path:

@@ -26,4 +26,9 @@ def with_sudo(advice: str) -> str:
     Without sudo, those commands would be refused, or would use another node.
     """
     is_root = os.geteuid() == 0 or os.environ.get("LOGNAME") == "root"  # it may have become a data directory's owner
-    return re.sub(_COMMAND, "sudo ", advice) if is_root and os.environ.get("SUDO_UID", "0") != "0" else advice
+    return add_sudo(advice) if is_root and os.environ.get("SUDO_UID", "0") != "0" else advice
+
+
+def add_sudo(advice: str) -> str:
+    """Put sudo before the commands in `advice`, whoever has started this process."""
+    return re.sub(_COMMAND, "sudo ", advice)

@@ -18,7 +18,7 @@ def version_columns(versions: Iterable[KeyEntry]) -> tuple[Column, ...]:
     return (
         Column("stored", "STORED", 19),
         Column("size", "SIZE", 9, align="right"),
-        Column("by", "BY", 8, priority=1),
+        Column("by", "VIA", 8, priority=1),
         Column("what", "", 10, flex=1),
         Column("version", "ID", max([8, *(len(f"#{version.version}") for version in versions)]), align="right"),
     )

@@ -27,6 +27,7 @@ from dfs_core.catalog.log import LogStore
 from dfs_core.cli import mount_report
 from dfs_core.cli.commands import queue_uploads
 from dfs_core.client.sync_service.config import SyncedFolder
+from dfs_core.client.sync_service.state import FolderState
 from dfs_core.clock import SystemClock
 from dfs_core.disk import mounts
 from dfs_core.encoding.admin_messages import ClusterExamined, ExamineCluster, MemberExamined
@@ -841,6 +842,16 @@ def with_outdated_sync_service(*_):
         yield
 
 
+@contextmanager
+def with_failing_folder(**facts):
+    state = FolderState("1", "trouble", **facts)
+    with (
+        ON_MACHINES[advice.SEE_FOLDERS](),
+        patch("dfs_core.client.sync_service.state.current_state", return_value=state),
+    ):
+        yield
+
+
 FAILED = ServiceState("dfs", "/etc", installed=True, state="failed")
 ON_MACHINES: dict[Advice, Callable[[World, NodeStatus], Any]] = {
     advice.CONNECT_DISK: lambda *_: patch.object(mounts, "mount_of", side_effect=OSError(5, "Input/output error")),
@@ -867,6 +878,8 @@ ON_MACHINES: dict[Advice, Callable[[World, NodeStatus], Any]] = {
     advice.SEE_FOLDERS: lambda *_: patch(
         "dfs_core.client.sync_service.config.load_folders", return_value=[SyncedFolder("1", "/srv/letters", "letters")]
     ),
+    advice.FIX_FOLDER: lambda *_: with_failing_folder(problem="No route to host"),
+    advice.SEE_UNSYNCED_FILES: lambda *_: with_failing_folder(problems=("a.txt: Permission denied",)),
     advice.RENEW_SYNC: with_outdated_sync_service,
     advice.KEEP_RUNNING: without_lingering,
     advice.REPAIR_SERVICE: lambda *_: patch(

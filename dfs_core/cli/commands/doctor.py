@@ -23,6 +23,7 @@ from dfs_core.advice import (
     ALLOW_OFFLINE,
     CONNECT_DISK,
     FASTER_DISK,
+    FIX_FOLDER,
     FREE_DISK,
     FREE_SPACE,
     HOLD,
@@ -41,6 +42,7 @@ from dfs_core.advice import (
     SEE_FOLDERS,
     SEE_HEALTH_ITEMS,
     SEE_SERVICE,
+    SEE_UNSYNCED_FILES,
     SET_CLOCK,
     START,
     STORE_AGAIN,
@@ -69,6 +71,7 @@ from dfs_core.util.sudo import with_sudo
 
 if TYPE_CHECKING:
     from dfs_core.client import Client, MemberExamined, NodeStatus
+    from dfs_core.client.sync_service.state import FolderState
     from dfs_core.local.service import ServiceState
 
 State = Literal["ok", "note", "wrong"]
@@ -138,8 +141,15 @@ def _findings(where: NodeSelector) -> list[Finding]:
         return [Finding("node", "wrong", _NOT_RUNNING, str(error)), *_check_stopped_node(where)]
     findings = [*_check_node(status), *_check_members(status, members), *_check_compression(settings)]
     if where.is_remote:
-        return findings
+        return [_about_remote_node(finding, status.name) for finding in findings]
     return findings + _check_machine(Path(status.data_dir), status)
+
+
+def _about_remote_node(finding: Finding, name: str) -> Finding:
+    """Replace "this node" by the node's name, also in the alarms and errors that the node has worded itself."""
+    node = f"node {name}" if name else "the remote node"
+    text, advice = (each.replace("this node", node) for each in (finding.text, finding.advice))
+    return Finding(finding.check, finding.state, text, advice)
 
 
 # -- an operator's machine
@@ -381,17 +391,28 @@ def _check_synced_folders() -> Iterator[Finding]:
     """Yield a finding for each synced folder that is waiting for confirmation, is failing, or is not being synced."""
     from dfs_core.client.sync_service.config import daemon_is_outdated, load_folders
     from dfs_core.client.sync_service.state import OUTDATED, current_state, how_to_renew
-    from dfs_core.client.sync_service.status_text import summary
 
     with suppress(ConfigError):  # without a home directory, there are no synced folders
         for folder in load_folders():
             state = current_state(folder)
             if state.state in ("waits", "trouble", "stopped"):
-                yield Finding("folders", "wrong", f"{folder.path}: {summary(state)}", SEE_FOLDERS(which="this"))
+                yield _folder_finding(folder.path, state)
         if daemon_is_outdated() and (active := [folder for folder in load_folders() if not folder.paused]):
             yield Finding("folders", "wrong", OUTDATED, how_to_renew(active[0]))
         if load_folders():
             yield from _check_sync_service()
+
+
+def _folder_finding(path: str, state: FolderState) -> Finding:
+    from dfs_core.client.sync_service.status_text import summary
+
+    text = f"{path}: {summary(state)}"
+    if state.state != "trouble":
+        return Finding("folders", "wrong", text, SEE_FOLDERS(which="this"))
+    if not state.problem:
+        return Finding("folders", "wrong", text, SEE_UNSYNCED_FILES())
+    text = f"{path} cannot be synced: {strip_advice(state.problem)}"
+    return Finding("folders", "wrong", text, advice_in(state.problem) or FIX_FOLDER())
 
 
 def _check_sync_service() -> Iterator[Finding]:

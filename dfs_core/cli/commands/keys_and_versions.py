@@ -71,7 +71,7 @@ def _show(detail: KeyDetail, named: Callable[[str], str], public: str) -> None:
             ("size", f"{format_size(entry.size)} ({entry.size:,} bytes)"),
             ("hash", f"b3:{entry.hash}"),
             ("version", str(entry.version)),
-            ("stored", f"{format_wall(entry.stored_ms)} by {named(entry.stored_by)}"),
+            ("stored", f"{format_wall(entry.stored_ms)} via {named(entry.stored_by)}"),
             ("modified", format_wall(entry.mtime_ns // 1_000_000)),
             ("mode", f"{entry.mode:04o}" if entry.mode else "not set"),
             ("chunks", f"{entry.chunks:,}" if entry.chunks else "none: the file is stored inline in the catalog"),
@@ -110,7 +110,8 @@ def _holder_rows(detail: KeyDetail, named: Callable[[str], str]) -> Iterable[tup
 def history(key: str, as_json: bool, where: NodeSelector) -> int:
     """List the stored versions of KEY, newest first, even if KEY was removed.
 
-    The list follows the file across renames, and for an old name it shows where the file went.
+    The list follows the file across renames, and for an old name it shows where the file went. VIA is the node
+    through which a version was uploaded, not its author.
 
     'dfs-core retrieve KEY --version N' downloads a version, and 'dfs-core restore KEY --version N' makes it current
     again. 'dfs-core settings' shows how long versions are kept.
@@ -119,7 +120,7 @@ def history(key: str, as_json: bool, where: NodeSelector) -> int:
 
     async def show(client: Client) -> int:
         page = await client.page_history(key, follow=True)
-        titles = ("VERSION", "SIZE", "STORED", "BY")
+        titles = ("VERSION", "SIZE", "STORED", "VIA")
         name = known_normal_form(key, lambda one: any(entry.key == one for entry in page.entries))
         named = short_id if as_json else await names_of(client)
         while True:

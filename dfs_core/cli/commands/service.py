@@ -31,6 +31,7 @@ from dfs_core.paths import forget_service, is_prepared, missing_node, own_node
 from dfs_core.rejection_mark import why_rejected
 from dfs_core.system_node import system_node
 from dfs_core.util.format import counted, shell_word
+from dfs_core.util.sudo import add_sudo, with_sudo
 
 _RESTART_ALL_S = 30.0
 
@@ -335,9 +336,12 @@ def status(system: bool, unit: str, unit_dir: Path | None, as_json: bool) -> int
         if state.missing:
             at_boot = f"it cannot start: {_with_repair(managed, state.missing)}"
         options = service_setup.options_text(plan) if plan else ""
+        text = state_text(state, plan.data_dir, plan.mounts) if plan else state_text(state, None)
+        # The text can quote the node's own advice, and only root may follow that for a system service.
+        text = add_sudo(text) if managed.system and os.geteuid() != 0 else with_sudo(text)
         out_fields(
             [
-                ("service", state_text(state, plan.data_dir, plan.mounts) if plan else state_text(state, None)),
+                ("service", text),
                 ("at boot", at_boot),
                 *([("node", str(plan.data_dir))] if plan else []),
                 *([("options", options)] if options else []),
@@ -356,6 +360,9 @@ def remove(system: bool, unit: str, unit_dir: Path | None) -> int:
     """Stop the node and remove its service. No data is deleted.
 
     The services of 'dfs-core folder' and of 'dfs-core mount --at-login' are also removed.
+
+    If the node is missing from its data directory, dfs also forgets that node, so that 'dfs-core init' or 'dfs-core
+    join' can create a new one.
     """
     managed = service(unit, system=system, folder=unit_dir)
     if system and not unit_dir:
@@ -365,16 +372,17 @@ def remove(system: bool, unit: str, unit_dir: Path | None) -> int:
 
         _end_own_sync_service()
         login_mounts.remove_all()
-    if not system or os.geteuid() == 0:
-        forget_service(unit, system=system)
-    if not managed.remove():
+    forgotten = forget_service(unit, system=system) if not system or os.geteuid() == 0 else None
+    if managed.remove():
+        out(f"the service {unit} is removed" + ("" if forgotten else "; the node's data is kept"))
+        if system and unit == DEFAULT_SERVICE and not unit_dir:
+            user_services.disable_clients(_running_services())
+    elif not forgotten:
         other = not system and service(unit, system=True).is_installed()
         why = "for the system service, add --system and use sudo" if other else f"{managed.path} does not exist"
         out(f"there is no service {shell_word(unit)}{'' if managed.path.exists() else f': {why}'}")
-    else:
-        out(f"the service {unit} is removed; the node's data is kept")
-        if system and unit == DEFAULT_SERVICE and not unit_dir:
-            user_services.disable_clients(_running_services())
+    if forgotten:
+        out(f"dfs has forgotten the node that is missing from {forgotten}; this machine can now get a new node")
     if isinstance(managed, SystemdUnit) and not unit_dir and (command := managed.end_lingering()):
         say(f"your services still run without a login; if you no longer need that: {command}")
     return 0

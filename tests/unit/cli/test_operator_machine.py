@@ -131,6 +131,13 @@ async def test_adding_a_folder_again_changes_only_its_address(own_world, tmp_pat
     assert (after.id, after.excludes, after.reach.connect) == (before.id, ("*.tmp",), new)
 
 
+async def test_the_doctor_names_the_remote_node(own_world):
+    await become_operator(own_world)
+    await own_world.join("vault")
+    report, name = (await dfs("doctor")).out, (await own_world.client.status()).name
+    assert f"other nodes reach node {name} at" in report and "this node" not in report, report
+
+
 async def test_the_doctor_checks_the_certificate_and_the_connection(own_world):
     async def findings():
         ended = await dfs("doctor", "--json")

@@ -25,6 +25,7 @@ from dfs_core.local.service import MADE_BY, FoldersPlan, ServicePlan, data_dir_o
 from dfs_core.local.unit_file import package_unit_text
 from dfs_core.mount import mount_point
 from dfs_core.paths import meant_node, record_node
+from dfs_core.rejection_mark import rejection_message
 from dfs_core.server.cluster_init import init
 from dfs_core.server.recovery.restore import RestoreResult, SnapshotSummary
 from dfs_core.system_node import system_node
@@ -273,6 +274,22 @@ def test_no_other_directory_takes_the_place_of_a_missing_one_by_accident(machine
     assert run(*again).exception is None
 
 
+@pytest.mark.parametrize("has_service", [True, False])
+def test_removing_the_service_of_a_missing_node_says_that_the_node_is_forgotten(machine, has_service):
+    directory = (machine / "node").rename(machine / "disk")
+    installed("--data-dir", directory)
+    if not has_service:
+        assert "the node's data is kept" in run("service", "remove").output
+    shutil.rmtree(directory)
+    create = ("init", "--listen", "127.0.0.1:0", "--capacity", "1G")
+    assert "'dfs-core service remove', which makes dfs forget the node" in str(run(*create).exception)
+    output = run("service", "remove").output
+    assert f"forgotten the node that is missing from {directory}" in output
+    assert "there is no service" not in output and "data is kept" not in output
+    assert "forgotten" not in run("service", "remove").output
+    assert run(*create).exception is None
+
+
 def test_a_directory_with_other_files_is_not_given_to_a_system_node(machine, monkeypatch):
     monkeypatch.setattr(os, "geteuid", lambda: 0)
     monkeypatch.setattr(os, "chown", lambda path, *_, **__: pytest.fail(f"{path} has changed its owner"))
@@ -415,6 +432,19 @@ async def test_advice_that_is_printed_under_sudo_has_sudo(world, machine, monkey
     for command in ("status", "doctor"):
         assert "'sudo dfs-core recovery show'" in (await world.run(command))[1]
     assert "run 'dfs-core join INVITATION'" in (await world.run("invite"))[1], "that is another machine"
+
+
+@pytest.mark.parametrize("under_sudo", [True, False])
+def test_the_status_of_a_rejected_system_node_advises_sudo(machine, monkeypatch, under_sudo):
+    service("dfs", system=True).install(ServicePlan(machine / "node", user="nobody"))
+    why = rejection_message(machine / "node", "it was removed")
+    (machine / "state").write_text(f"UnitFileState=enabled\nActiveState=failed\nExecMainStatus=15\nStatusText={why}\n")
+    monkeypatch.setattr(os, "geteuid", lambda: 1000)
+    if under_sudo:
+        use_sudo(monkeypatch, 1000, machine / "ann")
+    output = run("service", "status", "--system").output
+    assert "'sudo dfs-core invite'" in output and "'sudo dfs-core recovery rejoin" in output
+    assert "'dfs-core" not in output
 
 
 async def test_root_does_not_sync_the_directory_of_a_user_through_sudo(world, machine, monkeypatch):
