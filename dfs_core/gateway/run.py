@@ -16,6 +16,7 @@ from aiohttp import web
 from dfs_core.advice import REMOVE_PASSWORD, with_advice
 from dfs_core.client import Client, ConfigError, InvalidInput
 from dfs_core.client.gateway_sync_registration import keep_announced
+from dfs_core.gateway.client_url import url_for_clients
 from dfs_core.gateway.notifications import EventNotifier
 from dfs_core.gateway.server import S3Gateway, connection_to
 from dfs_core.util.format import shell_word
@@ -34,13 +35,13 @@ def read_address(text: str) -> tuple[str, int]:
     return host.removeprefix("[").removesuffix("]"), int(port)
 
 
-def check_listen(host: str, certificate: Path | None) -> None:
+def check_listen(host: str, certificate: Path | None, option: str = "--certificate") -> None:
     """Raise InvalidInput if `host` is not a loopback address and there is no certificate.
 
-    Access keys and files would otherwise cross the network unencrypted.
+    Access keys and files would otherwise cross the network unencrypted. The message tells the user to set `option`.
     """
     if certificate is None and not _is_loopback(host):
-        raise InvalidInput(f"listening on {host} needs --certificate; without one, only this machine may connect")
+        raise InvalidInput(f"listening on {host} needs {option}; without one, only this machine may connect")
 
 
 def _is_loopback(host: str) -> bool:
@@ -126,7 +127,8 @@ async def serve(
     listening = await loop.create_server(lambda: connection_to(server), host, port, ssl=tls, backlog=128)
     at = listening.sockets[0].getsockname()
     url = f"{'https' if tls else 'http'}://{f'[{at[0]}]' if ':' in at[0] else at[0]}:{at[1]}"
-    announcing = asyncio.create_task(keep_announced(lambda: client.announce_gateway(url)), name="announce")
+    announced = await asyncio.to_thread(url_for_clients, url, certificate)
+    announcing = asyncio.create_task(keep_announced(lambda: client.announce_gateway(announced)), name="announce")
     tasks = [announcing, asyncio.create_task(gateway.lifecycle.run(), name="lifecycle")]
     if tls is not None and certificate is not None:
         tasks.append(asyncio.create_task(watch_certificate(tls, certificate, key), name="certificate"))

@@ -97,18 +97,24 @@ def normalise_url(endpoint: str) -> str:
     try:
         parts = urlsplit(endpoint)
         usual = _DEFAULT_PORT[parts.scheme]
-        port = parts.port
+        _ = parts.port  # raises ValueError if the port is invalid
     except (KeyError, ValueError):
         parts = urlsplit("")
     if not parts.hostname:
         raise InvalidInput(f"--endpoint must be a URL like https://s3.example.org, not {endpoint!r}")
     url = f"{parts.scheme}://{parts.netloc.lower().removesuffix(usual)}{parts.path.rstrip('/')}"
     if reach_of(url) == Reach.UNKNOWN:
-        example = f"{parts.scheme}://HOST{'' if port is None else f':{port}'}"
+        example = with_host(endpoint, "HOST")
         raise InvalidInput(
             f"the S3 gateway listens on all addresses of its machine: choose one with --endpoint {example}"
         )
     return url
+
+
+def with_host(url: str, host: str) -> str:
+    """Return the URL of `host` with the scheme and port of `url`."""
+    parts = urlsplit(url)
+    return f"{parts.scheme}://{f'[{host}]' if ':' in host else host}{'' if parts.port is None else f':{parts.port}'}"
 
 
 def reach_of(url: str) -> Reach:

@@ -236,6 +236,10 @@ class Node:
         """Return the alarms of this node, with ids instead of names. This is much cheaper than `status`."""
         return self._parts.status.alarms()
 
+    def set_gateway_alarm(self, text: str) -> None:
+        """Set the alarm that says why the node's own S3 gateway is not running. An empty `text` ends the alarm."""
+        self._parts.local.info.gateway_alarm = text
+
     async def expelled(self) -> str:
         """Wait until the cluster has rejected this node permanently, and return the reason.
 

@@ -114,7 +114,7 @@ async def _run(config: NodeConfig) -> int:
 
 async def _serve(config: NodeConfig, node: Node, stop_requested: asyncio.Event) -> None:
     with trim_memory_when_idle():
-        async with s3_gateway(config):
+        async with s3_gateway(config, node.set_gateway_alarm):
             if config.metrics:
                 await _run_with_metrics(node, config.metrics, stop_requested)
             else:

@@ -143,14 +143,17 @@ def check_tcp(host: str, port: int) -> None:
         bound.close()
 
 
-def describe_listen_error(host: str, port: int, error: OSError) -> str:
-    """Return a message for the user that explains why listening on this address failed, and what to do."""
+def describe_listen_error(host: str, port: int, error: OSError, option: str = "--listen HOST:PORT") -> str:
+    """Return a message for the user that explains why listening on this address failed, and what to do.
+
+    `option` names the option or setting with which the user chooses the address.
+    """
     address = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
     match error.errno:
         case errno.EADDRINUSE:
-            return f"cannot listen on {address}: {PORT_IN_USE}; choose a free one with --listen HOST:PORT"
+            return f"cannot listen on {address}: {PORT_IN_USE}; choose a free one with {option}"
         case errno.EACCES:
-            return f"cannot listen on {address}: only root may use ports below 1024; choose another one with --listen"
+            return f"cannot listen on {address}: only root may use ports below 1024; choose another one with {option}"
         case errno.EADDRNOTAVAIL:
             return f"cannot listen on {address}: this machine has no such address; use 0.0.0.0 for all its addresses"
         case _ if isinstance(error, socket.gaierror):

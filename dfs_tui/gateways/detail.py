@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from contextlib import suppress
 
 from dfs_core.client import AccessEntry
 from dfs_core.client.change_preview_text import describe_access
@@ -47,7 +48,7 @@ def _key_fields(key: AccessEntry) -> list[tuple[str, str]]:
 
 def client_section(gateways: Iterable[Gateway], width: int) -> Section:
     """Return the settings with which an S3 client connects."""
-    endpoints = "  ".join(gateway.address for gateway in gateways if gateway.serves_s3)
+    endpoints = "  ".join(_endpoint(gateway.address) for gateway in gateways if gateway.serves_s3)
     return Section(
         "Settings for an S3 client",
         [
@@ -59,6 +60,16 @@ def client_section(gateways: Iterable[Gateway], width: int) -> Section:
             *labelled("secret", "shown once, when the access key is created", width),
         ],
     )
+
+
+def _endpoint(address: str) -> str:
+    """Return the URL that a client needs. A gateway reports a wildcard address if it does not know its host name."""
+    from dfs_core.gateway.share_links import Reach, reach_of, with_host  # imported here for a faster start
+
+    with suppress(ValueError):  # the address comes from another program, and may not be a URL
+        if reach_of(address) is Reach.UNKNOWN:
+            return f"{with_host(address, 'HOST')} (HOST is the name in its certificate)"
+    return address
 
 
 def links_section(width: int) -> Section:

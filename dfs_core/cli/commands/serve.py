@@ -8,7 +8,10 @@ import json
 import logging
 import os
 import signal
+import socket
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -17,7 +20,7 @@ import click
 from dfs_core.cli.options import PATH, node_options
 from dfs_core.cli.run import NodeSelector, with_client
 from dfs_core.cli.terminal import out
-from dfs_core.errors import InvalidInput
+from dfs_core.errors import ConfigError, DfsError, InvalidInput
 from dfs_core.util.log_format import stderr_formatter
 from dfs_core.util.malloc import trim_memory_when_idle, use_one_heap
 
@@ -80,10 +83,12 @@ def s3(
 
     if where.is_remote:
         raise InvalidInput("the S3 gateway needs a full node on this machine, and cannot run as an operator")
-    host, port = read_address(listen)
-    check_listen(host, certificate)
     if until_input_ends:  # The node passes the URL in the environment, because all local users can read command lines.
         events = events or os.environ.get("DFS_S3_EVENTS", "")
+        with _failure_reported(to_node=True):
+            _check_settings(listen, certificate)
+    host, port = read_address(listen)
+    check_listen(host, certificate)
     if events and not events.startswith(("http://", "https://")):
         raise InvalidInput(f"--events must be the URL of a webhook, like https://HOST/PATH, not {events!r}")
     if events_for and not events:
@@ -91,10 +96,6 @@ def s3(
     logs = logging.StreamHandler(sys.stderr)
     logs.setFormatter(stderr_formatter(_LOG_FORMAT))
     logging.basicConfig(level=logging.INFO, handlers=[logs])
-
-    def print_ready(url: str) -> None:
-        out(json.dumps({"event": "ready", "url": url}))
-        sys.stdout.flush()
 
     async def run(client: Client) -> None:
         if until_input_ends:
@@ -109,17 +110,58 @@ def s3(
                 domains=domain,
                 events=events,
                 events_for=events_for,
-                ready=print_ready,
+                ready=lambda url: _print_event("ready", url=url),
                 allow_stale_reads=allow_stale_reads,
             )
 
     use_one_heap()
-    try:
+    with _failure_reported(to_node=until_input_ends), _listen_errors_explained(host, port, as_setting=until_input_ends):
         with_client(where, run, wait_s=_NODE_WAIT_S, long_running=True)
+    return 0
+
+
+def _check_settings(listen: str, certificate: Path | None) -> None:
+    """Check the options that a node has made from its settings. The errors name the settings, which the user knows."""
+    from dfs_core.gateway.run import check_listen, read_address, tls_context
+
+    host, _ = read_address(listen)
+    check_listen(host, certificate, "the setting s3_certificate")
+    if certificate is not None:
+        try:
+            tls_context(certificate, None)
+        except ConfigError as error:
+            raise ConfigError(f"the setting s3_certificate: {error}") from None
+
+
+@contextmanager
+def _listen_errors_explained(host: str, port: int, *, as_setting: bool) -> Iterator[None]:
+    """Add advice to the error of an address that cannot be bound. `as_setting` means that a node chose the address."""
+    try:
+        yield
     except OSError as error:
-        if error.errno not in (errno.EADDRINUSE, errno.EADDRNOTAVAIL):
+        unusable = error.errno in (errno.EADDRINUSE, errno.EADDRNOTAVAIL, errno.EACCES) and error.filename is None
+        if not unusable and not isinstance(error, socket.gaierror):
             raise
         from dfs_core.transport.listener import describe_listen_error  # imported late: the gateway does not need it
 
-        raise OSError(error.errno, describe_listen_error(host, port, error)) from error
-    return 0
+        if not as_setting:
+            raise OSError(error.errno, describe_listen_error(host, port, error)) from error
+        text = describe_listen_error(host, port, error, "this setting")
+        raise OSError(error.errno, f"the setting s3: {text}") from error
+
+
+@contextmanager
+def _failure_reported(*, to_node: bool) -> Iterator[None]:
+    """Also print an expected error as an event, if `to_node` is set. The node shows the error as an alarm."""
+    try:
+        yield
+    except (DfsError, OSError) as error:
+        if to_node:
+            text = error.strerror if isinstance(error, OSError) and error.filename is None else None
+            _print_event("failed", error=text or str(error))
+        raise
+
+
+def _print_event(event: str, **fields: str) -> None:
+    out(json.dumps({"event": event, **fields}))
+    sys.stdout.flush()

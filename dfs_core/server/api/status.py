@@ -92,6 +92,7 @@ class NodeInfo:
     own_report: NodeReport | None = None  # the latest one, at most a second old
     names: NameRegistry = field(default_factory=NameRegistry)
     gateways: list[str] = field(default_factory=list)  # addresses of the S3 gateways that are registered here
+    gateway_alarm: str = ""  # why the S3 gateway of the setting `s3` is not running
     past_ms: int = 0  # as in NodeReport
     alerts: str = ""  # as in NodeReport
     operators: dict[NodeId, float] = field(default_factory=dict)  # wall-clock time of each one's last request
@@ -208,7 +209,7 @@ class StatusSource:
 
     def alarms(self) -> list[str]:
         """Return the problems of all parts of this node."""
-        return [text for alarm in self._alarms for text in alarm()]
+        return [*(text for alarm in self._alarms for text in alarm()), *filter(None, [self._info.gateway_alarm])]
 
     async def report(self) -> NodeReport:
         """Build the report that this node sends to its peers every second."""

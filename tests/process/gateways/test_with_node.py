@@ -11,6 +11,8 @@ from functools import partial
 import pytest
 
 from dfs_core.client import Client
+from dfs_core.server.config import NodeConfig
+from dfs_core.server.s3_process import s3_gateway
 from tests.support.cli import Cli, draw_base_port
 
 from ..helpers import eventually, paused
@@ -78,3 +80,36 @@ def test_a_gateway_fails_over_and_reports_whether_the_cluster_is_writable(make_c
     finally:
         stderr = stop_endpoint(process)
     assert "Traceback" not in stderr
+
+
+@pytest.mark.slow
+async def test_a_node_reports_why_its_gateway_fails_until_the_gateway_runs(make_cluster, tmp_path):
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        address = f"127.0.0.1:{taken.getsockname()[1]}"
+        cluster = await asyncio.to_thread(partial(make_cluster, 1, DFS_S3=address))
+        (node,) = cluster.nodes()
+
+        async def alarms() -> list[str]:
+            async with await Client.connect(node.control) as client:
+                return (await client.status()).alarms
+
+        await eventually(alarms)
+        reason = f"the S3 gateway is not running: the setting s3: cannot listen on {address}: another program uses"
+        for command in ("status", "doctor"):
+            ended = await asyncio.to_thread(partial(Cli(tmp_path).run, command, "--control", str(node.control)))
+            assert reason in " ".join(ended.stdout.decode().split())
+    await eventually(alarms, lambda found: not found)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("settings", "reason"),
+    [
+        ({"s3": "0.0.0.0:7480"}, "listening on 0.0.0.0 needs the setting s3_certificate;"),
+        ({"s3_certificate": "missing.pem"}, "the setting s3_certificate: missing.pem: cannot load"),
+    ],
+)
+async def test_the_alarm_of_a_gateway_names_the_wrong_setting(tmp_path, settings, reason):
+    alarms: asyncio.Queue[str] = asyncio.Queue()
+    async with s3_gateway(NodeConfig(data_dir=tmp_path, **{"s3": "127.0.0.1:0", **settings}), alarms.put_nowait):
+        assert reason in await alarms.get()

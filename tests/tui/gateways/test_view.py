@@ -3,7 +3,8 @@
 from dfs_core.client import AccessEntry
 from dfs_tui.cluster import events
 from dfs_tui.cluster.state import reduce
-from dfs_tui.gateways.state import gateways
+from dfs_tui.gateways.detail import client_section
+from dfs_tui.gateways.state import Gateway, gateways
 from dfs_tui.gateways.view import access_cells
 from tests.tui.values import replace
 from tests.tui.worlds import N2, report, view_of
@@ -25,3 +26,10 @@ def test_the_gateway_of_a_dead_node_is_not_listed():
         view = reduce(view, events.LinkOpened("node"), 0.0)
         view = reduce(view, events.NodeReported("node", replace(status, peers=peers)), 0.0)
         assert len(gateways(view)) == listed
+
+
+def test_the_settings_for_a_client_never_show_a_wildcard_address():
+    shown = str(client_section([Gateway("https://0.0.0.0:7480"), Gateway("https://nas:7481")], 200))
+    assert "https://HOST:7480 (HOST is the name in its certificate)" in shown
+    assert "https://nas:7481" in shown
+    assert "0.0.0.0" not in shown
