@@ -70,11 +70,13 @@ async def test_every_node_is_listed_with_its_link_and_its_last_report(own_world)
     assert 0 < peer.free < GIB and 0 <= peer.seen_s < 5 and peer.up_s > 0
     assert peer.sent_bytes > CHUNK and peer.received_bytes > 0
     assert (own.addresses, peer.addresses) == ([near.listen], [vault.ready_line["listen"]])
-    far = await status_when(there, lambda now: peers(now)[me].applied == own.applied and now.health == near.health)
+    far = await status_when(there, lambda now: peers(now)[me].applied >= own.applied)
+    while (far.health, far.copies_found) != (near.health, near.copies_found):  # both can still change
+        await asyncio.sleep(0.05)
+        near, far = await client.status(), await there.status()
     assert (far.leader, far.term, far.voters, far.keys) == ("", 0, [], 0), "a vault has no log"
     seen = peers(far)[me]
     assert (seen.name, own.name, seen.bytes) == ("attic", "attic", own.bytes)
-    assert far.copies_found == near.copies_found
 
     await own_world.end(vault)
     lost = peers(await client.status())[other]
