@@ -30,8 +30,8 @@ JOINED_LABEL = "joined cluster"  # label of the cluster that this machine has jo
 
 EPILOG = """\
 Without options, dfs-tui shows this machine's own node, if 'dfs-core init' or 'dfs-core join' has created one.
-Otherwise it starts the local cluster, or creates one of three nodes if there is none. The data is kept in DFS_HOME
-or in the platform's user data directory.
+Otherwise it starts the local cluster, or else shows the cluster that this machine has joined as an operator. If
+there is neither, it creates a local cluster of three nodes, in DFS_HOME or in the platform's user data directory.
 """
 
 

@@ -15,7 +15,7 @@ from dfs_core.cli.terminal import say
 from dfs_core.disk import presence
 from dfs_core.errors import ConfigError, Expelled, InvalidInput, StoreError
 from dfs_core.local import system_account
-from dfs_core.local.data_disk import check_may_create, check_mounted, missing_disk, mount_points
+from dfs_core.local.data_disk import check_may_create, check_mounted, missing_disk, mount_points, was_removed
 from dfs_core.local.outdated_copy import is_outdated_copy
 from dfs_core.local.service import Service, ServicePlan, SystemdUnit, data_dir_of, program, runs_node_in
 from dfs_core.local.service_host import owner_name
@@ -100,7 +100,7 @@ def plan_for(
         raise Expelled(why)
     _check_not_outdated(data_dir, before.data_dir)
     if has_node(data_dir) and not force:
-        _check_current_is_present(managed, data_dir)
+        _check_current_is_present(managed, data_dir, before.mounts)
     if managed.system and not is_same:
         _check_same_cluster(managed, data_dir, before.data_dir)
     if local_cluster_of(data_dir) is not None:
@@ -129,15 +129,16 @@ def _check_not_outdated(data_dir: Path, installed: Path) -> None:
             )
 
 
-def _check_current_is_present(managed: Service, data_dir: Path) -> None:
-    """Raise InvalidInput if `data_dir` may be an outdated copy of a node whose directory is missing.
+def _check_current_is_present(managed: Service, data_dir: Path, mounts: Sequence[Path]) -> None:
+    """Raise InvalidInput if `data_dir` may be an outdated copy of a node whose disk is missing.
 
-    Only a comparison with the current directory tells an outdated copy from a node that was moved.
+    Only a comparison with the current directory tells an outdated copy from a node that was moved. `mounts` are the
+    mount points that the installed service needs.
     """
     if runs_node_in(managed, data_dir):
         return
     for current in _possible_originals(managed, data_dir):
-        if is_node_missing(current) and not is_prepared(current):
+        if is_node_missing(current) and not is_prepared(current) and not was_removed(current, mounts):
             raise InvalidInput(
                 f"this machine's node is missing from {current}, and {data_dir} may be an outdated copy of it; nothing"
                 f" was changed. Mount the disk of {current}. Add --force only if you have moved the node to {data_dir},"

@@ -47,6 +47,19 @@ def check_mounted(directory: Path, known: Iterable[Path] = ()) -> None:
         raise StoreError(f"no disk is mounted at {point}: mount it, then run this again. Nothing was changed")
 
 
+def was_removed(directory: Path, known: Iterable[Path] = ()) -> bool:
+    """Return whether `directory` was moved or deleted, as opposed to being on a disk that may only be unmounted."""
+    parent = directory.parent
+    if os.path.lexists(directory) or missing_disk(directory, known):
+        return False
+    if any(parent.is_relative_to(each) for each in _MOUNT_PARENTS) and not mount_points(parent):
+        return False
+    try:
+        return _is_mounted(parent) or any(parent.iterdir())  # an empty parent may be a mount point
+    except OSError:
+        return False
+
+
 def check_may_create(directory: Path) -> None:
     """Raise StoreError if `directory` is missing from a usual place for disks, such as /mnt, where none is mounted."""
     real = Path(os.path.realpath(directory))

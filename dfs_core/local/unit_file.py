@@ -33,11 +33,8 @@ Plan = ServicePlan | FoldersPlan | MountPlan
 _PLAIN = re.compile(r"[A-Za-z0-9_@:./=+,-]+")
 _UNSTORABLE = re.compile(r"[\x00-\x1f\x7f\ud800-\udfff]")
 
-_CUMULATIVE = (
-    "ExecStart",
-    "ReadWritePaths",
-    "RestartPreventExitStatus",
-)  # a drop-in adds to these, unless it resets them
+# A drop-in adds to these settings, unless it resets them.
+_CUMULATIVE = ("ExecStart", "ReadWritePaths", "RestartPreventExitStatus")
 
 _SUPERVISED = (
     "Type=notify",

@@ -266,12 +266,20 @@ def test_no_other_directory_takes_the_place_of_a_missing_one_by_accident(machine
     old, current = machine / "node", Path(shutil.copytree(machine / "node", machine / "disk/dfs"))
     assert run("service", "install", *options[had], "--data-dir", current).exception is None
     (machine / "disk").rename(machine / "unplugged")
+    (machine / "disk").mkdir()
     again = ("service", "install", *options[wants], "--data-dir", old)
     refusal = str(run(*again).exception)
     assert f"Mount the disk of {current}" in refusal and "--force" in refusal
     assert not services_of(old) and services_of(current)
     assert run(*again, "--force").exception is None and services_of(old)
     assert run(*again).exception is None
+
+
+def test_a_node_that_was_moved_gets_the_service_without_force(machine):
+    installed("--data-dir", machine / "node")
+    moved = (machine / "node").rename(machine / "elsewhere")
+    installed("--data-dir", moved)
+    assert services_of(moved)
 
 
 @pytest.mark.parametrize("has_service", [True, False])
