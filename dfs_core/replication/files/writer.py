@@ -128,7 +128,7 @@ class Leftovers(Protocol):
     """Deletes the chunks of failed uploads, which are given as a mapping from address to size."""
 
     async def remember(self, chunks: Mapping[bytes, int]) -> None:
-        """Save chunks that the catalog knows, so that they are discarded even if the node restarts."""
+        """Save chunks that the catalog may know, so that they are discarded even if the node restarts."""
 
     async def discard(self, chunks: Mapping[bytes, int], *, immediately: bool) -> None:
         """Delete the chunks. Unless `immediately` is set, they stay for a retry until their space is needed."""
@@ -638,11 +638,11 @@ class FileWriter:
         unused = {address: size for address, size in chunks.items() if address not in known}
         if preexisting is not None:
             referred = await asyncio.to_thread(lambda: dict(self._context.catalog.chunks_of(version_id.digest)))
-            recorded = {address: size for address, size in referred.items() if address not in preexisting}
+            unused |= {address: size for address, size in referred.items() if address not in preexisting}
             if self._leftovers is not None:
-                await self._leftovers.remember(recorded)
+                # Also save the chunks that the catalog does not know yet: a `Refer` may be on its way into the log.
+                await self._leftovers.remember(unused)
             await self._abandon(version_id)
-            unused |= recorded
         if unused and self._leftovers is not None:
             await self._leftovers.discard(unused, immediately=immediately)
 

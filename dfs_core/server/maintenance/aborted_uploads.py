@@ -143,7 +143,7 @@ class AbortedUploads:
         await exchange.respond(ReliedTold(bytes(await approve_locally(self._chunks, request))))
 
     async def remember(self, chunks: Mapping[bytes, int]) -> None:
-        """Make sure that these chunks, which the catalog knows, are discarded even if this node restarts."""
+        """Make sure that these chunks, which the catalog may know, are discarded even if this node restarts."""
         await self._saved.add(chunks)
 
     async def discard(self, chunks: Mapping[bytes, int], *, immediately: bool) -> None:

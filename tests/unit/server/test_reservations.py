@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from dfs_core.client import MemberChange
-from dfs_core.encoding.commands import SetMember
+from dfs_core.encoding.commands import Abandon, Refer, SetMember
 from dfs_core.encoding.control_messages import SmallFile
 from dfs_core.encoding.space_messages import FreeSpace
 from dfs_core.errors import DfsError, NotEnoughCopies, Refused
@@ -343,7 +343,22 @@ async def test_a_stream_of_the_reported_size_gets_all_copies_although_a_cancelle
     await until(lambda: chunks(own_world) == stored.chunks)
 
 
-@pytest.mark.parametrize("upload", ["multipart", "large"])
+def delay_page_until_abandoned(monkeypatch):
+    """Make the log get an upload's first manifest page only when the upload has been cancelled."""
+    propose, pages = FileWriter.propose, []
+
+    async def delayed(self, command):
+        if isinstance(command, Refer) and not pages:
+            pages.append(command)
+            await asyncio.Event().wait()
+        if isinstance(command, Abandon):
+            await propose(self, pages[0])
+        return await propose(self, command)
+
+    monkeypatch.setattr(FileWriter, "propose", delayed)
+
+
+@pytest.mark.parametrize("upload", ["multipart", "large", "large with a page in flight"])
 @pytest.mark.slow
 async def test_an_ended_upload_frees_its_space_after_a_restart_but_a_purged_file_does_not(
     own_world, monkeypatch, upload
@@ -357,7 +372,11 @@ async def test_an_ended_upload_frees_its_space_after_a_restart_but_a_purged_file
         await own_world.client.remove(f"{UPLOADS}bucket~1", prefix=True, purge=True)
     else:
         monkeypatch.setattr(writer, "PAGE_CHUNKS_MAX", 2)
-        await begin(own_world, CAPACITY // MIB * 2 // 3)
+        if upload == "large":
+            await begin(own_world, CAPACITY // MIB * 2 // 3)
+        else:
+            delay_page_until_abandoned(monkeypatch)
+            await begin(own_world, len(purged) + 4)
         await until(lambda: own_world.node.full.aborted_uploads.left_over_bytes() > 0)
     async with own_world.stopped():
         pass
