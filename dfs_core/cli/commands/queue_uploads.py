@@ -231,19 +231,23 @@ def resume() -> None:
 
 
 @contextmanager
-def _sender_lock() -> Iterator[bool]:
+def _sender_lock(*, wait: bool = False) -> Iterator[bool]:
     """Try to take the lock that lets one process send the queue, and yield whether it was acquired.
 
-    The lock is held until the end of the block.
+    The lock is held until the end of the block. With `wait`, it is always acquired.
     """
     _queue_dir().mkdir(mode=0o700, parents=True, exist_ok=True)
     with (_queue_dir() / "lock").open("w") as lock:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            yield False
+            if wait:
+                say("another process is running the queued commands, and retries them regularly; waiting for it")
+                fcntl.flock(lock, fcntl.LOCK_EX)
+            acquired = wait
         else:
-            yield True
+            acquired = True
+        yield acquired
 
 
 @click.group(invoke_without_command=True)
@@ -288,17 +292,14 @@ def _state(job: Job) -> str:
 
 @queue.command()
 def send() -> int:
-    """Run the queued commands now, and wait until all have finished.
+    """Run the queued commands, and wait until all have finished. 'dfs-core queue' then shows whether they succeeded.
 
-    Normally, this happens automatically in the background.
+    Normally, a background process runs them automatically. If it is running, this command waits for it.
     """
-    with _sender_lock() as acquired:
-        if not acquired:
-            say("another process is already running the queued commands")
-            return OK
-        for job in _jobs():
-            if job.refused and sys.stderr.isatty():  # a user who runs this by hand may have added a node
-                _save(msgspec.structs.replace(job, refused=0))
+    for job in _jobs():
+        if job.refused and sys.stderr.isatty():  # a user who runs this by hand may have added a node
+            _save(msgspec.structs.replace(job, refused=0))
+    with _sender_lock(wait=True):
         pause_s = 0.0
         while waiting := [job for job in _jobs() if job.state == "waits"]:
             time.sleep(pause_s)

@@ -16,6 +16,7 @@ from dfs_core.cli.main import main
 from dfs_core.cli.run import INTERRUPTED, QUEUED
 from dfs_core.disk import mounts
 from dfs_core.server import process
+from tests.world import until
 
 do = partial(asyncio.to_thread, main)  # while a node answers in this thread
 
@@ -280,6 +281,17 @@ async def test_a_job_is_not_sent_to_a_cluster_that_replaced_its_own(started, tmp
     (job,) = await asyncio.to_thread(listed, capsys)
     assert job["state"] == "failed" and "queued for cluster" in job["text"]
     assert not await stored(world)
+
+
+@pytest.mark.slow
+async def test_send_does_not_return_while_another_process_has_unfinished_commands(started, tmp_path, world, capsys):
+    assert await do(["store", "tea.txt", "--queue"]) == QUEUED
+    runs(world, tmp_path / "home/node")
+    with queue_uploads._sender_lock():
+        sending = asyncio.create_task(do(["queue", "send"]))
+        await until(lambda: "another process" in capsys.readouterr().err)
+    assert await sending == 0
+    assert len(await stored(world)) == 1
 
 
 @pytest.mark.slow
