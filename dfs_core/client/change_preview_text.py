@@ -51,9 +51,9 @@ def effects_of(found: LayoutPreviewed, files_max: int = 3) -> list[Effect]:
     if too_few:
         few = f"only {storing} of {wanted} copies per chunk possible: add a node first"
         effects.append(Effect("warning", few, "warn"))
-    effects.append(
-        Effect("room", f"for {format_size(found.usable_after)} of files (before: {format_size(found.usable_before)})")
-    )
+    # "In total" tells this figure apart from the room in `status`, which is what remains.
+    room = f"for {format_size(found.usable_after)} of files in total (before: {format_size(found.usable_before)})"
+    effects.append(Effect("room", room))
     risk = f"{about}{counted(found.at_risk_chunks, 'chunk')} with too few copies until new ones are made"
     if found.at_risk_chunks:
         effects.append(Effect("at risk", risk, "warn"))
