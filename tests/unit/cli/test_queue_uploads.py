@@ -2,6 +2,7 @@
 
 import asyncio
 import errno
+import fcntl
 import json
 import os
 import shutil
@@ -287,7 +288,8 @@ async def test_a_job_is_not_sent_to_a_cluster_that_replaced_its_own(started, tmp
 async def test_send_does_not_return_while_another_process_has_unfinished_commands(started, tmp_path, world, capsys):
     assert await do(["store", "tea.txt", "--queue"]) == QUEUED
     runs(world, tmp_path / "home/node")
-    with queue_uploads._sender_lock():
+    with (tmp_path / "home/client/queue/lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
         sending = asyncio.create_task(do(["queue", "send"]))
         await until(lambda: "another process" in capsys.readouterr().err)
     assert await sending == 0
