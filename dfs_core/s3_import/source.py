@@ -188,7 +188,7 @@ class SourceBucket:
         uncounted = headers.get("x-amz-tagging-count", "0") == "0"
         if uncounted and headers.get("server", "").lower().startswith(_SENDS_TAG_COUNT):
             return ""
-        version = headers.get("x-amz-version-id", "")
+        version = found.version_id or headers.get("x-amz-version-id", "")  # MinIO sends no header for the id "null"
         query = [("tagging", ""), *([("versionId", version)] if version else [])]
         response = await self.service.request("GET", self._path(found), query, _TAGS_BYTES_MAX)
         # Some services ignore `?tagging` and send the object itself.
@@ -202,7 +202,8 @@ class SourceBucket:
                 raise DfsError("the response is too long")
             return written_tags(read_tags(response.document("Tagging"), "object"))
         except (DfsError, S3Error) as error:
-            raise (ObjectGone if response.is_absent else DfsError)(f"its tags cannot be read: {error}") from None
+            is_gone = response.is_absent and (await self.head(found)).status == 404
+            raise (ObjectGone if is_gone else DfsError)(f"its tags cannot be read: {error}") from None
 
     # -- settings
 

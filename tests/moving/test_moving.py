@@ -221,6 +221,24 @@ def test_buckets_of_seaweedfs_are_the_same_after_the_move(weed, here):
     move_twice(weed, here, there, now, "photos")
 
 
+@pytest.mark.parametrize("server", ["minio", "weed"])
+def test_a_version_from_before_versioning_arrives_with_its_own_tags(server, here, request):
+    store = request.getfixturevalue(server)
+    there, now = client(store.url, store), here.take_key(store)
+    there.create_bucket(Bucket="photos")
+    for key in ("deleted", "replaced"):
+        there.put_object(Bucket="photos", Key=key, Body=b"old", Tagging="age=old")
+    there.put_bucket_versioning(Bucket="photos", VersioningConfiguration={"Status": "Enabled"})
+    there.delete_object(Bucket="photos", Key="deleted")
+    there.put_object(Bucket="photos", Key="replaced", Body=b"new", Tagging="age=new")
+    code, output = here.import_from(store, "s3://photos", "--versions")
+    assert code == 0, output
+    for key in ("deleted", "replaced"):
+        old = {"Bucket": "photos", "Key": key, "VersionId": "null"}
+        assert now.get_object(**old)["Body"].read() == b"old"
+        assert now.get_object_tagging(**old)["TagSet"] == [{"Key": "age", "Value": "old"}]
+
+
 def move_twice(store: Store, here: Here, there: Any, now: Any, bucket: str) -> None:
     """Import a bucket and compare both sides, then change the source, import again and compare again."""
     code, output = here.import_from(store, f"s3://{bucket}")

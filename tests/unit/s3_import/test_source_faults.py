@@ -119,6 +119,17 @@ async def test_an_error_is_never_an_absence(fault):
             assert not isinstance(raised.value, ObjectGone)
 
 
+@pytest.mark.parametrize("exists", [True, False])
+async def test_missing_tags_mean_a_missing_object_only_if_the_source_confirms_that(exists):
+    def answer(request):
+        return reply("data") if exists and "tagging" not in request.query else error(404, "NoSuchKey")
+
+    async with bucket_of(answer) as bucket:
+        with pytest.raises(DfsError, match="its tags cannot be read") as raised:
+            await bucket.tags(OBJECT, {"x-amz-tagging-count": "1"})
+    assert isinstance(raised.value, ObjectGone) != exists
+
+
 @pytest.mark.parametrize("body", ["<Error><Code>Oops</Code></Error>", "", '{"Statement": [', "<{}><Status>"])
 async def test_status_200_with_an_unusable_document_is_an_error(body):
     roots = {"objects": "ListBucketResult", "versioning": "VersioningConfiguration", "tags": "Tagging", "policy": "P"}
