@@ -74,8 +74,7 @@ def test_a_session_stores_and_retrieves_a_file_kills_a_node_and_leaves_a_cluster
     terminal.child.send(f"{dropped} ")
     terminal.sees("1 file exists: my holiday kill.raw")
     assert "nodes 3/3" in terminal.text
-    terminal.press("\x1b")
-    terminal.until(lambda: "new version" not in terminal.text, "the closed dialog")
+    terminal.answer("\x1b", "new version")
 
     terminal.press("jK")
     terminal.sees("Kill n2?")
