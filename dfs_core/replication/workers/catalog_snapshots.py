@@ -396,7 +396,10 @@ class SnapshotWorker:
         This happens if the log entry of a snapshot with a higher number was lost, but a node still has a pointer to it.
         """
         used = self._highest_known()
-        return used > newest and await asyncio.to_thread(self._catalog.next_snapshot_number, used) > used
+        if used <= newest or await asyncio.to_thread(self._catalog.next_snapshot_number, used) <= used:
+            return False
+        # A snapshot that an operator requested since `newest` was read also has a higher number, but it is not lost.
+        return all(each.number < used for each in await asyncio.to_thread(self._catalog.snapshots))
 
     async def _due(self, kept: Sequence[KeptSnapshot], cluster: ClusterInfo) -> bool:
         period_ms = cluster.settings["snapshot_ms"]

@@ -40,6 +40,7 @@ from dfs_core.server.cluster_init import init
 from tests.support.chunks_on_disk import chunks_on_disk
 from tests.support.clock import ManualClock
 from tests.support.context import context
+from tests.world import until
 
 from ..chunk_world import node_id
 from ..conftest import record
@@ -104,6 +105,20 @@ async def test_the_time_of_a_snapshot_does_not_depend_on_log_time_which_stops_in
     kept = await taken(node)
     worker, taken_ms = node.full.recovery.snapshot_worker, (await root_of(node, kept)).taken_ms
     assert [await worker.taken_ms(kept, kept.log_ms + passed_ms) for passed_ms in (DAY_MS, 0)] == [taken_ms] * 2
+
+
+async def test_a_snapshot_on_request_during_the_workers_check_causes_no_further_one(node, monkeypatch):
+    worker, test = node.full.recovery.snapshot_worker, asyncio.current_task()
+    await taken(node)
+
+    async def take_meanwhile(kept):
+        if asyncio.current_task() is test:  # the node runs the same worker in the background
+            await worker.take()
+            await until(lambda: node.full.recovery.newest_snapshot_on(node.node_id) == 2)
+
+    monkeypatch.setattr(worker.coverage, "check", take_meanwhile)
+    await worker.step()
+    assert [each.number for each in node.full.catalog.snapshots()] == [1, 2]
 
 
 async def test_a_root_of_a_newer_format_asks_for_an_upgrade(node):
