@@ -61,7 +61,9 @@ class SnapshotCoverage:
 
     def _chunks_by_number(self, kept: Sequence[KeptSnapshot]) -> dict[int, set[bytes]]:
         catalog = self._context.catalog
-        return {each.number: {address for address, _ in catalog.chunks_of(each.snapshot_id)} for each in kept}
+        chunks = {each.number: {address for address, _ in catalog.chunks_of(each.snapshot_id)} for each in kept}
+        # A snapshot that was dropped meanwhile has no chunks left, so it would look complete on every vault.
+        return {each.number: chunks[each.number] for each in catalog.snapshots() if each.number in chunks}
 
     async def _stored_on(self, vault: NodeId, addresses: Sequence[bytes]) -> set[bytes]:
         """Return those of `addresses` that `vault` has outside its deletion hold."""

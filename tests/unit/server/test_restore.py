@@ -334,6 +334,20 @@ async def test_the_last_snapshot_of_a_full_vault_is_kept_named_and_restored(clus
         assert (found.snapshot.number, len(found.snapshot.passed_over)) == (1, SNAPSHOTS_KEPT)
 
 
+async def test_a_snapshot_that_is_dropped_during_the_check_does_not_replace_the_last_one_of_a_full_vault(cluster):
+    """The drop may have been proposed by the previous leader."""
+    parts = cluster.full.full
+    cluster.fill_vault()
+    for _ in range(SNAPSHOTS_KEPT):
+        await parts.recovery.snapshot_worker.take()
+    before_the_drop = parts.catalog.snapshots()
+    await parts.recovery.snapshot_worker.take()
+    await parts.consensus.propose(DropSnapshot(bytes(16), 2))
+    coverage = parts.recovery.snapshot_worker.coverage
+    await coverage.check(before_the_drop)
+    assert (coverage.needed, coverage.complete_on) == ({1}, {cluster.vault.node_id: 1})
+
+
 @pytest.mark.parametrize("has_snapshot", [True, False])
 async def test_releasing_the_hold_needs_force_if_the_vault_has_no_other_snapshot(cluster, has_snapshot):
     store, catalog = cluster.vault.chunk_service.store, cluster.full.full.catalog
