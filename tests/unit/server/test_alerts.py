@@ -68,8 +68,14 @@ class Cluster:
                 self.sent.append((address, text))
             return self.error
 
+        async def without_thread(function, *arguments):
+            """A thread could still be saving a delivery when `let_pass` returns, which delays the next one."""
+            await asyncio.sleep(0)
+            return function(*arguments)
+
         monkeypatch.setattr(alerts, "send", send)
         monkeypatch.setattr(alerts, "CHECK_INTERVAL_S", 10.0)
+        monkeypatch.setattr(asyncio, "to_thread", without_thread)
 
     def start(self, node):
         """Also again, after a kill."""
