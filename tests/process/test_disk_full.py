@@ -17,6 +17,7 @@ from dfs_core.server.cluster_init import init
 from dfs_core.server.cluster_join import join
 from dfs_core.store.local_backend import FileChunkStore
 from tests.support.chunks_on_disk import chunks_on_disk
+from tests.world import until
 
 from .helpers import addresses_of, content, eventually
 from .test_space import mount, run
@@ -150,10 +151,11 @@ async def test_files_are_deleted_although_another_program_takes_every_free_byte(
 async def test_a_node_with_a_full_disk_still_deletes_and_stores_again_with_free_space(mount, tmp_path):
     disk, old, new = mount(150), content("old", 4 * MIB), content("new", 4 * MIB)
     async with AsyncExitStack() as running:
-        await asyncio.to_thread(init, tmp_path / "1", listen="127.0.0.1:0", capacity=GIB, chunk_bytes=1 << 16)
+        alike = {"listen": "127.0.0.1:0", "capacity": 60 * MIB}  # beside larger nodes, the last might get no chunk
+        await asyncio.to_thread(init, tmp_path / "1", chunk_bytes=1 << 16, **alike)
         first = await run(running, tmp_path / "1")
         for folder in (tmp_path / "2", tmp_path / "3", disk / "node"):
-            await asyncio.to_thread(join, await first.invite("full", 60.0), folder, listen="127.0.0.1:0")
+            await asyncio.to_thread(join, await first.invite("full", 60.0), folder, **alike)
             last = await run(running, folder)
         client, full = [
             await running.enter_async_context(Client.connect(str(node.ready_line["control"]))) for node in (first, last)
@@ -170,6 +172,7 @@ async def test_a_node_with_a_full_disk_still_deletes_and_stores_again_with_free_
 
         fill_with_other_data(disk)
         await eventually(full.status, lambda status: not status.free and status.reasons)
+        await until(lambda: first.full.context.reports[last.node_id].crowded)  # until then, uploads may be refused
         await client.store("new", new)
         await full.store("through the full node", b"x" * 200_000)
         assert await full.retrieve("new") == new
