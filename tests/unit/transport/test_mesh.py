@@ -396,7 +396,10 @@ async def test_when_the_network_is_back_all_peers_are_expected_to_reconnect():
 
 
 async def test_a_banned_peer_gets_no_link_until_it_is_allowed_again():
-    async with joined(ANN, BEN, CAT) as (ann, ben, cat):
+    async with meshed(ANN, BEN, CAT) as (ann, ben, cat):
+        # Only Ann dials at first, or a handshake that began before the ban could end after it.
+        introduce([ann, ben, cat], [ann.member(addresses=()), ben.member(), cat.member()])
+        await until(lambda: connected(ann, ben, cat))
         ann.mesh.ban(ben.id, 3600.0)
         await until(lambda: ben.id not in ann.mesh.alive() and ann.id not in ben.mesh.alive())
         assert 3500 < ann.mesh.status(ben.id).banned_s <= 3600
