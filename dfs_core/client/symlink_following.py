@@ -21,18 +21,18 @@ if TYPE_CHECKING:
     from _typeshed import StrPath
 
 SYMLINK_DEPTH_MAX = 40  # symlinks followed in one path; the kernel has the same limit
-_MARK_NS = 4_102_444_800 * 10**9  # the year 2100
+MARK_NS = 4_102_444_800 * 10**9  # the year 2100
 _MARK_MIN_NS = 2_145_916_800 * 10**9  # the year 2038, in which the times of older file systems end
 
 
 def mark_from_cluster(path: StrPath, mtime_ns: int) -> None:
     """Set the mtime of the symlink at `path`, and mark it as one that came from the cluster."""
-    disk.utime(path, mtime_ns, _MARK_NS)
+    disk.utime(path, mtime_ns, MARK_NS)
 
 
 def set_link_mtime(path: StrPath, mtime_ns: int) -> None:
     """Set the mtime of the symlink at `path` without adding or removing the mark."""
-    disk.utime(path, mtime_ns, _MARK_NS if is_from_cluster(disk.lstat(path)) else time.time_ns())
+    disk.utime(path, mtime_ns, MARK_NS if is_from_cluster(disk.lstat(path)) else time.time_ns())
 
 
 def is_from_cluster(file_stat: os.stat_result) -> bool:

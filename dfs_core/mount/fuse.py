@@ -19,6 +19,7 @@ import time
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 
+from dfs_core.client.symlink_following import MARK_NS
 from dfs_core.mount.connection import Connection, os_error
 from dfs_core.mount.inodes import InodeTable
 from dfs_core.mount.reader import BLOCK_BYTES, OpenFile, Reader
@@ -179,7 +180,8 @@ class FuseServer:
         size, modified_ns, changed_ns = 0, self._started_ns, self._started_ns  # the cluster has no dates of folders
         if isinstance(node, File):
             size, modified_ns, changed_ns = node.version.size, node.version.mtime_ns, node.version.stored_ms * 10**6
-        seconds, nanoseconds = zip(*(divmod(ns, 10**9) for ns in (modified_ns, modified_ns, changed_ns)), strict=True)
+        accessed_ns = MARK_NS if stat.S_ISLNK(node.mode) else modified_ns  # uploads must not follow a stored symlink
+        seconds, nanoseconds = zip(*(divmod(ns, 10**9) for ns in (accessed_ns, modified_ns, changed_ns)), strict=True)
         blocks, links, device = -(-size // 512), 1, 0  # for a directory, one link means "subdirectories not counted"
         return _ATTRIBUTES.pack(
             node.inode, size, blocks, *seconds, *nanoseconds, node.mode, links, *self._owner, device, BLOCK_BYTES

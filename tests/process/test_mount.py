@@ -375,3 +375,15 @@ def test_the_time_in_the_name_of_a_version_selects_that_version(node, mounts, tm
     assert (mounted / ".history" / when / "a").read_bytes() == b"first"
     said = mounts.cli.ok("mount", tmp_path / "past", "timed", "--at", when, *node.option).decode()
     assert (tmp_path / "past/a").read_bytes() == b"first" and f"as of {when.replace('.', ':')} " in said
+
+
+@pytest.mark.slow
+def test_an_upload_does_not_read_through_a_symlink_in_a_mount(node, mounts, tmp_path):
+    private = tmp_path / "private"
+    private.write_bytes(b"only on this machine")
+    node.store("linked/link", bytes(private), mode=stat.S_IFLNK | 0o777)
+    mounts.start("linked", *node.option)
+    shell("cp -a mounted copied", tmp_path)
+    for name in ("mounted", "copied"):
+        mounts.cli.ok("put", "-r", tmp_path / name, "--prefix", "again", *node.option)
+        assert mounts.cli.ok("cat", f"again/{name}/link", *node.option) == bytes(private)
