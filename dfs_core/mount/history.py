@@ -61,6 +61,7 @@ class History(Directory):
 
     def __init__(self, folder: Folder, name: str) -> None:
         super().__init__(folder, name, _PERMISSIONS, folder.view)
+        self.inode = folder.inode_of(f"{name}/")  # a stored folder may take the name while the kernel knows this node
         self._prefix = folder.prefix
 
     async def lookup(self, name: str) -> Node:

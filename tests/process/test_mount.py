@@ -387,3 +387,14 @@ def test_an_upload_does_not_read_through_a_symlink_in_a_mount(node, mounts, tmp_
     for name in ("mounted", "copied"):
         mounts.cli.ok("put", "-r", tmp_path / name, "--prefix", "again", *node.option)
         assert mounts.cli.ok("cat", f"again/{name}/link", *node.option) == bytes(private)
+
+
+@pytest.mark.slow
+def test_a_stored_history_folder_takes_the_place_of_the_hidden_one(node, mounts):
+    node.store("editor/file")
+    mounted = mounts.start("editor", *node.option)
+    assert "versions" in os.listdir(mounted / ".history")
+    node.store("editor/.history/draft")
+    wait_until(lambda: os.listdir(mounted / ".history") == ["draft"])
+    node.run(node.client.remove("editor/.history/draft"))
+    wait_until(lambda: "versions" in os.listdir(mounted / ".history"))
