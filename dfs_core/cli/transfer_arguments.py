@@ -133,6 +133,9 @@ async def plan_upload(client: Client, words: Sequence[str], *, recursive: bool, 
         found = [Role.AS, *(role for role in found if role is Role.SOURCE)]
     if len(found) > 1:
         raise _uncertain_upload(sources, last, found)
+    if recursive and not key and (whole := [path for path in sources if _means_content(path) and is_directory(path)]):
+        error = InvalidInput(f"the content of {whole[0]} needs a folder other than the top one; nothing was stored")
+        raise with_commands(error, {"store the directory under its name": retyped(*sources, add=("--prefix", "/"))})
     into = found == [Role.INTO]
     await refuse_file_as_folder(client, key if into or is_directory(only) else key.rpartition("/")[0])
     return [Upload(path, prefix=key) if into and not _means_content(path) else Upload(path, key) for path in sources]

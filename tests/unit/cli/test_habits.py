@@ -58,6 +58,7 @@ HABITS = {
     "put -r trip backup": trip("backup"),
     "put -R trip Pics": trip("Pics/trip"),
     "put -r trip/. Pics/": trip("Pics"),
+    "put -r trip/. /": [trip("trip")],
     "put -r trip backup; put -r trip backup": [trip("backup/trip"), re.compile("2 files unchanged")],
     "put -r trip/ .": [trip("trip"), re.compile(r"^trip, work\d+: stored 9 files")],
     "put -rv trip; put -r --dry-run trip new.txt": "would store new.txt as new.txt",
