@@ -118,20 +118,20 @@ class Reader:
         """Start to load those of the blocks that are neither in memory nor on their way."""
         blocks = [(file.version, index) for index in indexes]
         if missing := [block for block in blocks if block not in self._blocks and block not in self._coming]:
-            for block in missing:
-                self._coming[block] = asyncio.get_running_loop().create_future()
-            self._start(self._load(file, missing))
+            waiting = {block: asyncio.get_running_loop().create_future() for block in missing}
+            self._coming |= waiting
+            self._start(self._load(file, waiting))
 
     def _start(self, work: Coroutine[Any, Any, None]) -> None:
         task = asyncio.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    async def _load(self, file: File, blocks: list[_Block]) -> None:
-        waiting = {block: self._coming[block] for block in blocks}
+    async def _load(self, file: File, waiting: dict[_Block, asyncio.Future[bytes | OSError]]) -> None:
+        """Complete the futures in `waiting`. Another fetch may deliver some blocks, even before this task starts."""
         failure = os_error(errno.EIO)
         try:
-            missing = await self._load_from_disk(blocks)
+            missing = await self._load_from_disk(list(waiting))
             if missing and file.version.size <= _SMALL_BYTES:
                 await self._fetch_with_neighbours(file)
             if indexes := [index for version, index in missing if not waiting[version, index].done()]:
