@@ -158,8 +158,7 @@ async def test_a_damaged_copy_is_quarantined_reported_and_replaced(own_world):
     assert (event.node, event.address) == (str(own_world.node.node_id), str(address))
     await recorded(watcher, "was replaced")
     assert (here.chunks, here.quarantined) == ({address: whole}, [(address, b"rot")])
-    status = await client.status()
-    assert (status.damaged, status.resync_length) == (1, 0)
+    assert (await status_when(client, lambda status: not status.resync_length)).damaged == 1
 
 
 @pytest.mark.slow

@@ -292,10 +292,10 @@ async def test_an_upload_that_does_not_fit_first_names_the_nodes_to_start(own_wo
         await own_world.client.store_stream(parts(MIB), "film", size=2 * CAPACITY)
 
 
-async def begin(world, count, first=b""):
-    """Cancel an upload once the node has this many chunks."""
+async def begin(world, count, first=b"", ready=lambda: True):
+    """Cancel an upload once the node has this many chunks and `ready()` is true."""
     storing = asyncio.create_task(world.client.store_stream(parts(CAPACITY * 3 // 4, first), "film"))
-    await until(lambda: chunks(world) >= count or storing.done())
+    await until(lambda: (chunks(world) >= count and ready()) or storing.done())
     storing.cancel()
     await asyncio.gather(storing, return_exceptions=True)
 
@@ -344,7 +344,10 @@ async def test_a_stream_of_the_reported_size_gets_all_copies_although_a_cancelle
 
 
 def delay_page_until_abandoned(monkeypatch):
-    """Make the log get an upload's first manifest page only when the upload has been cancelled."""
+    """Make the log get an upload's first manifest page only when the upload has been cancelled.
+
+    Returns a function that tells whether that page is in flight.
+    """
     propose, pages = FileWriter.propose, []
 
     async def delayed(self, command):
@@ -356,6 +359,7 @@ def delay_page_until_abandoned(monkeypatch):
         return await propose(self, command)
 
     monkeypatch.setattr(FileWriter, "propose", delayed)
+    return lambda: bool(pages)
 
 
 @pytest.mark.parametrize("upload", ["multipart", "large", "large with a page in flight"])
@@ -375,8 +379,7 @@ async def test_an_ended_upload_frees_its_space_after_a_restart_but_a_purged_file
         if upload == "large":
             await begin(own_world, CAPACITY // MIB * 2 // 3)
         else:
-            delay_page_until_abandoned(monkeypatch)
-            await begin(own_world, len(purged) + 4)
+            await begin(own_world, len(purged) + 4, ready=delay_page_until_abandoned(monkeypatch))
         await until(lambda: own_world.node.full.aborted_uploads.left_over_bytes() > 0)
     async with own_world.stopped():
         pass

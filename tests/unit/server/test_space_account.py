@@ -88,7 +88,7 @@ async def test_the_chunks_of_a_running_upload_are_not_orphans_on_any_node(own_wo
     other = await own_world.join("full")
     client, go_on = await own_world.client_of(other), asyncio.Event()
     await status_when(client, lambda status: status.copies == 2)
-    await client.store("empty", b"")  # now the new node has applied the whole log, with the chunk size
+    await until(lambda: other.full.writer.chunk_bytes() == CHUNK)
     if is_older:
         link = own_world.node.full.context.peers.link(other.node_id)
         monkeypatch.setattr(link.connection, "hello", replace(link.hello, protocol_max=MeasureSpace.protocol - 1))
