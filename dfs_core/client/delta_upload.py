@@ -120,7 +120,7 @@ async def store(
         except Refused as error:
             if not _is_base_error(error):
                 raise
-        await asyncio.to_thread(source.rewind)
+        source.rewind()
         request = msgspec.structs.replace(request, id=upload.new_upload_id())  # the node may have barred the old one
     if await asyncio.to_thread(_seems_compressible, source):
         return await send(None, _Content(source))

@@ -140,7 +140,8 @@ class FileSource:
         self.touched = self.grown = False
         self.path = path
         self._descriptor = descriptor
-        self.first_block = first
+        self.first_block = self._beginning = first
+        self._earlier_hash: bytes | None = None  # from `hash_ahead`
         self._on_hash: Callable[[str], None] = lambda content: None
         self._running_hash: blake3 | None = None  # created lazily, since the hash is often not needed
         self._lock = threading.Lock()  # after a cancellation, a worker thread may still be reading
@@ -206,12 +207,13 @@ class FileSource:
 
         for start in range(0, self.size, _HASH_SECTION_BYTES):
             await asyncio.to_thread(hash_section, start)
+        self._earlier_hash = hasher.digest()
         return hasher.hexdigest()
 
     def rewind(self) -> None:
-        """Make the next call of `blocks` start at the beginning. Does blocking I/O."""
+        """Make the next call of `blocks` start at the beginning, with the block that was read on opening."""
         if self._open:
-            self.first_block, self._running_hash = self.read_at(0, CLIENT_BLOCK_BYTES), None
+            self.first_block, self._running_hash = self._beginning, None
 
     def release(self) -> None:
         """Close the file. Idempotent."""
@@ -277,7 +279,8 @@ class FileSource:
                 raise file_changed_error(self.path)
             if _stat_unchanged(self.file_stat, now):
                 return
-            if _hash_beginning(self._descriptor, self.size) != content():
+            # A file that was rewritten after `hash_ahead` has not merely grown, and would be stored without its end.
+            if self._earlier_hash not in (None, content()) or _hash_beginning(self._descriptor, self.size) != content():
                 raise file_changed_error(self.path)
             self.touched, self.grown = True, now.st_size > self.size
 

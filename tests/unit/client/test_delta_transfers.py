@@ -194,6 +194,38 @@ async def test_conditions_changes_and_cancellation_store_nothing(world, laptop, 
         await world.client.find(key)
 
 
+@pytest.mark.parametrize(
+    ("at", "loses_base", "probes"), [(MIB + 10, False, False), (10, True, False), (10, True, True)]
+)
+async def test_a_file_that_is_rewritten_with_an_insertion_is_not_stored_cut_off(
+    world, laptop, file, monkeypatch, at, loses_base, probes
+):
+    monkeypatch.setattr(delta_upload, "PROBE_BYTES_MIN", 0 if probes else 2 * SIZE)
+    append(file)
+    content, rewind = file.read_bytes(), upload.FileSource.rewind
+
+    def save():
+        file.write_bytes(content[:at] + b"inserted" + content[at:])
+
+    def save_and_rewind(source):
+        save()
+        rewind(source)
+
+    monkeypatch.setattr(upload.FileSource, "rewind", save_and_rewind)
+    before_upload(monkeypatch, world.chunks[world.node.node_id].chunks.clear if loses_base else save)
+    with pytest.raises(FileChanged):
+        await laptop.client.store_path(file, world.key("a"))
+    assert len((await world.client.page_history(world.key("a"))).entries) == 1
+
+
+async def test_a_file_that_only_grows_is_stored_with_its_earlier_length(world, laptop, file, monkeypatch):
+    append(file, b"one line")
+    content = file.read_bytes()
+    before_upload(monkeypatch, lambda: append(file))
+    await laptop.client.store_path(file, world.key("a"))
+    assert await world.client.retrieve(world.key("a")) == content
+
+
 async def test_a_download_survives_a_change_of_the_local_file(world, laptop, file):
     content = file.read_bytes()
     await laptop.client.retrieve_path(world.key("a"), file, progress=lambda _: os.truncate(file, 10))
