@@ -97,6 +97,10 @@ class LostCluster:
         await self._world.stop(self.full)
         await asyncio.to_thread(shutil.rmtree, self.place)
 
+    async def stop(self, node: Node) -> None:
+        """Stop a node and keep its data directory."""
+        await self._world.stop(node)
+
     async def start(self, name: str) -> Node:
         """Start the node whose data directory is called `name`. It runs until the cluster's block ends."""
         return await self._world.start(name)

@@ -31,6 +31,7 @@ class SnapshotCoverage:
     def __init__(self, context: FullContext) -> None:
         self._context = context
         self._settled: object = None  # what was checked when all vaults last had the newest snapshot
+        self._last_complete_on: dict[NodeId, int] = {}  # also for the vaults that no longer respond
         self.chunks: frozenset[bytes] = frozenset()  # of all snapshots
         self.newest = 0
         self.complete_on: Mapping[NodeId, int] = {}  # 0 if there is none; only the vaults that responded
@@ -55,7 +56,12 @@ class SnapshotCoverage:
         together = max((number for number in chunks if chunks[number] <= anywhere), default=0)
         expected = {each.node for each in layout.members if each.node in layout.vaults and each.state != "out"}
         all_responded = expected <= stored.keys()
-        self.needed = frozenset((together, *self.complete_on.values()) if all_responded else chunks)
+        self._last_complete_on |= self.complete_on
+        # A vault that is marked out may be full when it returns. If its snapshot is unknown, the oldest one is kept,
+        # because that is what an earlier leader has kept for it.
+        last = (self._last_complete_on.get(vault, 0) for vault in layout.vaults - stored.keys())
+        on_absent = (number if number in chunks else min(chunks, default=0) for number in last)
+        self.needed = frozenset((together, *self.complete_on.values(), *on_absent) if all_responded else chunks)
         is_settled = stored.keys() == vaults and all(number == self.newest for number in self.complete_on.values())
         self._settled = subject if is_settled else None
 

@@ -14,7 +14,7 @@ from dfs_core.crypto.identity import Identity
 from dfs_core.crypto.recovery import RecoverySheet, SnapshotPointer
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.encoding.admin_messages import HealthFound, HealthReport
-from dfs_core.encoding.commands import DropSnapshot
+from dfs_core.encoding.commands import DropSnapshot, SetMember
 from dfs_core.encoding.control_messages import Drilled
 from dfs_core.encoding.peer_messages import MemberRecord, MembersKnown
 from dfs_core.errors import ChunkNotFound, DfsError, InvalidInput, NotFound, PeerUnreachable, StoreError
@@ -346,6 +346,33 @@ async def test_a_snapshot_that_is_dropped_during_the_check_does_not_replace_the_
     coverage = parts.recovery.snapshot_worker.coverage
     await coverage.check(before_the_drop)
     assert (coverage.needed, coverage.complete_on) == ({1}, {cluster.vault.node_id: 1})
+
+
+async def old_snapshots_after_cleanup(node):
+    """Drop the snapshots that are not needed, and return the numbers of the rest without the newest ones."""
+    parts = node.full
+    worker = parts.recovery.snapshot_worker
+    await answer_when(worker.step, lambda worked: not worked and not worker.droppable(parts.catalog.snapshots()))
+    return [each.number for each in parts.catalog.snapshots()[:-SNAPSHOTS_KEPT]]
+
+
+async def test_the_last_snapshot_of_a_full_vault_is_kept_while_the_vault_is_marked_out(cluster):
+    await cluster.take_snapshot()
+    cluster.fill_vault()
+    worker = cluster.full.full.recovery.snapshot_worker
+    await answer_when(worker.step, lambda _: worker.coverage.complete_on == {cluster.vault.node_id: 2})
+    await cluster.stop(cluster.vault)
+    vault, context = cluster.vault.node_id, cluster.full.full.context
+    await until(lambda: vault not in context.peers.alive())
+    await context.consensus.propose(SetMember(bytes(16), vault.digest, state="out", expects="joined"))
+    await until(lambda: context.members.member(vault).state == "out")
+    for _ in range(SNAPSHOTS_KEPT + 1):
+        await worker.take()
+    assert await old_snapshots_after_cleanup(cluster.full) == [2]
+    await cluster.stop(cluster.full)
+    restarted = await cluster.start("n1")
+    await until(lambda: restarted.full.consensus.leads)
+    assert await old_snapshots_after_cleanup(restarted) == [2], "also by a leader that has never seen the vault"
 
 
 @pytest.mark.parametrize("has_snapshot", [True, False])
