@@ -53,7 +53,9 @@ class SnapshotCoverage:
         self.complete_on = await asyncio.to_thread(_newest_complete, chunks, stored, layout)
         self.newest = max(chunks, default=0)
         anywhere = set[bytes]().union(*stored.values())
-        together = max((number for number in chunks if chunks[number] <= anywhere), default=0)
+        # If none is complete, the one that lacks the fewest chunks may still be restored through its parity chunks.
+        with_root = [each.number for each in kept if each.number in chunks and each.root in anywhere]
+        together = max(with_root, key=lambda number: (-len(chunks[number] - anywhere), number), default=0)
         expected = {each.node for each in layout.members if each.node in layout.vaults and each.state != "out"}
         all_responded = expected <= stored.keys()
         self._last_complete_on |= self.complete_on

@@ -375,6 +375,17 @@ async def test_the_last_snapshot_of_a_full_vault_is_kept_while_the_vault_is_mark
     assert await old_snapshots_after_cleanup(restarted) == [2], "also by a leader that has never seen the vault"
 
 
+async def test_the_last_snapshot_of_a_full_vault_is_kept_after_losing_a_chunk_that_parity_replaces(cluster):
+    catalog = cluster.full.full.catalog
+    cluster.fill_vault()  # so that the chunk is not repaired
+    lost, _ = next(catalog.chunks_of(catalog.snapshots()[0].snapshot_id))
+    del cluster.vault_chunks[Address(lost)]
+    await snapshots_that_the_vault_cannot_store(cluster)
+    assert await old_snapshots_after_cleanup(cluster.full) == [1]
+    found = await rehearsed(cluster)
+    assert (found.ok, found.snapshot.number) == (True, 1)
+
+
 @pytest.mark.parametrize("has_snapshot", [True, False])
 async def test_releasing_the_hold_needs_force_if_the_vault_has_no_other_snapshot(cluster, has_snapshot):
     store, catalog = cluster.vault.chunk_service.store, cluster.full.full.catalog
