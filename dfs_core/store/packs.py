@@ -601,6 +601,7 @@ class Packs:
             gaps.append((end, record.at - RECORD_BYTES))
             end = record.at + record.size
         with contextlib.suppress(OSError):  # not every file system supports holes
+            self._deletions.prepare(0)  # rewrites the file after a failed deletion, whose chunk would return as zeros
             self._disk.punch_holes(pack.path, gaps)
 
     def _usable_packs(self) -> list[_Pack]:
