@@ -2,8 +2,8 @@
 
 First both sides are compared, and each file that differs gets a step (`plan`). The steps are then carried out in this
 order: checks of local files that will be overwritten, renames, local deletions, downloads, uploads, and removals in the
-cluster. If a run is interrupted at any point, the next one continues the work. No content is lost along the way
-(`safe_replace`).
+cluster. Only ignore files are removed before the uploads. If a run is interrupted at any point, the next one continues
+the work. No content is lost along the way (`safe_replace`).
 
 A file that changes during the run is neither overwritten nor removed. The comparison is repeated instead.
 In a continuous sync, `scheduler` delays files that are still changing, and runs large transfers beside later passes.
@@ -22,6 +22,7 @@ from dfs_core.client import confined_disk as disk
 from dfs_core.client.client import Client
 from dfs_core.client.connection import with_reconnect
 from dfs_core.client.download import Retrieved
+from dfs_core.client.excludes import is_ignore_file
 from dfs_core.client.filename_key_mapping import folder_key, folders_above, is_folder_key
 from dfs_core.client.folders.batch_listing_and_hashing import BATCHING_RELEASE, as_async, release_of
 from dfs_core.client.folders.change_detection import UNKNOWN_NS
@@ -421,9 +422,12 @@ class _SyncPass:
         run.watcher.begins(sum(map(transfer_size, transfers)), sum(not step.is_folder for step in transfers))
         await self._retrieve([step for step in steps if step.action is SyncAction.RETRIEVE])
         await remove_empty(run)  # directories that renames have left empty
+        removals = [step for step in steps if step.action is SyncAction.REMOVE]
+        # After the uploads, a later pass would take the ignore file of a replaced directory for one deleted on purpose.
+        await remove_keys(run, [step for step in removals if is_ignore_file(step.pair.key)])
         await self._store([step for step in steps if step.action is SyncAction.STORE])
         if not run.postpones_removals:
-            await remove_keys(run, [step for step in steps if step.action is SyncAction.REMOVE])
+            await remove_keys(run, [step for step in removals if not is_ignore_file(step.pair.key)])
         await self._withheld.follow_directories(steps)
         await copies.finish()
 

@@ -157,6 +157,22 @@ async def test_a_directory_that_outlives_its_deletion_keeps_its_rules(world, a, 
     assert on_disk(b / "p")[".env"] == b"secret"
 
 
+@pytest.mark.parametrize("case", ["a file disappears", "cancelled"])
+async def test_a_replaced_directory_keeps_its_rules_if_the_pass_ends_after_the_uploads(world, a, b, case):
+    await share_project(a, b)
+    shutil.rmtree(a / "p")
+    fill(a.path, "p/new", "temporary")
+    if case == "cancelled":
+        task = asyncio.create_task(a.synchroniser.run())
+        a.synchroniser.watcher.synced = lambda done, sent: done.key.endswith("p/new") and task.cancel()
+        with pytest.raises(asyncio.CancelledError):
+            await task
+    else:
+        a.synchroniser.on_plan = lambda steps: (a / "temporary").unlink(missing_ok=True)
+    await settle(world, a, b)
+    assert on_disk(b / "p")[".env"] == b"secret"
+
+
 @pytest.mark.parametrize(
     ("ignore_file", "patterns"), [("p/.dfsignore", ".env\nmodules/\n"), (".dfsignore", "/p/**/.env\n/p/modules/\n")]
 )
