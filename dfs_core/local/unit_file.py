@@ -149,6 +149,7 @@ def plan_in(text: str) -> ServicePlan | None:
     try:
         words = shlex.split(settings.get("ExecStart", "").replace("$$", "$"))
         data_dir, *options = words[words.index("--data-dir", words.index("node")) + 1 :]
+        writable = shlex.split(settings.get("ReadWritePaths", ""))
     except ValueError:
         return None
     environment = settings.get("EnvironmentFile", "").removeprefix("-")
@@ -158,6 +159,7 @@ def plan_in(text: str) -> ServicePlan | None:
         tuple(options),
         settings.get("User", ""),
         Path(environment) if environment else None,
+        writes=tuple(Path(path) for path in writable if path != data_dir),
         mounts=tuple(mounts),
     )
 

@@ -63,6 +63,14 @@ def test_a_system_unit_may_write_only_to_the_nodes_directories(machine):
     assert {"User=dfs", "ProtectSystem=strict", "NoNewPrivileges=yes", "WantedBy=multi-user.target"} <= set(lines)
 
 
+def test_the_installed_plan_includes_the_chunk_directory(machine):
+    """A change after which the node does not start is undone by installing that plan again."""
+    plan = ServicePlan(machine / "a b", user="dfs", writes=(Path("/srv/100% $full"),))
+    found = service("dfs", system=True, folder=machine)
+    found.path.write_text(found.text(plan))
+    assert found.installed_plan() == plan
+
+
 def test_a_service_not_written_by_dfs_is_neither_replaced_nor_deleted(machine):
     found = service("dfs", system=False, folder=machine)
     found.path.write_text("[Service]\nExecStart=/opt/dfs/bin/dfs-core node\n")
