@@ -215,13 +215,21 @@ class Comparison:
         self.ledger.add(local.fingerprints)  # an older release or an interrupted import may not have recorded them
         await for_each(range(len(listed)), describe)
         diff = diff_key(key, [described[at] for at in sorted(described)], local, self.rules)
-        if not listed and (diff.removed or diff.left) and await self._source.exists(name):
+        if not listed and (diff.removed or diff.left) and await self._is_still_there(name, local):
             self.losses.add("changes, because the source has the object but does not list it", name)
             return
         self._count(name, diff)
         if diff.differences or diff.has_steps or diff.adopted:
             self.spool.add_diff(diff)
         self._progress(f"{self._folder}: {self.stats.equal + self.stats.different} compared")
+
+    async def _is_still_there(self, name: str, local: LocalHistory) -> bool:
+        """Return whether the source has an object that it did not list, even if only below a delete marker."""
+        imported = [each.described.id for each in local.shown if each.author is Author.THIS_SOURCE]
+        for version_id in dict.fromkeys(["", *(imported if self._lists_versions else ())]):
+            if await self._source.exists(name, version_id):
+                return True
+        return False
 
     def _is_purged(self, key: str, found: SourceObject, local: LocalHistory) -> bool:
         """Return whether a listed version was imported before, and is no longer in the history of `key`."""

@@ -165,6 +165,21 @@ def test_a_bucket_that_was_deleted_in_minio_is_named_and_made_private(minio, her
     assert here.take_key(minio).get_object(Bucket="site", Key="page")["Body"].read() == b"x"
 
 
+def test_versions_that_minio_has_but_no_longer_lists_are_not_deleted(minio, here):
+    there, now = client(minio.url, minio), here.take_key(minio)
+    there.create_bucket(Bucket="docs")
+    there.put_bucket_versioning(Bucket="docs", VersioningConfiguration={"Status": "Enabled"})
+    ids = {key: there.put_object(Bucket="docs", Key=key, Body=b"x")["VersionId"] for key in ("a/b", "gone", "x", "y")}
+    there.delete_object(Bucket="docs", Key="a/b")
+    assert here.import_from(minio, "s3://docs", "--versions")[0] == 0
+    there.put_object(Bucket="docs", Key="a", Body=b"hides a/b from the listing")
+    there.delete_object(Bucket="docs", Key="gone", VersionId=ids["gone"])
+    code, output = here.import_from(minio, "s3://docs", "--versions", "--delete")
+    assert code == 0 and "1 removed" in output, output
+    for s3 in (there, now):
+        assert s3.get_object(Bucket="docs", Key="a/b", VersionId=ids["a/b"])["Body"].read() == b"x"
+
+
 def test_an_encrypted_bucket_with_folder_markers_is_imported_once(here, tmp_path):
     with other_stores.minio(
         programs.found("minio"), tmp_path / "minio", MINIO_KMS_SECRET_KEY=f"test:{'A' * 43}="
