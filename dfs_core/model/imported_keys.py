@@ -18,21 +18,25 @@ IMPORTED_KEYS = "dfs-imported-keys"  # attribute of a bucket's folder entry
 
 
 class ImportedKeys(NamedTuple):
-    """A set of imported access keys: those named in `listed`, or with `all_but` every other one, now and later."""
+    """A set of imported access keys: those named in `listed`, or with `all_but` every other one, now and later.
+
+    `has_denials` says that the user has taken the bucket away from keys, so that no key may be added unasked.
+    """
 
     all_but: bool = False
     listed: frozenset[str] = frozenset()
+    has_denials: bool = False
 
     def includes(self, name: str) -> bool:
         return self.all_but != (name in self.listed)
 
     def changed(self, *, allow: Iterable[str] = (), deny: Iterable[str] = ()) -> ImportedKeys:
         added, dropped = (deny, allow) if self.all_but else (allow, deny)
-        return ImportedKeys(self.all_but, self.listed.union(added).difference(dropped))
+        return self._replace(listed=self.listed.union(added).difference(dropped))
 
     def attributes(self, bucket: str) -> dict[str, str]:
         """Return the attributes that admit these keys to `bucket`."""
-        text = msgspec.json.encode((to_nfc(bucket), self.all_but, sorted(self.listed))).decode()
+        text = msgspec.json.encode((to_nfc(bucket), self.all_but, sorted(self.listed), self.has_denials)).decode()
         return {} if self == NO_KEYS else {IMPORTED_KEYS: text}
 
 
@@ -45,12 +49,12 @@ def admitted_keys(bucket: str, attributes: Mapping[str, str]) -> ImportedKeys:
     The attribute names its bucket, because a node of release 0.9.0 copies it to another folder like any attribute.
     """
     try:
-        name, all_but, listed = msgspec.json.decode(
-            attributes.get(IMPORTED_KEYS, ""), type=tuple[str, bool, frozenset[str]]
+        name, all_but, listed, has_denials = msgspec.json.decode(
+            attributes.get(IMPORTED_KEYS, ""), type=tuple[str, bool, frozenset[str], bool]
         )
     except msgspec.DecodeError:
         return NO_KEYS
-    return ImportedKeys(all_but, listed) if name == to_nfc(bucket) else NO_KEYS
+    return ImportedKeys(all_but, listed, has_denials) if name == to_nfc(bucket) else NO_KEYS
 
 
 def keeping_admitted_keys(copied: Mapping[str, str], present: Mapping[str, str]) -> dict[str, str]:

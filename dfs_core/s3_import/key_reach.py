@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from dfs_core.client import AccessEntry, Client, NotAllowed
 from dfs_core.model.access_rules import BucketScope
-from dfs_core.model.imported_keys import ALL_KEYS, NO_KEYS, ImportedKeys
+from dfs_core.model.imported_keys import ALL_KEYS, ImportedKeys
 from dfs_core.s3_import.local_bucket import LocalSettings
 from dfs_core.s3_import.own_folders import allow_command, reaches
 from dfs_core.s3_import.settings_diff import Question
@@ -35,7 +35,7 @@ async def key_reach(client: Client, source: SourceBucket, folder: str, here: Loc
     try:
         keys = [key for key in await client.list_access() if not key.public]
     except NotAllowed:
-        who = "imported access keys, which you may not list, could" * (admitted != NO_KEYS)
+        who = "imported access keys, which you may not list, could" * bool(admitted.all_but or admitted.listed)
     else:
         if plain := [key.name for key in keys if not key.policies and _in_scope(key, folder)]:
             notes.append(f"these existing access keys reach this folder: {', '.join(plain)}")

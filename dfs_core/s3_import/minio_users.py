@@ -208,6 +208,9 @@ async def _admit(
         if (names := own[account.id]) and not is_confirmed:
             advice = f"to allow {names[0]}/, run {allow_command(names[0], [account.id])}"
             account.losses.append(f"it is denied {_described(names)}; {advice}")
+        for name in (folder.bucket.name for folder in folders if account.id in folder.denied):
+            advice = f"to allow it, run {allow_command(name, [account.id])}"
+            account.losses.append(f"it is denied {name}/ because of an earlier 'access deny'; {advice}")
 
 
 def _described(folders: list[str]) -> str:

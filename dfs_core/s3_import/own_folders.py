@@ -45,12 +45,13 @@ class FolderReach(NamedTuple):
     """The new keys whose policies cover a top-level folder, by name.
 
     The keys in `own` would reach a file that MinIO did not have there. Those in `imported` need the folder for objects
-    from MinIO, and reach nothing else in it.
+    from MinIO, and reach nothing else in it. Those in `denied` need it too, but `access deny` keeps them out.
     """
 
     bucket: Bucket
     own: set[str]
     imported: set[str]
+    denied: set[str]
 
 
 async def reached_folders(client: Client, keys: Mapping[str, Policies]) -> list[FolderReach]:
@@ -79,13 +80,15 @@ async def _reach_in(client: Client, bucket: Bucket, keys: Mapping[str, Policies]
             break
     if not has_files and not (is_from_minio and is_open):
         found = set(keys)
-    return FolderReach(bucket, found, keys.keys() - found if has_imports else set())
+    needing, admitted = keys.keys() - found if has_imports else set(), bucket.imported_keys
+    denied = {name for name in needing if admitted.has_denials and not admitted.includes(name)}
+    return FolderReach(bucket, found, needing - denied, denied)
 
 
 async def admit(client: Client, folders: Sequence[FolderReach], *, confirmed: bool) -> None:
     """Record in each folder which new keys may use it. This must precede the creation of the keys."""
     buckets, has_changed = Buckets(client), False
-    for bucket, own, imported in folders:
+    for bucket, own, imported, _ in folders:
         allow, deny = (imported | own, set[str]()) if confirmed else (imported, own)
         change = partial(ImportedKeys.changed, allow=allow, deny=deny)
         if change(bucket.imported_keys) != bucket.imported_keys:

@@ -250,3 +250,34 @@ def test_a_key_for_all_buckets_reaches_no_folder_that_minio_did_not_have(here, m
     here.cli.ok("access", "allow", "moved", "anna")
     anna.head_bucket(Bucket="moved")  # which also ends the gateway's cached state of the bucket
     assert anna.get_object(Bucket="moved", Key="in/a")["Body"].read() == b"private"
+
+
+def test_a_denied_bucket_stays_closed_to_a_new_or_updated_key(here, minio, mc, tmp_path):
+    there, private = client(minio.url, minio), tmp_path / "a"
+    private.write_text("private")
+    here.cli.ok("put", private, "older/a")
+    for bucket in ("all", "older", "one", "open"):
+        there.create_bucket(Bucket=bucket)
+        there.put_object(Bucket=bucket, Key="in/a", Body=b"x")
+    mc("user", "add", "old", "anna", "secret of anna")
+    mc("policy", "attach", "old", "readwrite", "--user", "anna")
+    mc("cluster", "iam", "export", "old")
+    assert here.import_from(minio, "s3://", "--yes")[0] == 0
+    here.cli.ok("rm", "older/a")
+    anna = client(here.url, Store(here.url, "anna", "secret of anna"))
+
+    here.cli.ok("access", "deny", "all", "--all")
+    ended = here.cli.run("access", "import", tmp_path / "old-iam-info.zip")
+    assert [each["Name"] for each in anna.list_buckets()["Buckets"]] == ["older", "one", "open"]
+    assert b"'dfs-core access allow all anna'" in ended.stdout
+
+    for bucket in ("older", "one"):
+        here.cli.ok("access", "deny", bucket, "anna")
+    here.cli.ok("access", "revoke", "anna")
+    here.cli.run("access", "import", tmp_path / "old-iam-info.zip", "--only", "anna", "--yes")
+    anna.head_bucket(Bucket="open")
+    for bucket in ("all", "older", "one"):
+        with pytest.raises(ClientError, match="403"):
+            anna.head_bucket(Bucket=bucket)
+    here.cli.ok("access", "allow", "all", "anna")
+    anna.head_bucket(Bucket="all")

@@ -262,7 +262,11 @@ def allow(folder: str, names: tuple[str, ...], everyone: bool, where: NodeSelect
 @_folder_and_keys
 def deny(folder: str, names: tuple[str, ...], everyone: bool, where: NodeSelector) -> int:
     """Keep access keys from 'access import' out of a top-level folder."""
-    return _admit(where, folder, names, everyone, lambda keys: NO_KEYS if everyone else keys.changed(deny=names))
+
+    def change(keys: ImportedKeys) -> ImportedKeys:
+        return (NO_KEYS if everyone else keys.changed(deny=names))._replace(has_denials=True)
+
+    return _admit(where, folder, names, everyone, change)
 
 
 def _admit(
