@@ -21,7 +21,7 @@ from dfs_core.gateway.policy import wildcard_match
 from dfs_core.gateway.request import page_of
 from dfs_core.model.imported_keys import ImportedKeys
 from dfs_core.s3_import.local_bucket import settle
-from dfs_core.s3_import.provenance import has_source_name
+from dfs_core.s3_import.provenance import NOT_MINIO, has_source_name
 from dfs_core.util.format import shell_line
 
 Policies = tuple[KeyPolicy, ...]
@@ -71,7 +71,11 @@ async def _reach_in(client: Client, bucket: Bucket, keys: Mapping[str, Policies]
     after, has_files, has_imports = "", False, False
     while True:
         page = await client.page_keys(f"{folder}/", after, hashes=True)
-        entries = [entry for entry in page.entries if not (may_have_imports and has_source_name(entry))]
+        entries = [
+            entry
+            for entry in page.entries
+            if NOT_MINIO in entry.attributes or not (may_have_imports and has_source_name(entry))
+        ]
         own = [to_nfc(object_key(entry.key)) for entry in entries]
         found |= {name for name in keys.keys() - found if any(_reaches_file(keys[name], folder, one) for one in own)}
         has_files |= bool(page.entries)

@@ -24,6 +24,7 @@ FROM = "dfs-imported-from"  # the URL of the source bucket
 FOLLOWS = "dfs-imported-after"  # the key's newest version before this one; a restored copy has a newer predecessor
 _CREATED = "dfs-imported-bucket"  # the creation time of the source bucket, which identifies it under any address
 _LOCK = "dfs-imported-lock"
+NOT_MINIO = "dfs-imported-not-minio"  # the source is another service, so the policies of MinIO's users never applied
 
 
 class Origin:
@@ -33,6 +34,7 @@ class Origin:
         """`aliases` collects the other addresses of the source's server, and may be shared between its buckets."""
         self.url, self.created_ms = source.url, created_ms
         self._path, self._aliases = f"/{source.name}/{source.prefix}", aliases
+        self._is_minio = source.service.is_minio
 
     def attributes(self, found: SourceObject, follows: int, lock: Lock) -> dict[str, str]:
         """Return the attributes that mark a version as the import of `found`, with the imported lock `lock`."""
@@ -43,6 +45,7 @@ class Origin:
             MODIFIED: str(found.modified_ms),
             SOURCE_VERSION_ID: found.version_id,
             _CREATED: str(self.created_ms or ""),
+            NOT_MINIO: "" if self._is_minio else "yes",
             _LOCK: msgspec.json.encode(lock).decode() if lock != Lock() else "",
         }
         return {name: text for name, text in marks.items() if text}

@@ -281,3 +281,18 @@ def test_a_denied_bucket_stays_closed_to_a_new_or_updated_key(here, minio, mc, t
             anna.head_bucket(Bucket=bucket)
     here.cli.ok("access", "allow", "all", "anna")
     anna.head_bucket(Bucket="all")
+
+
+def test_objects_of_another_service_need_a_confirmation_even_under_their_own_names(here, minio, garage, mc, tmp_path):
+    there = client(garage.url, garage)
+    there.create_bucket(Bucket="payroll")
+    there.put_object(Bucket="payroll", Key="a", Body=b"private")
+    here.take_key(garage).create_bucket(Bucket="payroll")
+    assert here.import_from(garage, "s3://payroll")[0] == 0
+    mc("user", "add", "old", "anna", "secret of anna")
+    mc("policy", "attach", "old", "readwrite", "--user", "anna")
+    mc("cluster", "iam", "export", "old")
+    ended = here.cli.run("access", "import", tmp_path / "old-iam-info.zip")
+    with pytest.raises(ClientError, match="AccessDenied"):
+        client(here.url, Store(here.url, "anna", "secret of anna")).get_object(Bucket="payroll", Key="a")
+    assert b"denied payroll/" in ended.stdout
