@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 
 from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.policy import ARN, as_list, read_policy, wildcard_match
+from dfs_core.gateway.policy import Statement as ParsedStatement
 from dfs_core.gateway.public_access import check_public_actions
 
 Statement = dict[str, Any]
@@ -51,7 +52,7 @@ def convert(
         if is_minio and "*" in _named(statement) and len(_named(statement)) > 1:
             notes.append(f"the exact text of the policy: MinIO ignores the named principals of statement {number}")
             statement = statement | {"Principal": {"AWS": ["*"]}}
-        if why := _objection(statement, bucket, key_names, blocked=blocked):
+        if why := _objection(statement, bucket, key_names, blocked=blocked, is_minio=is_minio):
             notes.append(f"statement {number} of the policy: {why}")
             lost_deny |= not _is_allow(statement)
         else:
@@ -120,15 +121,23 @@ def may_open_objects(data: bytes) -> bool:
     return any("Action" not in each or _covers(each, "s3:GetObject") for each in allowing)
 
 
-def _objection(statement: Any, bucket: str, key_names: Collection[str], *, blocked: bool) -> str:
+def _objection(statement: Any, bucket: str, key_names: Collection[str], *, blocked: bool, is_minio: bool) -> str:
     try:
         policy = read_policy(policy_of([statement]).encode(), bucket)
         check_public_actions(policy)
     except S3Error as error:
         return str(error)
+    if is_minio and any(map(_needs_empty_headers, policy.statements)):
+        return "MinIO tests a missing header as an empty one, so the condition would allow more in dfs"
     if unknown := policy.names - set(key_names):
         return f"no access key is named {min(unknown)!r}; create it, then repeat the command"
     return "the source's public access block forbids it" if blocked and policy.is_public else ""
+
+
+def _needs_empty_headers(statement: ParsedStatement) -> bool:
+    """Return whether a statement is more permissive for a request without a header than for one with an empty one."""
+    tests = [each for each in statement.conditions if each.name in ("aws:referer", "aws:useragent")]
+    return any(each.holds(None) == statement.allows != each.holds("") for each in tests)
 
 
 def _is_allow(statement: Any) -> bool:

@@ -180,6 +180,21 @@ def test_versions_that_minio_has_but_no_longer_lists_are_not_deleted(minio, here
         assert s3.get_object(Bucket="docs", Key="a/b", VersionId=ids["a/b"])["Body"].read() == b"x"
 
 
+@pytest.mark.parametrize(("effect", "operator"), [("Deny", "StringEquals"), ("Allow", "StringNotEquals")])
+def test_a_request_without_a_referer_is_not_allowed_if_minio_denied_it(minio, here, effect, operator):
+    there = client(minio.url, minio)
+    there.create_bucket(Bucket="site")
+    there.put_object(Bucket="site", Key="page", Body=b"x")
+    allow = {**EVERYONE, "Action": ["s3:GetObject"], "Resource": ["arn:aws:s3:::site/*"]}
+    statements = [allow] * (effect == "Deny") + [
+        allow | {"Effect": effect, "Condition": {operator: {"aws:Referer": [""]}}}
+    ]
+    there.put_bucket_policy(Bucket="site", Policy=json.dumps({"Version": "2012-10-17", "Statement": statements}))
+    code, output = here.import_from(minio, "s3://site", "--yes")
+    assert [urllib3.request("GET", f"{url}/site/page").status for url in (minio.url, here.url)] == [403, 403]
+    assert code == 0 and "missing header" in output, output
+
+
 def test_an_encrypted_bucket_with_folder_markers_is_imported_once(here, tmp_path):
     with other_stores.minio(
         programs.found("minio"), tmp_path / "minio", MINIO_KMS_SECRET_KEY=f"test:{'A' * 43}="
