@@ -176,6 +176,8 @@ class Comparison:
     async def _compare_listed(self, listed: list[SourceObject]) -> None:
         name = listed[0].key
         if not name:  # the folder entry that it would overwrite holds the bucket's settings
+            if any(each.size for each in listed):
+                self.notes.append(f"the data of the object {self._source.prefix}: import the whole bucket to get it")
             return
         try:
             key = dfs_key(self._folder, name)

@@ -195,6 +195,16 @@ def test_a_request_without_a_referer_is_not_allowed_if_minio_denied_it(minio, he
     assert code == 0 and "missing header" in output, output
 
 
+def test_data_in_the_object_that_is_named_like_the_prefix_is_reported(minio, here):
+    there = client(minio.url, minio)
+    there.create_bucket(Bucket="docs")
+    for key, body in {"full/": b"data", "full/a": b"x", "empty/": b"", "empty/a": b"x"}.items():
+        there.put_object(Bucket="docs", Key=key, Body=body)
+    for prefix in ("full", "empty"):
+        code, output = here.import_from(minio, f"s3://docs/{prefix}", prefix)
+        assert code == 0 and ("import the whole bucket" in output) == (prefix == "full"), output
+
+
 def test_an_encrypted_bucket_with_folder_markers_is_imported_once(here, tmp_path):
     with other_stores.minio(
         programs.found("minio"), tmp_path / "minio", MINIO_KMS_SECRET_KEY=f"test:{'A' * 43}="
