@@ -8,10 +8,11 @@ were imported under another name count as the cluster's own, because the policie
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from contextlib import suppress
 from functools import cache, partial
 from typing import NamedTuple
 
-from dfs_core.client import Client, DfsError, InvalidInput, KeyPolicy, KeyStatement
+from dfs_core.client import Client, DfsError, InvalidInput, KeyEntry, KeyNotFound, KeyPolicy, KeyStatement
 from dfs_core.client.filename_key_mapping import to_nfc
 from dfs_core.gateway.buckets import FROM_MINIO, Bucket, Buckets
 from dfs_core.gateway.errors import S3Error
@@ -20,8 +21,9 @@ from dfs_core.gateway.key_policy import KNOWN_ACTIONS, LIST_BUCKETS
 from dfs_core.gateway.policy import wildcard_match
 from dfs_core.gateway.request import page_of
 from dfs_core.model.imported_keys import ImportedKeys
+from dfs_core.model.s3_versioning import visible
 from dfs_core.s3_import.local_bucket import settle
-from dfs_core.s3_import.provenance import NOT_MINIO, has_source_name
+from dfs_core.s3_import.provenance import FOLLOWS, NOT_MINIO, has_source_name
 from dfs_core.util.format import shell_line
 
 Policies = tuple[KeyPolicy, ...]
@@ -68,25 +70,50 @@ async def _reach_in(client: Client, bucket: Bucket, keys: Mapping[str, Policies]
     is_from_minio = FROM_MINIO in bucket.documents
     may_have_imports = is_from_minio or is_open  # an import of a prefix does not set the document
     found: set[str] = set()
-    after, has_files, has_imports = "", False, False
-    while True:
-        page = await client.page_keys(f"{folder}/", after, hashes=True)
+    has_files = has_imports = False
+    async for page in _readable_versions(client, bucket):
         entries = [
             entry
-            for entry in page.entries
+            for entry in page
             if NOT_MINIO in entry.attributes or not (may_have_imports and has_source_name(entry))
         ]
         own = [to_nfc(object_key(entry.key)) for entry in entries]
         found |= {name for name in keys.keys() - found if any(_reaches_file(keys[name], folder, one) for one in own)}
-        has_files |= bool(page.entries)
-        has_imports |= len(entries) < len(page.entries)
-        if len(found) == len(keys) or not (after := page.after):
+        has_files |= bool(page)
+        has_imports |= len(entries) < len(page)
+        if len(found) == len(keys):
             break
     if not has_files and not (is_from_minio and is_open):
         found = set(keys)
     needing, admitted = keys.keys() - found if has_imports else set(), bucket.imported_keys
     denied = {name for name in needing if admitted.has_denials and not admitted.includes(name)}
     return FolderReach(bucket, found, needing - denied, denied)
+
+
+async def _readable_versions(client: Client, bucket: Bucket) -> AsyncIterator[list[KeyEntry]]:
+    """Yield the versions that an S3 client can read, in batches. With versioning, that includes older ones."""
+    for removed in (False, True) if bucket.spans else (False,):
+        after = ""
+        while True:
+            page = await client.page_keys(f"{bucket.name}/", after, removed=removed, hashes=True)
+            yield [] if removed else page.entries
+            for entry in page.entries if bucket.spans else ():
+                if removed or entry.attributes.get(FOLLOWS) != "0":
+                    yield await _versions_of(client, bucket, entry.key)
+            if not (after := page.after):
+                break
+
+
+async def _versions_of(client: Client, bucket: Bucket, key: str) -> list[KeyEntry]:
+    entries, before = list[KeyEntry](), 0
+    with suppress(KeyNotFound):  # it was deleted permanently after the listing
+        while True:
+            page = await client.page_history(key, before, hashes=True)
+            entries += page.entries
+            if not (before := page.before):
+                break
+    shown = visible(bucket.spans, [(each.version, each.removed) for each in entries])
+    return [each for each in entries if each.version in shown and not each.removed]
 
 
 async def admit(client: Client, folders: Sequence[FolderReach], *, confirmed: bool) -> None:

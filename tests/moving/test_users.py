@@ -296,3 +296,27 @@ def test_objects_of_another_service_need_a_confirmation_even_under_their_own_nam
     with pytest.raises(ClientError, match="AccessDenied"):
         client(here.url, Store(here.url, "anna", "secret of anna")).get_object(Bucket="payroll", Key="a")
     assert b"denied payroll/" in ended.stdout
+
+
+def test_own_files_that_are_only_older_versions_need_a_confirmation(here, minio, mc, tmp_path):
+    there, private = client(minio.url, minio), tmp_path / "a"
+    private.write_text("private")
+    for bucket in ("deleted", "replaced", "pure"):
+        there.create_bucket(Bucket=bucket)
+        there.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+        for key in ("a", "a", "b"):
+            there.put_object(Bucket=bucket, Key=key, Body=b"x")
+        there.delete_object(Bucket=bucket, Key="b")
+    for key in ("deleted/own", "replaced/a"):
+        here.cli.ok("put", private, key)
+    assert here.import_from(minio, "s3://", "--versions", "--replace", "--yes")[0] == 0
+    here.cli.ok("rm", "deleted/own")
+    mc("user", "add", "old", "anna", "secret of anna")
+    mc("policy", "attach", "old", "readwrite", "--user", "anna")
+    mc("cluster", "iam", "export", "old")
+    ended = here.cli.run("access", "import", tmp_path / "old-iam-info.zip")
+    anna = client(here.url, Store(here.url, "anna", "secret of anna"))
+    for bucket, key in (("deleted", "own"), ("replaced", "a")):
+        with pytest.raises(ClientError, match="AccessDenied"):
+            anna.get_object(Bucket=bucket, Key=key, VersionId="null")
+    assert b"denied deleted/, replaced/, with" in ended.stdout
