@@ -1,7 +1,6 @@
 """A node that releases the blocks of deleted chunks in place, because its disk is too full to compact a pack."""
 
 import errno
-import sys
 from random import Random
 from unittest.mock import patch
 
@@ -10,7 +9,7 @@ import pytest
 from dfs_core.store.durable_io import Disk
 from tests.world import World, answer_when, until
 
-pytestmark = [pytest.mark.slow, pytest.mark.skipif(sys.platform != "linux", reason="only Linux punches holes")]
+pytestmark = pytest.mark.slow
 
 
 async def test_a_chunk_whose_deletion_could_not_be_recorded_does_not_come_back_as_zeros(tmp_path):

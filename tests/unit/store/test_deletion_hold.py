@@ -2,7 +2,7 @@
 
 import asyncio
 import math
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from types import SimpleNamespace
 from unittest.mock import patch
 
@@ -186,24 +186,29 @@ async def test_a_crash_while_a_held_chunk_is_stored_again_leaves_it_held(vault, 
     await store.close()
 
 
-async def store_while_freeing(vault: Vault, store: DeletionHoldStore) -> bool:
-    """Store a chunk while its hold ends. Returns whether it is there afterwards, as the answer said."""
+async def store_while_freeing(vault: Vault, store: DeletionHoldStore, delay_s: float = 0.05) -> bool:
+    """Store a chunk while its hold ends. Returns whether it is there afterwards, as the answer said.
+
+    The deletion waits until the chunk is stored, but at most for `delay_s`.
+    """
     await store.put(TEA, b"tea")
     await store.delete(TEA)
     vault.clock.advance(HOLD_S)
     await store.save()
-    putting = asyncio.Event()
+    putting, stored = asyncio.Event(), asyncio.Event()
     real = vault.chunks.delete_many
 
     async def slow(addresses):
         putting.set()
-        await asyncio.sleep(0.05)
+        with suppress(TimeoutError):
+            await asyncio.wait_for(stored.wait(), delay_s)
         return await real(addresses)
 
     vault.chunks.delete_many = slow
     freeing = asyncio.create_task(store.free())
     await putting.wait()
     assert await store.put(TEA, b"tea")
+    stored.set()
     await freeing
     return TEA in vault.chunks.chunks and await store.has(TEA)
 
@@ -215,7 +220,7 @@ async def test_a_chunk_that_is_stored_while_it_is_freed_stays(vault, store):
 async def test_without_waiting_for_the_freeing_a_stored_chunk_is_lost(vault):
     with patch.object(asyncio, "Lock", nullcontext):
         store = vault.start()
-    assert not await store_while_freeing(vault, store)
+    assert not await store_while_freeing(vault, store, delay_s=30)
     await store.close()
 
 
