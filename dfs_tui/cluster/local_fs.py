@@ -16,6 +16,7 @@ from typing import TypeVar
 
 from dfs_core.client import IfExists
 from dfs_core.client.filename_key_mapping import file_name
+from dfs_core.client.symlink_following import is_from_cluster
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.widgets.path_completion import free_name, numbered
 
@@ -109,6 +110,27 @@ async def prepare_target(typed: str, name: str, if_exists: IfExists, *, folder: 
     way.
     """
     return await with_deadline(DISK_TIMEOUT_S, lambda: _target_for(typed, name, if_exists, folder=folder))
+
+
+async def prepare_subdirectories(base: str, directory: str) -> None:
+    """Create the directories that lead from `base`, which the user chose, to `directory`. Their names come from a key.
+
+    Raises SourceError if one cannot be created, or is a symlink that came from the cluster. Each is created before it
+    is examined, so that a concurrent download cannot put a symlink in its place.
+    """
+
+    def prepare() -> None:
+        path = expand_home(base)
+        for name in filter(None, directory[len(base) :].split("/")):
+            path /= name
+            with _as_source_error(path):
+                with contextlib.suppress(FileExistsError):
+                    path.mkdir(parents=True)
+                if is_from_cluster(path.lstat()):
+                    raise SourceError(f"{path}: is a symlink that came from the cluster; choose another destination")
+
+    if base and directory != base and directory.startswith(base):
+        await with_deadline(DISK_TIMEOUT_S, prepare)
 
 
 async def find_target(typed: str, name: str, if_exists: IfExists, *, folder: bool = False) -> tuple[str, bool]:

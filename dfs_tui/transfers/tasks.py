@@ -325,6 +325,7 @@ class OwnTransfers:
         error_prefix = f"{request.key} {'was not fully retrieved' if request.is_folder else 'was not retrieved'}"
         with self.bridge.track_action(retrieve_line(request), error_prefix, retrieve_again(request)) as action:
             place, leaf = local_fs.local_names(request.place, request.base, request.leaf)
+            await local_fs.prepare_subdirectories(request.base, place)
             path = await local_fs.prepare_target(place, leaf, request.if_exists, folder=request.is_folder)
             may_replace = request.if_exists is IfExists.REPLACE and not request.is_folder
             replaces = may_replace and await local_fs.existing_paths([path])

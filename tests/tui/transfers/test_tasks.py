@@ -1,6 +1,7 @@
 """Running uploads and downloads: slots, priorities, pauses and failures."""
 
 import asyncio
+import stat
 from pathlib import Path
 
 import pytest
@@ -67,6 +68,26 @@ async def test_an_existing_file_is_kept_skipped_or_replaced(world, tmp_path):
         assert [*bridge.transfers.values()][-1].state is state
     assert out.read_text() == (tmp_path / "x-2.md").read_text() == "hello"
     assert [*bridge.log.lines.values()][-1].text.endswith("replacing the existing file")
+
+
+@pytest.mark.parametrize("name", ["link/sub/a", "link/sub/"])
+@pytest.mark.parametrize("is_from_cluster", [True, False])
+async def test_a_download_follows_only_the_users_own_symlinks(world, tmp_path, name, is_from_cluster):
+    bridge, mine = Bridge(RealSource(world.client), HandClock()), tmp_path / "private/sub/a"
+    mine.parent.mkdir(parents=True)
+    mine.write_text("mine")
+    await world.put("link/sub/a", data=b"theirs")
+    if is_from_cluster:
+        await world.client.store(world.key("link"), b"private", mode=stat.S_IFLNK | 0o777)
+        await bridge.own_transfers.retrieve(DownloadRequest(world.key("link"), 7, f"{tmp_path}/"))
+    else:
+        (tmp_path / "link").symlink_to("private")
+    place = f"{(tmp_path / name).parent}/"
+    wanted = DownloadRequest(world.key(name), 6, place, base=f"{tmp_path}/", if_exists=IfExists.REPLACE)
+    await bridge.own_transfers.retrieve(wanted)
+    bridge.pump()
+    assert mine.read_text() == ("mine" if is_from_cluster else "theirs")
+    assert ("link: is a symlink that came from the cluster" in bridge.log.text) == is_from_cluster
 
 
 @pytest.mark.slow
