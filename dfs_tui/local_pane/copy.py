@@ -118,18 +118,37 @@ class PaneCopy(Controller):
             DownloadRequest(entry.key, entry.size, base + parent_of(entry.key[len(shared) :]), base=base)
             for entry in entries
         ]
-        names = [key[len(shared) :] for key in self.app.keys.selected()]
-        paths = [str(Path(into, *map(file_name, name.split("/")))) for name in names]
+        listed = self.bridge.listed
+
+        def paths() -> list[str]:
+            names = [key[len(shared) :] for key in listed.keys_of([entry.key for entry in entries])]
+            return [str(Path(into, *map(file_name, name.split("/")))) for name in names]
+
         self.run(self._download(requests, paths), "copy", "transfers")
 
-    async def _download(self, requests: Sequence[DownloadRequest], paths: list[str]) -> None:
-        """Start the downloads in `requests`. If any of the local `paths` exist, ask the user first."""
+    async def _download(
+        self, requests: Sequence[DownloadRequest], paths: Callable[[], list[str]], agreed: Sequence[str] = ()
+    ) -> None:
+        """Start the downloads in `requests`. If any of the local `paths` exist, ask the user first.
+
+        `agreed` holds the paths that the user has already chosen to replace.
+        """
+        bridge = self.bridge
         try:
             with self.app.local_pane.notify_if_slow(self.app.local_pane.folder.path):
-                taken = await local_fs.existing_paths(paths)
+                taken = await local_fs.existing_paths(paths())
         except SourceError as error:
             self.show_message(str(error), Level.ERROR)
             return
+        if self.bridge is not bridge:
+            self._report_cluster_changed()
+            return
+
+        def answered(choice: str) -> None:
+            if choice == "replace":  # either side may have gained files while the question was open
+                self.run(self._download(requests, paths, taken), "copy", "transfers")
+            else:
+                retrieve(choice)
 
         def retrieve(choice: str) -> None:
             # Overwrite only if the user chose to. A file that appears after the check is skipped.
@@ -137,8 +156,11 @@ class PaneCopy(Controller):
             workers = self.app.transfers.retrieve([replace(request, if_exists=how) for request in requests])
             self.run(self._refresh_after(workers), "copied", "machine-copied")
 
+        if taken and set(taken).issubset(agreed):
+            retrieve("replace")
+            return
         about = "Only files that differ are replaced. Their old content is lost unless the cluster has it."
-        self._confirm_overwrite([fmt.tilde(path) for path in taken], about, retrieve, is_local=True)
+        self._confirm_overwrite([fmt.tilde(path) for path in taken], about, answered, is_local=True)
 
     async def _refresh_after(self, workers: Sequence[Worker[None]]) -> None:
         for task in workers:

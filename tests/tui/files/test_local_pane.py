@@ -296,3 +296,28 @@ async def test_enter_during_the_sync_preview_starts_the_sync_unless_it_needs_a_r
         await (drive.sees("Not started: check the marked changes") if replaces else told(drive, "stored 1 file"))
         assert (f"replaces {replaces}: a.txt" in drive.text) == bool(replaces)
     assert (here / "a.txt").read_text() == "old"
+
+
+@pytest.mark.parametrize("side", ["local", "cluster"])
+@pytest.mark.slow
+async def test_a_copy_asks_again_if_it_would_replace_a_file_that_the_question_did_not_name(world, here, side):
+    write(here / "pics" / "named", "mine")
+    await world.put("pics/named")
+    if side == "local":
+        await world.put("pics/other")
+    else:
+        write(here / "pics" / "other", "mine")
+    async with beside(world) as drive:
+        await drive.press("tab", "G", "c")
+        await drive.sees("Replace this file here?")
+        if side == "local":
+            write(here / "pics" / "other", "mine")
+        else:
+            await world.put("pics/other")
+            await drive.until(lambda: world.key("pics/other") in drive.app.bridge.keys.entries)
+        await drive.press("r")
+        await drive.until(lambda: "Replace 2 files here?" in drive.text or "Retrieved" in drive.app.bridge.log.text)
+        assert (here / "pics" / "other").read_text() == "mine"
+        await drive.press("r")
+        await told(drive, "Retrieved")
+        assert [path.read_text() for path in (here / "pics").iterdir()] == ["x", "x"]
