@@ -94,8 +94,16 @@ async def is_directory(path: str) -> bool:
 
 
 async def existing_paths(paths: Sequence[str]) -> list[str]:
-    """Return the members of `paths` that exist. Raises SourceError if the disk does not respond in time."""
-    return await with_deadline(READ_S, lambda: [path for path in paths if os.path.lexists(path)])
+    """Return the members of `paths` that exist. Raises SourceError if the disk does not respond in time.
+
+    A path that ends in a slash stands for a directory. It is returned, without the slash, only if a file has its name.
+    """
+
+    def is_taken(path: str) -> bool:
+        is_directory = path.endswith("/") and os.path.lexists(path)  # with the slash, only a directory exists
+        return not is_directory and os.path.lexists(path.removesuffix("/"))
+
+    return await with_deadline(READ_S, lambda: [path.removesuffix("/") for path in paths if is_taken(path)])
 
 
 async def prepare_target(typed: str, name: str, if_exists: IfExists, *, folder: bool = False) -> str:

@@ -74,6 +74,10 @@ class FolderEntries:
         at = bisect_left(self._paths, folder)
         return at < len(self._paths) and self._paths[at].startswith(folder)
 
+    def below(self, folder: str) -> list[str]:
+        """Return the folders at or below `folder` that have a folder entry."""
+        return self._paths[bisect_left(self._paths, folder) : bisect_left(self._paths, end_of(folder))]
+
     def subfolders(self, folder: str) -> Iterator[str]:
         """Yield each folder directly in `folder` that exists because of a folder entry."""
         paths = self._paths

@@ -8,7 +8,6 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Sequence
 from functools import partial
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
@@ -20,7 +19,7 @@ from dfs_tui.cluster import local_fs
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import SourceError
-from dfs_tui.files.state import parent_of
+from dfs_tui.files.state import KeyIndex, parent_of
 from dfs_tui.keymap import MACHINE
 from dfs_tui.transfers import scan
 from dfs_tui.transfers.state import DownloadRequest, UploadRequest
@@ -31,6 +30,18 @@ if TYPE_CHECKING:
     from dfs_tui.app.event_bridge import Bridge
 
 OVERWRITE_CHOICES = (("r", "replace", "Replace"), ("k", "keep", "Keep existing"), ("b", "both", "Keep both"))
+
+
+def _subfolders(listed: KeyIndex, rows: Sequence[str]) -> list[str]:
+    """Return all folders below the folders among `rows`. A download replaces a local file that has the name of one."""
+    found: set[str] = set()
+    for row in rows:
+        for name in (*listed.below(row), *listed.folders.below(row)) if row.endswith("/") else ():
+            folder = name[: name.rfind("/") + 1]
+            while folder != row and folder not in found:
+                found.add(folder)
+                folder = parent_of(folder)
+    return sorted(found)
 
 
 class PaneCopy(Controller):
@@ -121,8 +132,10 @@ class PaneCopy(Controller):
         listed = self.bridge.listed
 
         def paths() -> list[str]:
-            names = [key[len(shared) :] for key in listed.keys_of([entry.key for entry in entries])]
-            return [str(Path(into, *map(file_name, name.split("/")))) for name in names]
+            rows = [entry.key for entry in entries]
+            keys = listed.keys_of(rows)
+            names = [key[len(shared) :] for key in (*keys, *_subfolders(listed, rows))]
+            return [base + "/".join(map(file_name, name.split("/"))) for name in names]
 
         self.run(self._download(requests, paths), "copy", "transfers")
 

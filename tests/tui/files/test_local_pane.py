@@ -7,6 +7,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 
+from dfs_core.client.filename_key_mapping import folder_key
 from dfs_tui.cluster.connect import attached
 from dfs_tui.cluster.read_only_source import ReadOnlySource
 from dfs_tui.cluster.source import Source
@@ -321,3 +322,18 @@ async def test_a_copy_asks_again_if_it_would_replace_a_file_that_the_question_di
         await drive.press("r")
         await told(drive, "Retrieved")
         assert [path.read_text() for path in (here / "pics").iterdir()] == ["x", "x"]
+
+
+@pytest.mark.parametrize("key", ["pics/sub/a", folder_key("pics/sub")])
+@pytest.mark.slow
+async def test_a_copy_names_the_local_file_that_a_folder_would_replace(world, here, key):
+    write(here / "pics" / "named", "mine")
+    write(here / "pics" / "sub", "mine")
+    await world.put(key, "pics/named", data=b"")
+    async with beside(world) as drive:
+        await drive.press("tab", "G", "c")
+        await drive.sees("Only files that differ are replaced")
+        assert "~/trip/pics/sub" in drive.text
+        await drive.press("r")
+        await told(drive, "Retrieved")
+    assert (here / "pics" / "sub").is_dir()
