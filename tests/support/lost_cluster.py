@@ -97,6 +97,13 @@ class LostCluster:
         await self._world.stop(self.full)
         await asyncio.to_thread(shutil.rmtree, self.place)
 
+    async def add_vault(self) -> Node:
+        """Add another vault, and wait until it has all chunks."""
+        vault = await self._world.join()
+        chunks = self._world.chunks
+        await until(lambda: chunks[self.full.node_id].chunks.keys() <= chunks[vault.node_id].chunks.keys())
+        return vault
+
     async def stop(self, node: Node) -> None:
         """Stop a node and keep its data directory."""
         await self._world.stop(node)

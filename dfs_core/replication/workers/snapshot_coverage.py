@@ -40,7 +40,9 @@ class SnapshotCoverage:
     async def check(self, kept: Sequence[KeptSnapshot]) -> None:
         """Query the vaults about the snapshots `kept`, unless they had the newest one and nothing has changed since."""
         layout = self._context.members.layout
-        vaults = layout.vaults & self._context.peers.alive()
+        # Nothing is placed on a vault that is still marked out, so every snapshot would look complete there.
+        expected = {each.node for each in layout.members if each.node in layout.vaults and each.state != "out"}
+        vaults = expected & self._context.peers.alive()
         subject = [each.root for each in kept], layout.revision, vaults
         if subject == self._settled:
             return
@@ -56,7 +58,6 @@ class SnapshotCoverage:
         # If none is complete, the one that lacks the fewest chunks may still be restored through its parity chunks.
         with_root = [each.number for each in kept if each.number in chunks and each.root in anywhere]
         together = max(with_root, key=lambda number: (-len(chunks[number] - anywhere), number), default=0)
-        expected = {each.node for each in layout.members if each.node in layout.vaults and each.state != "out"}
         all_responded = expected <= stored.keys()
         self._last_complete_on |= self.complete_on
         # A vault that is marked out may be full when it returns. If its snapshot is unknown, the oldest one is kept,

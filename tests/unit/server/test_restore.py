@@ -386,6 +386,24 @@ async def test_the_last_snapshot_of_a_full_vault_is_kept_after_losing_a_chunk_th
     assert (found.ok, found.snapshot.number) == (True, 1)
 
 
+async def snapshots_that_only_another_vault_stores(cluster, other):
+    worker = cluster.full.full.recovery.snapshot_worker
+    await snapshots_that_the_vault_cannot_store(cluster)
+    newest = cluster.full.full.catalog.snapshots()[-1].number
+    await answer_when(worker.step, lambda _: worker.coverage.complete_on.get(other.node_id) == newest)
+
+
+async def test_the_last_snapshot_of_a_full_vault_is_kept_between_its_return_and_being_marked_in(cluster):
+    other, vault, context = await cluster.add_vault(), cluster.vault.node_id, cluster.full.full.context
+    await snapshots_that_only_another_vault_stores(cluster, other)
+    async with Client.connect(str(cluster.full.ready_line["control"])) as client:
+        await client.set_worker("absence", "pause")  # so that the vault stays out although it is connected
+    await context.consensus.propose(SetMember(bytes(16), vault.digest, state="out", expects="joined"))
+    await until(lambda: context.members.member(vault).state == "out")
+    assert await old_snapshots_after_cleanup(cluster.full) == [1]
+    assert vault not in cluster.full.full.recovery.snapshot_worker.coverage.complete_on
+
+
 @pytest.mark.parametrize("has_snapshot", [True, False])
 async def test_releasing_the_hold_needs_force_if_the_vault_has_no_other_snapshot(cluster, has_snapshot):
     store, catalog = cluster.vault.chunk_service.store, cluster.full.full.catalog
