@@ -54,17 +54,15 @@ class SnapshotCoverage:
                 stored[vault] = await self._stored_on(vault, sorted(self.chunks))
         self.complete_on = await asyncio.to_thread(_newest_complete, chunks, stored, layout)
         self.newest = max(chunks, default=0)
-        anywhere = set[bytes]().union(*stored.values())
-        # If none is complete, the one that lacks the fewest chunks may still be restored through its parity chunks.
-        with_root = [each.number for each in kept if each.number in chunks and each.root in anywhere]
-        together = max(with_root, key=lambda number: (-len(chunks[number] - anywhere), number), default=0)
+        together = _most_complete(kept, chunks, set[bytes]().union(*stored.values()))
+        on_each = (number or _most_complete(kept, chunks, stored[vault]) for vault, number in self.complete_on.items())
         all_responded = expected <= stored.keys()
         self._last_complete_on |= self.complete_on
         # A vault that is marked out may be full when it returns. If its snapshot is unknown, the oldest one is kept,
         # because that is what an earlier leader has kept for it.
         last = (self._last_complete_on.get(vault, 0) for vault in layout.vaults - stored.keys())
         on_absent = (number if number in chunks else min(chunks, default=0) for number in last)
-        self.needed = frozenset((together, *self.complete_on.values(), *on_absent) if all_responded else chunks)
+        self.needed = frozenset((together, *on_each, *on_absent) if all_responded else chunks)
         is_settled = stored.keys() == vaults and all(number == self.newest for number in self.complete_on.values())
         self._settled = subject if is_settled else None
 
@@ -83,6 +81,15 @@ class SnapshotCoverage:
             assert isinstance(reply, ChunksHeld)
             stored.update(address for address, held in zip(asked, reply.held, strict=False) if held)
         return stored
+
+
+def _most_complete(kept: Sequence[KeptSnapshot], chunks: Mapping[int, set[bytes]], stored: set[bytes]) -> int:
+    """Return the number of the newest snapshot of which `stored` has the root and lacks the fewest chunks, or 0.
+
+    Even if it is not complete, it may still be restored through its parity chunks.
+    """
+    with_root = [each.number for each in kept if each.number in chunks and each.root in stored]
+    return max(with_root, key=lambda number: (-len(chunks[number] - stored), number), default=0)
 
 
 def _newest_complete(

@@ -404,6 +404,18 @@ async def test_the_last_snapshot_of_a_full_vault_is_kept_between_its_return_and_
     assert vault not in cluster.full.full.recovery.snapshot_worker.coverage.complete_on
 
 
+async def test_a_full_vault_that_has_lost_a_chunk_keeps_its_snapshot_although_another_vault_has_newer_ones(cluster):
+    other, catalog = await cluster.add_vault(), cluster.full.full.catalog
+    cluster.fill_vault()  # so that the chunk is not repaired
+    lost, _ = next(catalog.chunks_of(catalog.snapshots()[0].snapshot_id))
+    del cluster.vault_chunks[Address(lost)]
+    await snapshots_that_only_another_vault_stores(cluster, other)
+    assert await old_snapshots_after_cleanup(cluster.full) == [1]
+    await cluster.stop(other)
+    found = await rehearsed(cluster)
+    assert (found.ok, found.snapshot.number) == (True, 1)
+
+
 @pytest.mark.parametrize("has_snapshot", [True, False])
 async def test_releasing_the_hold_needs_force_if_the_vault_has_no_other_snapshot(cluster, has_snapshot):
     store, catalog = cluster.vault.chunk_service.store, cluster.full.full.catalog
