@@ -416,6 +416,22 @@ async def test_a_full_vault_that_has_lost_a_chunk_keeps_its_snapshot_although_an
     assert (found.ok, found.snapshot.number) == (True, 1)
 
 
+@pytest.mark.parametrize("is_full", [True, False])
+async def test_resuming_deletions_after_a_restore_warns_if_the_vault_has_no_later_snapshot(cluster, is_full):
+    """The restored catalog does not list the snapshot that it came from, so that snapshot is garbage."""
+    used = Address(cluster.full.full.catalog.snapshots()[0].root)
+    if is_full:
+        cluster.fill_vault()
+    await cluster.come_back()
+    parts, vault = cluster.full.full, str(cluster.vault.node_id)
+    assert not parts.catalog.known_chunks([used.digest])
+    await answer_when(cluster.full.status, lambda it: vault in it.vaults.snapshot_on)
+    await answer_when(cluster.full.status, lambda it: is_full or it.vaults.snapshot_on.get(vault))
+    code, output = await cluster.run("recovery", "lift")
+    assert (code, "has no complete catalog snapshot" in output) == (0, is_full), output
+    assert ("Resume garbage collection?" in output) is is_full
+
+
 @pytest.mark.parametrize("has_snapshot", [True, False])
 async def test_releasing_the_hold_needs_force_if_the_vault_has_no_other_snapshot(cluster, has_snapshot):
     store, catalog = cluster.vault.chunk_service.store, cluster.full.full.catalog
