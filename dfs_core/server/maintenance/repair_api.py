@@ -22,7 +22,7 @@ from dfs_core.encoding.admin_messages import (
     WorkersListed,
 )
 from dfs_core.encoding.peer_messages import HurryRepair
-from dfs_core.errors import DfsError, InvalidInput
+from dfs_core.errors import DfsError, InvalidInput, VersionNotFound
 from dfs_core.limits import LIST_PAGE_MAX
 from dfs_core.model.ids import NodeId, check_key
 from dfs_core.replication.chunks.verify import Verifier
@@ -134,6 +134,8 @@ class VersionRepairApi:
     async def _verify(self, exchange: Exchange, request: VerifyKey) -> None:
         opened = await self._lookup.find(request.key, version=request.version)
         addresses = await self._describer.addresses(opened.version)
+        if len(addresses) < opened.version.chunks:  # it was deleted meanwhile, together with its list of chunks
+            raise VersionNotFound(opened.version.key, opened.version.number)
 
         async def progress(done: int) -> None:
             await exchange.event(VerifyProgressed(done, len(addresses)))

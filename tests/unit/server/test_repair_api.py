@@ -144,6 +144,22 @@ async def test_verifying_a_key_checks_every_chunk_of_one_version(world):
     assert (found.chunks, found.good) == (0, 0)
 
 
+async def test_a_version_that_is_purged_during_the_request_is_not_reported_as_intact(world, monkeypatch):
+    key, reader = world.key("tea"), world.node.full.reader
+    await world.client.store(key, os.urandom(CHUNK))
+    find = reader.find
+
+    async def find_and_purge(*arguments, **options):
+        monkeypatch.setattr(reader, "find", find)
+        opened = await find(*arguments, **options)
+        await world.client.remove(key, purge=True)
+        return opened
+
+    monkeypatch.setattr(reader, "find", find_and_purge)
+    with pytest.raises(VersionNotFound):
+        await world.client.verify(key)
+
+
 @pytest.mark.slow
 async def test_a_damaged_copy_is_quarantined_reported_and_replaced(own_world):
     client, vault = own_world.client, await own_world.join()
