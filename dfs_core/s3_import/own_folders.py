@@ -23,7 +23,7 @@ from dfs_core.gateway.request import page_of
 from dfs_core.model.imported_keys import ImportedKeys
 from dfs_core.model.s3_versioning import visible
 from dfs_core.s3_import.local_bucket import settle
-from dfs_core.s3_import.provenance import FOLLOWS, NOT_MINIO, has_source_name
+from dfs_core.s3_import.provenance import NOT_MINIO, has_source_name
 from dfs_core.util.format import shell_line
 
 Policies = tuple[KeyPolicy, ...]
@@ -98,8 +98,7 @@ async def _readable_versions(client: Client, bucket: Bucket) -> AsyncIterator[li
             page = await client.page_keys(f"{bucket.name}/", after, removed=removed, hashes=True)
             yield [] if removed else page.entries
             for entry in page.entries if bucket.spans else ():
-                if removed or entry.attributes.get(FOLLOWS) != "0":
-                    yield await _versions_of(client, bucket, entry.key)
+                yield await _versions_of(client, bucket, entry.key)
             if not (after := page.after):
                 break
 

@@ -320,3 +320,22 @@ def test_own_files_that_are_only_older_versions_need_a_confirmation(here, minio,
         with pytest.raises(ClientError, match="AccessDenied"):
             anna.get_object(Bucket=bucket, Key=key, VersionId="null")
     assert b"denied deleted/, replaced/, with" in ended.stdout
+
+
+def test_an_own_file_below_a_restored_object_needs_a_confirmation(here, minio, mc, tmp_path):
+    there, root = client(minio.url, minio), here.take_key(minio)
+    there.create_bucket(Bucket="docs")
+    there.put_bucket_versioning(Bucket="docs", VersioningConfiguration={"Status": "Enabled"})
+    there.put_object(Bucket="docs", Key="a", Body=b"x")
+    assert here.import_from(minio, "s3://docs", "--versions")[0] == 0
+    imported = root.head_object(Bucket="docs", Key="a")["VersionId"]
+    own = root.put_object(Bucket="docs", Key="a", Body=b"private")["VersionId"]
+    here.cli.ok("restore", "docs/a", "--version", imported)
+    mc("user", "add", "old", "anna", "secret of anna")
+    mc("policy", "attach", "old", "readwrite", "--user", "anna")
+    mc("cluster", "iam", "export", "old")
+    ended = here.cli.run("access", "import", tmp_path / "old-iam-info.zip")
+    anna = client(here.url, Store(here.url, "anna", "secret of anna"))
+    with pytest.raises(ClientError, match="AccessDenied"):
+        anna.get_object(Bucket="docs", Key="a", VersionId=own)
+    assert b"denied docs/" in ended.stdout
