@@ -21,6 +21,9 @@ _MINIO_IMPLIES = (
     ("s3:DeleteObject", "s3:DeleteObjectVersion"),
     ("s3:ListBucket", "s3:ListBucketVersions"),
 )
+# MinIO shows an object's attributes only to those who may also read the object. dfs does not require that.
+_READS = ("s3:GetObject", "s3:GetObjectVersion")
+_ATTRIBUTES = ("s3:GetObjectAttributes", "s3:GetObjectVersionAttributes")
 _PRINCIPAL_TYPE = "aws:PrincipalType"  # MinIO spells it in lower case, so a statement from there never has this key
 _ONLY_ANONYMOUS = {"StringEquals": {_PRINCIPAL_TYPE: "Anonymous"}}
 
@@ -97,6 +100,8 @@ def _with_implied_actions(policy: ConvertedPolicy) -> ConvertedPolicy:
     allowing, notes, statements = allows(policy.text), list(policy.notes), _statements(policy.text)
     for statement in statements:
         implied = {more for action, more in _MINIO_IMPLIES if _covers(statement, action) > _covers(statement, more)}
+        if not _is_allow(statement) and any(_covers(statement, action) for action in _READS):
+            implied |= {action for action in _ATTRIBUTES if not _covers(statement, action)}
         if _is_allow(statement):
             if implied:
                 notes.append(f"{_listed(implied)} in the policy: only MinIO grants that without naming it")

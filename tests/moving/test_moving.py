@@ -195,6 +195,26 @@ def test_a_request_without_a_referer_is_not_allowed_if_minio_denied_it(minio, he
     assert code == 0 and "missing header" in output, output
 
 
+def test_a_deny_for_reading_an_object_also_hides_its_attributes(minio, here):
+    there = client(minio.url, minio)
+    there.create_bucket(Bucket="site")
+    for key in ("page", "internal/plan"):
+        there.put_object(Bucket="site", Key=key, Body=b"x")
+    allow = {**EVERYONE, "Action": ["s3:Get*"], "Resource": ["arn:aws:s3:::site/*"]}
+    deny = {**EVERYONE, "Effect": "Deny", "Action": ["s3:GetObject"], "Resource": ["arn:aws:s3:::site/internal/*"]}
+    there.put_bucket_policy(Bucket="site", Policy=json.dumps({"Version": "2012-10-17", "Statement": [allow, deny]}))
+    for option in ("--yes", "--verify"):
+        code, output = here.import_from(minio, "s3://site", option)
+        assert code == 0, output
+
+    def status(url: str) -> int:
+        return urllib3.request("GET", url, headers={"x-amz-object-attributes": "ETag"}).status
+
+    for url in (minio.url, here.url):
+        assert [status(f"{url}/site/{key}?attributes") for key in ("page", "internal/plan")] == [200, 403]
+    assert status(f"{here.url}/site/internal/plan?attributes&versionId=null") == 403
+
+
 def test_data_in_the_object_that_is_named_like_the_prefix_is_reported(minio, here):
     there = client(minio.url, minio)
     there.create_bucket(Bucket="docs")
