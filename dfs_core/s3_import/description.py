@@ -77,6 +77,7 @@ class SourceVersion(NamedTuple):
     obstacle: str = ""
     losses: tuple[str, ...] = ()
     served_etag: str = ""
+    served_date: str = ""  # the Last-Modified header
     purged: bool = False
 
 

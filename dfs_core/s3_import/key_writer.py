@@ -177,7 +177,11 @@ class KeyWriter:
         """Add a version with its content from the source."""
         version, content = await self._open(step.version)
         try:
-            # The comparison may be hours old.
+            # The comparison may be hours old. Another upload of the same content has its own tags and ACL.
+            if content.headers.get("last-modified", "") != version.served_date:
+                version = await self._describer.describe(version.listed)
+                if version.obstacle or None in (version.described.tags, version.described.acl):
+                    raise DfsError("it changed at the source during the import")
             fresh = version.described._replace(
                 metadata=imported_attributes(content.headers), lock=lock_of(content.headers)
             )

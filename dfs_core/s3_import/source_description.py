@@ -68,7 +68,8 @@ class SourceDescriber:
             _GRANTS: has_grants,
         }
         lost = tuple(loss for loss, applies in losses.items() if applies)
-        return SourceVersion(described, found, losses=lost, served_etag=headers.get("etag", ""))
+        etag, date = headers.get("etag", ""), headers.get("last-modified", "")
+        return SourceVersion(described, found, losses=lost, served_etag=etag, served_date=date)
 
     async def overwritten(self, version: SourceVersion) -> SourceVersion | None:
         """Describe the object that has replaced `version` since it was described. Returns None if none has."""

@@ -184,3 +184,22 @@ def test_no_allow_statement_comes_without_the_deny_that_limits_it():
     policy = {"Statement": [{"Effect": "Allow", **reads}, {"Effect": "Deny", **reads, **from_outside}]}
     converted = policies.convert(json.dumps(policy).encode(), "a", "b", [], blocked=False)
     assert converted.lost_deny and not converted.text and len(converted.notes) == 2
+
+
+@pytest.mark.slow
+async def test_an_object_that_is_uploaded_again_before_its_download_gets_its_new_acl_and_tags(moving, monkeypatch):
+    await moving.put("page", b"x", ACL="public-read", Tagging="state=public")
+    content = SourceBucket.content
+
+    async def after_an_upload(source, found):
+        if found.key == "page":
+            await asyncio.sleep(1.1)  # Last-Modified has whole seconds
+            await moving.put("page", b"x", Metadata={"note": "private"}, Tagging="state=private")
+        return await content(source, found)
+
+    monkeypatch.setattr(SourceBucket, "content", after_an_upload)
+    assert not (await moving.move(confirm=True, versions=False)).failed
+    assert (await moving.ask("head_object", Bucket="new", Key="page"))["Metadata"] == {"note": "private"}
+    assert not await moving.is_public("new/page")
+    tags = await moving.ask("get_object_tagging", Bucket="new", Key="page")
+    assert tags["TagSet"] == [{"Key": "state", "Value": "private"}]
