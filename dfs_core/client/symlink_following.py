@@ -20,6 +20,7 @@ from dfs_core.client import confined_disk as disk
 if TYPE_CHECKING:
     from _typeshed import StrPath
 
+STORED_LINK = "is a symlink that came from the cluster"
 SYMLINK_DEPTH_MAX = 40  # symlinks followed in one path; the kernel has the same limit
 MARK_NS = 4_102_444_800 * 10**9  # the year 2100
 _MARK_MIN_NS = 2_145_916_800 * 10**9  # the year 2038, in which the times of older file systems end
@@ -40,6 +41,14 @@ def is_from_cluster(file_stat: os.stat_result) -> bool:
     # The mtime counts too, because `relatime` resets an access time that is not later than the mtime.
     latest_ns = max(file_stat.st_atime_ns, file_stat.st_mtime_ns)
     return stat.S_ISLNK(file_stat.st_mode) and latest_ns >= _MARK_MIN_NS and latest_ns > time.time_ns()
+
+
+def is_stored_link(path: StrPath) -> bool:
+    """Return whether the last component of `path` is a symlink that came from the cluster, even with a final slash."""
+    try:
+        return is_from_cluster(disk.lstat(Path(path)))
+    except OSError:  # the caller reports that when it reads the path
+        return False
 
 
 def target_of(path: StrPath, *, within_root: bool = False) -> Path:

@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from dfs_core.client import confined_disk as disk
 from dfs_core.client.excludes import Excluded, Rules
 from dfs_core.client.filename_key_mapping import FOLDER_PART, file_name, folder_key, is_folder_key, key_part
-from dfs_core.client.symlink_following import is_from_cluster, stat_followed
+from dfs_core.client.symlink_following import STORED_LINK, is_from_cluster, is_stored_link, stat_followed
 from dfs_core.errors import DfsError, FileUnusable, InvalidInput
 from dfs_core.macos_privacy import file_error_text
 from dfs_core.model.ids import as_list, check_key
@@ -204,14 +204,18 @@ def root_of(
 ) -> Root:
     """Return the `Root` for uploading `path`. Its key is `key` if given, and otherwise the file's name below `prefix`.
 
-    If `path` is a symlink to a directory, that directory is uploaded. With `keep_links`, any other symlink is stored as
-    a symlink. Raises FileUnusable if the path does not exist, or is a directory and `recursive` is false. Raises
-    InvalidInput if the key is invalid.
+    If `path` is the user's symlink to a directory, that directory is uploaded. With `keep_links`, any other symlink is
+    stored as a symlink. Raises FileUnusable if the path does not exist, is a directory and `recursive` is false, or is
+    a symlink from the cluster and `keep_links` is false. Raises InvalidInput if the key is invalid.
     """
     path = os.fspath(path)
     with disk.confined_to():
+        if is_stored := is_stored_link(path):  # a shell's wildcard may have named it
+            if not keep_links:
+                raise FileUnusable(path, f"{STORED_LINK}; give the path that it points to instead")
+            path = str(Path(path))  # a final slash would lead to the target
         try:
-            mode = disk.lstat(path, follow=True).st_mode
+            mode = disk.lstat(path, follow=not is_stored).st_mode
         except OSError as error:
             if not (keep_links and disk.is_link(path)):
                 raise FileUnusable(path, file_error_text(error)) from error

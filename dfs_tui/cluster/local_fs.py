@@ -16,7 +16,7 @@ from typing import TypeVar
 
 from dfs_core.client import IfExists
 from dfs_core.client.filename_key_mapping import file_name
-from dfs_core.client.symlink_following import is_from_cluster
+from dfs_core.client.symlink_following import STORED_LINK, is_from_cluster
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.widgets.path_completion import free_name, numbered
 
@@ -135,7 +135,7 @@ async def prepare_subdirectories(base: str, directory: str) -> None:
                 with contextlib.suppress(FileExistsError):
                     path.mkdir(parents=True)
                 if is_from_cluster(path.lstat()):
-                    raise SourceError(f"{path}: is a symlink that came from the cluster; choose another destination")
+                    raise SourceError(f"{path}: {STORED_LINK}; choose another destination")
 
     if base and directory != base and directory.startswith(base):
         await with_deadline(DISK_TIMEOUT_S, prepare)

@@ -6,7 +6,6 @@ line.
 
 from __future__ import annotations
 
-import contextlib
 import os
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -14,7 +13,7 @@ from pathlib import Path
 
 from dfs_core.client.excludes import Excluded, Rules
 from dfs_core.client.filename_key_mapping import is_folder_key, key_part
-from dfs_core.client.symlink_following import is_from_cluster
+from dfs_core.client.symlink_following import STORED_LINK, is_stored_link
 from dfs_tui.cluster.local_fs import DISK_TIMEOUT_S, with_deadline
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.transfers.drop_parser import paths_in
@@ -82,8 +81,8 @@ def _scan(paths: Sequence[str], excluded: Excluded, progress: ScanProgress) -> S
             excluded=excluded,
         )
         total = progress.roots[path] = RootTotal(root.is_dir())
-        if total.is_folder and _is_stored_link(root):
-            skipped.append(SkippedPath(str(root), "is a symlink that came from the cluster"))
+        if is_stored_link(root):
+            skipped.append(SkippedPath(str(root), STORED_LINK))
             total.complete = True
             continue
         for found in walk(Root(str(root), name, total.is_folder), how):
@@ -103,12 +102,6 @@ def _scan(paths: Sequence[str], excluded: Excluded, progress: ScanProgress) -> S
                 raise SourceError(f"an upload is limited to {FILES_MAX:,} files: store the subdirectories one by one")
         total.complete = True
     return Scan(tuple(paths), tuple(files), tuple(skipped), tuple(folders))
-
-
-def _is_stored_link(path: Path) -> bool:
-    with contextlib.suppress(FileNotFoundError):
-        return is_from_cluster(path.lstat())
-    return False
 
 
 def _reason(path: str, text: str) -> str:

@@ -120,6 +120,18 @@ async def test_a_link_from_the_cluster_is_never_followed(world, folder, outside,
     await world.client.retrieve_path(world.key("k/file"), moved / "note", if_exists=IfExists.REPLACE)
 
 
+@pytest.mark.parametrize(("target", "typed"), [("deep/diary", "link"), ("deep", "link"), ("deep", "link/")])
+async def test_a_link_from_the_cluster_is_not_followed_as_an_argument_of_store(world, folder, outside, target, typed):
+    """The shell makes it one in `store -r *`."""
+    await put(world, "link", outside / target)
+    await sync(world, folder, outside_links=True)
+    command = "store", "-r", f"{folder}/{typed}", "--prefix", world.key("k/again")
+    code, output = await world.run(*command)
+    assert (code, "is a symlink that came from the cluster" in output) == (5, True), output
+    assert (await world.run(*command, "--links", "keep"))[0] == 0
+    assert await stored(world) == dict.fromkeys(("link", "again/link"), os.fsencode(outside / target))
+
+
 async def test_a_synced_link_without_a_mark_is_deleted_with_its_key(world, folder, outside):
     """As one that release 0.8.0 has created."""
     fill(folder, "a")
