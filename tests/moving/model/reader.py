@@ -111,7 +111,8 @@ def _note_order(http_response: Any, parsed: dict[str, Any], **_: Any) -> None:
 class Reader:
     def __init__(self, s3: Any) -> None:
         self.s3 = s3
-        self._pool = urllib3.PoolManager(retries=False)
+        # MinIO may close a connection after it has refused a request, which fails the next request on it.
+        self._pool = urllib3.PoolManager(retries=urllib3.Retry(2, redirect=False))
         s3.meta.events.register("after-call.s3.ListObjectVersions", _note_order)
 
     def buckets(self) -> list[str]:
