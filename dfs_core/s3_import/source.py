@@ -166,7 +166,8 @@ class SourceBucket:
 
     async def is_public(self, key: str) -> bool:
         """Return whether the object can be read without an access key. Raises DfsError if the service does not say."""
-        response = await self.service.anonymous().request("HEAD", f"/{self.name}/{self.prefix}{key}")
+        found = SourceObject(key, 0, "", 0)
+        response = await ObjectReader(self.service.anonymous(), self._path(found), found).head()
         if response.status not in (200, 401, 403, 404):
             raise DfsError(response.error_message)
         return response.status == 200

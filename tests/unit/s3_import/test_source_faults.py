@@ -119,6 +119,15 @@ async def test_an_error_is_never_an_absence(fault):
             assert not isinstance(raised.value, ObjectGone)
 
 
+@pytest.mark.parametrize("is_public", [True, False])
+async def test_a_refused_head_request_does_not_make_an_object_private(is_public):
+    def answer(request):
+        return reply("data") if is_public and request.method == "GET" else error(403, "AccessDenied")
+
+    async with bucket_of(answer) as bucket:
+        assert await bucket.is_public("k") is is_public
+
+
 @pytest.mark.parametrize("exists", [True, False])
 async def test_missing_tags_mean_a_missing_object_only_if_the_source_confirms_that(exists):
     def answer(request):
