@@ -116,6 +116,9 @@ def diff_key(key: str, source: Sequence[SourceVersion], local: LocalHistory, rul
         _HistoryComparison(diff, rules).run()
     else:
         _compare_current(diff, rules)
+    for step in diff.appends:  # a version that is stored again takes over the lock that was set in the cluster
+        there = step.version.described.lock
+        diff.kept_lock |= step.own_lock != Lock() and step.own_lock.raised_to(there) != there
     return diff
 
 

@@ -126,6 +126,15 @@ async def test_locks_of_older_versions_follow_the_source_but_those_of_the_cluste
 
 
 @pytest.mark.slow
+async def test_a_legal_hold_of_the_cluster_is_named_if_its_version_is_stored_again(moving):
+    await moving.move(versions=False)
+    await moving.ask("put_object_legal_hold", Bucket="new", Key="versions", LegalHold={"Status": "ON"})
+    await moving.move()  # inserts the older versions
+    assert (await moving.ask("get_object_legal_hold", Bucket="new", Key="versions"))["LegalHold"]["Status"] == "ON"
+    assert "new/versions: keeps a retention or legal hold that was set in the cluster" in moving.said
+
+
+@pytest.mark.slow
 async def test_older_versions_are_inserted_without_copying_the_current_one_again(moving):
     """The copy of a version that is locked in compliance mode has to stay, which does not make `--verify` fail."""
     await moving.put("versions", b"4", ObjectLockMode="COMPLIANCE", ObjectLockRetainUntilDate=LATER)
