@@ -48,6 +48,10 @@ def _is_idle(pump):
     return not pump.is_running or bool(ready._waiters and not ready.is_set())
 
 
+def _all_idle(app):
+    return all(map(_is_idle, (app, *app.screen.walk_children(with_self=True))))
+
+
 async def _processed(pilot, timeout=30.0):
     """Wait until no widget has messages left to process. Returns False if the app has failed.
 
@@ -55,7 +59,7 @@ async def _processed(pilot, timeout=30.0):
     third slower. It uses private attributes because Textual has no public way to check whether a widget is busy.
     """
     app, end, turns = pilot.app, time.monotonic() + timeout, 0
-    while not all(map(_is_idle, (app, *app.screen.walk_children(with_self=True)))):
+    while not _all_idle(app):
         if app.return_code:  # the app has crashed
             return False
         if time.monotonic() > end:
@@ -63,6 +67,20 @@ async def _processed(pilot, timeout=30.0):
         turns += 1
         await asyncio.sleep(0 if turns < TURNS else PAUSE_S)
     return True
+
+
+_pause = Pilot.pause
+
+
+async def _pause_until_laid_out(pilot, delay=None):
+    """Pause like `Pilot.pause`, but do not return between a change of a widget and the layout that follows it.
+
+    A node's reply can arrive at the very end of a pause. A test would then read the new text at the old size of its
+    widget, cut off.
+    """
+    await _pause(pilot, delay)
+    while not _all_idle(pilot.app) and await _processed(pilot):
+        pilot.app.screen._on_timer_update()
 
 
 _parse, _parsed = stylesheet.parse, {}
@@ -114,6 +132,7 @@ def _quick_dashboards(monkeypatch):
     monkeypatch.setattr(textual.app, "wait_for_idle", _run_briefly)
     monkeypatch.setattr(textual.pilot, "wait_for_idle", _run_briefly)
     monkeypatch.setattr(Pilot, "_wait_for_screen", _processed)
+    monkeypatch.setattr(Pilot, "pause", _pause_until_laid_out)
     monkeypatch.setattr(stylesheet, "parse", _parse_once)
     monkeypatch.setattr(Stylesheet, "apply", _apply_once)
 
