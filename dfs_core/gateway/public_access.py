@@ -482,6 +482,8 @@ def _simple_permissions(policy: Policy) -> list[Permission] | None:
                 return None
             if slash and actions & _READS:
                 found.append(Permission("READ", policy.bucket, pattern[:-1]))
-            elif not slash and actions & _LISTS:
+            elif not slash and "listbucket" in actions:
                 found.append(Permission("LIST", policy.bucket, ""))
+    if "getbucketlocation" in policy.public_actions() and all(each.kind != "LIST" for each in found):
+        return None  # only LIST includes the location, and it would also allow the listing
     return list(dict.fromkeys(found))

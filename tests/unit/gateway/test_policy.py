@@ -48,6 +48,13 @@ async def test_a_named_key_may_do_just_what_the_policy_says(ask, box):
     assert await ask("HEAD", "/box/k", by="guest") == 403
 
 
+async def test_allowing_everyone_the_location_of_a_bucket_does_not_allow_its_listing(ask, box):
+    location = {"Principal": "*", "Action": "s3:GetBucketLocation", "Resource": "arn:aws:s3:::box"}
+    assert await box(location, {"Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::box/*"}) == 204
+    assert [await ask("GET", target, by="") for target in ("/box?location", "/box")] == [200, 403]
+    assert await ask("HEAD", "/box/k", by="") == 200
+
+
 async def test_a_deny_applies_to_every_key_but_the_policy_can_be_removed(ask, box):
     secure = {"Bool": {"aws:SecureTransport": "false"}}
     everything = {"Action": "s3:*", "Resource": ["arn:aws:s3:::box", "arn:aws:s3:::box/*"]}
