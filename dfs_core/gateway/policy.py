@@ -330,6 +330,11 @@ def _statement(statement: dict[str, Any], bucket: str) -> Statement:
     return Statement(statement["Effect"] == "Allow", everyone, names, tuple(actions), resources, conditions)
 
 
+def actions_on(resource: str, bucket: str) -> set[str]:
+    """Return the actions that have a meaning for a resource pattern in the policy of `bucket`."""
+    return {action for action in _BUCKET_ACTIONS | _OBJECT_ACTIONS if _applies(action, resource, bucket)}
+
+
 def _applies(action: str, resource: str, bucket: str) -> bool:
     return ("/" in resource or "*" in resource) if action in _OBJECT_ACTIONS else wildcard_match(resource, bucket)
 

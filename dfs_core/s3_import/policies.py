@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterable
 from typing import Any, NamedTuple
 
 from dfs_core.gateway.errors import S3Error
-from dfs_core.gateway.policy import ARN, as_list, read_policy, wildcard_match
+from dfs_core.gateway.policy import ARN, actions_on, as_list, read_policy, wildcard_match
 from dfs_core.gateway.policy import Statement as ParsedStatement
 from dfs_core.gateway.public_access import check_public_actions
 
@@ -21,9 +21,15 @@ _MINIO_IMPLIES = (
     ("s3:DeleteObject", "s3:DeleteObjectVersion"),
     ("s3:ListBucket", "s3:ListBucketVersions"),
 )
-# MinIO shows an object's attributes only to those who may also read the object. dfs does not require that.
-_READS = ("s3:GetObject", "s3:GetObjectVersion")
-_ATTRIBUTES = ("s3:GetObjectAttributes", "s3:GetObjectVersionAttributes")
+# For the requests of each action, MinIO checks another action on the same resource, instead of it or in addition.
+_MINIO_REQUIRES = {
+    "s3:GetBucketAcl": "s3:GetBucketPolicy",
+    "s3:GetObjectAttributes": "s3:GetObject",
+    "s3:GetObjectVersion": "s3:GetObject",
+    "s3:GetObjectVersionAttributes": "s3:GetObjectVersion",
+    "s3:GetObjectVersionTagging": "s3:GetObjectTagging",
+}
+_NOT_IN_MINIO = ("s3:GetObjectAcl", "s3:GetObjectVersionAcl")  # a wildcard covers these only in dfs
 _PRINCIPAL_TYPE = "aws:PrincipalType"  # MinIO spells it in lower case, so a statement from there never has this key
 _ONLY_ANONYMOUS = {"StringEquals": {_PRINCIPAL_TYPE: "Anonymous"}}
 
@@ -64,7 +70,9 @@ def convert(
         notes.append("the Allow statements of the policy: without the Deny, they would allow more than at the source")
         kept = [each for each in kept if not _is_allow(each)]
     policy = ConvertedPolicy(renamed if kept and kept == given else policy_of(kept), tuple(notes), lost_deny)
-    return _for_anonymous(_with_implied_actions(policy)) if is_minio else policy
+    if not is_minio:
+        return policy
+    return _for_anonymous(_with_implied_actions(_without_ineffective_actions(policy, bucket)))
 
 
 def _named(statement: Any) -> list[str]:
@@ -95,17 +103,64 @@ def _for_anonymous(policy: ConvertedPolicy) -> ConvertedPolicy:
     return policy._replace(text=policy_of(statements), notes=(*policy.notes, note))
 
 
+def _without_ineffective_actions(policy: ConvertedPolicy, bucket: str) -> ConvertedPolicy:
+    """Remove the actions from Allow statements that would permit a request in dfs, but do not at MinIO."""
+    if not policy.text:
+        return policy
+    parsed, notes, statements = read_policy(policy.text.encode(), bucket).statements, list(policy.notes), []
+    for statement, rule in zip(_statements(policy.text), parsed, strict=True):
+        ineffective = {
+            action
+            for resource in rule.resources
+            for action in (*_MINIO_REQUIRES, *_NOT_IN_MINIO)
+            if rule.allows and _covers(statement, action) and action[3:].lower() in actions_on(resource, bucket)
+            if not any(_grants_required(other, action, resource, rule) for other in parsed)
+        }
+        if ineffective:
+            possible = {f"s3:{action}" for resource in rule.resources for action in actions_on(resource, bucket)}
+            statement["Action"] = _patterns_without(as_list(statement["Action"]), ineffective, possible)
+            notes.append(f"{_listed(ineffective)} in the policy: MinIO requires another permission for that")
+        if statement["Action"]:
+            statements.append(statement)
+    text = policy.text if statements == _statements(policy.text) else policy_of(statements)
+    return policy._replace(text=text, notes=tuple(notes))
+
+
+def _grants_required(other: ParsedStatement, action: str, resource: str, rule: ParsedStatement) -> bool:
+    """Return whether `other` allows the action that MinIO requires for `action`, wherever `rule` covers `resource`."""
+    if action in _NOT_IN_MINIO or not other.allows or not set(other.conditions) <= set(rule.conditions):
+        return False
+    # MinIO takes GetObjectVersion for GetObject only if it is written without a wildcard.
+    patterns = [*other.actions, *["getobject"] * ("getobjectversion" in other.actions)]
+    return any(wildcard_match(each, _MINIO_REQUIRES[action][3:].lower()) for each in patterns) and any(
+        each == resource or ("?" not in each and wildcard_match(each, resource)) for each in other.resources
+    )
+
+
+def _patterns_without(patterns: list[str], unwanted: set[str], possible: set[str]) -> list[str]:
+    """Replace each pattern that covers an unwanted action by the other `possible` actions that it covers."""
+    kept, excluded = set(), {action.lower() for action in unwanted}
+    for pattern in patterns:
+        covered = {action for action in possible if wildcard_match(pattern.lower(), action)}
+        kept |= covered - excluded if covered & excluded else {pattern}
+    return sorted(kept)
+
+
 def _with_implied_actions(policy: ConvertedPolicy) -> ConvertedPolicy:
     """Make a policy of MinIO deny what it denies there, and name what it allows only there."""
     allowing, notes, statements = allows(policy.text), list(policy.notes), _statements(policy.text)
     for statement in statements:
         implied = {more for action, more in _MINIO_IMPLIES if _covers(statement, action) > _covers(statement, more)}
-        if not _is_allow(statement) and any(_covers(statement, action) for action in _READS):
-            implied |= {action for action in _ATTRIBUTES if not _covers(statement, action)}
         if _is_allow(statement):
             if implied:
                 notes.append(f"{_listed(implied)} in the policy: only MinIO grants that without naming it")
-        elif opened := {action for action in implied if any(_covers(each, action) for each in allowing)}:
+            continue
+        implied |= {
+            action
+            for action, required in _MINIO_REQUIRES.items()
+            if (required in implied or _covers(statement, required)) and not _covers(statement, action)
+        }
+        if opened := {action for action in implied if any(_covers(each, action) for each in allowing)}:
             statement["Action"] = [*as_list(statement["Action"]), *opened]
             notes.append(f"the exact text of the policy: a Deny also gets {_listed(opened)}, which MinIO implies")
     text = policy.text if statements == _statements(policy.text) else policy_of(statements)

@@ -12,15 +12,20 @@ READS = ["s3:GetObject", "s3:GetObjectVersion"]
 
 def imported(*statements, principal="*"):
     parts = [
-        {"Effect": effect, "Principal": principal, "Action": action, "Resource": f"arn:aws:s3:::b/{prefix}*"}
-        for effect, action, prefix in statements
+        {"Effect": effect, "Principal": principal, "Action": action, "Resource": f"arn:aws:s3:::{resource}"}
+        for effect, action, resource in statements
     ]
     return convert(json.dumps({"Statement": parts}).encode(), "b", "b", ["carol"], blocked=False, is_minio=True)
 
 
+def is_allowed(converted, action, key):
+    policy = converted.text and read_policy(converted.text.encode(), "b")
+    return bool(policy and policy.evaluate("", action.lower(), key, lambda _: "Anonymous", public=True))
+
+
 @pytest.mark.parametrize("denied", READS)
 def test_a_deny_of_either_read_action_protects_current_and_older_versions(denied):
-    converted = imported(("Allow", READS, ""), ("Deny", denied, "secret/"))
+    converted = imported(("Allow", READS, "b/*"), ("Deny", denied, "b/secret/*"))
     policy = read_policy(converted.text.encode(), "b")
     for action in ("getobject", "getobjectversion"):
         assert policy.evaluate("", action, "secret/plan", lambda _: "Anonymous", public=True) is False
@@ -29,15 +34,38 @@ def test_a_deny_of_either_read_action_protects_current_and_older_versions(denied
 
 
 def test_access_that_only_minio_implies_is_named_and_not_granted():
-    converted = imported(("Allow", "s3:GetObject", ""))
+    converted = imported(("Allow", "s3:GetObject", "b/*"))
     assert "Version" not in json.loads(converted.text)["Statement"][0]["Action"]
     assert "s3:GetObjectVersion" in converted.notes[0]
 
 
 @pytest.mark.parametrize("user", ["carol", "arn:aws:iam:::user/carol"])
 def test_named_principals_have_no_effect_as_at_minio(user):
-    converted = imported(("Allow", READS, ""), ("Deny", READS, "secret/"), principal={"AWS": [user]})
+    converted = imported(("Allow", READS, "b/*"), ("Deny", READS, "b/secret/*"), principal={"AWS": [user]})
     assert (converted.text, converted.lost_deny) == ("", False)
     assert ["no effect at MinIO" in note for note in converted.notes] == [True, True]
-    mixed = read_policy(imported(("Allow", READS, ""), principal={"AWS": ["*", user]}).text.encode(), "b")
+    mixed = read_policy(imported(("Allow", READS, "b/*"), principal={"AWS": ["*", user]}).text.encode(), "b")
     assert mixed.is_public and not mixed.names
+
+
+@pytest.mark.parametrize(
+    ("statements", "refused", "allowed"),
+    [
+        ([("Allow", "s3:Get*", "b/*")], "GetObjectAcl GetObjectVersionAcl", "GetObject GetObjectVersionTagging"),
+        ([("Allow", "s3:Get*", "b"), ("Deny", "s3:GetBucketPolicy", "b")], "GetBucketAcl", "GetBucketTagging"),
+        ([("Allow", "s3:GetObjectVersionTagging", "b/*")], "GetObjectVersionTagging", ""),
+        ([("Allow", "s3:GetObjectVersion*", "b/*")], "GetObjectVersion", "GetObjectVersionAttributes"),
+        ([("Allow", "s3:GetObjectAttributes", "b/*"), ("Allow", READS, "b/other/*")], "GetObjectAttributes", ""),
+        (
+            [("Allow", "s3:Get*Attributes", "b/docs/*"), ("Allow", "s3:GetObject", "b/*")],
+            "GetObjectVersionAttributes",
+            "GetObjectAttributes",
+        ),
+    ],
+)
+def test_a_request_for_which_minio_checks_another_action_needs_that_action(statements, refused, allowed):
+    converted = imported(*statements)
+    for action in refused.split():
+        assert not is_allowed(converted, action, "docs/plan")
+        assert f"s3:{action}" in " ".join(converted.notes)
+    assert all(is_allowed(converted, action, "docs/plan") for action in allowed.split())
