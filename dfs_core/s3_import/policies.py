@@ -72,7 +72,7 @@ def convert(
     policy = ConvertedPolicy(renamed if kept and kept == given else policy_of(kept), tuple(notes), lost_deny)
     if not is_minio:
         return policy
-    return _for_anonymous(_with_implied_actions(_without_ineffective_actions(policy, bucket)))
+    return _for_anonymous(_with_implied_resources(_with_implied_actions(_without_ineffective_actions(policy, bucket))))
 
 
 def _named(statement: Any) -> list[str]:
@@ -165,6 +165,21 @@ def _with_implied_actions(policy: ConvertedPolicy) -> ConvertedPolicy:
             notes.append(f"the exact text of the policy: a Deny also gets {_listed(opened)}, which MinIO implies")
     text = policy.text if statements == _statements(policy.text) else policy_of(statements)
     return policy._replace(text=text, notes=tuple(dict.fromkeys(notes)))
+
+
+def _with_implied_resources(policy: ConvertedPolicy) -> ConvertedPolicy:
+    """Extend each Deny for a key to that key with a final slash, which MinIO removes before it compares them."""
+    statements, added = _statements(policy.text), set()
+    for statement in statements:
+        given = as_list(statement["Resource"])
+        implied = {f"{each}/" for each in given if "/" in each and not each.endswith(("*", "/"))} - set(given)
+        if implied and not _is_allow(statement):
+            statement["Resource"] = [*given, *implied]
+            added |= {each.removeprefix(ARN) for each in implied}
+    if not added:
+        return policy
+    note = f"the exact text of the policy: a Deny also gets {_listed(added)}, because MinIO ignores a final slash"
+    return policy._replace(text=policy_of(statements), notes=(*policy.notes, note))
 
 
 def _covers(statement: Statement, action: str) -> bool:

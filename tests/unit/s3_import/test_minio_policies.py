@@ -69,3 +69,8 @@ def test_a_request_for_which_minio_checks_another_action_needs_that_action(state
         assert not is_allowed(converted, action, "docs/plan")
         assert f"s3:{action}" in " ".join(converted.notes)
     assert all(is_allowed(converted, action, "docs/plan") for action in allowed.split())
+
+
+def test_a_deny_for_a_key_also_covers_the_key_with_a_final_slash():
+    converted = imported(("Allow", "s3:DeleteObject", "b/*"), ("Deny", "s3:DeleteObject", "b/dir"))
+    assert [is_allowed(converted, "DeleteObject", key) for key in ("dir", "dir/", "dir/a")] == [False, False, True]
