@@ -194,7 +194,8 @@ class ChunkBatch:
                     reused, self._needed, chunks=writer.chunks, window=writer.window, copies=self._copies
                 )
             )
-        own = [address for address in addresses if address in self._data]
+        # In the order of the buffer, because `_replicate` sends the buffer as it is if these are all its chunks.
+        own = [address for address in self._data if address in addresses]
         for address in own:
             self._placements[address] = asyncio.get_running_loop().create_future()
         self._start_sending(own, newest=True)

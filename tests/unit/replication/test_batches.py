@@ -156,6 +156,14 @@ async def test_condemned_chunks_are_sent_again(files, gone):
     assert [len(store.chunks) for store in files.world.stores.values()] == [9, 9, 9]
 
 
+async def test_condemned_chunks_of_the_only_file_of_a_batch_are_sent_again(files):
+    """They fill the batch's buffer, which is then sent as it is, and has them in reverse order."""
+    wanted = {"key": os.urandom(3 * CHUNK_BYTES_MIN)}
+    Meddler(files, Commit, lambda: [1, 2, 3])
+    stored(await store(files, wanted))
+    assert await retrieve(files) == wanted
+
+
 async def test_a_refused_file_does_not_keep_the_others_from_being_stored(files):
     await store(files, {"t/10000": b"old"})
     results = await store(files, contents(), expects=0)
