@@ -51,7 +51,7 @@ from dfs_core.errors import (
     PeerUnreachable,
     RemoteProtocolError,
 )
-from dfs_core.limits import CLIENT_BLOCK_BYTES, CLIENT_REPLY_TIMEOUT_S, REQUEST_TIMEOUT_S, SETTLE_TIMEOUT_S
+from dfs_core.limits import CLIENT_BLOCK_BYTES, CLIENT_REPLY_TIMEOUT_S, KIB, REQUEST_TIMEOUT_S, SETTLE_TIMEOUT_S
 from dfs_core.model.file_version import stored_mode
 from dfs_core.transport.fd_passing import pass_file
 
@@ -63,6 +63,7 @@ if TYPE_CHECKING:
 Result = TypeVar("Result")
 _UNSIZED_READS_MAX = 10_000
 _HASH_SECTION_BYTES = 16 * CLIENT_BLOCK_BYTES  # hashed in one call of a thread, which cannot be cancelled
+_END_BYTES = 64 * KIB  # more than the zeros at the end of a tar archive, which look the same after an insertion
 
 
 def new_upload_id() -> bytes:
@@ -124,15 +125,16 @@ class FileSource:
 
     A file is uploaded with the length that it had when reading began. If a program writes to it during the upload, the
     uploaded part is read again. The upload succeeds if that part is unchanged, as in a log file that has only grown.
-    Otherwise FileChanged is raised and nothing is stored. If a rename replaces the file, the old file is still read to
-    its end.
+    A file that has become longer must also still have its former last bytes in their place, since an insertion moves
+    them. Otherwise FileChanged is raised and nothing is stored. If a rename replaces the file, the old file is still
+    read to its end.
 
     `file_stat` is the file's metadata when reading began, and `began_ns` is that time on this machine's clock. After
     the last block, `touched` is true if the file was modified during the upload, and `grown` if it is now longer.
     """
 
     def __init__(self, path: Path, descriptor: int, file_stat: os.stat_result, first: bytes, *, began_ns: int) -> None:
-        """Wrap an open file. If `descriptor` is -1, `first` is the whole content."""
+        """Wrap an open file. If `descriptor` is -1, `first` is the whole content. Does blocking I/O."""
         self.size = file_stat.st_size if descriptor >= 0 else len(first)
         self.mtime_ns = mtime_of(file_stat)
         self.mode = stored_mode(file_stat.st_mode)
@@ -141,6 +143,7 @@ class FileSource:
         self.path = path
         self._descriptor = descriptor
         self.first_block = self._beginning = first
+        self._end_hash = _hash_end(descriptor, self.size) if self._open and self.size >= CLIENT_BLOCK_BYTES else None
         self._earlier_hash: bytes | None = None  # from `hash_ahead`
         self._on_hash: Callable[[str], None] = lambda content: None
         self._running_hash: blake3 | None = None  # created lazily, since the hash is often not needed
@@ -279,7 +282,9 @@ class FileSource:
                 raise file_changed_error(self.path)
             if _stat_unchanged(self.file_stat, now):
                 return
-            # A file that was rewritten after `hash_ahead` has not merely grown, and would be stored without its end.
+            # A file that was rewritten before the upload read it has not merely grown, and would be stored cut off.
+            if now.st_size > self.size and self._end_hash not in (None, _hash_end(self._descriptor, self.size)):
+                raise file_changed_error(self.path)
             if self._earlier_hash not in (None, content()) or _hash_beginning(self._descriptor, self.size) != content():
                 raise file_changed_error(self.path)
             self.touched, self.grown = True, now.st_size > self.size
@@ -297,6 +302,12 @@ def _hash_beginning(descriptor: int, size: int) -> bytes:
         hasher.update(block)
         at += len(block)
     return hasher.digest()
+
+
+def _hash_end(descriptor: int, size: int) -> bytes:
+    """Return the hash of the last bytes before the offset `size`."""
+    length = min(size, _END_BYTES)
+    return blake3(os.pread(descriptor, length, size - length)).digest()
 
 
 def file_changed_error(path: Path) -> FileChanged:

@@ -226,6 +226,17 @@ async def test_a_change_during_reading_is_accepted_or_requires_reading_again(
         await source.close()
 
 
+async def test_an_insertion_in_the_unread_part_is_not_taken_for_growth(tmp_path):
+    """The file would be stored without its end. It ends with zeros, like a tar archive."""
+    path, start, rest = tmp_path / "file", bytes(2 * CLIENT_BLOCK_BYTES), b"last member" + bytes(10_240)
+    path.write_bytes(start + rest)
+    source = await open_file(path)
+    path.write_bytes(start + b"inserted" + rest)
+    with pytest.raises(FileChanged):
+        _ = [block async for block in source.blocks()]
+    await source.close()
+
+
 def test_upload_ids_are_unique_and_sort_by_time(monkeypatch):
     found = []
     for now in (0.0, 1.5, 1e9, 2e9, 2e9):
