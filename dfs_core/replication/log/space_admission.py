@@ -7,8 +7,9 @@ commands that manage the cluster are never refused.
 A report does not show the commands of the last seconds yet, and all full nodes may be proposing. Each node therefore
 uses only its share of the reported room within `REPORT_LAG_S`, and further commands wait for newer reports.
 
-A node whose disk another program has filled is ignored while a majority can commit without it, like an offline node.
-Otherwise a program on one machine could stop all uploads of the cluster.
+A node that has given up its reserve file, because another program has filled its disk, is ignored while a majority can
+commit without it, like an offline node. A node that still has this file is never ignored, even if most of its disk is
+other data: additions would use up its space for deletions.
 """
 
 from __future__ import annotations
