@@ -1,5 +1,6 @@
 """pytest hooks and settings for the whole test suite."""
 
+import ast
 import atexit
 import gc
 import os
@@ -50,6 +51,23 @@ def pytest_configure(config: pytest.Config) -> None:
     config.add_cleanup(lambda: shutil.rmtree(state, ignore_errors=True))
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:  # a shell's background jobs inherit an ignored SIGINT
         signal.signal(signal.SIGINT, signal.default_int_handler)
+    if sys.version_info < (3, 11, 5):
+        ast.parse = _parse_without_collecting
+
+
+def _parse_without_collecting(*arguments: Any, parse: Any = ast.parse, **named: Any) -> Any:
+    """Call `ast.parse` with the garbage collector off.
+
+    Before Python 3.11.5, it raises SystemError if it is entered twice (CPython issue 106905). That happens when the
+    collector frees a failed task of an earlier test, because asyncio then formats the task's traceback.
+    """
+    was_enabled = gc.isenabled()
+    gc.disable()
+    try:
+        return parse(*arguments, **named)
+    finally:
+        if was_enabled:
+            gc.enable()
 
 
 def _exit_immediately() -> None:
