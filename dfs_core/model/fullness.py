@@ -4,8 +4,8 @@ A node's disk fills in three stages:
 
 1. Chunks may use everything except the reserve (`limits.RESERVE_BYTES_MIN`). A node is *full* once the largest chunk no
    longer fits. Smaller chunks may still fill the rest.
-2. Commands that add to the log and the catalog, such as the commit of an upload, may use the first half of the reserve.
-3. The second half, and the reserve file, are left for deletions.
+2. Commands that add to the log and the catalog, such as the commit of an upload, may use a part of the reserve.
+3. The rest (see `log_room`), and the reserve file, are left for deletions.
 
 Every part of a node that reports or acts on a lack of space uses these functions.
 """
@@ -15,6 +15,7 @@ from __future__ import annotations
 from dfs_core.limits import CHUNK_BYTES_DEFAULT, CHUNK_BYTES_MAX, KIB, MIB, SEAL_OVERHEAD_BYTES
 
 _WRITE_AHEAD_BYTES = 8 * MIB  # for the write-ahead logs, which cannot use empty pages
+_ENOUGH_FOR_DELETIONS_BYTES = 256 * MIB  # more would let one large disk block all uploads while it has gigabytes free
 
 
 def has_room(free_bytes: int, size_bytes: int) -> bool:
@@ -51,8 +52,9 @@ def log_room(disk_free_bytes: int, reserve_bytes: int, catalog_bytes: int, unuse
     """Return by how many bytes additions may grow the log and the catalog before they use the space for deletions.
 
     `catalog_bytes` are the catalog's pages that are in use, and `unused_bytes` those that deletions have emptied.
-    SQLite fills the empty pages before the file grows. Deleting a file adds a tombstone, so a large
-    catalog needs more than half of the reserve.
+    SQLite fills the empty pages before the file grows. Deleting a file adds a tombstone, so the space for deletions
+    grows with the catalog.
     """
-    for_deletions = max(reserve_bytes // 2, min(catalog_bytes // 2, reserve_bytes * 7 // 8))
+    at_least = min(reserve_bytes // 2, _ENOUGH_FOR_DELETIONS_BYTES)
+    for_deletions = max(at_least, min(catalog_bytes // 2, reserve_bytes * 7 // 8))
     return max(0, min(disk_free_bytes + unused_bytes - for_deletions, disk_free_bytes - _WRITE_AHEAD_BYTES))
