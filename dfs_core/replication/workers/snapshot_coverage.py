@@ -54,15 +54,13 @@ class SnapshotCoverage:
                 stored[vault] = await self._stored_on(vault, sorted(self.chunks))
         self.complete_on = await asyncio.to_thread(_newest_complete, chunks, stored, layout)
         self.newest = max(chunks, default=0)
-        together = _most_complete(kept, chunks, set[bytes]().union(*stored.values()))
-        on_each = (number or _most_complete(kept, chunks, stored[vault]) for vault, number in self.complete_on.items())
-        all_responded = expected <= stored.keys()
         self._last_complete_on |= self.complete_on
-        # A vault that is marked out may be full when it returns. If its snapshot is unknown, the oldest one is kept,
-        # because that is what an earlier leader has kept for it.
-        last = (self._last_complete_on.get(vault, 0) for vault in layout.vaults - stored.keys())
-        on_absent = (number if number in chunks else min(chunks, default=0) for number in last)
-        self.needed = frozenset((together, *on_each, *on_absent) if all_responded else chunks)
+        if expected <= stored.keys():
+            last_complete_on = {vault: self._last_complete_on.get(vault, 0) for vault in layout.vaults}
+            roots = {each.number: each.root for each in kept}
+            self.needed = needed_snapshots(roots, chunks, stored, last_complete_on)
+        else:  # a vault that has not responded may need any of them
+            self.needed = frozenset(chunks)
         is_settled = stored.keys() == vaults and all(number == self.newest for number in self.complete_on.values())
         self._settled = subject if is_settled else None
 
@@ -83,12 +81,34 @@ class SnapshotCoverage:
         return stored
 
 
-def _most_complete(kept: Sequence[KeptSnapshot], chunks: Mapping[int, set[bytes]], stored: set[bytes]) -> int:
+def needed_snapshots(
+    roots: Mapping[int, bytes],
+    chunks: Mapping[int, set[bytes]],
+    stored: Mapping[NodeId, set[bytes]],
+    last_complete_on: Mapping[NodeId, int],
+) -> frozenset[int]:
+    """Return the numbers of the snapshots that the vaults need for a restore, together and each on its own.
+
+    `roots` and `chunks` are by snapshot number. `stored` has the chunks of each vault that is not marked out.
+    `last_complete_on` has for every vault the newest snapshot that was seen complete there, or 0.
+    """
+    needed = {_most_complete(roots, chunks, set[bytes]().union(*stored.values()))}
+    for vault, number in last_complete_on.items():
+        if number in chunks:  # also if the vault is marked out, because it may be full when it returns
+            needed.add(number)
+        elif vault in stored:
+            needed.add(_most_complete(roots, chunks, stored[vault]))
+        else:  # that is what an earlier leader has kept for it
+            needed.add(min(chunks, default=0))
+    return frozenset(needed)
+
+
+def _most_complete(roots: Mapping[int, bytes], chunks: Mapping[int, set[bytes]], stored: set[bytes]) -> int:
     """Return the number of the newest snapshot of which `stored` has the root and lacks the fewest chunks, or 0.
 
     Even if it is not complete, it may still be restored through its parity chunks.
     """
-    with_root = [each.number for each in kept if each.number in chunks and each.root in stored]
+    with_root = [number for number in chunks if roots[number] in stored]
     return max(with_root, key=lambda number: (-len(chunks[number] - stored), number), default=0)
 
 
