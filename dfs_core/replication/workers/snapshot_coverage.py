@@ -13,7 +13,7 @@ from contextlib import suppress
 from dfs_core.catalog.query import KeptSnapshot
 from dfs_core.encoding.peer_messages import AskChunks, ChunksHeld
 from dfs_core.errors import DfsError
-from dfs_core.limits import ASK_CHUNKS_MAX
+from dfs_core.limits import ASK_CHUNKS_MAX, SNAPSHOTS_KEPT
 from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import Layout
 from dfs_core.model.placement import holders
@@ -93,14 +93,28 @@ def needed_snapshots(
     `last_complete_on` has for every vault the newest snapshot that was seen complete there, or 0.
     """
     needed = {_most_complete(roots, chunks, set[bytes]().union(*stored.values()))}
+    unknown = 0
     for vault, number in last_complete_on.items():
         if number in chunks:  # also if the vault is marked out, because it may be full when it returns
             needed.add(number)
         elif vault in stored:
             needed.add(_most_complete(roots, chunks, stored[vault]))
-        else:  # that is what an earlier leader has kept for it
-            needed.add(min(chunks, default=0))
+        else:
+            unknown += 1
+    if unknown:
+        needed.update(_kept_by_earlier_leaders(sorted(chunks), unknown, len(last_complete_on)))
     return frozenset(needed)
+
+
+def _kept_by_earlier_leaders(numbers: Sequence[int], unknown: int, vaults: int) -> Sequence[int]:
+    """Return those of the ascending `numbers` that may have been kept for the `unknown` absent ones of all `vaults`.
+
+    A leader drops the oldest unneeded snapshot first, so each one before a gap in the numbers was needed. The result
+    also has at least one snapshot for each such vault, since the gap appears only with the next drop. It is limited,
+    because a snapshot stays before the gap when the vault that needed it has received a newer one.
+    """
+    before_gap = max((at for at in range(1, len(numbers)) if numbers[at] > numbers[at - 1] + 1), default=0)
+    return numbers[: min(max(before_gap, unknown), vaults + SNAPSHOTS_KEPT)]
 
 
 def _most_complete(roots: Mapping[int, bytes], chunks: Mapping[int, set[bytes]], stored: set[bytes]) -> int:
