@@ -20,9 +20,11 @@ from pathlib import Path
 
 from dfs_core.catalog import schema
 from dfs_core.catalog.apply import Applier
+from dfs_core.catalog.apply_cluster import keep_snapshot
+from dfs_core.catalog.apply_context import ApplyContext, Outcomes
 from dfs_core.catalog.apply_rollback import first_version_after_gap, skip_versions
 from dfs_core.catalog.log import LogStore, open_log_for_writing
-from dfs_core.catalog.schema import Rows, check_rows, open_catalog, open_catalog_for_writing
+from dfs_core.catalog.schema import References, Rows, check_rows, open_catalog, open_catalog_for_writing
 from dfs_core.catalog.untrusted_snapshot import add_checksums
 from dfs_core.db.connection import (
     Connection,
@@ -32,7 +34,7 @@ from dfs_core.db.connection import (
     transaction,
     translate_errors,
 )
-from dfs_core.encoding.commands import BeginGeneration
+from dfs_core.encoding.commands import BeginGeneration, KeepSnapshot
 from dfs_core.errors import IntegrityError, StoreError
 from dfs_core.model.raft_types import Configuration, HardState, LogEntry, SnapshotPlace
 
@@ -133,6 +135,27 @@ def first_free_version(newest: int, begins: BeginGeneration) -> int:
     It is above `newest`, and above all numbers that were used after earlier recoveries, so that none is used twice.
     """
     return first_version_after_gap(newest, begins.generation_id, begins.number)
+
+
+def keep_restored_snapshot(catalog: Path, command: KeepSnapshot) -> None:
+    """Register the snapshot from which `catalog`, which must not be in use, was restored.
+
+    A snapshot cannot list itself, so its chunks would be garbage, although a full vault cannot store another one. It
+    is registered as of the lost log: as an entry of the new log, it would count as taken after the restore. Raises
+    Refused if the snapshot does not fit the catalog, and StoreError if the catalog cannot be written.
+    """
+    with (
+        closing(open_catalog_for_writing(catalog, durable=True)) as connection,
+        translate_errors(catalog),
+        transaction(connection),
+    ):
+        rows = Rows(connection)
+        # Another snapshot may have been registered while this one was being stored.
+        rows.set_counter("snapshot", max(rows.counter("snapshot"), command.number - 1))
+        context = ApplyContext(rows, References(rows), Outcomes(rows), command.taken_at + 1, rows.counter("log_ms"))
+        keep_snapshot(context, command)
+        context.references.flush()
+        rows.finish(command.taken_at, rows.applied_term)
 
 
 def move_catalog(

@@ -148,7 +148,7 @@ async def lift(client: Client, yes: bool) -> None:
     without a terminal.
     """
     lost = await _lost_file_warnings(client)
-    warnings = lost + await _offline_warnings(client) + await _snapshot_warnings(client)
+    warnings = lost + await _offline_warnings(client)
     for warning in warnings:
         say(f"warning: {warning}")
     if (lost or (warnings and sys.stdin.isatty())) and not yes and not confirmed("Resume garbage collection?"):
@@ -176,20 +176,4 @@ async def _offline_warnings(client: Client) -> list[str]:
         " lacks, and this makes their chunks deletable: start it first"
         for peer in await client.peers()
         if peer.role == "full" and peer.member_state != "removed" and peer.liveness not in ("self", "up")
-    ]
-
-
-async def _snapshot_warnings(client: Client) -> list[str]:
-    """Return a warning for each vault that is not known to have one of the cluster's catalog snapshots.
-
-    A restored catalog does not list the snapshot that it came from, so nothing protects that one's chunks.
-    """
-    status = await client.status()
-    complete = status.vaults.snapshot_on
-    return [
-        f"vault {label_of(peer)} {'has' if peer.node in complete else 'may have'} no complete catalog snapshot that"
-        " the cluster keeps. This makes the snapshot that was used for a restore deletable, and without a snapshot the"
-        " vault can restore nothing: first check with 'dfs-core doctor' that it is online and has space for a new one"
-        for peer in status.peers
-        if peer.role == "vault" and peer.capacity and peer.member_state != "removed" and not complete.get(peer.node)
     ]

@@ -39,9 +39,11 @@ from dfs_core.limits import (
 )
 from dfs_core.model.fullness import has_room, log_room
 from dfs_core.model.health import LatestSnapshot
-from dfs_core.model.ids import Address, NodeId, VersionId
+from dfs_core.model.ids import Address, NodeId, VersionId, split_addresses
+from dfs_core.model.manifest import decode_page
 from dfs_core.model.snapshot_note import SnapshotNote
 from dfs_core.replication.chunks.gc_race_recovery import recount_copies
+from dfs_core.replication.files.chunk_encoding import sealed_size
 from dfs_core.replication.files.writer import FileWriter, Upload, UploadRequest
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.snapshot_content import FORMAT_DELTA, FORMAT_WHOLE, Root, combine
@@ -265,6 +267,27 @@ class SnapshotMaker:
         as_of = await chunks.fence.as_of([address])
         await chunks.replicate_one(address, data, needed, as_of)
         return as_of
+
+
+def pages_from_root(root: Root, address: Address, root_bytes: int, deleted: int) -> list[ManifestPage]:
+    """Rebuild the manifest pages of a snapshot from its root, which is stored at `address` in `root_bytes` bytes.
+
+    The pages only reference the chunks; the secrets are in the root. `deleted` is for the snapshot's `SnapshotNote`.
+    """
+
+    def page(chunks: Sequence[tuple[bytes, int]]) -> ManifestPage:
+        addresses, lengths = zip(*chunks, strict=True)
+        return ManifestPage(0, b"".join(addresses), sealed_size(lengths[0]), sealed_size(lengths[-1]), b"restored")
+
+    pages: list[ManifestPage] = []
+    for part in (root, root.base) if root.base else (root,):
+        for addresses, plain in part.pages:
+            refs = decode_page(plain, split_addresses(addresses)).refs
+            pages.append(page([(ref.address, ref.length) for ref in refs]))
+        if part.spares:
+            pages.append(page([(parity, length) for parity, _, length in part.spares]))
+    note = SnapshotNote(root.taken_ms, deleted).encode() if root.taken_ms else b"root"
+    return _renumbered([*pages, ManifestPage(0, address.digest, root_bytes, root_bytes, note)], 1)
 
 
 def _renumbered(pages: Sequence[ManifestPage], first: int) -> list[ManifestPage]:

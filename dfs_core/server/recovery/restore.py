@@ -32,7 +32,14 @@ import msgspec
 from blake3 import blake3
 
 from dfs_core.catalog.query import CatalogReader
-from dfs_core.catalog.snapshot import SnapshotInfo, begin_log, first_free_index, install_snapshot, move_catalog
+from dfs_core.catalog.snapshot import (
+    SnapshotInfo,
+    begin_log,
+    first_free_index,
+    install_snapshot,
+    keep_restored_snapshot,
+    move_catalog,
+)
 from dfs_core.catalog.untrusted_snapshot import delete_catalog, has_given_up
 from dfs_core.crypto.recovery import RecoverySheet, recovery_authority
 from dfs_core.crypto.secrets import ClusterSecrets
@@ -42,6 +49,7 @@ from dfs_core.encoding.commands import (
     Admit,
     AnyCommand,
     BeginGeneration,
+    KeepSnapshot,
     SecretEpoch,
     SetMember,
     encode_batch,
@@ -57,6 +65,7 @@ from dfs_core.errors import (
     IntegrityError,
     InvalidInput,
     NotFound,
+    Refused,
     StoreError,
 )
 from dfs_core.limits import ASK_CHUNKS_MAX, FILE_BYTES_MAX, SNAPSHOTS_KEPT
@@ -68,7 +77,8 @@ from dfs_core.model.raft_types import COMMAND, CONFIGURATION, Configuration, Log
 from dfs_core.replication.files.reader import ChunkSource, FileReader
 from dfs_core.replication.files.under_replicated import under_replicated_versions
 from dfs_core.replication.log.member_list import record_of
-from dfs_core.replication.snapshot_content import fetch_snapshot, open_snapshot_root
+from dfs_core.replication.snapshot_content import Root, fetch_snapshot, open_snapshot_root
+from dfs_core.replication.workers.catalog_snapshots import pages_from_root
 from dfs_core.server.cluster_init import capacity_to_offer, load_or_create_identity
 from dfs_core.server.config import CONFIG_NAME, SECRETS_NAME, NodeConfig, render_config
 from dfs_core.server.members.addresses import check_listening, own_addresses
@@ -108,7 +118,8 @@ class RescuedCatalog:
 
     pointer: Candidate
     snapshot: SnapshotInfo
-    taken_ms: int  # by the clock of the node that took it; 0 if an earlier release took it
+    root: Root
+    root_bytes: int  # encrypted
     passed_over: tuple[str, ...]  # the newer snapshots that were skipped, each with the reason
 
 
@@ -143,7 +154,7 @@ async def rescue_catalog(
             continue
         finally:
             await asyncio.to_thread(temporary.unlink, missing_ok=True)
-        return RescuedCatalog(pointer, snapshot, root.taken_ms, _abridged(passed_over))
+        return RescuedCatalog(pointer, snapshot, root, len(sealed), _abridged(passed_over))
     if passed_over:
         raise NotFound(
             f"no catalog snapshot can be used: {'; '.join(_abridged(passed_over))}. Start all vaults and list them with"
@@ -334,6 +345,7 @@ def create_restored_node(
         state="joined",
         addresses=list(own_addresses(config.listen, port, config.advertise)) if port else [],
     )
+    _keep_snapshot(directory.path / "catalog.sqlite", installed.rescued, token(16))
     _write_new_log(directory.path, sheet, me, installed, token)
     directory.replace_document(CONFIG_NAME, render_config(settings).encode())
     directory.commit(Marker(sheet.cluster, identity.node_id, "full", me.capacity))
@@ -397,6 +409,7 @@ class InstalledSnapshot:
     """
 
     snapshot: SnapshotSummary
+    rescued: RescuedCatalog
     index: int
     term: int
     generation: int
@@ -445,7 +458,8 @@ async def restore_catalog(
         finally:
             await asyncio.to_thread(reader.close)
         index = max(survivors.revision, rescued.snapshot.index)
-        return InstalledSnapshot(found, index, rescued.snapshot.term, survivors.generation, request.at_ms is not None)
+        is_chosen = request.at_ms is not None
+        return InstalledSnapshot(found, rescued, index, rescued.snapshot.term, survivors.generation, is_chosen)
 
 
 def _silent_vaults(survivors: Survivors) -> tuple[str, ...]:
@@ -530,9 +544,31 @@ def summarize(
         lost=tuple(str(member.node) for member in catalog.layout().members if member.holds_secrets),
         vaults=vaults,
         passed_over=rescued.passed_over,
-        taken_ms=rescued.taken_ms,
+        taken_ms=rescued.root.taken_ms,
         lost_files=lost_files,
     )
+
+
+def _keep_snapshot(catalog: Path, rescued: RescuedCatalog, snapshot_id: bytes) -> None:
+    """List the snapshot in the catalog that was restored from it, so that it is kept while a vault needs it."""
+    pointer, root, index = rescued.pointer, rescued.root, rescued.snapshot.index
+    with closing(CatalogReader(catalog)) as reader:
+        pages = pages_from_root(root, pointer.root, rescued.root_bytes, reader.deleted_versions())
+    command = KeepSnapshot(
+        id=snapshot_id,
+        number=pointer.number,
+        taken_at=index,
+        epoch=root.epoch,
+        snapshot_id=snapshot_id,
+        size=root.size,
+        pages=pages,
+        page_count=len(pages),
+        as_of=index,
+    )
+    try:
+        keep_restored_snapshot(catalog, command)
+    except Refused as refused:  # no reason to give up the restore
+        _log.warning("the snapshot that was restored will not be kept: %s", refused)
 
 
 def _write_new_log(

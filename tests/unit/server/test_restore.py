@@ -21,6 +21,7 @@ from dfs_core.errors import ChunkNotFound, DfsError, InvalidInput, NotFound, Pee
 from dfs_core.limits import SNAPSHOTS_KEPT
 from dfs_core.model.ids import Address, ClusterId, NodeId
 from dfs_core.replication.snapshot_pointers import PointerRegistry
+from dfs_core.replication.workers import snapshot_base
 from dfs_core.server.cluster_init import init
 from dfs_core.server.config import IDENTITY_NAME
 from dfs_core.server.recovery import restore_drill, secret_and_snapshot_upkeep
@@ -316,7 +317,7 @@ async def snapshots_that_the_vault_cannot_store(cluster):
     for _ in range(SNAPSHOTS_KEPT + 1):
         await recovery.snapshot_worker.take()
     last = cluster.full.full.catalog.snapshots()[-1].number
-    await until(lambda: recovery.newest_snapshot_on(cluster.vault.node_id) == last)
+    await until(lambda: recovery.newest_snapshot_on(cluster.vault.node_id) >= last)
 
 
 async def test_the_last_snapshot_of_a_full_vault_is_kept_named_and_restored(cluster):
@@ -416,20 +417,29 @@ async def test_a_full_vault_that_has_lost_a_chunk_keeps_its_snapshot_although_an
     assert (found.ok, found.snapshot.number) == (True, 1)
 
 
-@pytest.mark.parametrize("is_full", [True, False])
-async def test_resuming_deletions_after_a_restore_warns_if_the_vault_has_no_later_snapshot(cluster, is_full):
-    """The restored catalog does not list the snapshot that it came from, so that snapshot is garbage."""
-    used = Address(cluster.full.full.catalog.snapshots()[0].root)
-    if is_full:
-        cluster.fill_vault()
+@pytest.mark.parametrize("is_delta", [False, True])
+async def test_the_snapshot_of_a_restore_is_kept_for_a_full_vault_and_restored_again(cluster, monkeypatch, is_delta):
+    """A snapshot's catalog does not list the snapshot itself. Two restores and eight snapshots take over a second."""
+    monkeypatch.setattr(snapshot_base, "WHOLE_BELOW_BYTES", 0 if is_delta else 1 << 40)
+    await cluster.full.store("last", b"last")
+    await cluster.take_snapshot()
+    catalog = cluster.full.full.catalog
+    used = catalog.snapshots()[-1]
+    chunks, note = list(catalog.chunks_of(used.snapshot_id)), catalog.snapshot_note(used)
+    assert len(catalog.pages(used.snapshot_id)) == (5 if is_delta else 3)
+    cluster.fill_vault()
     await cluster.come_back()
-    parts, vault = cluster.full.full, str(cluster.vault.node_id)
-    assert not parts.catalog.known_chunks([used.digest])
-    await answer_when(cluster.full.status, lambda it: vault in it.vaults.snapshot_on)
-    await answer_when(cluster.full.status, lambda it: is_full or it.vaults.snapshot_on.get(vault))
-    code, output = await cluster.run("recovery", "lift")
-    assert (code, "has no complete catalog snapshot" in output) == (0, is_full), output
-    assert ("Resume garbage collection?" in output) is is_full
+    catalog = cluster.full.full.catalog
+    (listed,) = [each for each in catalog.snapshots() if each.root == used.root]
+    assert (list(catalog.chunks_of(listed.snapshot_id)), catalog.snapshot_note(listed)) == (chunks, note)
+    assert catalog.generation(listed.log_index).number == 0, "or its pointer would outrank those of newer snapshots"
+    assert (await cluster.run("recovery", "lift"))[0] == 0
+    await snapshots_that_the_vault_cannot_store(cluster)
+    assert await old_snapshots_after_cleanup(cluster.full) == [used.number]
+    for address in [each for each in cluster.vault_chunks if not any(catalog.references([each.digest]).values())]:
+        del cluster.vault_chunks[address]  # as garbage collection does once the deletion hold has ended
+    await cluster.come_back()
+    assert await cluster.full.retrieve("last") == b"last"
 
 
 @pytest.mark.parametrize("has_snapshot", [True, False])
