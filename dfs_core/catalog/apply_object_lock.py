@@ -8,12 +8,12 @@ would otherwise have expired.
 from __future__ import annotations
 
 from dfs_core.catalog.apply_context import INTEGER_MAX, ApplyContext, require, require_level, require_valid
-from dfs_core.catalog.apply_files import COMPLIANCE, GOVERNANCE, add_tombstone, current_of
+from dfs_core.catalog.apply_files import COMPLIANCE, GOVERNANCE, add_tombstone, commit, current_of
 from dfs_core.catalog.schema import LOCKED, VERSION
-from dfs_core.encoding.commands import LockVersion, MarkRemoved, Outcome
+from dfs_core.encoding.commands import CommitLocked, LockVersion, MarkRemoved, Outcome
 from dfs_core.errors import Refused
 from dfs_core.model.ids import check_key
-from dfs_core.model.layout import LEVEL_OBJECT_LOCK
+from dfs_core.model.layout import LEVEL_LOCKED_COMMITS, LEVEL_OBJECT_LOCK
 
 UNCHANGED = "-"
 FOR_MS_MAX = 1000 * 366 * 86_400_000
@@ -43,13 +43,7 @@ def lock_version(context: ApplyContext, command: LockVersion) -> Outcome:
     require_level(context, LEVEL_OBJECT_LOCK)
     require_valid(lambda: check_key(command.key))
     require(0 < command.number <= INTEGER_MAX, "a version number must be at least 1")
-    require(
-        command.mode in ("", GOVERNANCE, COMPLIANCE, UNCHANGED), "the Object Lock mode must be governance or compliance"
-    )
-    require(
-        0 <= command.until_ms <= INTEGER_MAX and 0 <= command.for_ms <= FOR_MS_MAX,
-        "an Object Lock must end within 1000 years",
-    )
+    _check_retention(command.mode, command.until_ms, command.for_ms)
     require(command.hold in (-1, 0, 1), "a legal hold must be 0 (off), 1 (on) or -1 (unchanged)")
     version = context.rows.get(VERSION, command.key, command.number)
     if version is None or version[_REMOVED]:
@@ -70,3 +64,19 @@ def lock_version(context: ApplyContext, command: LockVersion) -> Outcome:
     else:
         context.rows.replace(LOCKED, before, (command.number, mode, until_ms, ends_ms, hold))
     return context.applied()
+
+
+def commit_locked(context: ApplyContext, command: CommitLocked) -> Outcome:
+    """Create a version together with its Object Lock."""
+    require_level(context, LEVEL_LOCKED_COMMITS)
+    mode, until_ms, for_ms = command.lock_mode, command.until_ms, max(command.until_ms - command.wall_ms, 0)
+    _check_retention(mode, until_ms, for_ms)  # before the commit, since a refused command must change nothing
+    outcome = commit(context, command)
+    hold = int(command.hold)
+    lock_version(context, LockVersion(command.id, command.key, outcome.version, mode, until_ms, for_ms, hold))
+    return outcome
+
+
+def _check_retention(mode: str, until_ms: int, for_ms: int) -> None:
+    require(mode in ("", GOVERNANCE, COMPLIANCE, UNCHANGED), "the Object Lock mode must be governance or compliance")
+    require(0 <= until_ms <= INTEGER_MAX and 0 <= for_ms <= FOR_MS_MAX, "an Object Lock must end within 1000 years")

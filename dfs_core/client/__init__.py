@@ -115,6 +115,7 @@ if TYPE_CHECKING:  # `as` exports a name for type checkers
         Transfer as Transfer,
         TransferReported as TransferReported,
         UnfinishedMove as UnfinishedMove,
+        VersionLock as VersionLock,
         VersionPage as VersionPage,
         WatchedFolder as WatchedFolder,
     )
@@ -189,7 +190,7 @@ _EXPORTS = {  # module → the public names that it defines
         "ChunkDamaged ChunkHolders CollectReported EventRecorded EventsDropped FileStored FileVersion Invited "
         "KeyChanged KeyDetail KeyEntry KeyPage KeysRemoved LevelPage Load NodeStatus OperatorStatus PeerConnected "
         "PeerLost PeerStatus PendingFree Repair SettingEntry SettingsListed SmallContent SmallFile StatusReported "
-        "StoreSettled Transfer TransferReported UnfinishedMove VersionPage WatchedFolder"
+        "StoreSettled Transfer TransferReported UnfinishedMove VersionLock VersionPage WatchedFolder"
     ),
     "dfs_core.encoding.message_base": "Message",
     "dfs_core.encoding.space_messages": "CopiesListed FolderCopies Freeable FreeableFound",

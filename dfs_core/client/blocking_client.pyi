@@ -57,6 +57,7 @@ from dfs_core.encoding.control_messages import (
     SmallContent,
     SmallFile,
     StoreSettled,
+    VersionLock,
     VersionPage,
     WatchedFolder,
 )
@@ -137,6 +138,7 @@ class SyncClient:
         progress: Progress | None = None,
         expects: int = -1,
         attributes: Mapping[str, str] | None = None,
+        lock: VersionLock | None = None,
     ) -> FileStored: ...
     def store_path(
         self,
@@ -157,6 +159,7 @@ class SyncClient:
         progress: Progress | None = None,
         expects: int = -1,
         attributes: Mapping[str, str] | None = None,
+        lock: VersionLock | None = None,
     ) -> FileStored: ...
     def compose(
         self,
@@ -168,6 +171,7 @@ class SyncClient:
         expects: int = -1,
         attributes: Mapping[str, str] | None = None,
         content_hash: str = "",
+        lock: VersionLock | None = None,
     ) -> FileStored: ...
     def store_files(self, files: SmallFile | Sequence[SmallFile]) -> list[FileStored | DfsError]: ...
     def settle(self, store_id: bytes) -> StoreSettled: ...

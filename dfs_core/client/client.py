@@ -92,6 +92,7 @@ from dfs_core.encoding.control_messages import (
     StoreFile,
     StoreFileWith,
     StoreSettled,
+    VersionLock,
     Watch,
     WatchedFolder,
     WatchStarted,
@@ -518,16 +519,20 @@ class Client(HistoryCalls, AdministrationCalls):
         progress: Progress | None = None,
         expects: int = -1,
         attributes: Mapping[str, str] | None = None,
+        lock: VersionLock | None = None,
     ) -> FileStored:
         """Store the blocks of an async iterable under `key`. If the iterable raises, nothing is stored.
 
         Pass -1 as `size` and 0 as `mode` if you do not know them. `mtime_ns` defaults to the current time. The caller
         may modify `attributes` until the stream ends. See `store_path` for the other arguments and the errors.
+
+        `lock` locks the version at the moment when it is created. It is ignored if any node runs a release before
+        0.10.0, so also call the method `lock` if the cluster may have such a node.
         """
         stored_at = time.time_ns() if mtime_ns is None else mtime_ns
         source = upload.StreamSource(stream, size=size, mtime_ns=stored_at, mode=mode)
         return await self.store_source(
-            source, key, min_copies=min_copies, progress=progress, expects=expects, attributes=attributes
+            source, key, min_copies=min_copies, progress=progress, expects=expects, attributes=attributes, lock=lock
         )
 
     async def store_path(
@@ -574,10 +579,11 @@ class Client(HistoryCalls, AdministrationCalls):
         progress: Progress | None = None,
         expects: int = -1,
         attributes: Mapping[str, str] | None = None,
+        lock: VersionLock | None = None,
     ) -> FileStored:
         """Store the data of an open `Source` under `key`, and close the source.
 
-        See `store_path` for the other arguments and the errors.
+        See `store_stream` for `lock`, and `store_path` for the other arguments and the errors.
         """
         try:
             request = StoreFile(
@@ -588,9 +594,9 @@ class Client(HistoryCalls, AdministrationCalls):
                 mode=source.mode,
                 min_copies=min_copies,
             )
-            if attributes is not None or expects != -1:
+            if attributes is not None or expects != -1 or lock is not None:
                 plain = msgspec.structs.asdict(request)
-                request = StoreFileWith(**plain, expects=expects, attributes=dict(attributes or {}))
+                request = StoreFileWith(**plain, expects=expects, attributes=dict(attributes or {}), lock=lock)
             link = await self._open_link()
             if uses_deltas(link) and not 0 <= source.size < DELTA_BYTES_MIN:
                 from dfs_core.client import delta_upload  # imported late: local clients do not need zstd
@@ -610,12 +616,13 @@ class Client(HistoryCalls, AdministrationCalls):
         expects: int = -1,
         attributes: Mapping[str, str] | None = None,
         content_hash: str = "",
+        lock: VersionLock | None = None,
     ) -> FileStored:
         """Create a version of `key` by concatenating the versions in `parts`. No chunks are transferred.
 
         `content_hash` is the BLAKE3 hash of the result in hexadecimal, if known. A wrong hash makes the file impossible
         to retrieve. Without `content_hash`, the node reads the parts once to compute the hash, unless there is only one
-        part. See `store_path` for `expects` and `attributes`.
+        part. See `store_path` for `expects` and `attributes`, and `store_stream` for `lock`.
 
         Raises NotFound if a part does not exist, and Refused if a part is deleted during the call or a node runs an
         older release.
@@ -629,6 +636,7 @@ class Client(HistoryCalls, AdministrationCalls):
             expects=expects,
             attributes=dict(attributes or {}),
             hash=bytes.fromhex(content_hash),
+            lock=lock,
         )
         return await upload.derive(await self._open_link(), request, self)
 

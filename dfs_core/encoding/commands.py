@@ -167,6 +167,17 @@ class Commit(Command, frozen=True, tag="commit"):
     expects: int = -1
 
 
+class CommitLocked(Commit, frozen=True, tag="commit_locked"):
+    """A `Commit` that also locks the new version, so that it is never without its lock. Needs feature level 9.
+
+    The fields are as in `LockVersion`. The retention lasts for as much log time as `until_ms` is after `wall_ms`.
+    """
+
+    lock_mode: str = ""
+    until_ms: int = 0
+    hold: bool = False
+
+
 class Remove(Command, frozen=True, tag="remove"):
     """Remove a key by adding a tombstone, and keep its history for the retention time. `purge` deletes the history."""
 
@@ -440,6 +451,7 @@ AnyCommand = (
     | Refer
     | Abandon
     | Commit
+    | CommitLocked
     | Remove
     | Expire
     | Condemn

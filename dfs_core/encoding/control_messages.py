@@ -79,15 +79,24 @@ class StoreFile(ClientRequest, frozen=True, tag="store_file"):
     field_protocols = {"lent": 2}
 
 
+class VersionLock(msgspec.Struct, frozen=True):
+    """The S3 object lock for a new version: a retention `mode` that lasts until `until_ms`, a legal hold, or both."""
+
+    mode: str = ""
+    until_ms: int = 0
+    hold: bool = False
+
+
 class StoreFileWith(StoreFile, frozen=True, tag="store_file_with"):
     """A `StoreFile` request with a condition or attributes. It has its own tag because older nodes ignore new fields.
 
     `expects` is the version that must be current when the commit is applied, 0 if there must be none, or -1 for no
-    condition.
+    condition. `lock` is set in the same log entry as the version. It is ignored if any node is older than 0.10.0.
     """
 
     expects: int = -1
     attributes: dict[str, str] = msgspec.field(default_factory=dict)
+    lock: VersionLock | None = None
     protocol = 2
 
 
@@ -260,9 +269,9 @@ class SmallContent(msgspec.Struct, frozen=True):
 class ComposeFile(ClientRequest, frozen=True, tag="compose_file"):
     """A request to create a version of `key` by concatenating the existing versions in `parts`. No chunks are sent.
 
-    `id`, `expects` and `attributes` are as in `StoreFileWith`. `hash` is the BLAKE3 of the complete content, if the
-    client knows it; otherwise the node reads all parts before it responds. The node does not verify `hash`, so with a
-    wrong hash every download of the complete file fails.
+    `id`, `expects`, `attributes` and `lock` are as in `StoreFileWith`. `hash` is the BLAKE3 of the complete content, if
+    the client knows it; otherwise the node reads all parts before it responds. The node does not verify `hash`, so with
+    a wrong hash every download of the complete file fails.
     """
 
     key: str
@@ -273,6 +282,7 @@ class ComposeFile(ClientRequest, frozen=True, tag="compose_file"):
     expects: int = -1
     attributes: dict[str, str] = msgspec.field(default_factory=dict)
     hash: bytes = b""
+    lock: VersionLock | None = None
     reply = FileStored
     right = "store"
     protocol = 2

@@ -148,6 +148,7 @@ LEVEL_FOLDER_MOVES = 8  # the record of unfinished folder moves; raised on first
 LEVEL_QUORUM_AFTER_PURGE = 8  # a stricter `had_smaller_quorum`; raised, if possible, when a folder's copies are set
 LEVEL_COMPRESSION = 9  # the setting `compress`, and manifest pages with compressed chunks; raised on first use
 LEVEL_ACCESS_RULES = 9  # access keys with several buckets, write-only keys, and key policies; raised on first use
+LEVEL_LOCKED_COMMITS = 9  # `CommitLocked`; raised, if possible, by the first upload that comes with a lock
 FEATURE_LEVEL = LEVEL_COMPRESSION
 
 

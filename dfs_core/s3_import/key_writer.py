@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator
 from contextlib import suppress
 from datetime import UTC, datetime
 
-from dfs_core.client import Client, DfsError, FileStored, FileVersion, NotFound, VersionChanged
+from dfs_core.client import Client, DfsError, FileStored, FileVersion, NotFound, VersionChanged, VersionLock
 from dfs_core.gateway.acls import PUBLIC_READ
 from dfs_core.gateway.buckets import NULL
 from dfs_core.gateway.metadata import imported_attributes, mtime_of
@@ -160,6 +160,7 @@ class KeyWriter:
         entry = step.content.entry
         attributes = {name: text for name, text in entry.attributes.items() if name in CONTENT_ATTRIBUTES}
         attributes |= self._attributes(step, follows)
+        lock = await self._lock_for(step)
         stored = await self._client.compose(
             key,
             FileVersion(key, entry.version),
@@ -167,8 +168,9 @@ class KeyWriter:
             mtime_ns=mtime_of(attributes, step.version.listed.modified_ms * 1_000_000),
             attributes=attributes,
             expects=expects,
+            lock=lock,
         )
-        await self._finish_new(key, stored, step)
+        await self._finish_new(stored, step, lock)
         self._stats.already_imported += 1
         self._stats.metadata_updated += not step.only_moves
         return stored
@@ -191,18 +193,26 @@ class KeyWriter:
             blocks = self._verified_blocks(content, SourceChecksum(content.headers, part_sizes), attributes)
             mode = _FOLDER_MODE if found.key.endswith("/") else 0
             mtime_ns = mtime_of(attributes, found.modified_ms * 1_000_000)
-            if found.size <= _SHORT_BYTES:
+            lock = await self._lock_for(step)
+            if found.size <= _SHORT_BYTES and lock is None:
                 data = b"".join([block async for block in blocks])
                 stored = await self._client.store(
                     key, data, mode=mode, mtime_ns=mtime_ns, attributes=attributes, expects=expects
                 )
             else:
                 stored = await self._client.store_stream(
-                    blocks, key, size=found.size, mode=mode, mtime_ns=mtime_ns, attributes=attributes, expects=expects
+                    blocks,
+                    key,
+                    size=found.size,
+                    mode=mode,
+                    mtime_ns=mtime_ns,
+                    attributes=attributes,
+                    expects=expects,
+                    lock=lock,
                 )
         finally:
             content.close()
-        await self._finish_new(key, stored, step)
+        await self._finish_new(stored, step, lock)
         self._stats.copied += 1
         self._stats.bytes += found.size
         return stored
@@ -225,15 +235,23 @@ class KeyWriter:
             raise failure
         return newer, await self._source.content(newer.listed)
 
-    async def _finish_new(self, key: str, stored: FileStored, step: Append) -> None:
-        """Record a version that was just stored as imported, and lock it."""
-        found = step.version.listed
-        self._ledger.add([fingerprint(key, found.etag, found.size, found.modified_ms)])
+    async def _lock_for(self, step: Append) -> VersionLock | None:
+        """Return the lock for a new version, or None if it gets none."""
         lock = step.own_lock.raised_to(step.version.described.lock)
-        wanted = RequestedLock(lock.mode or "-", _until(lock), 1 if lock.hold else -1)
         if not lock.mode and not self._rules.has_locks:
-            wanted = (await self._bucket.default_lock())._replace(hold=wanted.hold)
-        await self._bucket.locks.apply(stored, wanted)
+            default = await self._bucket.default_lock()
+            if default.until is not None:
+                lock = Lock(default.mode, round(default.until.timestamp() * 1000), lock.hold)
+        return VersionLock(*lock) if lock != Lock() else None
+
+    async def _finish_new(self, stored: FileStored, step: Append, lock: VersionLock | None) -> None:
+        """Make sure that a version that was just stored has its lock, and record it as imported."""
+        if lock is not None:  # a cluster with a node before 0.10.0 has stored the version without it
+            await self._bucket.locks.apply(
+                stored, RequestedLock(lock.mode or "-", _until(lock), 1 if lock.hold else -1)
+            )
+        found = step.version.listed  # only now, since a version that cannot be locked is deleted again
+        self._ledger.add([fingerprint(stored.key, found.etag, found.size, found.modified_ms)])
 
     async def _verified_blocks(
         self, content: Content, checksum: SourceChecksum, attributes: dict[str, str]
@@ -261,7 +279,7 @@ class KeyWriter:
             self._stats.etag_changed += 1
 
 
-def _until(lock: Lock) -> datetime | None:
+def _until(lock: Lock | VersionLock) -> datetime | None:
     return datetime.fromtimestamp(lock.until_ms / 1000, UTC) if lock.mode else None
 
 

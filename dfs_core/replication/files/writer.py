@@ -34,8 +34,18 @@ from blake3 import blake3
 from dfs_core.catalog.apply import CONDEMNED_REASONS
 from dfs_core.crypto.seal import SealedChunk, content_fingerprint, content_token, seal, seal_manifest_part
 from dfs_core.crypto.secrets import ClusterSecrets
-from dfs_core.encoding.commands import Abandon, AnyCommand, Commit, KeepSnapshot, ManifestPage, Outcome, Refer, Settle
-from dfs_core.encoding.control_messages import FileStored
+from dfs_core.encoding.commands import (
+    Abandon,
+    AnyCommand,
+    Commit,
+    CommitLocked,
+    KeepSnapshot,
+    ManifestPage,
+    Outcome,
+    Refer,
+    Settle,
+)
+from dfs_core.encoding.control_messages import FileStored, VersionLock
 from dfs_core.errors import (
     ChunksCondemned,
     DfsError,
@@ -110,6 +120,7 @@ class UploadRequest:
     - `expects` is the version number that the key must currently have: 0 if it must not exist, -1 for no condition.
     - `attributes()` is called at the end of the stream. Attributes require the feature level LEVEL_S3.
     - `content_hash` is used only by `FileCopier.compose`, and is empty unless the client knows the hash.
+    - `lock` is the Object Lock of the new version. It requires the feature level LEVEL_LOCKED_COMMITS.
     """
 
     key: str
@@ -122,6 +133,7 @@ class UploadRequest:
     expects: int = -1
     attributes: Callable[[], Attributes] = tuple
     content_hash: bytes = b""
+    lock: VersionLock | None = None
 
 
 class Leftovers(Protocol):
@@ -514,7 +526,7 @@ class FileWriter:
     def make_commit(
         self, request: UploadRequest, epoch: int, head: Head, pages: list[ManifestPage], page_count: int, as_of: int
     ) -> Commit:
-        return Commit(
+        commit = Commit(
             id=request.version_id.digest,
             version_id=request.version_id.digest,
             key=request.key,
@@ -530,6 +542,10 @@ class FileWriter:
             wall_ms=int(self._context.clock.wall() * 1000),
             expects=request.expects,
         )
+        if (lock := request.lock) is None:
+            return commit
+        fields = msgspec.structs.asdict(commit)
+        return CommitLocked(**fields, lock_mode=lock.mode, until_ms=lock.until_ms, hold=lock.hold)
 
     async def propose(self, command: AnyCommand) -> Outcome:
         """Propose `command` to the log, wait until it is applied, and return its outcome.

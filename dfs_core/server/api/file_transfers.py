@@ -481,14 +481,15 @@ class FilesApi(DownloadApi):
             confirm=confirm,
         )
         if isinstance(request, StoreFileWith):
-            store = replace(store, expects=request.expects, attributes=lambda: self._attributes[request.id])
+            lock = await self._object_lock.lock_for_commit(request.lock)
+            store = replace(store, expects=request.expects, attributes=lambda: self._attributes[request.id], lock=lock)
         cancelled = f"the upload of {store.key!r} was cancelled; nothing was stored"
         async with self._transfers.running("store", store.key, store.size, exchange, cancelled) as transfer:
             copies = await self._writer.chunks.target_copies.for_keys([store.key])
             needed = self._writer.write_quorum(store, copies)
             with self._reservations.for_upload(source, store, needed, copies) as reserved:
                 stored = await self._batcher.store(store, reserved, reserved.track_progress(transfer.moved))
-                if not store.attributes():
+                if not store.attributes() and store.lock is None:
                     await self._object_lock.lock_new(stored)
         self._count_bytes(stored.size, 0)
         await exchange.respond(stored)

@@ -12,10 +12,10 @@ from collections.abc import Iterable, Mapping
 
 from dfs_core.encoding.admin_messages import LockKeyVersion
 from dfs_core.encoding.commands import LockVersion
-from dfs_core.encoding.control_messages import FileStored
+from dfs_core.encoding.control_messages import FileStored, VersionLock
 from dfs_core.model.default_retention import DefaultLock
 from dfs_core.model.ids import FOLDER_PART, check_key
-from dfs_core.model.layout import LEVEL_OBJECT_LOCK, LEVEL_S3
+from dfs_core.model.layout import LEVEL_LOCKED_COMMITS, LEVEL_OBJECT_LOCK, LEVEL_S3
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.files.writer import FileWriter
 from dfs_core.replication.log.feature_level import FeatureLevels
@@ -51,6 +51,13 @@ class ObjectLockApi:
             bypass=request.bypass,
         )
         await self._writer.propose(command)
+
+    async def lock_for_commit(self, lock: VersionLock | None) -> VersionLock | None:
+        """Return `lock` if every node can apply it as part of a commit, and otherwise None."""
+        if lock is None:
+            return None
+        await self._levels.raise_if_supported(LEVEL_LOCKED_COMMITS)
+        return lock if self._levels.has_reached(LEVEL_LOCKED_COMMITS) else None
 
     async def lock_new(self, *stored: FileStored) -> None:
         """Lock each newly stored version for the default retention period of its bucket, if the bucket has one.

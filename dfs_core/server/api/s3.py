@@ -69,6 +69,7 @@ class S3Api:
             expects=request.expects,
             attributes=lambda: attributes,
             content_hash=request.hash,
+            lock=await self._object_lock.lock_for_commit(request.lock),
         )
         cancelled = f"assembling {key!r} from its parts was cancelled; nothing was stored"
         is_copy = len(request.parts) == 1  # a plain copy moves no data, so it is not listed as a transfer

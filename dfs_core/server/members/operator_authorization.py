@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Mapping
 import msgspec
 
 from dfs_core.clock import Clock
-from dfs_core.encoding.control_messages import OperatorStatus, RemoveKeys, Watch
+from dfs_core.encoding.control_messages import ComposeFile, OperatorStatus, RemoveKeys, StoreFileWith, Watch
 from dfs_core.encoding.messages import permission_for
 from dfs_core.errors import NotAllowed, StoreError
 from dfs_core.model.ids import NodeId
@@ -113,5 +113,7 @@ async def _never(_: msgspec.Struct) -> bool:
 def needed_permission(request: msgspec.Struct) -> str:
     """Return the permission that an operator needs for `request`."""
     if (isinstance(request, RemoveKeys) and request.purge) or (isinstance(request, Watch) and request.gateway):
+        return "manage"
+    if isinstance(request, StoreFileWith | ComposeFile) and request.lock is not None:
         return "manage"
     return permission_for(type(request))

@@ -1,8 +1,9 @@
 """Object Lock protects a version from every kind of deletion; tombstones can be added for missing keys."""
 
 import pytest
+from msgspec.structs import asdict
 
-from dfs_core.encoding.commands import EndVersion, Expire, LockVersion, MarkRemoved, RaiseLevel
+from dfs_core.encoding.commands import CommitLocked, EndVersion, Expire, LockVersion, MarkRemoved, RaiseLevel
 from dfs_core.model.layout import FEATURE_LEVEL, LEVEL_OBJECT_LOCK
 
 DAY_MS = 86_400_000
@@ -74,3 +75,16 @@ def test_a_key_can_be_removed_again_and_without_ever_existing(locking, drafts):
     assert [version.removed for version in locking.reader.history("k", 9)] == [True, True, False, False]
     assert [version.removed for version in locking.reader.history("none", 9)] == [True]
     assert locking.reader.counts().keys == 0
+
+
+def test_a_version_and_its_lock_are_committed_together_or_not_at_all(locking, drafts):
+    def commit(mode, days, **more):
+        fields = asdict(drafts.commit("new", [drafts.page()], page_count=1)) | {"wall_ms": 5, **more}
+        return locking.apply(CommitLocked(**fields, lock_mode=mode, until_ms=5 + days * DAY_MS))
+
+    assert commit("other", 1).reason and commit("compliance", 400_000).reason
+    assert commit("compliance", 1, expects=1).reason == "changed"
+    assert not locking.reader.history("new", 9) and not locking.reader.locked()
+    number = commit("compliance", 1).version
+    assert locking.reader.lock(number) == ("compliance", 5 + DAY_MS, False)
+    assert locking.apply(EndVersion(drafts.bytes(), "new", number)).reason == "locked"

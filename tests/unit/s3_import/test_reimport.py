@@ -126,6 +126,21 @@ async def test_locks_of_older_versions_follow_the_source_but_those_of_the_cluste
 
 
 @pytest.mark.slow
+async def test_a_version_has_its_lock_even_if_the_import_gets_no_further(moving, monkeypatch):
+    async def never_sent(*_, **__):
+        pass
+
+    await moving.put("large", bytes(100_000), ObjectLockMode="COMPLIANCE", ObjectLockRetainUntilDate=LATER)
+    await moving.put("versions", b"", ObjectLockMode="GOVERNANCE", ObjectLockRetainUntilDate=LATER)
+    monkeypatch.setattr(moving.world.client, "lock", never_sent)
+    await moving.move(versions=False)
+    assert (await moving.importer(versions=False).compare())[0].different == 0
+    await moving.move()  # stores the current version again, after the older ones
+    assert len(await moving.ids("versions", "new")) == 4
+    assert (await moving.ask("head_object", Bucket="new", Key="versions"))["ObjectLockRetainUntilDate"] == LATER
+
+
+@pytest.mark.slow
 async def test_a_legal_hold_of_the_cluster_is_named_if_its_version_is_stored_again(moving):
     await moving.move(versions=False)
     await moving.ask("put_object_legal_hold", Bucket="new", Key="versions", LegalHold={"Status": "ON"})

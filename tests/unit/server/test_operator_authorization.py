@@ -16,6 +16,7 @@ from dfs_core.client import (
     NotFound,
     PeerError,
     Refused,
+    VersionLock,
     VersionNotFound,
     transfer_folder,
 )
@@ -42,6 +43,9 @@ async def enter(node, client, tmp_path):
 
 @pytest.mark.slow
 async def test_each_permission_allows_its_requests_and_no_more(node, client, enter):
+    async def blocks():
+        yield b"third"
+
     reader, storer, manager = [await enter(can, can) for can in ("read", "store", "manage")]
     await storer.store("key", b"first")
     await storer.store("key", b"second")
@@ -53,6 +57,8 @@ async def test_each_permission_allows_its_requests_and_no_more(node, client, ent
         (reader, lambda who: who.remove("key")),
         (storer, lambda who: who.remove("key", purge=True)),
         (storer, lambda who: who.forget("key", 1)),
+        (storer, lambda who: who.compose("key", FileVersion("key", 1), lock=VersionLock(hold=True))),
+        (storer, lambda who: who.store_stream(blocks(), "key", lock=VersionLock(hold=True))),
         (storer, lambda who: who.change_setting("grace_ms", 0)),
         (storer, lambda who: who.collect()),
         (storer, lambda who: who.invite("operator")),
