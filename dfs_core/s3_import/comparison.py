@@ -227,9 +227,11 @@ class Comparison:
 
     async def _is_still_there(self, name: str, local: LocalHistory) -> bool:
         """Return whether the source has an object that it did not list, even if only below a delete marker."""
-        imported = [each.described.id for each in local.shown if each.author is Author.THIS_SOURCE]
-        for version_id in dict.fromkeys(["", *(imported if self._lists_versions else ())]):
-            if await self._source.exists(name, version_id):
+        compared = local.shown if self._lists_versions else ()
+        ids = [each.described.id for each in compared if each.author is Author.THIS_SOURCE and not each.removed]
+        for version_id in dict.fromkeys(["", *ids]):
+            # An import without --versions records no id, so its version may be below any delete marker.
+            if await self._source.exists(name, version_id, or_marker="" in ids):
                 return True
         return False
 

@@ -140,12 +140,15 @@ class SourceBucket:
         """Return the object's headers with status 200, or the service's refusal. 404 means that it does not exist."""
         return await ObjectReader(self.service, self._path(found), found).head()
 
-    async def exists(self, key: str, version_id: str = "") -> bool:
-        """Return whether the object, or its version `version_id`, exists. Raises DfsError if that is not certain."""
+    async def exists(self, key: str, version_id: str = "", *, or_marker: bool = False) -> bool:
+        """Return whether the object, or its version `version_id`, exists. Raises DfsError if that is not certain.
+
+        With `or_marker`, a delete marker counts too.
+        """
         response = await self.head(SourceObject(key, 0, "", 0, version_id=version_id))
         if response.status not in (200, 404):
             raise DfsError(response.error_message)
-        return response.status == 200
+        return response.status == 200 or (or_marker and response.headers.get("x-amz-delete-marker") == "true")
 
     async def content(self, found: SourceObject) -> Content:
         """Start downloading an object.

@@ -165,19 +165,20 @@ def test_a_bucket_that_was_deleted_in_minio_is_named_and_made_private(minio, her
     assert here.take_key(minio).get_object(Bucket="site", Key="page")["Body"].read() == b"x"
 
 
-def test_versions_that_minio_has_but_no_longer_lists_are_not_deleted(minio, here):
+@pytest.mark.parametrize("first", [["--versions"], []], ids=["imported with its id", "imported without its id"])
+def test_versions_that_minio_has_but_no_longer_lists_are_not_deleted(minio, here, first):
     there, now = client(minio.url, minio), here.take_key(minio)
     there.create_bucket(Bucket="docs")
     there.put_bucket_versioning(Bucket="docs", VersioningConfiguration={"Status": "Enabled"})
     ids = {key: there.put_object(Bucket="docs", Key=key, Body=b"x")["VersionId"] for key in ("a/b", "gone", "x", "y")}
+    assert here.import_from(minio, "s3://docs", *first)[0] == 0
     there.delete_object(Bucket="docs", Key="a/b")
-    assert here.import_from(minio, "s3://docs", "--versions")[0] == 0
     there.put_object(Bucket="docs", Key="a", Body=b"hides a/b from the listing")
     there.delete_object(Bucket="docs", Key="gone", VersionId=ids["gone"])
     code, output = here.import_from(minio, "s3://docs", "--versions", "--delete")
     assert code == 0 and "1 removed" in output, output
-    for s3 in (there, now):
-        assert s3.get_object(Bucket="docs", Key="a/b", VersionId=ids["a/b"])["Body"].read() == b"x"
+    assert there.get_object(Bucket="docs", Key="a/b", VersionId=ids["a/b"])["Body"].read() == b"x"
+    assert now.get_object(Bucket="docs", Key="a/b")["Body"].read() == b"x"
 
 
 @pytest.mark.parametrize(("effect", "operator"), [("Deny", "StringEquals"), ("Allow", "StringNotEquals")])
