@@ -182,7 +182,7 @@ class KeyWriter:
             # The comparison may be hours old. Another upload of the same content has its own tags and ACL.
             if content.headers.get("last-modified", "") != version.served_date:
                 version = await self._describer.describe(version.listed)
-                if version.obstacle or None in (version.described.tags, version.described.acl):
+                if not _is_readable(version):
                     raise DfsError("it changed at the source during the import")
             fresh = version.described._replace(
                 metadata=imported_attributes(content.headers), lock=lock_of(content.headers)
@@ -231,7 +231,7 @@ class KeyWriter:
         except DfsError as error:
             failure = error
         newer = await self._describer.overwritten(version)
-        if newer is None or newer.obstacle or None in (newer.described.tags, newer.described.acl):
+        if newer is None or not _is_readable(newer):
             raise failure
         return newer, await self._source.content(newer.listed)
 
@@ -277,6 +277,11 @@ class KeyWriter:
             attributes["etag"] = tag
         else:
             self._stats.etag_changed += 1
+
+
+def _is_readable(version: SourceVersion) -> bool:
+    """Return whether the source reveals the content, the tags and the ACL of a version."""
+    return not version.obstacle and None not in (version.described.tags, version.described.acl)
 
 
 def _until(lock: Lock | VersionLock) -> datetime | None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import AsyncIterator, Collection, Sequence
+from contextlib import suppress
 
 from dfs_core.client import Client, KeyEntry, KeyNotFound
 from dfs_core.gateway.acls import PUBLIC_READ
@@ -66,7 +67,8 @@ class LocalDescriber:
 
     async def describe(self, key: str, listed: Sequence[SourceObject] = ()) -> LocalHistory:
         """Describe the history of `key`. `listed` are its versions at the source."""
-        entries = await self._entries(key)
+        # The cluster may return a key in another Unicode normal form. S3 treats that as a different object.
+        entries = [entry for entry in reversed(await read_history(self._client, key)) if entry.key == key]
         if not entries:
             return LocalHistory()
         numbers: Collection[int] = {entry.version for entry in entries}
@@ -90,23 +92,6 @@ class LocalDescriber:
 
     def _fingerprint(self, entry: KeyEntry) -> bytes:
         return fingerprint(entry.key, self._imported_etag(entry) or "", entry.size, _modified_ms(entry))
-
-    async def _entries(self, key: str) -> list[KeyEntry]:
-        """Return all versions and removals of `key`, oldest first.
-
-        The cluster may return a key in another Unicode normal form. S3 treats that as a different object.
-        """
-        found: list[KeyEntry] = []
-        before = 0
-        while True:
-            try:
-                page = await self._client.page_history(key, before, hashes=True)
-            except KeyNotFound:
-                break
-            found += page.entries
-            if not (before := page.before):
-                break
-        return [entry for entry in reversed(found) if entry.key == key]
 
     def _authors(
         self, entries: Sequence[KeyEntry], listed: Sequence[SourceObject], record: KeyRecord
@@ -173,6 +158,18 @@ class LocalDescriber:
             hidden=tuple(each.version for each in hidden),
             hides_own=any(not each.removed and authors[each.version] is not Author.THIS_SOURCE for each in hidden),
         )
+
+
+async def read_history(client: Client, key: str) -> list[KeyEntry]:
+    """Return all versions and removals of `key` with their attributes, newest first, or [] if it has none."""
+    entries, before = list[KeyEntry](), 0
+    with suppress(KeyNotFound):
+        while True:
+            page = await client.page_history(key, before, hashes=True)
+            entries += page.entries
+            if not (before := page.before):
+                break
+    return entries
 
 
 async def read_lock(client: Client, number: int) -> Lock:

@@ -8,11 +8,10 @@ were imported under another name count as the cluster's own, because the policie
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
-from contextlib import suppress
 from functools import cache, partial
 from typing import NamedTuple
 
-from dfs_core.client import Client, DfsError, InvalidInput, KeyEntry, KeyNotFound, KeyPolicy, KeyStatement
+from dfs_core.client import Client, DfsError, InvalidInput, KeyEntry, KeyPolicy, KeyStatement
 from dfs_core.client.filename_key_mapping import to_nfc
 from dfs_core.gateway.buckets import FROM_MINIO, Bucket, Buckets
 from dfs_core.gateway.errors import S3Error
@@ -23,6 +22,7 @@ from dfs_core.gateway.request import page_of
 from dfs_core.model.imported_keys import ImportedKeys
 from dfs_core.model.s3_versioning import visible
 from dfs_core.s3_import.local_bucket import settle
+from dfs_core.s3_import.local_description import read_history
 from dfs_core.s3_import.provenance import NOT_MINIO, has_source_name
 from dfs_core.util.format import shell_line
 
@@ -104,13 +104,7 @@ async def _readable_versions(client: Client, bucket: Bucket) -> AsyncIterator[li
 
 
 async def _versions_of(client: Client, bucket: Bucket, key: str) -> list[KeyEntry]:
-    entries, before = list[KeyEntry](), 0
-    with suppress(KeyNotFound):  # it was deleted permanently after the listing
-        while True:
-            page = await client.page_history(key, before, hashes=True)
-            entries += page.entries
-            if not (before := page.before):
-                break
+    entries = await read_history(client, key)
     shown = visible(bucket.spans, [(each.version, each.removed) for each in entries])
     return [each for each in entries if each.version in shown and not each.removed]
 
