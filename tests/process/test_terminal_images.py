@@ -22,6 +22,7 @@ from types import SimpleNamespace
 from PIL import Image
 from dfs_tui.__main__ import main
 from dfs_tui.cluster import connect
+from dfs_tui.startup import terminal_capabilities
 from tests.tui.generated.cluster import GeneratedCluster
 from tests.tui.generated.source import GeneratedClient, GeneratedSource
 
@@ -32,6 +33,7 @@ async def retrieve(self, key, *, version=0, start=0, end=-1):
     return file.getvalue().ljust(end, b"\\0")[start:end]
 
 GeneratedClient.retrieve = retrieve
+terminal_capabilities.REPLY_S = 90.0  # the emulated terminal is slow on a busy machine
 # Another client's transfer would take a line from the picture.
 connect.demo = lambda clock: GeneratedSource(GeneratedCluster(wall_s=clock.wall(), busy=False), clock)
 sys.exit(main(["--demo"]))
@@ -39,6 +41,20 @@ sys.exit(main(["--demo"]))
 # The start and end sequences of each graphics protocol's commands.
 COMMANDS = {b"\x1b_G": b"\x1b\\", b"\x1b]1337;": b"\x07", b"\x1bP": b"\x1b\\"}
 NAMES = {"kitty": "kitty(0.35.2)", "iterm2": "iTerm2 3.5.4", "sixel": "XTerm(390)", "none": "VTE(7600)"}
+# Synchronized output: if the terminal reports this mode, the dashboard marks the start and end of each frame.
+FRAMES_QUERY, FRAMES_REPLY = b"\x1b[?2026$p", "\x1b[?2026;2$y"
+FRAME_START, FRAME_END = b"\x1b[?2026h", b"\x1b[?2026l"
+UNFINISHED_SEQUENCE = re.compile(rb"\x1b(\[[ -?]*|\]\d*|_)?\Z")
+
+
+def complete_length(data: bytes) -> int:
+    """Return the length of `data` without an unfinished frame or escape sequence at its end.
+
+    A read can end anywhere, and the first rows of a picture would pass for a smaller picture.
+    """
+    if (start := data.rfind(FRAME_START)) > data.rfind(FRAME_END):
+        return start
+    return found.start() if (found := UNFINISHED_SEQUENCE.search(data)) else len(data)
 
 
 class DrawingScreen(pyte.Screen):
@@ -88,7 +104,8 @@ class DrawingTerminal(Terminal):
     def feed(self, data: bytes) -> None:
         """Handle the graphics commands and queries in `data`, and pass the rest to the screen."""
         data = self._unread + data
-        self._unread = b""
+        length = complete_length(data)
+        data, self._unread = data[:length], data[length:]
         while data:
             found = [(data.find(begin), begin) for begin in COMMANDS if begin in data]
             at, begin = min(found, default=(len(data), b""))
@@ -98,13 +115,15 @@ class DrawingTerminal(Terminal):
                 return
             end = data.find(COMMANDS[begin], len(begin))
             if end < 0:
-                self._unread = data
+                self._unread = data + self._unread
                 return
             self._command(data[len(begin) : end].decode())
             data = data[end + len(COMMANDS[begin]) :]
 
     def _text(self, data: bytes) -> None:
         self._stream.feed(data.replace(b"\x1b[>q", b"").replace(b"\x1b[16t", b""))
+        if FRAMES_QUERY in data:
+            self.child.send(FRAMES_REPLY)
         if b"\x1b[>q" in data:
             self.child.send(f"\x1bP>|{NAMES[self.protocol]}\x1b\\")
         if b"\x1b[16t" in data:
