@@ -194,7 +194,10 @@ def unpainted():
 
 def keys_of(text):
     """Return the key events for `text`, all with the current time, as in a burst."""
-    return [events.Key(KEY_NAMES.get(char, char), char) for char in text]
+    keys = [events.Key(KEY_NAMES.get(char, char), char) for char in text]
+    for key in keys:
+        key.time = keys[-1].time  # a busy machine may pause between two of them, which would split the burst
+    return keys
 
 
 @asynccontextmanager
@@ -231,7 +234,10 @@ async def dashboard(
     with no_timer, no_refresh, no_reaction_time, nullcontext() if paints else unpainted():
         async with app.run_test(size=size) as pilot:
             drive = Drive(app, pilot, clock, cluster)
-            await drive.pass_time(1.0 if not isinstance(clock, ClockOnTheWall) else 0.0)
+            if isinstance(clock, ClockOnTheWall):  # a real node may list its keys first, and uploads need its report
+                await drive.until(lambda: app.bridge.view.freshest, seconds=0.01, what="the first report")
+            else:
+                await drive.pass_time(1.0)
             await drive.look()
             yield drive
 

@@ -29,7 +29,7 @@ async def files_view(world, *names):
     source = connect.attached(clock, control=str(world.control))
     async with dashboard(source=source, clock=clock, folders=True) as drive:
         await drive.press("4")
-        await drive.until(lambda: not drive.app.bridge.keys.loading and drive.app.bridge.view.freshest)
+        await drive.until(lambda: not drive.app.bridge.keys.loading)
         drive.app.folders.open(world.key())
         yield drive
 
