@@ -81,7 +81,7 @@ def test_a_session_stores_and_retrieves_a_file_kills_a_node_and_leaves_a_cluster
     terminal.press("k")
     terminal.sees("✖ killed")
     terminal.sees("nodes 2/3")
-    assert states(home)["n2"] == "crashed"
+    terminal.until(lambda: states(home)["n2"] == "crashed", "the end of n2")  # it is shown as killed before it exits
     terminal.press("S")
     terminal.sees("nodes 3/3")
     terminal.press("t")

@@ -1,5 +1,6 @@
 """The real program in a real terminal, ended from outside: the terminal is always restored."""
 
+import os
 import shutil
 import signal
 import sys
@@ -14,6 +15,16 @@ from tests.support.terminal import Terminal
 MOUSE, FIRST = b"\x1b[?1006h", b"Opening"
 
 
+def initial_settings():
+    """Return the settings of a new terminal. The program may change those of its own before a test can read them."""
+    keyboard, terminal = os.openpty()
+    try:
+        return termios.tcgetattr(keyboard)
+    finally:
+        os.close(keyboard)
+        os.close(terminal)
+
+
 @pytest.mark.parametrize(
     ("number", "moment"),
     [(signal.SIGTERM, FIRST), (signal.SIGHUP, b"HEALTHY"), (signal.SIGINT, MOUSE)],
@@ -22,12 +33,11 @@ MOUSE, FIRST = b"\x1b[?1006h", b"Opening"
 @pytest.mark.slow
 def test_a_signal_restores_the_terminal(tmp_path, number, moment):
     terminal = Terminal([], {"DFS_HOME": str(tmp_path)}, module="tests.tui.generated")
-    before = termios.tcgetattr(terminal.child.child_fd)
     terminal.until(lambda: moment in terminal.raw, repr(moment))
     terminal.child.kill(number)
     while terminal.read(1.0):  # pytest's timeout bounds it
         pass
-    assert termios.tcgetattr(terminal.child.child_fd) == before
+    assert termios.tcgetattr(terminal.child.child_fd) == initial_settings()
     assert terminal.leaves() == 128 + number
     assert b"\x1b[?1049l" in terminal.raw
     for mode in (b"1049", b"1006", b"1003", b"1000", b"1004", b"2004"):

@@ -14,11 +14,12 @@ from dfs_core.local.state import ClusterRecord, NodeRecord
 from dfs_tui.startup.shutdown import SIGNALS, Shutdown, hang_up, still_running
 
 PROGRAM = """
-import os, signal, sys, time
+import os, signal, sys, threading, time
 from dfs_tui.startup import shutdown
 shutdown.LEAVE_S, shutdown.AGAIN_S, shutdown.RESTORE_S = float(sys.argv[1]), 0.01, 60
-with shutdown.Shutdown(lambda: print("restored", flush=True)) as end:
-    end.leave = lambda: print("asked", flush=True)
+asked = threading.Event()  # on a busy machine, the watchdog could overtake the signal handler
+with shutdown.Shutdown(lambda: asked.wait() and print("restored", flush=True)) as end:
+    end.leave = lambda: print("asked", flush=True) or asked.set()
     end.last_message = lambda: "n1 goes on"
     os.kill(os.getpid(), signal.SIGTERM)
     end_at = time.monotonic() + float(sys.argv[2])

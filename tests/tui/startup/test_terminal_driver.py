@@ -74,6 +74,13 @@ def terminal():
     os.close(made.driver.fileno)
 
 
+@pytest.fixture
+def patient(monkeypatch):
+    """Let the driver wait for a reply and its second part, which a test sends late on a busy machine."""
+    monkeypatch.setattr("dfs_tui.startup.terminal_capabilities.REPLY_S", PATIENCE_S)
+    monkeypatch.setattr("dfs_tui.startup.terminal_driver.SEQUENCE_TIMEOUT_S", PATIENCE_S)
+
+
 def test_keys_and_pastes_are_passed_on(terminal):
     terminal.type("jä\x1b[A")
     for name in ("j", "ä", "up"):
@@ -104,7 +111,7 @@ def test_a_character_received_in_two_parts_is_joined(terminal):
 
 
 @pytest.mark.parametrize("cut", range(1, 14))
-def test_replies_of_the_terminal_are_not_taken_for_keys(terminal, cut):
+def test_replies_of_the_terminal_are_not_taken_for_keys(patient, terminal, cut):
     """Wherever they are cut in two, and whatever is typed meanwhile."""
     asked: SimpleQueue[str] = SimpleQueue()
     terminal.capabilities.write = asked.put
@@ -120,7 +127,7 @@ def test_replies_of_the_terminal_are_not_taken_for_keys(terminal, cut):
     assert terminal.capabilities.known.protocol == "sixel"
 
 
-def test_concurrent_callers_get_the_same_graphics():
+def test_concurrent_callers_get_the_same_graphics(patient):
     """Each has its own numbers for the pictures in the terminal."""
     capabilities = Capabilities("auto", {})
     asked: SimpleQueue[str] = SimpleQueue()
@@ -143,9 +150,7 @@ def test_concurrent_callers_get_the_same_graphics():
 
 def test_tmux_is_queried_only_once_about_image_passthrough():
     capabilities = Capabilities("auto", {"TMUX": "/tmp/tmux"})
-    capabilities.write = lambda _: None
-    threading.Thread(target=capabilities.graphics).start()
-    capabilities.filter_input("\x1bP>|tmux 3.4\x1b\\\x1b[?1;2;4c")
+    capabilities.write = lambda _: capabilities.filter_input("\x1bP>|tmux 3.4\x1b\\\x1b[?1;2;4c")
     said = mock.Mock(stdout="off xterm-kitty\n")
     with mock.patch("subprocess.run", return_value=said) as run:
         assert [capabilities.graphics() for _ in range(3)] == [None] * 3

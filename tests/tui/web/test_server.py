@@ -20,6 +20,7 @@ from dfs_tui.web.server import BROWSERS_MAX, WebServer, listening
 from dfs_tui.web.web_command import bind_socket
 
 PASSWORD = "correct horse battery"
+ESCAPE = "\x1b[27u"  # in kitty's encoding: a busy dashboard would read a lone escape byte and the next key as one key
 
 
 @dataclass
@@ -169,9 +170,7 @@ async def test_a_window_shows_the_dashboard_and_ends_with_it():
                 seen += await ws.receive_bytes(timeout=60)
             await ws.send_str(json.dumps(["ping", 7]))
             await asyncio.sleep(0.5)  # keys that come at once were not meant for a dialog that opens by itself
-            await ws.send_str(json.dumps(["stdin", "\x1b"]))
-            await asyncio.sleep(0.5)  # a lone escape is not a part of the next key
-            await ws.send_str(json.dumps(["stdin", "q"]))
+            await ws.send_str(json.dumps(["stdin", f"{ESCAPE}q"]))
             kinds = set()
             async with asyncio.timeout(60):
                 async for message in ws:
