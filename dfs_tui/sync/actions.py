@@ -19,6 +19,8 @@ from dfs_tui.widgets.cells import Cell, cell
 from dfs_tui.widgets.text_lines import Tabs
 
 if TYPE_CHECKING:
+    from textual.worker import Worker
+
     from dfs_core.client.sync_service.conflicts import ConflictChoice
     from dfs_tui.sync.view import SyncedPane
 
@@ -31,6 +33,7 @@ class SyncedFolders(Controller):
 
     def prepare(self) -> None:
         self._polled_at = -HIDDEN_S
+        self._polling: Worker[None] | None = None
         self._has_folders = False
         self._reported_waiting: frozenset[str] = frozenset()  # folders already reported as waiting for a confirmation
 
@@ -42,11 +45,13 @@ class SyncedFolders(Controller):
 
     def poll_when_due(self) -> None:
         """Reload the folders' status if the polling interval has passed, which is shorter while the view is shown."""
+        if self._polling is not None and not self._polling.is_finished:
+            return  # on a slow disk, each read would otherwise cancel the one before it, and none would end
         hidden_s = TAB_S if self._has_folders else HIDDEN_S
         now, pause_s = self.bridge.now(), SHOWN_S if self.app.view_name == "folders" else hidden_s
         if now >= self._polled_at + pause_s:
             self._polled_at = now
-            self.run(self._poll(), "folders", "synced", exclusive=True)
+            self._polling = self.run(self._poll(), "folders", "synced")
 
     async def _poll(self) -> None:
         known = await self.bridge.result_or_error(tasks.folders())

@@ -10,6 +10,8 @@ from dfs_core.client.sync_service.config import NodeTarget, SyncedFolder, defaul
 from dfs_core.client.sync_service.state import FolderState, PendingFile, Question, write_state
 from dfs_core.local import folder_service
 from dfs_tui.cluster.connect import DEMO
+from dfs_tui.sync import tasks
+from dfs_tui.sync.actions import SHOWN_S
 from dfs_tui.sync.questions import prompt_for
 from dfs_tui.sync.render import stopped_text
 from dfs_tui.sync.state import FolderWithState
@@ -149,3 +151,17 @@ async def test_a_large_window_shows_the_settings_of_the_selected_folder(drive):
     keep("/srv/letters", "down", state="same", files=12)
     await drive.sees("only from the cluster")
     assert "12 on both sides" in drive.text
+
+
+@pytest.mark.slow
+async def test_the_folders_are_shown_even_if_reading_them_takes_longer_than_the_polling_interval(drive, monkeypatch):
+    read = tasks.folders
+
+    async def slowly():
+        await drive.clock.sleep(3 * SHOWN_S)
+        return await read()
+
+    monkeypatch.setattr(tasks, "folders", slowly)
+    keep("/srv/letters", state="same")
+    await drive.press("8")
+    await drive.sees("/srv/letters")
