@@ -180,6 +180,7 @@ async def test_the_last_folder_is_open_again_the_next_time(here, tmp_path):
     for expected in ("~/trip", "~/trip/pics"):
         async with dashboard(folders=True, state=tmp_path / "state.json") as drive:
             await drive.press("4", "m")
+            await drive.until(lambda: drive.app.local_pane.folder.path)  # the title names it before it is read
             await drive.sees(f"This machine ▸ {expected} ")
             await drive.press("G", "enter")
             await drive.sees("This machine ▸ ~/trip/pics ")

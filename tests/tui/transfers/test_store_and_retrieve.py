@@ -62,7 +62,7 @@ async def test_the_next_run_suggests_the_last_target_folder(tmp_path):
     async with dashboard(state=state) as drive:
         await drive.until(lambda: drive.app.transfers.download_dir == f"{folder}/")
         await drive.press("r")
-        assert "mine/" in drive.text
+        await drive.sees("mine/")
     shutil.rmtree(folder)
     folder.write_text("a file now")
     async with dashboard(state=state) as drive:
