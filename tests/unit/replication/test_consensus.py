@@ -36,6 +36,8 @@ from tests.world import until
 from .chunk_world import cancel
 from .conftest import node_id, open_seats
 
+pytestmark = pytest.mark.virtual_time
+
 
 def commit(number, key):
     """A small store: its file is in the sealed head."""

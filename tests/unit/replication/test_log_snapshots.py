@@ -29,6 +29,8 @@ from tests.world import until
 from .conftest import Seat, open_seats, record
 from .test_consensus import commit, follower_of, leader_of
 
+pytestmark = pytest.mark.virtual_time
+
 
 @pytest.fixture
 def applier(tmp_path: Path):

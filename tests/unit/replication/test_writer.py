@@ -10,7 +10,6 @@ from dfs_core.encoding.commands import Abandon
 from dfs_core.errors import DfsError, FileChanged, NotEnoughCopies, Refused
 from dfs_core.limits import CHUNK_BYTES_MIN, FILE_BYTES_MAX, INLINE_BYTES_MAX, MIB
 from dfs_core.model.ids import VersionId
-from dfs_core.replication.chunks import deferred_fsync
 from dfs_core.replication.chunks.transfer_limits import Budget, WindowSizes
 from dfs_core.replication.files.writer import BytesSource, UploadRequest, check_size
 from tests.world import until
@@ -188,8 +187,8 @@ async def test_bytes_count_as_fully_copied_after_the_last_copy(files, windows):
     assert copies_told(files) == {4}
 
 
-async def test_deferred_copies_count_once_they_are_flushed(files, monkeypatch):
-    monkeypatch.setattr(deferred_fsync, "QUIET_S", 0.3)  # until the disks count as free
+@pytest.mark.virtual_time
+async def test_deferred_copies_count_once_they_are_flushed(files):
     files.writer.windows = WindowSizes(defer_fsync_after=CHUNK)
     stored = await files.store("key", os.urandom(4 * CHUNK))
     assert stored.copies == 2
