@@ -143,20 +143,33 @@ async def test_a_node_starts_without_the_service_and_knows_its_chunks_later(left
         await away.close()
 
 
-async def test_a_hanging_service_delays_only_its_own_requests(left, tmp_path, monkeypatch):
-    """It takes two seconds: one until the start gives up, one until the requests do."""
+async def test_the_start_and_a_request_give_up_on_a_hanging_service(left, tmp_path, monkeypatch):
     monkeypatch.setattr("dfs_core.store.object_url.RETRIES", 0)
-    monkeypatch.setattr("dfs_core.store.object_storage_client.REQUEST_S", 1)
+    monkeypatch.setattr("dfs_core.store.object_storage_client.REQUEST_S", 0.1)
     monkeypatch.setattr(ObjectUrl, "location", f"file://{left}")  # the index is that of the service
-    with socket.create_server(("127.0.0.1", 0), backlog=100) as silent:  # accepts connections and says nothing
+    with socket.create_server(("127.0.0.1", 0)) as silent:  # accepts connections and says nothing
         address = f"s3://bucket/a?credentials=none&endpoint=http://127.0.0.1:{silent.getsockname()[1]}"
         hanging = await open_objects(address, index=tmp_path / "objects.sqlite", node=NODE, capacity_bytes=GIB)
+        with pytest.raises(StoreError, match="in time"):
+            await hanging.get(TEA)
+        await hanging.close()
+
+
+async def test_a_hanging_service_delays_only_its_own_requests(left, tmp_path, monkeypatch):
+    monkeypatch.setattr("dfs_core.store.object_url.RETRIES", 0)
+    monkeypatch.setattr(ObjectUrl, "location", f"file://{left}")  # the index is that of the service
+    with socket.socket() as silent:
+        silent.bind(("127.0.0.1", 0))  # it refuses connections, so that the start does not wait
+        address = f"s3://bucket/a?credentials=none&endpoint=http://127.0.0.1:{silent.getsockname()[1]}"
+        hanging = await open_objects(address, index=tmp_path / "objects.sqlite", node=NODE, capacity_bytes=GIB)
+        silent.listen(100)  # from now on, it accepts connections and says nothing
         reads = [asyncio.create_task(hanging.get(TEA)) for _ in range(CONCURRENCY)]
         await asyncio.sleep(0.1)
         assert await hanging.has(TEA)
         assert await hanging.list(None, 10) == sorted([(TEA, 3), (MILK, 4)])
         assert (await hanging.usage()).chunks == 2
         assert not any(read.done() for read in reads)
+        silent.close()  # ends the requests
         answers = await asyncio.gather(*reads, return_exceptions=True)
         assert {type(answer) for answer in answers} == {StoreError}
         await hanging.close()

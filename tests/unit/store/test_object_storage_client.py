@@ -65,8 +65,14 @@ async def test_a_conflict_raises_store_error_unless_the_object_exists(service, t
     await store.close()
 
 
-async def test_a_slow_upload_succeeds_and_delays_no_other_request(service, tmp_path, monkeypatch):
-    monkeypatch.setattr(object_storage_client, "REQUEST_S", 0.5)
+def test_an_upload_may_take_longer_than_other_requests(service, monkeypatch):
+    monkeypatch.setattr(object_storage_client, "REQUEST_S", 0.05)
+    service.rule = lambda request: time.sleep(0.2)
+    ServiceClient(ObjectUrl.parse(service.address)).put("slow", b"tea")
+    assert service.objects == {"vault/slow": b"tea"}
+
+
+async def test_slow_uploads_delay_no_other_request(service, tmp_path):
     store = await opened(service.address, tmp_path)
     await store.put(TEA, b"tea")
     slow, goes_on = [b"slow %d" % number for number in range(CONCURRENCY)], threading.Event()
@@ -74,7 +80,6 @@ async def test_a_slow_upload_succeeds_and_delays_no_other_request(service, tmp_p
     uploads = [asyncio.create_task(store.put(Address.of(chunk), chunk)) for chunk in slow]
     await until(lambda: service.most >= CONCURRENCY)
     assert await store.get(TEA) == b"tea"
-    await asyncio.sleep(0.6)
     assert not any(upload.done() for upload in uploads)
     goes_on.set()
     assert await asyncio.gather(*uploads) == [True] * CONCURRENCY
@@ -113,17 +118,25 @@ async def test_fewer_uploads_run_concurrently_on_a_slow_network(service, tmp_pat
         ((403, "AccessDenied"), "AccessDenied.*check the credentials"),
         ((503, "SlowDown"), "SlowDown.*check the service"),
         ((301, "PermanentRedirect"), "region"),
-        (None, "in time.*slow"),
     ],
 )
-async def test_the_advice_names_the_cause(service, tmp_path, monkeypatch, answer, advice):
-    monkeypatch.setattr(object_url, "UPLOAD_S", 0.2)
+async def test_the_advice_names_the_cause(service, tmp_path, answer, advice):
     store = await opened(service.address, tmp_path)
-    service.rule = lambda request: answer or time.sleep(0.5)
+    service.rule = lambda request: answer
     with pytest.raises(StoreError, match=advice) as raised:
         await store.put(TEA, b"tea")
     assert ("credentials and" in str(raised.value)) == (answer == (403, "AccessDenied"))
     await store.close()
+
+
+def test_the_advice_after_a_timeout_names_the_slow_network(service, monkeypatch):
+    monkeypatch.setattr(object_url, "UPLOAD_S", 0.2)
+    goes_on = threading.Event()
+    service.rule = lambda request: goes_on.wait(30) and None
+    with pytest.raises(StoreError, match=r"in time.*slow") as raised:
+        ServiceClient(ObjectUrl.parse(service.address)).put("slow", b"tea")
+    goes_on.set()
+    assert "credentials and" not in str(raised.value)
 
 
 def test_a_library_that_is_too_old_is_named(tmp_path, monkeypatch):
