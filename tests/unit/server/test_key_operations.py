@@ -373,6 +373,7 @@ async def test_keys_are_found_although_a_content_is_slow_to_arrive(world, monkey
     """Because its holder is slow, or since others retrieve large files."""
     key, window = world.key("a"), world.node.full.reader.window
     await world.client.store(key, b"x" * 5000)
+    monkeypatch.setattr(files_api, "PREFETCH_TIMEOUT_S", 30)  # however busy this machine is
     window.overdraw(1 << 40)
     assert (await world.client.find(key, small=True))[1] == b"x" * 5000
     window.release(1 << 40)

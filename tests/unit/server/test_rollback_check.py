@@ -13,7 +13,7 @@ from dfs_core.model.ids import NodeId
 from dfs_core.model.incarnation import REMOVED, is_permanent_refusal
 from dfs_core.replication.log.member_list import MemberList
 from dfs_core.server.members.rollback_check import CHECK_INTERVAL_S, EXPELLED_CHECKS, SAVE_PERIOD_S, RollbackCheck
-from dfs_core.server.members.surplus_copy_grace import OFTEN_RETURNS, ReturnGrace
+from dfs_core.server.members.surplus_copy_grace import DOCUMENT, OFTEN_RETURNS, ReturnGrace
 from dfs_core.transport.hello import Hello
 from tests.support.clock import ManualClock
 from tests.support.context import context
@@ -215,12 +215,13 @@ class World:
 
     async def night(self):
         """The laptop sleeps for eight hours."""
+        self.kept.pop(DOCUMENT, None)
         for state, hours in (("out", 8), ("joined", 16)):
             known = SimpleNamespace(members=[SimpleNamespace(node=LAPTOP.digest, state=state)])
             for listener in self.listeners:
                 listener(known)
             self.clock.advance(hours * 3600)
-        await asyncio.sleep(0.05)  # it is saved in a thread
+        await until(lambda: DOCUMENT in self.kept)  # it is saved in a thread
 
     def spares(self, free=50):
         return self.returns.current(lambda: {NAS: SimpleNamespace(free=free, capacity=100)}).keepers

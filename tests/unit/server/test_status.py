@@ -85,7 +85,7 @@ async def test_every_node_is_listed_with_its_link_and_its_last_report(own_world)
     assert peers(await client.status()).keys() == {me}
 
     line = await own_world.node.invite("vault", 600.0)
-    joined = await asyncio.to_thread(join, line, own_world.place / "new", capacity=GIB)
+    joined = await asyncio.to_thread(join, line, own_world.place / "new", listen="127.0.0.1:0", capacity=GIB)
     new = peers(await client.status())[joined.node_id]
     assert (new.chunks, new.version, new.up_s, new.rtt_ms) == (-1, "", 0.0, -1.0), "it has never run"
 
