@@ -1,13 +1,15 @@
 """A real node in the test's process and a real client connected to it, for testing a node's behaviour.
 
-The only difference from production is that chunks are kept in memory. The `world` fixture is started once per test
-file, so each test must use separate keys (`World.key`). Tests that change settings or members, or that count everything
-in the cluster, use `own_world`. Both run in one event loop per file, so an async fixture that uses them needs
+Unlike in production, chunks are kept in memory, and the first catalog snapshot is not taken 20 s after the first file:
+it would add chunks while a test counts them. The `world` fixture is started once per test file, so each test must use
+separate keys (`World.key`). Tests that change settings or members, or that count everything in the cluster, use
+`own_world`. Both run in one event loop per file, so an async fixture that uses them needs
 `@pytest_asyncio.fixture(loop_scope="module")`.
 """
 
 import asyncio
 import io
+import math
 import os
 import sys
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator
@@ -30,6 +32,7 @@ from dfs_core.errors import PeerUnreachable
 from dfs_core.limits import CHUNK_BYTES_MIN, GIB, MIB
 from dfs_core.model.ids import IMPORT_RECORDS, Address, NodeId
 from dfs_core.replication.event_bus import Subscription
+from dfs_core.replication.workers import catalog_snapshots
 from dfs_core.server import Node, NodeConfig
 from dfs_core.server.cluster_init import InitResult, init
 from dfs_core.server.cluster_join import join
@@ -116,6 +119,7 @@ class World:
             init, folder / "n1", listen="127.0.0.1:0", capacity=GIB, chunk_bytes=CHUNK
         )
         async with world._stack as stack:
+            stack.enter_context(patch.object(catalog_snapshots, "FIRST_AFTER_S", math.inf))
             world.node = await world._start("n1")
             world.client = await stack.enter_async_context(Client.connect(world.control))
             await until(lambda: world.node.full.writer.chunk_bytes() == CHUNK)  # wait for the settings to load

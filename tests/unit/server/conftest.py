@@ -1,14 +1,11 @@
 """Fixtures for the server tests. `node` and `client` belong to `own_world` (see `tests.world`)."""
 
-import math
 from collections.abc import Iterator
 from pathlib import Path
-from unittest.mock import patch
 
 import pytest
 
 from dfs_core.client import Client
-from dfs_core.replication.workers import catalog_snapshots
 from dfs_core.server import Node
 from dfs_core.store.node_state import NodeState
 from tests.support.clock import ManualClock
@@ -29,13 +26,6 @@ PAUSES = (
     "server.maintenance.health.CHECK_INTERVAL_S",
     "server.maintenance.health.SHARE_S",
 )
-
-
-@pytest.fixture(scope="module", autouse=True)
-def no_automatic_first_snapshot() -> Iterator[None]:
-    """Keep the snapshot that is due 20 s after the first file from adding chunks while a test counts them."""
-    with patch.object(catalog_snapshots, "FIRST_AFTER_S", math.inf):
-        yield
 
 
 @pytest.fixture
