@@ -21,6 +21,7 @@ from dfs_core.client.sync_service.worker import FolderWorker
 from dfs_core.errors import ConfigError
 from dfs_core.util.log_format import stderr_formatter
 from dfs_core.util.service_manager import is_journal
+from dfs_core.util.shield import shield
 
 STATE_WRITE_INTERVAL_S = 1.0  # usual minimum interval between two writes of a folder's state file
 RESTART_DELAY_S = 60.0  # delay before a worker is restarted after an unexpected error
@@ -151,7 +152,7 @@ class SyncDaemon:
         while True:
             await self._state_changed.wait()
             self._write_now.clear()
-            await self._write()
+            await shield(self._write())  # its thread cannot be cancelled, and must end before the last write begins
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(STATE_WRITE_INTERVAL_S):
                     await self._write_now.wait()

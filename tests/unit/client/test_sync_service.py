@@ -4,20 +4,22 @@ import asyncio
 import errno
 import platform
 import shutil
+import threading
 from pathlib import Path
 
 import msgspec
 import pytest
 
 from dfs_core.client.folders import batch_listing_and_hashing, watch
-from dfs_core.client.sync_service import worker
+from dfs_core.client.sync_service import daemon, worker
 from dfs_core.client.sync_service.add import add, examine, new_synced_folder
 from dfs_core.client.sync_service.config import NodeTarget, find, load_folders
+from dfs_core.client.sync_service.state import write_state
 from dfs_core.client.sync_service.status_text import details, summary
 from dfs_core.encoding.control_messages import FileStored, GetStatus, StoreFileWith
 from dfs_core.errors import InvalidInput, NoMajority, NotFound, OutcomeUnknown
 from tests.support.sync_machines import Machine, soon
-from tests.world import status_when
+from tests.world import answer_when, status_when, until
 
 from .conftest import on_disk, refusing, write
 
@@ -297,15 +299,35 @@ async def test_a_pause_and_a_change_of_the_list_take_effect_immediately(machine,
     made = machine.add(folder)
     async with machine.running(is_same):
         machine.change(lambda folders: folders.__setitem__(0, msgspec.structs.replace(made, paused=True)))
-        (folder / "a").write_text("a")
         other = machine.add(tmp_path / "other", "o")
+        await machine.until(is_same, 1)  # the daemon has read the list
+        (folder / "a").write_text("a")
         (tmp_path / "other/b").write_text("b")
         await machine.until(lambda state: state.files == 1, 1)
         assert await world.names() == ["o/b"]
         machine.change(lambda folders: folders.__setitem__(slice(None), [made]))
         await machine.until(lambda state: state.files == 1)
         assert await world.names() == ["k/a", "o/b"]
-        assert not (machine.place / f"{other.id}.state").exists()
+        await until(lambda: not (machine.place / f"{other.id}.state").exists())
+
+
+async def test_a_slow_write_does_not_replace_the_last_state_of_a_stopped_daemon(machine, folder, monkeypatch):
+    began, may_end, written = threading.Event(), threading.Event(), []
+
+    def write_slowly(state, place):
+        if is_same(state):
+            began.set()
+            may_end.wait(30)
+        write_state(state, place)
+        written.append(state.state)
+
+    monkeypatch.setattr(daemon, "write_state", write_slowly)
+    machine.add(folder)
+    async with machine.running():
+        await until(began.is_set)
+        asyncio.get_running_loop().call_later(0.1, may_end.set)
+    await until(lambda: "same" in written)
+    assert written[-1] != "same"
 
 
 async def test_unwatchable_directories_are_reported_with_the_remedy(machine, tmp_path, monkeypatch):
@@ -329,7 +351,7 @@ async def test_a_conflict_is_listed_until_somebody_has_chosen(machine, world, fo
         assert sum("conflicts with the stored version" in line for line in machine.log) == 1
         Path(copy).replace(folder / "letter.txt")
         await machine.until(lambda state: not state.conflicts)
-        assert await world.names() == ["k/letter.txt"]
+        await answer_when(world.names, lambda names: names == ["k/letter.txt"])
 
 
 def test_a_folder_is_found_by_its_path_its_key_or_enough_of_its_id(machine, tmp_path):
