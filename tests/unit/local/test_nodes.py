@@ -20,9 +20,9 @@ from dfs_core.local.state import ClusterRecord, NodeRecord
 READY = (
     "import json, os, signal, sys, time\n"
     "{before}\n"
+    "print(sys.argv[1:], file=sys.stderr, flush=True)\n"
     "print(json.dumps({{'event': 'ready', 'node_id': 'ab', 'listen': 'x', 'control': '/c', 'pid': os.getpid()}}), "
     "flush=True)\n"
-    "print(sys.argv[1:], file=sys.stderr, flush=True)\n"
     "signal.pause()\n"
 )
 
@@ -119,8 +119,7 @@ async def test_nodes_dial_those_made_before_them_and_after_a_restart_all(process
     await processes.stop(record(tmp_path), MagicMock())
     await processes.start(record(tmp_path), MagicMock())
     for name, listen, dialled in (("n1", 21_001, 21_002), ("n2", 21_002, 21_001)):
-        async with asyncio.timeout(10):
-            (said,) = await process.wait_until(lambda name=name: process.log_tail(tmp_path / name, 1))
+        (said,) = process.log_tail(tmp_path / name, 1)
         assert f"'--bootstrap', '127.0.0.1:{dialled}'" in said and f"'--listen', '127.0.0.1:{listen}'" in said
 
 
@@ -134,8 +133,7 @@ async def test_nodes_started_together_learn_each_others_changed_ports(processes,
     await asyncio.gather(*(processes.start(record(tmp_path, name), MagicMock()) for name in names))
     new = [record(tmp_path, name).port for name in names]
     assert new == [port + 100 for port in old]
-    async with asyncio.timeout(10):
-        (said,) = await process.wait_until(lambda: process.log_tail(tmp_path / "n2", 1))
+    (said,) = process.log_tail(tmp_path / "n2", 1)
     assert f"'--bootstrap', '127.0.0.1:{new[0]}'" in said, "n2 chose last"
 
 
