@@ -14,7 +14,7 @@ from tests.world import until
 FILES = [SmallFile(key, os.urandom(16), 5, 0o600, key.encode()) for key in ("t/1", "t/2")]
 
 
-@pytest.fixture(autouse=True)
+@pytest.fixture
 def hasty(monkeypatch: pytest.MonkeyPatch) -> None:
     """Make the deadlines much shorter than the time that the node takes to reply."""
     monkeypatch.setattr(batch, "REQUEST_TIMEOUT_S", 0.05)
@@ -22,13 +22,20 @@ def hasty(monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr(module, "SETTLE_TIMEOUT_S", 0.3, raising=False)
 
 
+@pytest.mark.usefixtures("hasty")
 async def test_a_slow_batch_is_stored_with_one_request(client, world):
     asyncio.get_running_loop().call_later(0.5, world.hold(StoreFiles).set)
     assert all(isinstance(one, FileStored) for one in await client.store_files(FILES))
     assert len(world.asked(StoreFiles)) == 1
 
 
-async def test_after_a_lost_link_only_dialling_has_a_deadline(client, world):
+@pytest.mark.usefixtures("hasty")
+async def test_after_a_lost_link_only_dialling_has_a_deadline(client, world, monkeypatch):
+    async def connect_first(*arguments):
+        await client.peers()  # a busy machine cannot dial within the shortened deadline
+        return await upload.retry_until_reply(*arguments)
+
+    monkeypatch.setattr(batch, "retry_until_reply", connect_first)
     world.answers[StoreFiles] = world.lose_link
     storing_all = asyncio.create_task(client.store_files(FILES))
     await until(lambda: not world.answers)
@@ -73,6 +80,7 @@ async def test_a_silent_link_counts_as_a_lost_one(client, monkeypatch):
     assert errors == []
 
 
+@pytest.mark.usefixtures("hasty")
 async def test_a_slow_batch_is_retrieved_with_one_request(client, world, put):
     entry = await put("t/1", b"tea")
     asyncio.get_running_loop().call_later(0.2, world.hold(RetrieveFiles).set)

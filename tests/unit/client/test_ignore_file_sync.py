@@ -309,6 +309,7 @@ async def test_an_ignore_file_that_is_open_for_writing_exposes_nothing(world, fo
     async with watching(world, folder, Direction.UP) as watcher:
         await watcher.until("store k/.dfsignore")
         with path.open("w") as file:
+            await until(lambda: bool(watcher.sync.scope.open_keys))  # only `REST_S` protects the time before that
             write(folder / ".env", "secret")
             await until(lambda: bool(watcher.problems))
             assert "is still being changed" in watcher.problems[0].text

@@ -8,6 +8,7 @@ import stat
 import tempfile
 import threading
 from pathlib import Path
+from types import SimpleNamespace
 from unittest.mock import MagicMock, patch
 
 import pytest
@@ -43,13 +44,23 @@ def test_an_empty_partial_file_is_not_left_behind(tmp_path):
 
 def test_a_cancelled_caller_gets_no_file_from_a_slow_disk(tmp_path, monkeypatch):
     """Otherwise, repeating the cancelled download would create a second, numbered file."""
-    partial = PartialFile.open(tmp_path / "out", TEA)
+    close_waits = threading.Event()
+
+    class Lock(threading.Semaphore):
+        def __enter__(self) -> None:
+            if not self.acquire(blocking=False):
+                close_waits.set()
+                self.acquire()
+
+    with monkeypatch.context() as patch:
+        patch.setattr("dfs_core.client.local_writer.threading", SimpleNamespace(Lock=Lock))
+        partial = PartialFile.open(tmp_path / "out", TEA)
     partial.append(memoryview(b"tea"))
     closing = threading.Thread(target=partial.close)
 
     def slow(descriptor: int) -> None:
         closing.start()
-        closing.join(0.1)  # it says that it gives up, and waits
+        assert close_waits.wait(30)
 
     monkeypatch.setattr(os, "fsync", slow)
     with pytest.raises(Cancelled):

@@ -62,6 +62,8 @@ async def test_a_long_transfer_delays_no_later_comparison(world, tmp_path, monke
 class Waiting(Watcher):
     """Lets a test wait for an act."""
 
+    sync: Synchroniser
+
     def __init__(self) -> None:
         super().__init__()
         self._new: asyncio.Queue[str] = asyncio.Queue()
@@ -80,6 +82,7 @@ async def watching(world, folder, direction, key="k", **options):
     """Changes are compared soon, and everything again soon after an error."""
     watcher = Waiting()
     sync = Synchroniser(world.client, folder, world.key(key), sync_options(direction, delete=True, **options), watcher)
+    watcher.sync = sync
     with patch.multiple(watching_module, DEBOUNCE_S=0.02, RETRY_S=(0.05,)):
         task = asyncio.create_task(sync_continuously(sync, lambda: None))
         try:
