@@ -195,6 +195,7 @@ Result = TypeVar("Result")
 
 
 NOTICE_AFTER_S = 1.0
+STATUS_TIMEOUT_S = 2.0  # for the request that finds the reason of the delay
 
 # Clients for which the waiting notice was already shown. A command may send several requests.
 _notified: weakref.WeakSet[Client] = weakref.WeakSet()
@@ -221,7 +222,7 @@ async def with_wait_notice(client: Client, work: Coroutine[Any, Any, Result]) ->
 
 async def _describe_delay(client: Client) -> str:
     try:
-        async with asyncio.timeout(NOTICE_AFTER_S + 1.0):
+        async with asyncio.timeout(STATUS_TIMEOUT_S):
             return describe_wait(await client.status())
     except (DfsError, TimeoutError):
         return "waiting for the node to respond"

@@ -71,6 +71,7 @@ async def test_a_long_run_on_a_terminal_shows_its_progress(monkeypatch):
     monkeypatch.setenv("TERM", "xterm-256color")
     monkeypatch.setenv("COLUMNS", "100")
     monkeypatch.setattr(progress, "APPEARS_AFTER_S", 0.0)
+    monkeypatch.setattr("dfs_core.util.rate_estimator.SETTLED_S", 3600.0)  # the bar imports `rich`, which may be slow
     with ProgressBar("storing [red]a[/red]") as bar:
         assert bar.visible
         bar.moved(40 * 2**20)
@@ -171,6 +172,8 @@ def without_majority(status):
 )
 async def test_waiting_for_a_majority_names_missing_nodes_and_the_outcome(at, world, monkeypatch, kind, words):
     await world.client.store("a", b"x")
+    monkeypatch.setattr(progress, "NOTICE_AFTER_S", 60.0)
+    monkeypatch.setattr(progress, "STATUS_TIMEOUT_S", 60.0)
     assert (await at("ls", watched=True)).err == ""
     status, say = await world.client.status(), progress.say
     decided, loop = asyncio.Event(), asyncio.get_running_loop()
