@@ -234,7 +234,8 @@ async def test_an_outdated_copy_of_the_node_does_not_replace_its_service(own_wor
     current = own_world.place / "n1"
 
     def copy(name: str) -> Path:
-        return Path(shutil.copytree(current, machine / name, ignore=shutil.ignore_patterns("*.sock", "tmp", "chunks")))
+        ignore = shutil.ignore_patterns("*.sock", "tmp", "chunks", "*.new")  # a running node renames files *.new
+        return Path(shutil.copytree(current, machine / name, ignore=ignore))
 
     def check_refused(outdated: Path) -> None:
         refusal = run("service", "install", "--data-dir", outdated).exception
