@@ -81,6 +81,7 @@ async def test_the_space_of_small_files_is_promised_and_then_holds_a_large_file(
     async with AsyncExitStack() as running:
         node = await run(running, disk / "node")
         client = await running.enter_async_context(Client.connect(str(node.ready_line["control"])))
+        await client.set_worker("snapshot", "pause")  # a snapshot would keep a copy of the small files
         await store_small_files(client, "mail", 5000, 4000)
         with pytest.raises(NotEnoughCopies):
             await client.store("film", content("film", 20 * MIB))
@@ -102,6 +103,7 @@ async def test_an_emptied_cluster_gets_nearly_all_its_space_back(mount):
     async with AsyncExitStack() as running:
         node = await run(running, disk / "node")
         client = await running.enter_async_context(Client.connect(str(node.ready_line["control"])))
+        await client.set_worker("snapshot", "pause")  # a snapshot would keep a copy of the small files
         first = await eventually(client.status, lambda status: 0 < status.free < 65 * MIB)
         await store_small_files(client, "mail", 1000, 4000)
         await client.remove("mail", prefix=True, purge=True)
