@@ -167,6 +167,7 @@ async def test_a_node_with_a_full_disk_still_deletes_and_stores_again_with_free_
             """Return this test's chunks that are on the small disk."""
             return chunks & chunks_on_disk(disk / "node").keys()
 
+        await until(lambda: last.node_id in first.full.context.peers.alive())  # or the others would get all copies
         await client.store("old", old)
         chunks = set(await addresses_of(client, "old"))
         await eventually(client.health, lambda health: health.state == "HEALTHY")
