@@ -91,9 +91,14 @@ SHELLS = {
     "fish": (["--no-config", "-i"], "dfs-core completion fish | source"),
 }
 
-# Prints its arguments, unless the shell asks for candidates.
+# Prints its arguments, unless the shell asks for candidates. That request is repeated if it finds none, because
+# completion waits only a second for the node.
 PRINTER = """#!/bin/sh
-if [ "$_DFS_CORE_COMPLETE" ] || [ "$1" = completion ]; then exec "$0.real" "$@"; fi
+if [ "$1" = completion ]; then exec "$0.real" "$@"; fi
+if [ "$_DFS_CORE_COMPLETE" ]; then
+    for attempt in 1 2 3 4 5; do "$0.real" "$@" | grep . && break; done
+    exit
+fi
 printf '<%s>' "$@"
 """
 
@@ -136,7 +141,8 @@ async def test_sync_watch_survives_a_node_restart_and_reports_its_activity(clust
         async with await client_of(cluster, "n1") as near, await client_of(cluster, "n2") as client:
 
             async def reported() -> WatchedFolder:
-                (found,) = (await near.status()).folders
+                # The folder is missing for a moment after each change, because the sync registers it again.
+                (found,) = (await eventually(near.status, lambda status: status.folders)).folders
                 return found
 
             async def is_stored(name: str, text: str) -> None:
