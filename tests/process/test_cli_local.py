@@ -93,8 +93,10 @@ async def test_a_removed_node_is_shown_neither_as_crashed_nor_as_ready(make_clus
         await cluster.kill("n3")
     await asyncio.to_thread(cli.ok, "remove", "n3", "--yes")
     await until(lambda: cluster.node("n3").pid is None)
-    shown = (await asyncio.to_thread(cli.ok, "local", "status")).decode()
-    assert shown.splitlines()[-1].split()[:2] == ["n3", "removed"]
+    await eventually(  # a crashed node is not shown as removed while the member list is stale
+        lambda: asyncio.to_thread(cli.ok, "local", "status"),
+        lambda shown: shown.splitlines()[-1].split()[:2] == [b"n3", b"removed"],
+    )
     listed = await Supervisor(cluster, lambda: None, lambda name: None).list_nodes()
     view = view_of(events.LocalNodesListed(listed))
     for node in cluster.nodes()[:2]:

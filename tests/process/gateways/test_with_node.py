@@ -70,7 +70,8 @@ def test_a_gateway_fails_over_and_reports_whether_the_cluster_is_writable(make_c
             s3.put_object(**k, Body=b"yy")
         asyncio.run(cluster.stop("n1"))
         assert s3.get_object(**k)["Body"].read() == b"yy"
-        assert got(endpoint, health)[0] == 200
+        while got(endpoint, health)[0] != 200:  # the check waits only half a second for a majority
+            time.sleep(0.1)
         asyncio.run(cluster.stop("n2"))
         while got(endpoint, health)[0] != 503:
             time.sleep(0.1)
