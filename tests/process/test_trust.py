@@ -83,8 +83,8 @@ async def test_a_vault_stores_chunks_but_neither_secrets_nor_key_names(cluster, 
         assert len(files) == 2
         documents = [ClusterSecrets.decode(file.read_bytes()) for file in files]
         for path in vault.rglob("*"):
-            if path.is_file():
-                content = path.read_bytes()
+            with suppress(FileNotFoundError):  # the vault has renamed a temporary file
+                content = path.read_bytes() if path.is_file() else b""
                 assert b"very-secret-name" not in content, path
                 assert b"canary-text" not in content, path
                 for document in documents:
