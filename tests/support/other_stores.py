@@ -4,7 +4,7 @@ import os
 import subprocess
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
@@ -50,8 +50,7 @@ def _running(commands: Sequence[Sequence[str]], folder: Path, urls: Sequence[str
 def minio(program: str, folder: Path, **environment: str) -> Iterator[Store]:
     """Run a MinIO server with one drive."""
     folder.mkdir()
-    with ExitStack() as open_sockets:
-        port, console = (free_port(open_sockets) for _ in range(2))
+    port, console = free_port(), free_port()
     address = f"{HOST}:{port}"
     command = [program, "server", "--quiet", "--address", address, "--console-address", f"{HOST}:{console}", "drive"]
     with _running([command], folder, [f"http://{address}/minio/health/ready"], **environment | MINIO_SETTINGS):
@@ -70,10 +69,10 @@ def minio_cluster(program: str, folder: Path, host: str) -> Iterator[Store]:
         yield Store(f"http://{addresses[0]}", MINIO_KEY, MINIO_KEY)
 
 
-def _configure_garage(folder: Path, copies: int, engine: str, open_sockets: ExitStack) -> str:
+def _configure_garage(folder: Path, copies: int, engine: str) -> str:
     """Write the configuration of one Garage node to `folder`, and return the URL of its S3 API."""
     folder.mkdir(parents=True)
-    rpc, s3, admin = (free_port(open_sockets) for _ in range(3))
+    rpc, s3, admin = (free_port() for _ in range(3))
     (folder / "garage.toml").write_text(f"""
 metadata_dir = "{folder}/meta"
 data_dir = "{folder}/data"
@@ -97,8 +96,7 @@ api_bind_addr = "{HOST}:{admin}"
 def garage(program: str, folder: Path, *, nodes: int = 1, engine: str = "sqlite") -> Iterator[Store]:
     """Run a Garage cluster with a copy on each node, and with an access key that may create buckets."""
     places = [folder / f"node{number}" for number in range(nodes)]
-    with ExitStack() as open_sockets:
-        urls = [_configure_garage(place, nodes, engine, open_sockets) for place in places]
+    urls = [_configure_garage(place, nodes, engine) for place in places]
     manage = [(program, "-c", str(place / "garage.toml")) for place in places]
 
     def run(*arguments: str, node: int = 0) -> str:

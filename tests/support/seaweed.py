@@ -3,18 +3,21 @@
 import json
 import os
 import shutil
-import socket
 import subprocess
 import time
 import urllib.error
 import urllib.request
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 from pathlib import Path
+
+from dfs_core.local.state import is_free
+from tests.support.cli import BLOCK, draw_base_port
 
 HOST = "127.0.0.1"
 KEY, SECRET = "test-key", "test-secret"
 START_S = 40.0
 SERVICES = ("master", "volume", "filer", "s3")
+_PORTS = (port for base in iter(draw_base_port, None) for port in range(base, base + BLOCK))
 
 
 def find_weed() -> str | None:
@@ -28,8 +31,7 @@ class Seaweed:
         """Keep `copies` copies of each object, on separate volume servers. The first runs in the main process."""
         self._program, self._folder, self._copies, self._volume_mib = program, folder, copies, volume_mib
         folder.mkdir()
-        with ExitStack() as open_sockets:  # keep all sockets open, so that the ports differ
-            ports = [free_port(open_sockets) for _ in range(2 * (len(SERVICES) + copies - 1))]
+        ports = [free_port() for _ in range(2 * (len(SERVICES) + copies - 1))]
         pairs = list(zip(ports[::2], ports[1::2], strict=True))
         self._ports = {name: port for name, (port, _) in zip(SERVICES, pairs, strict=False)}
         self._grpc_ports = {name: port for name, (_, port) in zip(SERVICES, pairs, strict=False)}
@@ -115,9 +117,6 @@ def answers(url: str) -> bool:
         return False
 
 
-def free_port(open_sockets: ExitStack) -> int:
-    """Return a port that stays reserved until `open_sockets` is closed."""
-    listening = open_sockets.enter_context(socket.socket())
-    listening.bind((HOST, 0))
-    port: int = listening.getsockname()[1]
-    return port
+def free_port() -> int:
+    """Return a port below the ephemeral range, which the system gives to no other program while a server starts."""
+    return next(filter(is_free, _PORTS))
