@@ -8,8 +8,12 @@ cd "$XDG_CONFIG_HOME"
 echo "$*" >> calls
 units=$DFS_SYSTEM_ROOT/etc/systemd/system
 [ "$1" = --user ] && shift && units=systemd/user
+runs() {  # a service stays a zombie if pytest has adopted it, which happens during a request to the fork server
+    [ -e pid.$1 ] && kill -0 $(cat pid.$1) 2> /dev/null &&
+        [ "$(grep -csE '^(State:.Z|Threads:.1$)' /proc/$(cat pid.$1)/status)" != 2 ]
+}
 end() {
-    [ -e pid.$1 ] && kill $(cat pid.$1) && while kill -0 $(cat pid.$1) 2> /dev/null; do sleep 0.1; done
+    [ -e pid.$1 ] && kill $(cat pid.$1) && while runs $1; do sleep 0.1; done
     rm -f pid.$1
 }
 case $1 in
@@ -29,7 +33,7 @@ disable)
     rm -f $units/default.target.wants/$3
     end $3 ;;
 show)
-    [ -e pid.$2 ] && kill -0 $(cat pid.$2) && echo "ActiveState=active" || echo "ActiveState=inactive"
+    runs $2 && echo "ActiveState=active" || echo "ActiveState=inactive"
     echo "UnitFileState=enabled"; echo "ExecMainStatus=0" ;;
 esac
 """
