@@ -150,7 +150,9 @@ async def test_damaged_packs_are_found_by_a_scrub_and_replaced(cluster, cli, dam
 
     async def intact() -> set[str]:
         held = chunks_of(cluster, "n2")
-        return {each for each in addresses & held.keys() if str(Address.of(held[each].read_bytes())) == each}
+        with contextlib.suppress(FileNotFoundError):  # the node may be compacting the damaged pack
+            return {each for each in addresses & held.keys() if str(Address.of(held[each].read_bytes())) == each}
+        return set()
 
     await eventually(intact, lambda found: found == addresses)
 
