@@ -20,7 +20,6 @@ from pathlib import Path
 from unittest.mock import patch
 
 from dfs_core.local import folder_service
-from dfs_core.replication.workers import catalog_snapshots
 from tests.world import World
 
 from .command import session
@@ -50,7 +49,6 @@ async def surroundings(place):
         patch.object(logging, "lastResort", logging.NullHandler()),  # the node's log
         patch.object(folder_service, "ensure_running", return_value=""),  # it would change the services of the tester
         patch.object(folder_service, "end"),
-        patch.object(catalog_snapshots, "FIRST_AFTER_S", 3600.0),  # a slow run would show the snapshot and its chunks
         chdir(place / "work"),
     ):
         async with World.running(place) as world:
