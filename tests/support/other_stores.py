@@ -53,7 +53,8 @@ def minio(program: str, folder: Path, **environment: str) -> Iterator[Store]:
     port, console = free_port(), free_port()
     address = f"{HOST}:{port}"
     command = [program, "server", "--quiet", "--address", address, "--console-address", f"{HOST}:{console}", "drive"]
-    with _running([command], folder, [f"http://{address}/minio/health/ready"], **environment | MINIO_SETTINGS):
+    health = f"http://{address}/minio/health/cluster"  # /ready succeeds while other requests still get a 503
+    with _running([command], folder, [health], **environment | MINIO_SETTINGS):
         yield Store(f"http://{address}", MINIO_KEY, MINIO_KEY)
 
 
