@@ -11,6 +11,7 @@ from tests.world import until
 @pytest.fixture
 def slow(store, monkeypatch):
     """One event for each question for a bucket; the answer, found before, is sent when it is set."""
+    monkeypatch.setattr("dfs_core.gateway.buckets.CACHE_TTL_S", 3600.0)  # a further question would get no answer
     questions: list[asyncio.Event] = []
     stat = store.stat
 

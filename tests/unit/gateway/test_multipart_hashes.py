@@ -77,8 +77,10 @@ async def test_memory_is_bounded(hashes, monkeypatch):
 
 
 async def test_an_idle_upload_is_no_longer_tracked(hashes, monkeypatch):
-    monkeypatch.setattr(multipart_hashes, "IDLE_TIMEOUT_S", 0.01)
     await send(hashes, 2, 12, b"waits for the first part")
+    monkeypatch.setattr(multipart_hashes, "IDLE_TIMEOUT_S", 0.01)
+    with hashes.arriving(FOLDER) as part:
+        part.add_block(b"restarts the timer")
     assert hashes.buffered > 0
     await until(lambda: not hashes.buffered)
 
