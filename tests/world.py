@@ -11,6 +11,7 @@ import asyncio
 import io
 import math
 import os
+import shutil
 import sys
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, redirect_stderr, redirect_stdout
@@ -72,6 +73,11 @@ async def answer_when(ask, reached):
 
 async def status_when(client: Client, reached: Callable[[NodeStatus], object]) -> NodeStatus:
     return await answer_when(client.status, reached)
+
+
+def back_up_running(data_dir: Path, backup: Path) -> None:
+    """Copy the data directory of a running node, without the temporary files that its threads may rename meanwhile."""
+    shutil.copytree(data_dir, backup, ignore=shutil.ignore_patterns("*.sock", "*.new"))
 
 
 class _Yes(io.StringIO):

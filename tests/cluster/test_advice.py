@@ -58,7 +58,7 @@ from dfs_tui.gateways.view import access_empty
 from dfs_tui.widgets.cells import text_of
 from tests.support.certificates import self_signed
 from tests.tui.worlds import view_of
-from tests.world import CHUNK, World, answer_when
+from tests.world import CHUNK, World, answer_when, back_up_running
 
 FILES = {f"file {number}": Random(number).randbytes(200_000) for number in range(3)}
 TABLE = {name: each for name, each in vars(advice).items() if isinstance(each, Advice)}
@@ -125,6 +125,11 @@ async def until(world: World, reached: Callable[[], bool]) -> None:
     async with asyncio.timeout(TIMEOUT_S):
         while not reached():
             await asyncio.sleep(0.05)
+
+
+async def until_all_vote(world: World) -> None:
+    """Wait until the full nodes have become voters. A cluster can be healthy before that."""
+    await until(world, lambda: all(set(node.voters) == set(world.nodes) for node in world.nodes.values()))
 
 
 async def until_output(world: World, pattern: str, *command: str, node: Node | None = None) -> str:
@@ -344,6 +349,7 @@ async def test_a_node_continues_alone_if_the_other_one_is_lost(own_world):
     await run_command(own_world, "dfs-core settings copies 2")
     await own_world.put("a", data=FILES["file 1"])
     await until_output(own_world, "HEALTHY")
+    await until_all_vote(own_world)
     before = copies(own_world)
     del own_world.chunks[lost.node_id]
     await own_world.end(lost)
@@ -383,7 +389,7 @@ async def test_a_node_that_missed_a_forced_recovery_rejoins_and_lift_warns_of_it
     place, lost, laptop = own_world.place, await own_world.join("full"), await own_world.join("full")
     await run_command(own_world, f"dfs-core layout set {laptop.node_id} --away 3d")
     await until_output(own_world, "2 of 2 voters up", "status")
-    shutil.copytree(place / "n1", place / "backup", ignore=shutil.ignore_patterns("*.sock"))
+    back_up_running(place / "n1", place / "backup")
     await (await own_world.client_of(laptop)).store("late", FILES["file 1"])
     async with own_world.stopped():
         for node in (lost, laptop):
@@ -416,6 +422,7 @@ async def test_a_machine_whose_files_are_damaged_gets_them_back_or_joins_again(o
         await own_world.join("full")
     await own_world.put("a", data=FILES["file 1"])
     await until_output(own_world, "HEALTHY")
+    await until_all_vote(own_world)
     other = next(node for node, folder in own_world.folders.items() if folder == "n2")
     await own_world.end(own_world.nodes[other])
     folder = own_world.place / "n2"
@@ -638,6 +645,7 @@ def roll_back(world: World, folder: str) -> None:
 async def refused(world: World, monkeypatch: pytest.MonkeyPatch) -> Node:
     """Roll back the disk of the second node, so that the others refuse it. Return the restarted node."""
     monkeypatch.setattr(rollback_detection, "stamp_of", lambda _: None)  # a disk image cannot be recognized as a copy
+    await until_all_vote(world)
     other = next(node for node in world.nodes.values() if node is not world.node)
     folder = world.folders[other.node_id]
     await world.end(other)
@@ -715,15 +723,19 @@ async def test_a_node_that_cannot_follow_a_leader_does_not_advise_waiting(own_wo
 @covers(advice.AWAIT_LEADER, advice.FREE_DISK, advice.UPGRADE, advice.FREE_SPACE)
 async def test_a_node_recovers_when_a_temporary_problem_ends(own_world, monkeypatch):
     other = await own_world.join("full")
+
+    def reported_levels() -> list[int]:
+        return [report.level for report in own_world.node.full.context.reports.values()]
+
     with monkeypatch.context() as patch:
         patch.setattr(Consensus, "leader", None)
         await until_advice(own_world, advice.AWAIT_LEADER)
     with monkeypatch.context() as patch:
         patch.setattr(status, "FEATURE_LEVEL", 0)  # as if the other node ran an older dfs
         await until_output(own_world, "2 of 2 voters up", "status")
-        await asyncio.sleep(0.6)
+        await until(own_world, lambda: reported_levels() == [0])
         await until_advice(own_world, advice.UPGRADE, "invite", "--role", "witness")
-    await asyncio.sleep(0.6)
+    await until(own_world, lambda: reported_levels() == [status.FEATURE_LEVEL])
     await run_command(own_world, "dfs-core invite --role witness")
     await run_command(own_world, "dfs-core settings copies 2")
     await own_world.put("a", data=FILES["file 1"])

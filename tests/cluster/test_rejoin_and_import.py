@@ -24,7 +24,7 @@ from dfs_core.server.recovery.abandoned_files import DOCUMENT
 from dfs_core.server.recovery.rejoin import rejoin
 from dfs_core.store.data_dir import DataDir, marker_of
 from dfs_core.store.pack_format import ID_BYTES, RECORD_BYTES
-from tests.world import CHUNK, World, answer_when, until
+from tests.world import CHUNK, World, answer_when, back_up_running, until
 
 pytestmark = pytest.mark.slow
 
@@ -298,7 +298,7 @@ async def test_a_rejoined_node_reports_lost_files_and_lift_then_needs_confirmati
     world = own_world
     other = await world.join("full")
     await until(lambda: other.full.consensus.leader is not None)
-    shutil.copytree(world.place / "n1", world.place / "backup", ignore=shutil.ignore_patterns("*.sock"))
+    back_up_running(world.place / "n1", world.place / "backup")
     for key in ("late", "stored again"):
         await (await world.client_of(other)).store(key, b"late")
     async with world.stopped():
@@ -318,7 +318,7 @@ async def test_a_rejoined_node_reports_lost_files_and_lift_then_needs_confirmati
     code, output = await world.run("recovery", "lift", given="no terminal")
     assert code == 2 and "--yes" in output and alarms(), output
     assert (await world.run("recovery", "lift", "--yes", given="no terminal"))[0] == 0
-    shutil.copytree(other.data_dir, world.place / "n3", ignore=shutil.ignore_patterns("*.sock"))
+    back_up_running(other.data_dir, world.place / "n3")
     assert (await world.run("recovery", "rejoin", await world.node.invite("full", 600), "--yes", folder="n3"))[0] == 0
     clone = await world.start("n3")
     await until(lambda: b"former-2" in (clone.chunk_service.state.get(DOCUMENT) or b""))
