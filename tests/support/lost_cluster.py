@@ -55,7 +55,8 @@ class LostCluster:
         parts, chunks = self.full.full.recovery, self._world.chunks[self.full.node_id].chunks
         await parts.snapshot_worker.take()
         newest = self.full.full.catalog.snapshots()[-1].number
-        await until(lambda: parts.newest_snapshot_on(self.vault.node_id) == newest)
+        # A restored node also takes one by itself, which may follow this one.
+        await until(lambda: parts.newest_snapshot_on(self.vault.node_id) >= newest)
         await until(lambda: chunks.keys() <= self.vault_chunks.keys())
 
     def fill_vault(self) -> None:
