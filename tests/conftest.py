@@ -161,6 +161,9 @@ def pytest_runtest_teardown() -> Iterator[None]:
         # A closed uvloop keeps its handlers: a later test, or a forked process, would not notice these signals.
         signal.signal(signal.SIGTERM, signal.SIG_DFL)
         signal.signal(signal.SIGINT, signal.default_int_handler)
+        # Textual's driver keeps these handlers, which would crash a test run that is suspended and resumed.
+        signal.signal(signal.SIGTSTP, signal.SIG_DFL)
+        signal.signal(signal.SIGCONT, signal.SIG_DFL)
 
 
 @pytest.hookimpl(tryfirst=True)
