@@ -1,58 +1,102 @@
 """pytest hooks and settings for the whole test suite."""
 
 import ast
+import asyncio
 import atexit
 import gc
 import os
-import shutil
 import signal
 import sys
-import tempfile
 from collections import Counter
 from collections.abc import Iterator
+from contextlib import nullcontext
 from inspect import iscoroutinefunction
 from pathlib import Path
 from typing import Any
 
-import psutil
 import pytest
+import uvloop
 from hypothesis import HealthCheck, settings
 
-from tests.support.memory_folder import MEMORY
+from tests.support import isolation
+from tests.support.programs import MISSING, needs_of, require
+from tests.support.virtual_time import VirtualTimeLoop, virtual_time
 
 # No deadline: an example's duration depends on the machine as much as on the code, and the timeout catches hung tests.
-# Each run draws new examples; earlier failures are saved and tried first.
-settings.register_profile("dfs", max_examples=40, deadline=None, suppress_health_check=[HealthCheck.too_slow])
-settings.load_profile("dfs")
-
-MEMORY_BYTES_MIN = 8 << 30  # several times the peak usage of a full run
+# Every run tries the same examples. `make search` draws new ones.
+_UNHURRIED = {"deadline": None, "suppress_health_check": [HealthCheck.too_slow], "database": None}
+settings.register_profile("fixed", max_examples=40, derandomize=True, **_UNHURRIED)
+settings.register_profile("search", max_examples=200, derandomize=False, print_blob=True, **_UNHURRIED)
+settings.load_profile("search" if os.environ.get("DFS_TEST_SEARCH") else "fixed")
 
 TESTS = Path(__file__).parent
 GROUP_SIZE = (
     30  # tests of one file per xdist group: they share fixtures, and each group costs messages between processes
 )
-IO_BOUND = ("process", "released", "browser")  # these wait for other processes two thirds of the time
+# The tests of these directories start real processes, and wait for them two thirds of the time.
+WITH_PROCESSES = ("process", "released", "browser", "thrash", "moving", "emergencies", "packages", "systemd")
 LONG = ("test_survival", "test_readme", "test_guides", "test_terminal_dashboard", "test_space")
+_HAS_FAILED = pytest.StashKey[bool]()
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Set up the environment: a bytecode cache for child processes, temporary directories, and SIGINT handling."""
-    cache = getattr(config, "cache", None)  # there is none under -p no:cacheprovider
-    if cache is not None and os.environ.pop("PYTHONDONTWRITEBYTECODE", ""):
-        os.environ["PYTHONPYCACHEPREFIX"] = str(cache.mkdir("bytecode"))
-    # Tests fsync thousands of files. On a disk shared with other programs, that took a third of the run time.
-    if MEMORY.is_dir() and min(shutil.disk_usage(MEMORY).free, psutil.virtual_memory().available) > MEMORY_BYTES_MIN:
-        os.environ.setdefault("TMPDIR", str(MEMORY))
-        tempfile.tempdir = None  # make tempfile read TMPDIR again
-    state = tempfile.mkdtemp(prefix="dfs-", dir="/tmp")  # short: control sockets of nodes with long paths go there
-    os.environ["XDG_STATE_HOME"] = state
-    os.environ.pop("SUDO_UID", None)  # advice differs under sudo
-    os.environ["DFS_SYSTEM_ROOT"] = f"{state}/system"  # hides the system node of this machine
-    config.add_cleanup(lambda: shutil.rmtree(state, ignore_errors=True))
+    """Set up the environment, the temporary directory, and SIGINT handling. xdist workers inherit the first two."""
+    if not hasattr(config, "workerinput"):
+        place = isolation.isolate()
+        config.add_cleanup(lambda: config.stash.get(_HAS_FAILED, False) or isolation.remove(place))
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:  # a shell's background jobs inherit an ignored SIGINT
         signal.signal(signal.SIGINT, signal.default_int_handler)
     if sys.version_info < (3, 11, 5):
         ast.parse = _parse_without_collecting
+
+
+def _directory(item: pytest.Item) -> str:
+    return item.path.relative_to(TESTS).parts[0]
+
+
+def _is_async(function: Any) -> bool:
+    property_test = getattr(function, "hypothesis", None)
+    return iscoroutinefunction(property_test.inner_test if property_test else function)
+
+
+def _has_real_time(item: pytest.Item) -> bool:
+    return _directory(item) in WITH_PROCESSES or item.get_closest_marker("real_time") is not None
+
+
+def pytest_asyncio_loop_factories(item: pytest.Item) -> dict[str, Any]:
+    """Run async tests in virtual time, and those marked `real_time` on the event loop that nodes have."""
+    if _directory(item) in WITH_PROCESSES:
+        return {"asyncio": asyncio.new_event_loop}
+    return {"uvloop": uvloop.new_event_loop} if _has_real_time(item) else {"virtual": VirtualTimeLoop}
+
+
+@pytest.hookimpl(wrapper=True, trylast=True)
+def pytest_runtest_protocol(item: pytest.Function) -> Iterator[None]:
+    with virtual_time() if _is_async(item.function) and not _has_real_time(item) else nullcontext():
+        return (yield)
+
+
+def pytest_itemcollected(item: pytest.Item) -> None:
+    """Mark the tests of `make integration`: all that need more than Python, and most of those with real processes."""
+    has_processes = _directory(item) in WITH_PROCESSES and not item.get_closest_marker("smoke")
+    if has_processes or needs_of(item) - {"linux"}:
+        item.add_marker(pytest.mark.integration)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    require(needs_of(item))
+
+
+def pytest_terminal_summary(terminalreporter: Any, config: pytest.Config) -> None:
+    """Name what skipped tests need, and where failed tests have left their files."""
+    reasons = Counter(each.longrepr[2].partition(MISSING)[2] for each in terminalreporter.stats.get("skipped", ()))
+    for missing, count in reasons.items():
+        if missing:
+            terminalreporter.write_line(f"{count} tests were skipped because they need {missing}")
+    if terminalreporter.stats.get("failed") or terminalreporter.stats.get("error"):
+        config.stash[_HAS_FAILED] = True
+        terminalreporter.write_line(f"The files of the failed tests are in {os.environ['TMPDIR']}")
 
 
 def _parse_without_collecting(*arguments: Any, parse: Any = ast.parse, **named: Any) -> Any:
@@ -109,16 +153,16 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     computing: dict[str, list[pytest.Item]] = {}
     counted: Counter[Path] = Counter()
     for item in items:
-        folder = item.path.relative_to(TESTS).parts[0]
+        folder = _directory(item)
         if mark := item.get_closest_marker("xdist_group"):
             name = str(mark.args[0])
-        elif folder in (*IO_BOUND, "cluster", "simulation"):
+        elif folder in (*WITH_PROCESSES, "cluster", "simulation"):
             name = item.nodeid
         else:
             name = f"{item.path.relative_to(TESTS)} {counted[item.path] // GROUP_SIZE}"
             counted[item.path] += 1
             item.add_marker(pytest.mark.xdist_group(name))
-        (waiting if folder in IO_BOUND else computing).setdefault(name, []).append(item)
+        (waiting if folder in WITH_PROCESSES else computing).setdefault(name, []).append(item)
     long_first = sorted(waiting.values(), key=lambda group: (group[0].path.stem not in LONG, -len(group)))
     placed = []
     for groups, end in ((long_first, 0.8), ([*computing.values()], 1.0)):
@@ -137,8 +181,7 @@ def pytest_collection_finish() -> None:
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     """Run the async tests that use a `World` in one event loop per file, because a world is bound to its loop."""
     has_world = not {"world_of_file", "own_world"}.isdisjoint(metafunc.fixturenames)
-    property_test = getattr(metafunc.function, "hypothesis", None)
-    if has_world and iscoroutinefunction(property_test.inner_test if property_test else metafunc.function):
+    if has_world and _is_async(metafunc.function):
         shared = pytest.mark.asyncio(loop_scope="module")
         shared(metafunc.function)  # for the test items generated from it
         metafunc.definition.add_marker(shared, append=False)

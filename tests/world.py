@@ -1,15 +1,15 @@
 """A real node in the test's process and a real client connected to it, for testing a node's behaviour.
 
-Unlike in production, chunks are kept in memory, and the first catalog snapshot is not taken 20 s after the first file:
-it would add chunks while a test counts them. The `world` fixture is started once per test file, so each test must use
-separate keys (`World.key`). Tests that change settings or members, or that count everything in the cluster, use
-`own_world`. Both run in one event loop per file, so an async fixture that uses them needs
-`@pytest_asyncio.fixture(loop_scope="module")`.
+Unlike in production, chunks are kept in memory, and the workers that add or delete chunks start paused: they would
+change what a test counts. `World.resume` starts them.
+
+The `world` fixture is started once per test file, so each test must use separate keys (`World.key`). Tests that change
+settings or members, or that count everything in the cluster, use `own_world`. Both run in one event loop per file, so
+an async fixture that uses them needs `@pytest_asyncio.fixture(loop_scope="module")`.
 """
 
 import asyncio
 import io
-import math
 import os
 import shutil
 import sys
@@ -19,6 +19,7 @@ from dataclasses import replace
 from functools import partial
 from itertools import count
 from pathlib import Path
+from random import Random
 from typing import Any
 from unittest.mock import AsyncMock, patch
 
@@ -27,52 +28,39 @@ import pytest_asyncio
 
 from dfs_core.cli.main import main
 from dfs_core.client import Client
-from dfs_core.encoding.control_messages import EventRecorded, FileMoved, NodeStatus, RetrieveFile
+from dfs_core.encoding.control_messages import EventRecorded, FileMoved, RetrieveFile
 from dfs_core.encoding.message_base import Message
 from dfs_core.errors import PeerUnreachable
 from dfs_core.limits import CHUNK_BYTES_MIN, GIB, MIB
 from dfs_core.model.ids import IMPORT_RECORDS, Address, NodeId
 from dfs_core.replication.event_bus import Subscription
-from dfs_core.replication.workers import catalog_snapshots
+from dfs_core.replication.workers import worker
+from dfs_core.replication.workers.worker import WorkerRunner
 from dfs_core.server import Node, NodeConfig
 from dfs_core.server.cluster_init import InitResult, init
 from dfs_core.server.cluster_join import join
+from dfs_core.server.maintenance import chunk_worker_setup
+from dfs_core.server.maintenance.chunk_worker_setup import OVERDUE_SHOWN
 from dfs_core.server.node_dependencies import Environment
 from dfs_core.store.base import ChunkStore, Durability
 from dfs_core.store.memory import MemoryChunkStore
 from dfs_core.transport.exchange import Exchange, Handler
 from dfs_core.transport.link import Link, connect_local
+from tests.support.virtual_time import WITHIN_S, advance_until
 
 CHUNK = CHUNK_BYTES_MIN  # the size of chunks in this cluster
-
-
-async def until(reached: Callable[[], bool]) -> None:
-    async with asyncio.timeout(30):
-        while not reached():
-            await asyncio.sleep(0.005)
+CHUNK_WORKERS = ("snapshot", "collect", "expire", "resync", "rebalance")  # they add or delete chunks
 
 
 async def recorded(watcher: Subscription, part: str) -> str:
     """Wait for an event whose text contains `part`, and return the text. `watcher` is from
     `Node.events.subscribe()`.
     """
-    async with asyncio.timeout(30):
+    async with asyncio.timeout(WITHIN_S):
         while True:
             event = await watcher.next()
             if isinstance(event, EventRecorded) and part in event.text:
                 return event.text
-
-
-async def answer_when(ask, reached):
-    """Call `ask` repeatedly until its result satisfies `reached`, and return that result."""
-    async with asyncio.timeout(30):
-        while not reached(answer := await ask()):
-            await asyncio.sleep(0.01)
-    return answer
-
-
-async def status_when(client: Client, reached: Callable[[NodeStatus], object]) -> NodeStatus:
-    return await answer_when(client.status, reached)
 
 
 def back_up_running(data_dir: Path, backup: Path) -> None:
@@ -115,6 +103,9 @@ class World:
         self._stores: dict[str, MemoryChunkStore] = {}  # by name of the data directory
         self.on_disk: set[str] = set()  # names of the data directories that get a real chunk store
         self.folders: dict[NodeId, str] = {}  # names of the data directories below `place`
+        self._paused = set(CHUNK_WORKERS)
+        self._runners: list[WorkerRunner] = []
+        self._without_alarm = [*OVERDUE_SHOWN, *CHUNK_WORKERS]  # no owner has forgotten these pauses
 
     @classmethod
     @asynccontextmanager
@@ -125,10 +116,10 @@ class World:
             init, folder / "n1", listen="127.0.0.1:0", capacity=GIB, chunk_bytes=CHUNK
         )
         async with world._stack as stack:
-            stack.enter_context(patch.object(catalog_snapshots, "FIRST_AFTER_S", math.inf))
+            stack.enter_context(patch.object(chunk_worker_setup, "OVERDUE_SHOWN", world._without_alarm))
             world.node = await world._start("n1")
             world.client = await stack.enter_async_context(Client.connect(world.control))
-            await until(lambda: world.node.full.writer.chunk_bytes() == CHUNK)  # wait for the settings to load
+            await advance_until(lambda: world.node.full.writer.chunk_bytes() == CHUNK)  # wait for the settings to load
             yield world
 
     async def _start(self, name: str) -> Node:
@@ -137,14 +128,37 @@ class World:
         async def opened(place: Path, *, capacity_bytes: int | None, durability: Durability) -> ChunkStore:
             return store
 
-        environment = Environment(local_requests=self._with_faults)
+        environment = Environment(random=Random(name), local_requests=self._with_faults)
         if name not in self.on_disk:
             environment = replace(environment, open_store=opened)
         node_stack = await self._stack.enter_async_context(AsyncExitStack())
-        node = await node_stack.enter_async_context(Node(NodeConfig.load(self.place / name), environment))
+        with patch.object(worker, "WorkerRunner", self._runner):
+            node = await node_stack.enter_async_context(Node(NodeConfig.load(self.place / name), environment))
         self._node_stacks[node.node_id], self.nodes[node.node_id] = node_stack, node
         self.chunks[node.node_id], self.folders[node.node_id] = store, name
         return node
+
+    def _runner(self, *arguments: Any, **named: Any) -> WorkerRunner:
+        self._runners.append(runner := WorkerRunner(*arguments, **named))
+        runner.paused = runner.worker.name in self._paused
+        return runner
+
+    def resume(self, *names: str) -> None:
+        """Run these of the `CHUNK_WORKERS`, or all of them, on all present and future nodes."""
+        self._set_paused(self._paused - set(names or CHUNK_WORKERS))
+
+    def pause(self, *names: str) -> None:
+        """Pause these of the `CHUNK_WORKERS` again, or all of them."""
+        self._set_paused(self._paused | set(names or CHUNK_WORKERS))
+
+    def _set_paused(self, names: set[str]) -> None:
+        for runner in self._runners:
+            if runner.worker.name in names - self._paused:
+                runner.pause()
+            elif runner.worker.name in self._paused - names:
+                runner.resume()
+        self._paused = names
+        self._without_alarm[:] = [*OVERDUE_SHOWN, *names]
 
     @property
     def control(self) -> Path:
@@ -192,7 +206,7 @@ class World:
         invitation = await self.node.invite(role, 600.0)
         await asyncio.to_thread(join, invitation, self.place / name, listen="127.0.0.1:0", capacity=GIB, **options)
         node = await self._start(name)
-        await until(lambda: node.node_id in self.node.full.context.peers.alive())
+        await advance_until(lambda: node.node_id in self.node.full.context.peers.alive())
         return node
 
     async def client_of(self, node: Node) -> Client:
@@ -207,7 +221,7 @@ class World:
     async def end(self, node: Node) -> None:
         """Stop a node that has joined, and wait until the first one has noticed."""
         await self.stop(node)
-        await until(lambda: node.node_id not in self.node.full.context.peers.alive())
+        await advance_until(lambda: node.node_id not in self.node.full.context.peers.alive())
 
     async def start(self, name: str) -> Node:
         """Start a stopped node. `name` is the name of its data directory, which is `n1` for the first node."""
@@ -272,7 +286,7 @@ class World:
         """Switch to chunks of 1 MiB, which speeds up tests with large files."""
         if self.node.full.writer.chunk_bytes() != MIB:
             await self.client.change_setting("chunk_bytes", MIB)
-            await until(lambda: self.node.full.writer.chunk_bytes() == MIB)
+            await advance_until(lambda: self.node.full.writer.chunk_bytes() == MIB)
 
     async def empty(self) -> None:
         """Delete all keys with their history, and the records of imports."""
@@ -369,6 +383,7 @@ def world(world_of_file: World) -> Iterator[World]:
     made.requests.clear()
     yield made
     made.calm()
+    made.pause()
 
 
 @pytest_asyncio.fixture(loop_scope="module")

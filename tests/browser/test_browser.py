@@ -11,6 +11,8 @@ from tests.tui.web.test_server import serve
 
 from .chromium import Browser, chromium
 
+pytestmark = pytest.mark.needs("chromium")
+
 PNG = b"\x89PNG\r\n\x1a\n"
 DRAWN = "document.body !== null && document.body.classList.contains('-first-byte')"
 FOCUSED = "document.activeElement.className === 'xterm-helper-textarea'"
@@ -39,7 +41,6 @@ async def check_foreign_page(browser: Browser, own_url: str) -> None:
 
 
 @pytest.mark.timeout(300)
-@pytest.mark.slow
 async def test_the_link_opens_the_dashboard_for_its_own_page_and_a_retrieved_file_is_a_download(tmp_path, monkeypatch):
     monkeypatch.setenv("DFS_HOME", str(tmp_path))
     (tmp_path / "dashboard.json").write_text(state_to_json(SavedState(view="keys", flat=True, welcomed=True)))

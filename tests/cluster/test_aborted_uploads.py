@@ -43,7 +43,6 @@ async def fail_during_another_upload(steps: RaceSteps) -> None:
     assert await steps.cluster.ask(third, third.ready.retrieve("key")) == NEW
 
 
-@pytest.mark.slow
 def test_without_checking_pins_the_cleanup_fails_a_concurrent_upload(monkeypatch):
     run_race(fail_during_another_upload)
     monkeypatch.setattr(ChunkPins, "approve_deletion", lambda self, addresses: [True] * len(addresses))
@@ -51,7 +50,6 @@ def test_without_checking_pins_the_cleanup_fails_a_concurrent_upload(monkeypatch
         run_race(fail_during_another_upload)
 
 
-@pytest.mark.slow
 def test_a_failed_upload_leaves_nothing_on_any_node():
     async def work(steps: RaceSteps) -> None:
         def stored() -> list[set[Address]]:
@@ -82,7 +80,6 @@ async def upload_during_the_cleanup(steps: RaceSteps) -> None:
     assert await steps.cluster.ask(third, third.ready.retrieve("key")) == NEW
 
 
-@pytest.mark.slow
 def test_without_waiting_for_an_approved_deletion_a_new_upload_fails(monkeypatch):
     async def do_not_wait(self: ChunkPins, addresses: object) -> None:
         return

@@ -57,8 +57,9 @@ from dfs_tui.cluster.empty_view_placeholders import lost
 from dfs_tui.gateways.view import access_empty
 from dfs_tui.widgets.cells import text_of
 from tests.support.certificates import self_signed
+from tests.support.virtual_time import advance_until
 from tests.tui.worlds import view_of
-from tests.world import CHUNK, World, answer_when, back_up_running
+from tests.world import CHUNK, World, back_up_running
 
 FILES = {f"file {number}": Random(number).randbytes(200_000) for number in range(3)}
 TABLE = {name: each for name, each in vars(advice).items() if isinstance(each, Advice)}
@@ -73,7 +74,7 @@ SHORTER_INTERVALS = {
     "server.maintenance.health.SILENT_S": 2.0,
     "server.maintenance.vault_hold.CHECK_INTERVAL_S": 0.2,
 }
-pytestmark = [pytest.mark.timeout(400), pytest.mark.slow]  # on a busy machine, several waits may each be long
+pytestmark = pytest.mark.timeout(400)  # on a busy machine, several waits may each be long
 _covered: set[Advice] = set()
 _seen: set[Advice] = set()
 
@@ -780,7 +781,7 @@ async def test_a_vault_is_advised_about_its_deletion_hold_and_capacity(own_world
     await run_command(own_world, f"dfs-core layout set {vault.node_id.short} --capacity 3G")
     (fit,) = await until_advice(own_world, advice.FIT_CAPACITY, "status", at=vault)
     await run_command(own_world, fit)
-    await answer_when(vault.status, lambda status: "the layout expects" not in str(status.alarms))
+    await advance_until(vault.status, lambda status: "the layout expects" not in str(status.alarms))
     with monkeypatch.context() as patch:
         full = Usage(1, 1, 2, 0, held_chunks=1, held_bytes=1)
         patch.setattr(DeletionHoldStore, "usage", AsyncMock(return_value=full))

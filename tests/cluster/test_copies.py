@@ -107,13 +107,11 @@ async def delete_surplus_copies(steps: RaceSteps) -> None:
     assert steps.copies(NEW, *steps.cluster.nodes) <= 1
 
 
-@pytest.mark.slow
 def test_a_surplus_copy_is_deleted_if_nothing_needs_it():
     run_race(delete_surplus_copies)
 
 
 @pytest.mark.parametrize("seed", [5, 501])
-@pytest.mark.slow
 def test_uploads_keep_their_write_quorum_under_random_faults(seed):
     """Files with one copy and files with two share their contents, while nodes crash and chunks are deleted.
 
@@ -125,7 +123,6 @@ def test_uploads_keep_their_write_quorum_under_random_faults(seed):
 
 
 @pytest.mark.parametrize("race", [upload_that_reuses_a_surplus_copy, raise_the_number_again])
-@pytest.mark.slow
 def test_without_approval_by_all_full_nodes_a_needed_copy_is_deleted(race, monkeypatch):
     async def approve_everything(_: object, request: resync.AskRelied, **__: object) -> list[bool]:
         return [True] * len(request.copies)
@@ -136,7 +133,6 @@ def test_without_approval_by_all_full_nodes_a_needed_copy_is_deleted(race, monke
         run_race(race)
 
 
-@pytest.mark.slow
 def test_if_reused_chunks_were_pinned_after_the_count_an_upload_would_miss_its_write_quorum(monkeypatch):
     async def count_and_pin(self: CopyCounter, owner: object, addresses: list[Address]):
         copies = await self._batcher.submit(addresses)

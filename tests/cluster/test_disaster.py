@@ -19,8 +19,6 @@ from tests.simulation.simulation import restore_from, snapshot_catalog, storing_
 
 from .test_repair import all_are, all_chunks_placed
 
-pytestmark = pytest.mark.slow
-
 FILES = {f"file {size}": Random(size).randbytes(size) for size in (0, 1, 4_096, 4_097, 70_000, 300_000, 1_000_000)}
 
 

@@ -24,8 +24,6 @@ from tests.simulation.scenarios import run_scenario
 from .test_disaster import alarms, until_alarm
 from .test_repair import all_chunks_placed
 
-pytestmark = pytest.mark.slow
-
 FILES = {f"photo {number}": Random(number).randbytes(70_000) for number in range(8)}
 LATE = {"late": b"late" * 20_000}
 

@@ -30,7 +30,6 @@ SECONDS = float(os.environ.get("DFS_SIM_S", "2"))
 
 
 @pytest.mark.timeout(SECONDS + 180)
-@pytest.mark.slow
 def test_random_runs_delete_every_unused_chunk_and_no_used_one():
     until = time.monotonic() + SECONDS
     for seed in range(1, 1_000_000):
@@ -40,7 +39,6 @@ def test_random_runs_delete_every_unused_chunk_and_no_used_one():
             break
 
 
-@pytest.mark.slow
 def test_a_returning_node_ends_up_with_reused_chunks_and_without_condemned_ones():
     async def work(steps: RaceSteps) -> None:
         first, second, third = steps.cluster.nodes
@@ -58,7 +56,6 @@ def test_a_returning_node_ends_up_with_reused_chunks_and_without_condemned_ones(
     run_race(work)
 
 
-@pytest.mark.slow
 def test_the_checker_notices_a_chunk_deleted_outside_the_cluster(monkeypatch):
     monkeypatch.setattr(gc_simulation, "FAULT_PHASE_S", 4.0)
     check = GcSimulation.check_copies
@@ -172,7 +169,6 @@ def loses_nothing(seed: int) -> bool:
 @pytest.mark.timeout(300)
 @pytest.mark.xdist_group("collecting without a safeguard")  # they share the cache of `loses_nothing`
 @pytest.mark.parametrize("name", NAMES)
-@pytest.mark.slow
 def test_a_chunk_is_lost_without_the_safeguard(name):
     found = next((seed for seed in seeds(GC)[name] if found_by(name, seed)), None)
     assert found is not None, "the recorded seeds no longer need the safeguard: find others with `make ablation`"
@@ -180,7 +176,6 @@ def test_a_chunk_is_lost_without_the_safeguard(name):
 
 
 @pytest.mark.parametrize("safeguard", SAFEGUARDS, ids=lambda safeguard: safeguard.name)
-@pytest.mark.slow
 def test_the_scenario_loses_data_without_the_safeguard(safeguard):
     safeguard.scenario()
     with pytest.MonkeyPatch.context() as patch:
@@ -189,7 +184,6 @@ def test_the_scenario_loses_data_without_the_safeguard(safeguard):
             safeguard.scenario()
 
 
-@pytest.mark.slow
 def test_pending_repairs_of_a_damaged_chunk_in_a_deletion_hold_are_dropped():
     async def work(steps: RaceSteps) -> None:
         first, second, _, vault = steps.cluster.nodes

@@ -37,7 +37,6 @@ async def store_alone(cluster: SimCluster, min_copies: int = 0) -> None:
     await RaceSteps(cluster).store(first, "key", DATA, min_copies=min_copies)
 
 
-@pytest.mark.slow
 def test_if_intermittent_nodes_voted_nothing_could_be_stored_while_they_are_offline(tmp_path, monkeypatch):
     def all_full(members: Sequence[Member], now: object) -> list[Member]:
         return [member for member in members if member.holds_secrets]
@@ -70,19 +69,16 @@ async def sleep_and_return(cluster: SimCluster) -> None:
     assert {node.number: stored & set(node.store.chunks) for node in cluster.nodes} == before, "nothing was copied"
 
 
-@pytest.mark.slow
 def test_nothing_is_copied_while_an_intermittent_node_is_offline(tmp_path):
     simulated(tmp_path, sleep_and_return, nodes=3, intermittent=1)
 
 
-@pytest.mark.slow
 def test_if_copies_on_intermittent_nodes_counted_the_cluster_would_be_degraded(tmp_path, monkeypatch):
     monkeypatch.setattr(Layout, "intermittent", frozenset())
     with pytest.raises(AssertionError, match="DEGRADED"):
         simulated(tmp_path, sleep_and_return, nodes=3, intermittent=1)
 
 
-@pytest.mark.slow
 def test_without_its_own_timeout_an_intermittent_node_would_be_marked_out(tmp_path, monkeypatch):
     def ignore_away_ms(members: Sequence[Member], *args: object, **more: object) -> OutDecision:
         return decide_out([replace(member, away_ms=0) for member in members], *args, **more)
@@ -92,7 +88,6 @@ def test_without_its_own_timeout_an_intermittent_node_would_be_marked_out(tmp_pa
         simulated(tmp_path, sleep_and_return, nodes=3, intermittent=1)
 
 
-@pytest.mark.slow
 def test_with_a_write_quorum_of_two_a_node_with_a_witness_would_store_nothing_alone(tmp_path):
     simulated(tmp_path / "with the rule", store_alone, nodes=2, witness=True)
 

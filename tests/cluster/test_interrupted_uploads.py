@@ -66,8 +66,7 @@ def crash_during_an_upload(free: Callable[[SimCluster], Awaitable[None]], *, of_
         run_scenario(7, folder, scenario)
 
 
-@pytest.mark.parametrize("of_leader", [pytest.param(False, marks=pytest.mark.slow), True])
-@pytest.mark.slow
+@pytest.mark.parametrize("of_leader", [False, True])
 def test_an_upload_that_needs_the_space_gets_it_at_once(of_leader):
     async def make_room(cluster: SimCluster) -> None:
         leader = leader_of(cluster)
@@ -76,7 +75,6 @@ def test_an_upload_that_needs_the_space_gets_it_at_once(of_leader):
     crash_during_an_upload(make_room, of_leader=of_leader)
 
 
-@pytest.mark.slow
 def test_free_is_finished_by_the_next_leader():
     async def free_and_step_down(cluster: SimCluster) -> None:
         leader = leader_of(cluster)
@@ -90,6 +88,5 @@ def test_free_is_finished_by_the_next_leader():
     crash_during_an_upload(free_and_step_down, of_leader=False)
 
 
-@pytest.mark.slow
 def test_the_space_is_freed_after_an_hour_without_any_request():
     crash_during_an_upload(lambda _: asyncio.sleep(1.5 * KEPT_S), of_leader=True)

@@ -22,8 +22,6 @@ from tests.simulation.scenarios import store as store_keys
 
 from .test_disaster import alarms
 
-pytestmark = pytest.mark.slow
-
 WITH_WITNESS = {"nodes": 2, "witness": True, "copies": 2}
 
 

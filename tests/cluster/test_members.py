@@ -11,7 +11,6 @@ from .test_repair import all_are, simulated
 OUT_S = 12.0
 
 
-@pytest.mark.slow
 def test_a_lost_node_is_marked_out_loses_its_vote_and_returns(tmp_path):
     async def work(cluster: SimCluster) -> None:
         joined = {node.node_id: "joined" for node in cluster.nodes}
@@ -36,7 +35,6 @@ def test_a_lost_node_is_marked_out_loses_its_vote_and_returns(tmp_path):
 
 
 @pytest.mark.parametrize(("via", "slow_s"), [("the leader", 0.03), ("the other", 0.0)])
-@pytest.mark.slow
 def test_the_leader_of_two_voters_may_be_removed(tmp_path, via, slow_s):
     """Regression test for seed 1890: the removed leader's links closed while it still voted, blocking the other
     node.
@@ -56,7 +54,6 @@ def test_the_leader_of_two_voters_may_be_removed(tmp_path, via, slow_s):
     simulated(tmp_path, work, nodes=2)
 
 
-@pytest.mark.slow
 def test_the_only_node_that_is_always_on_may_be_removed(tmp_path):
     """The other nodes are intermittent, so they become voters only through the removal."""
 
@@ -71,7 +68,6 @@ def test_the_only_node_that_is_always_on_may_be_removed(tmp_path):
     run_scenario(5, tmp_path, work, nodes=1, intermittent=2)
 
 
-@pytest.mark.slow
 def test_a_one_way_link_failure_is_reported_with_its_direction(tmp_path):
     async def work(cluster: SimCluster) -> None:
         one, two, three = cluster.nodes

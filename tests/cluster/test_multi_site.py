@@ -63,12 +63,10 @@ async def store_from_both(cluster: SimCluster, rented: SimNode, home: SimNode, f
     await cluster.ask(friend, friend.ready.store("key 2", b"tea"))
 
 
-@pytest.mark.slow
 def test_a_site_that_the_leader_cannot_reach_uses_a_relay_until_a_direct_link_works(tmp_path):
     run_with_blocked_sites(tmp_path, store_from_both)
 
 
-@pytest.mark.slow
 def test_without_relays_a_site_that_the_leader_cannot_reach_stores_nothing(tmp_path, monkeypatch):
     monkeypatch.setattr(mesh, "supports_relay", lambda link: False)
 
@@ -88,7 +86,6 @@ def fast_leader_transfer(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.usefixtures("fast_leader_transfer")
-@pytest.mark.slow
 def test_leadership_moves_to_the_node_that_reaches_all_others(tmp_path):
     async def scenario(cluster: SimCluster, rented: SimNode, home: SimNode, friend: SimNode) -> None:
         await cluster.until(lambda: leads(rented), "rented leads", 4 * leader_transfer.BETTER_FOR_S)
@@ -97,7 +94,6 @@ def test_leadership_moves_to_the_node_that_reaches_all_others(tmp_path):
 
 
 @pytest.mark.usefixtures("fast_leader_transfer")
-@pytest.mark.slow
 def test_without_leadership_transfer_a_leader_that_needs_a_relay_stays(tmp_path, monkeypatch):
     monkeypatch.setattr(leader_transfer.LeaderTransfer, "check", lambda self: None)
 
@@ -148,7 +144,6 @@ async def times_sent(cluster: SimCluster, leader: SimNode) -> float:
 
 
 @pytest.mark.parametrize("witness", [False, True])
-@pytest.mark.slow
 def test_small_files_leave_the_leader_once_for_all_distant_members(tmp_path, witness):
     async def scenario(cluster: SimCluster, leader: SimNode) -> None:
         assert await times_sent(cluster, leader) < 1.5
@@ -159,7 +154,6 @@ def test_small_files_leave_the_leader_once_for_all_distant_members(tmp_path, wit
     run_with_distant_sites(tmp_path, witness=witness, scenario=scenario)
 
 
-@pytest.mark.slow
 def test_without_forwarding_small_files_leave_the_leader_once_for_each_distant_member(tmp_path, monkeypatch):
     monkeypatch.setattr(EntryForwarder, "chain", lambda self, nodes: ())
 

@@ -29,8 +29,6 @@ from dfs_core.model.raft_types import (
 from tests.ablations import RAFT, seeds
 from tests.simulation.raft_chaos import run
 
-pytestmark = pytest.mark.slow
-
 UNSYNCED_SEED = 13
 _LOST = "leader completeness|state-machine safety|acknowledged .* was replaced|was acknowledged"
 _STALE = "misses the command acknowledged"

@@ -486,7 +486,6 @@ def terms_under_congestion(delay_s: Callable[[bytes], float]) -> int:
     return max(cluster.checks.leaders) - before
 
 
-@pytest.mark.slow
 def test_without_measured_round_trips_a_congested_network_changes_the_leader():
     assert terms_under_congestion(lambda node: LATE_S) == 0
     assert terms_under_congestion(lambda node: 0.0) > 3
@@ -507,7 +506,6 @@ def all_caught_up(cluster: SimCluster) -> bool:
     return len({(applier.applied_index, applier.digest) for applier in appliers}) == 1
 
 
-@pytest.mark.slow
 def test_a_node_behind_the_log_gets_a_snapshot_although_it_crashes_and_uploads_continue(tmp_path):
     async def scenario(cluster: SimCluster) -> None:
         first, _, away = cluster.nodes

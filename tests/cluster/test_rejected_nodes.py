@@ -17,8 +17,6 @@ from tests.simulation.scenarios import run_scenario
 
 from .test_rollback import alive, copied_while_stopped
 
-pytestmark = pytest.mark.slow
-
 
 async def survives_clone(cluster: SimCluster, copy: Path) -> SimNode | None:
     """Start a clone of the last node repeatedly. Return the running clone, or None if it displaced the original."""

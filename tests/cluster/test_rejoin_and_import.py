@@ -24,9 +24,8 @@ from dfs_core.server.recovery.abandoned_files import DOCUMENT
 from dfs_core.server.recovery.rejoin import rejoin
 from dfs_core.store.data_dir import DataDir, marker_of
 from dfs_core.store.pack_format import ID_BYTES, RECORD_BYTES
-from tests.world import CHUNK, World, answer_when, back_up_running, until
-
-pytestmark = pytest.mark.slow
+from tests.support.virtual_time import advance_until
+from tests.world import CHUNK, World, back_up_running
 
 FILES = {"large": Random(1).randbytes(20 * CHUNK), "small": Random(2).randbytes(CHUNK // 2)}
 
@@ -46,7 +45,7 @@ async def removed_with_last_copies(world: World, role: str, **options: object) -
     await world.client.remove_member(str(other.node_id), force=True)
     await world.stop(other)
     mark_rejected(world.place / "n2", "it was removed from the cluster")
-    await until(lambda: world.node.health.state == "LOST")
+    await advance_until(lambda: world.node.health.state == "LOST")
     return other
 
 
@@ -74,7 +73,7 @@ async def test_a_removed_node_follows_the_advice_and_its_files_are_readable_agai
         code, output = await world.run(*[invitation if word == "INVITATION" else word for word in advised], given="no")
         assert code == 0 and "dfs-core remove" not in output, output
     new = await world.start("n2")
-    await until(lambda: new.node_id in world.node.context.peers.alive())
+    await advance_until(lambda: new.node_id in world.node.context.peers.alive())
     assert await readable(world)
     member = world.node.context.members.member(new.node_id)
     assert (member.zone, member.capacity, (await new.status()).name) == ("roof", GIB, "attic")
@@ -142,7 +141,7 @@ async def test_an_interrupted_rejoin_never_starts_half_done_and_is_finished_by_a
     assert attempt > 10
     assert {name: (directory / "former-1" / name).read_bytes() for name in kept} == kept
     new = await world.start("n2")
-    await until(lambda: new.node_id in world.node.context.peers.alive())
+    await advance_until(lambda: new.node_id in world.node.context.peers.alive())
     assert await readable(world)
     assert sum(member.listed for member in world.node.context.members.layout.members) == 2
 
@@ -178,7 +177,7 @@ async def test_import_does_not_trust_a_health_report_from_before_a_node_stopped(
     await world.client.change_setting("copies", 1)
     other = await world.join("vault")
     await world.client.store("large", FILES["large"])
-    world.answers[GetHealth] = await answer_when(world.client.health, lambda found: all_readable(found.report))
+    world.answers[GetHealth] = await advance_until(world.client.health, lambda found: all_readable(found.report))
     await world.stop(other)
     (world.place / "empty/chunks").mkdir(parents=True)
     code, output = await world.run("recovery", "import", str(world.place / "empty"))
@@ -192,13 +191,13 @@ async def test_files_that_only_a_former_catalog_lists_are_read_with_chunks_from_
     await world.client.set_worker("snapshot", "pause")
     world.on_disk.add("n2")
     other = await world.join("full")
-    await until(lambda: other.full.consensus.leader is not None)
+    await advance_until(lambda: other.full.consensus.leader is not None)
     await world.stop(other)
     early = (directory / "catalog.sqlite").read_bytes()
     other = await world.start("n2")
-    await until(lambda: other.node_id in world.node.context.peers.alive())
+    await advance_until(lambda: other.node_id in world.node.context.peers.alive())
     await world.client.store("large", FILES["large"])
-    await answer_when(lambda: other.retrieve("large"), bool)
+    await advance_until(lambda: other.retrieve("large"), bool)
     await world.client.remove_member(str(other.node_id), force=True)
     await world.stop(other)
     (directory / "catalog.sqlite").write_bytes(early)  # only the log has the file
@@ -297,7 +296,7 @@ async def test_a_rejoined_node_reports_lost_files_and_lift_then_needs_confirmati
     monkeypatch.setattr("dfs_core.server.recovery.abandoned_files.RETRY_S", 0.1)
     world = own_world
     other = await world.join("full")
-    await until(lambda: other.full.consensus.leader is not None)
+    await advance_until(lambda: other.full.consensus.leader is not None)
     back_up_running(world.place / "n1", world.place / "backup")
     for key in ("late", "stored again"):
         await (await world.client_of(other)).store(key, b"late")
@@ -312,7 +311,7 @@ async def test_a_rejoined_node_reports_lost_files_and_lift_then_needs_confirmati
     assert code == 0 and "recovery files" not in output, output
     other = await world.start("n2")
     alarms = world.node.full.recovery.abandoned_files.alarms
-    await until(lambda: "knows 1 file" in "".join(alarms()))
+    await advance_until(lambda: "knows 1 file" in "".join(alarms()))
     assert f"{(await other.status()).name}" in (output := (await world.run("collect"))[1]), output
     assert other.node_id.short not in output
     code, output = await world.run("recovery", "lift", given="no terminal")
@@ -321,7 +320,7 @@ async def test_a_rejoined_node_reports_lost_files_and_lift_then_needs_confirmati
     back_up_running(other.data_dir, world.place / "n3")
     assert (await world.run("recovery", "rejoin", await world.node.invite("full", 600), "--yes", folder="n3"))[0] == 0
     clone = await world.start("n3")
-    await until(lambda: b"former-2" in (clone.chunk_service.state.get(DOCUMENT) or b""))
+    await advance_until(lambda: b"former-2" in (clone.chunk_service.state.get(DOCUMENT) or b""))
     assert not clone.full.recovery.abandoned_files.alarms(), "an ended alarm stays ended after another rejoin"
 
 
@@ -334,12 +333,12 @@ async def test_lost_and_remove_tell_where_the_chunks_of_a_rejoining_node_are(own
     old = await world.join("vault")
     await world.client.store("large", FILES["large"])
     await world.stop(old)
-    await answer_when(lambda: world.run("lost"), lambda ended: "offline or rejected" in ended[1])
+    await advance_until(lambda: world.run("lost"), lambda ended: "offline or rejected" in ended[1])
     code, output = await world.run("remove", old.node_id.short, given="no terminal")
     assert code and "--force removes" in output and "--yes" not in output, output
     assert (await world.run("recovery", "rejoin", await world.node.invite("vault", 600), "--yes", folder="n2"))[0] == 0
     new = await world.start("n2")
-    await until(lambda: new.node_id in world.node.context.peers.alive())
+    await advance_until(lambda: new.node_id in world.node.context.peers.alive())
     removal = [MemberChange(str(old.node_id), state="removed")]
     preview = await world.client.preview_layout(removal)
     assert not (preview.lost_unknown or preview.lost_files or preview.removal_refused)
@@ -348,7 +347,7 @@ async def test_lost_and_remove_tell_where_the_chunks_of_a_rejoining_node_are(own
 
 async def test_a_stopping_node_shakes_no_hands_after_closing_its_log(own_world, monkeypatch):
     other = await own_world.join("full")
-    await until(lambda: other.full.consensus.leader is not None)
+    await advance_until(lambda: other.full.consensus.leader is not None)
     log, peers, links = other.full.replica.log, other.context.peers, []
     close = log.close
     monkeypatch.setattr(log, "close", lambda: (links.append(peers.link(own_world.node.node_id)), close()))

@@ -56,7 +56,6 @@ def all_chunks_placed(cluster: SimCluster) -> bool:
     )
 
 
-@pytest.mark.slow
 def test_lost_copies_are_replaced_and_are_surplus_when_the_node_returns_and_every_node_reports_it(tmp_path):
     """A vault has no log to compare with the newest deletion record, so it must not be required to have read it."""
 
@@ -89,7 +88,6 @@ def test_lost_copies_are_replaced_and_are_surplus_when_the_node_returns_and_ever
     simulated(tmp_path, work, nodes=3, vaults=1)
 
 
-@pytest.mark.slow
 def test_a_second_node_lost_during_repair_costs_no_file_and_both_return(tmp_path):
     async def work(cluster: SimCluster) -> None:
         first, _, second, third = cluster.nodes
@@ -130,7 +128,6 @@ WINDOW_BYTES = 8 * CHUNK_BYTES_MIN
 CONTENT = Random(5).randbytes(60 * CHUNK_BYTES_MIN)
 
 
-@pytest.mark.slow
 def test_a_slow_node_delays_its_own_transfers_and_not_the_cluster(tmp_path):
     async def work(cluster: SimCluster) -> None:
         first, _, slow = cluster.nodes
@@ -183,7 +180,6 @@ def store_where_others_are_full_and_lose_the_disk(folder: Path, *, copies: int) 
     return run_scenario(1, folder, work)
 
 
-@pytest.mark.slow
 def test_an_upload_acknowledged_with_one_copy_is_lost_with_one_disk(tmp_path):
     with pytest.raises(NotEnoughCopies):
         store_where_others_are_full_and_lose_the_disk(tmp_path / "with the rule", copies=0)
@@ -213,7 +209,6 @@ def store_with_slow_disks_and_lose_the_power_and_one_disk(folder: Path) -> bytes
     return run_scenario(1, folder, work, windows=WindowSizes(defer_fsync_after=0))
 
 
-@pytest.mark.slow
 def test_an_upload_that_counts_copies_before_fsync_is_lost_with_the_power_and_one_disk(tmp_path, monkeypatch):
     assert store_with_slow_disks_and_lose_the_power_and_one_disk(tmp_path / "with the rule") == FILE_CONTENT
     take = DeferredFsyncQueue.put

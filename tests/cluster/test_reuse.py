@@ -21,8 +21,6 @@ from tests.cluster.gc_scenarios import CONTENT, ProposalGate, RaceSteps, run_rac
 from tests.simulation.cluster import SimNode
 from tests.simulation.gc_simulation import ChunkLost
 
-pytestmark = pytest.mark.slow
-
 OLD = Random(5).randbytes(CHUNK_BYTES_MIN)
 EDITED = b"edit" + OLD[4:]  # a delta, whose base is the chunk of OLD
 APPENDED = OLD + b"more"  # the chunk of OLD as it is, and a new one

@@ -19,8 +19,6 @@ from tests.simulation.scenarios import run_scenario, store
 
 from .test_disaster import alarms, until_alarm
 
-pytestmark = pytest.mark.slow
-
 DATABASES = ("log", "catalog", "state")
 KINDS = {
     "log": ("log",),

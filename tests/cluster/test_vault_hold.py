@@ -56,14 +56,12 @@ async def lie_as_a_full_node(cluster: SimCluster, baseline: Baseline) -> None:
 
 
 @pytest.mark.parametrize("scenario", [steal_a_laptop, lie_as_a_full_node])
-@pytest.mark.slow
 def test_without_the_hold_files_are_lost(tmp_path, scenario):
     run_attack(1, tmp_path / "held", scenario)  # the original recovery sheet restores every file
     with pytest.raises((AssertionError, NotFound), match="has lost"):
         run_attack(1, tmp_path / "off", scenario, hold="off")
 
 
-@pytest.mark.slow
 def test_if_a_vault_recorded_only_the_newest_snapshot_files_would_be_lost(tmp_path, monkeypatch):
     add = DeletionHoldIndex.add_root
 
@@ -78,12 +76,10 @@ def test_if_a_vault_recorded_only_the_newest_snapshot_files_would_be_lost(tmp_pa
 
 
 @pytest.mark.parametrize("seed", [1, 2, 314])  # seed 314 sends an access key with an unknown permission
-@pytest.mark.slow
 def test_random_requests_delete_nothing_from_a_vault(seed):
     attack(seed)
 
 
-@pytest.mark.slow
 def test_a_vault_filled_with_junk_keeps_held_chunks_and_frees_the_space_later(tmp_path):
     async def fill(cluster: SimCluster, baseline: Baseline) -> None:
         first, (vault,) = cluster.nodes[0], baseline.vaults

@@ -13,7 +13,6 @@ from .test_intermittent_nodes import DATA, simulated
 
 
 @pytest.mark.parametrize("damaged", [False, True])
-@pytest.mark.slow
 def test_a_vault_that_lost_its_votes_keeps_its_chunks_and_votes_no_more(tmp_path, damaged):
     async def scenario(cluster: SimCluster) -> None:
         first, second, vault = cluster.nodes
@@ -42,7 +41,6 @@ def test_a_vault_that_lost_its_votes_keeps_its_chunks_and_votes_no_more(tmp_path
     simulated(tmp_path, scenario, nodes=2, vaults=1)
 
 
-@pytest.mark.slow
 def test_a_witness_that_was_offline_for_long_restores_the_majority_after_a_node_is_lost(tmp_path):
     async def scenario(cluster: SimCluster) -> None:
         first, second, witness = cluster.nodes
@@ -60,7 +58,6 @@ def test_a_witness_that_was_offline_for_long_restores_the_majority_after_a_node_
     simulated(tmp_path, scenario, nodes=2, witness=True, log_kept_bytes=5_000)
 
 
-@pytest.mark.slow
 def test_a_folder_with_two_copies_takes_uploads_while_one_of_two_nodes_is_offline(tmp_path):
     """The write quorum follows the number of the folder, not the setting `copies`."""
 

@@ -45,7 +45,6 @@ def content_of(random, size):
     return random.choice((random.randbytes(size), text(random, size), sparse, bytes(size), b"abc" * (size // 3)))
 
 
-@pytest.mark.slow
 async def test_any_edit_comes_back_exactly_and_costs_a_few_blocks():
     for seed in range(60):
         random = Random(seed)

@@ -6,7 +6,6 @@ import random
 import tracemalloc
 from pathlib import Path
 
-import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -77,7 +76,6 @@ def test_a_connection_takes_any_bytes(data, open_, step):
 
 @settings(max_examples=300, deadline=None)
 @given(st.integers(0, 2**32))
-@pytest.mark.slow
 def test_mangled_frames_give_the_same_result_whole_and_byte_by_byte(seed):
     rng = random.Random(seed)
     wire = mangled(rng)

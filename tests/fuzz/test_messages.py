@@ -47,7 +47,6 @@ def test_any_bytes_are_a_message_or_refused(name, data):
 @pytest.mark.parametrize("name", NAMES)
 @settings(max_examples=500, deadline=None)
 @given(seed=st.integers(0, 2**32))
-@pytest.mark.slow
 def test_a_mangled_message_is_a_message_or_refused(name, seed):
     rng = random.Random(seed)
     data = mangle(bytes.fromhex(rng.choice(VECTORS["messages"])[name]), rng)
@@ -74,7 +73,6 @@ def test_an_announced_size_allocates_no_memory(name, claim, size):
 
 @settings(max_examples=300)
 @given(seed=st.integers(0, 2**32))
-@pytest.mark.slow
 def test_a_mangled_hello_is_a_hello_or_refused(seed):
     rng = random.Random(seed)
     facts = HelloFields(1, b"n" * 16, 2, 3, b"g", "version", b"record")

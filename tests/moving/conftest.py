@@ -17,17 +17,8 @@ from tests.process.gateways.conftest import start_endpoint, stop_endpoint
 from tests.support import other_stores
 from tests.support.cli import Cli, draw_base_port
 from tests.support.other_stores import Store
-from tests.support.programs import found, leave_out, left_out
+from tests.support.programs import found
 from tests.support.seaweed import KEY, SECRET, Seaweed
-
-
-def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    leave_out(config, items)
-
-
-def pytest_terminal_summary(terminalreporter: Any) -> None:
-    for line in left_out():
-        terminalreporter.write_line(line)
 
 
 def client(url: str, store: Store) -> Any:

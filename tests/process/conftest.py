@@ -11,7 +11,6 @@ import asyncio
 import shutil
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -20,27 +19,18 @@ from dfs_core.local import LocalCluster
 from tests.support.cli import Cli, draw_base_port
 from tests.support.emergencies import site
 from tests.support.fork_server import forked_clusters
-from tests.support.programs import leave_out, left_out
 
 __all__ = ["site"]
 
 HERE = Path(__file__).parent
 
-collect_ignore = [] if shutil.which("systemd-analyze") else ["test_service.py"]
-
 
 @pytest.hookimpl(tryfirst=True)
-def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Run the tests that share a module's cluster on one xdist worker, because each worker would start another."""
     for item in items:
         if "cluster" in item.fixturenames and HERE in item.path.parents and not item.get_closest_marker("xdist_group"):
             item.add_marker(pytest.mark.xdist_group(item.path.stem))
-    leave_out(config, items)
-
-
-def pytest_terminal_summary(terminalreporter: Any) -> None:
-    for line in left_out():
-        terminalreporter.write_line(line)
 
 
 @pytest.fixture(scope="session", autouse=True)

@@ -21,7 +21,6 @@ pytestmark = pytest.mark.usefixtures("cluster")
 NODES = 2
 
 
-@pytest.mark.slow
 def test_a_command_without_standard_streams_works(cli, tmp_path):
     """Schedulers and service managers may close them."""
     (tmp_path / "file").write_bytes(b"tea")
@@ -57,7 +56,6 @@ def interrupt(running):
     assert b"Traceback" not in running.before
 
 
-@pytest.mark.slow
 def test_a_long_upload_shows_a_bar_with_rate_and_time_left_and_ctrl_c_ends_it(cli, tmp_path):
     with (tmp_path / "interrupted").open("wb") as file:
         file.truncate(8 * 2**30)
@@ -69,7 +67,6 @@ def test_a_long_upload_shows_a_bar_with_rate_and_time_left_and_ctrl_c_ends_it(cl
     assert cli.run("stat", "interrupted").returncode == 3
 
 
-@pytest.mark.slow
 async def test_text_typed_at_the_terminal_is_stored_after_eof_and_not_after_ctrl_c(cluster, cli):
     typing = in_terminal(cli, "store", "-", "--key", "half")
     typing.sendline(b"half a line")
@@ -104,7 +101,6 @@ printf '<%s>' "$@"
 
 
 @pytest.mark.parametrize("name", [*filter(shutil.which, SHELLS)])  # those that are installed
-@pytest.mark.slow
 def test_tab_completes_commands_keys_by_folder_and_names_of_nodes(cli, tmp_path, name):
     for key in ("letters/2024/may", "letters/first one.txt", "list"):
         cli.ok("store", "-", "--key", key, given=b"x")
@@ -130,7 +126,6 @@ def test_tab_completes_commands_keys_by_folder_and_names_of_nodes(cli, tmp_path,
             shell.expect_exact(completed)
 
 
-@pytest.mark.slow
 async def test_sync_watch_survives_a_node_restart_and_reports_its_activity(cluster, cli, tmp_path):
     folder = tmp_path / "tree"
     folder.mkdir()

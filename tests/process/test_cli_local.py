@@ -15,15 +15,14 @@ from dfs_tui.cluster.node_processes import Supervisor
 from dfs_tui.cluster.state import reduce
 from dfs_tui.widgets.cells import text_of
 from tests.support.cli import Cli, draw_base_port
+from tests.support.virtual_time import advance_until
 from tests.tui.worlds import picture_of, view_of
-from tests.world import until
 
 from .helpers import eventually
 
 FIELDS = {"name", "node_id", "pid", "state", "listen", "control", "data_dir", "rejection"}
 
 
-@pytest.mark.slow
 def test_nodes_outlive_the_command_and_start_again_with_their_files(make_cluster, tmp_path):
     own = Cli(tmp_path)
 
@@ -57,7 +56,6 @@ def test_nodes_outlive_the_command_and_start_again_with_their_files(make_cluster
     assert [node["state"] for node in status()] == ["running", "crashed"]
 
 
-@pytest.mark.slow
 async def test_a_node_is_added_restarted_and_removed_although_cluster_json_was_damaged(tmp_path):
     cluster = LocalCluster(tmp_path / "local")
     steps: list[str] = []
@@ -85,14 +83,13 @@ async def test_a_node_is_added_restarted_and_removed_although_cluster_json_was_d
 
 
 @pytest.mark.parametrize("is_running", [True, False], ids=["removed while it runs", "removed after a crash"])
-@pytest.mark.slow
 async def test_a_removed_node_is_shown_neither_as_crashed_nor_as_ready(make_cluster, tmp_path, is_running):
     """Takes some seconds, because real nodes start twice."""
     cluster, cli = await asyncio.to_thread(make_cluster), Cli(tmp_path)
     if not is_running:
         await cluster.kill("n3")
     await asyncio.to_thread(cli.ok, "remove", "n3", "--yes")
-    await until(lambda: cluster.node("n3").pid is None)
+    await advance_until(lambda: cluster.node("n3").pid is None)
     await eventually(  # a crashed node is not shown as removed while the member list is stale
         lambda: asyncio.to_thread(cli.ok, "local", "status"),
         lambda shown: shown.splitlines()[-1].split()[:2] == [b"n3", b"removed"],

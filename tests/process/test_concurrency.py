@@ -21,7 +21,6 @@ from .helpers import NAMES, client_of, clients_of, content, everywhere, keys_of,
 pytestmark = pytest.mark.xdist_group("concurrency")
 
 
-@pytest.mark.slow
 async def test_concurrent_uploads_to_one_key_make_separate_versions_and_all_nodes_agree(cluster):
     for size in (1000, 2 * MIB):
         key = f"contested/{size}"
@@ -47,7 +46,6 @@ def memory_peaks(cluster: LocalCluster) -> dict[str, int]:
     return {name: int(text.partition("VmHWM:")[2].split()[0]) * 1024 for name, text in statuses.items()}
 
 
-@pytest.mark.slow
 async def test_stalled_clients_do_not_block_others(cluster):
     """One node has many uploads that stop sending, and many downloads that are never read."""
     data = content("not read", 40 * MIB)
@@ -89,7 +87,6 @@ def peak_of(command: list[str], environment: dict[str, str]) -> int:
     return int(done.stdout) * 1024
 
 
-@pytest.mark.slow
 def test_memory_of_nodes_and_clients_is_bounded_and_does_not_grow_with_the_file(cluster, cli, tmp_path):
     peaks: list[dict[str, int]] = []
     for size in (40 * MIB, 80 * MIB):  # more than all buffers together

@@ -94,7 +94,6 @@ def quarantined(cluster: LocalCluster, name: str) -> set[str]:
     return {path.name.partition(".")[0] for path in folder.iterdir()}
 
 
-@pytest.mark.slow
 async def test_damaged_copies_on_one_node_are_never_returned_but_reported_and_replaced(cluster):
     data = content("damaged", (len(DAMAGES) + 4) * CHUNK)
     addresses = await store(cluster, "damaged", data)
@@ -157,7 +156,6 @@ async def test_damaged_packs_are_found_by_a_scrub_and_replaced(cluster, cli, dam
     await eventually(intact, lambda found: found == addresses)
 
 
-@pytest.mark.slow
 async def test_a_chunk_with_only_damaged_copies_is_not_returned_and_a_new_upload_repairs_it(cluster, cli, tmp_path):
     data = content("no copy left", 2 * CHUNK)
     addresses = await store(cluster, "none/left", data)
@@ -181,7 +179,6 @@ async def test_a_chunk_with_only_damaged_copies_is_not_returned_and_a_new_upload
     await copies_are(cluster, "none/left", 3)
 
 
-@pytest.mark.slow
 async def test_a_node_rebuilds_its_damaged_catalog(cluster, cli):
     await store(cluster, "rows", content("rows", 1 * MIB))
     node = cluster.node("n3")
@@ -203,7 +200,6 @@ async def test_a_node_rebuilds_its_damaged_catalog(cluster, cli):
     await everywhere(cluster, "rows", content("rows", 1 * MIB))
 
 
-@pytest.mark.slow
 async def test_a_node_without_its_disk_stops_with_a_message_and_reports_no_loss(cluster):
     data, newer = content("unmounted", 2 * CHUNK), content("stored meanwhile", 2 * CHUNK)
     addresses = await store(cluster, "unmounted/before", data)

@@ -18,7 +18,6 @@ from tests.support.terminal import Terminal
 from tests.tui.printed_commands.templates import assert_all_were_run, fixed
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(300)
 def test_the_dashboard_adds_no_nodes_and_its_commands_for_a_local_cluster_run(tmp_path, monkeypatch):
     """Takes seconds: it starts two nodes and two dashboards."""

@@ -17,7 +17,7 @@ from dfs_core.server.cluster_init import init
 from dfs_core.server.cluster_join import join
 from dfs_core.store.local_backend import FileChunkStore
 from tests.support.chunks_on_disk import chunks_on_disk
-from tests.world import until
+from tests.support.virtual_time import advance_until
 
 from .helpers import addresses_of, content, eventually
 from .test_space import mount, run
@@ -42,7 +42,6 @@ async def store_small_files_until_refused(client: Client) -> None:
         await store_small_files(client, f"mail{number % 2}", 250, 4000)
 
 
-@pytest.mark.slow
 async def test_small_files_leave_space_for_every_way_of_deleting(mount, tmp_path):
     """Takes several seconds, because thousands of files fill the first half of the reserve."""
     disk = mount(106)
@@ -73,7 +72,6 @@ async def test_small_files_leave_space_for_every_way_of_deleting(mount, tmp_path
         await client.store("a", b"x")
 
 
-@pytest.mark.slow
 async def test_the_space_of_small_files_is_promised_and_then_holds_a_large_file(mount):
     """Takes several seconds, because thousands of files fill the disk."""
     disk = mount(120)
@@ -95,7 +93,6 @@ async def test_the_space_of_small_files_is_promised_and_then_holds_a_large_file(
         await client.store("film", content("film", 20 * MIB))
 
 
-@pytest.mark.slow
 async def test_an_emptied_cluster_gets_nearly_all_its_space_back(mount):
     """Takes several seconds, because the log must become quiet."""
     disk = mount(150)
@@ -130,7 +127,6 @@ def greedy_program(disk: Path) -> Iterator[None]:
         thread.join()
 
 
-@pytest.mark.slow
 async def test_files_are_deleted_although_another_program_takes_every_free_byte(mount):
     """Takes several seconds, because it stores and deletes thousands of files."""
     disk = mount(120)
@@ -149,7 +145,6 @@ async def test_files_are_deleted_although_another_program_takes_every_free_byte(
     assert (disk / "node" / "catalog.sqlite-wal").stat().st_size > MIB, "the next start needs this space"
 
 
-@pytest.mark.slow
 async def test_a_node_with_a_full_disk_still_deletes_and_stores_again_with_free_space(mount, tmp_path):
     disk, old, new = mount(150), content("old", 4 * MIB), content("new", 4 * MIB)
     async with AsyncExitStack() as running:
@@ -167,7 +162,9 @@ async def test_a_node_with_a_full_disk_still_deletes_and_stores_again_with_free_
             """Return this test's chunks that are on the small disk."""
             return chunks & chunks_on_disk(disk / "node").keys()
 
-        await until(lambda: last.node_id in first.full.context.peers.alive())  # or the others would get all copies
+        await advance_until(
+            lambda: last.node_id in first.full.context.peers.alive()
+        )  # or the others would get all copies
         await client.store("old", old)
         chunks = set(await addresses_of(client, "old"))
         await eventually(client.health, lambda health: health.state == "HEALTHY")
@@ -175,7 +172,9 @@ async def test_a_node_with_a_full_disk_still_deletes_and_stores_again_with_free_
 
         fill_with_other_data(disk)
         await eventually(full.status, lambda status: not status.free and status.reasons)
-        await until(lambda: first.full.context.reports[last.node_id].crowded)  # until then, uploads may be refused
+        await advance_until(
+            lambda: first.full.context.reports[last.node_id].crowded
+        )  # until then, uploads may be refused
         await client.store("new", new)
         await full.store("through the full node", b"x" * 200_000)
         assert await full.retrieve("new") == new
@@ -191,7 +190,6 @@ async def test_a_node_with_a_full_disk_still_deletes_and_stores_again_with_free_
 
 
 @pytest.mark.parametrize("size", [20 * KIB, MIB])
-@pytest.mark.slow
 async def test_packs_are_compacted_on_a_disk_without_a_free_block(mount, size):
     """A few chunks are deleted, none of them at the end of the pack, so truncating alone frees nothing."""
     disk = mount(100)
@@ -213,7 +211,6 @@ async def test_packs_are_compacted_on_a_disk_without_a_free_block(mount, size):
     await store.close()
 
 
-@pytest.mark.slow
 async def test_free_compacts_the_packs_of_all_nodes(tmp_path):
     """A tenth of the data is deleted, which is too little for the nodes to compact by themselves."""
     async with AsyncExitStack() as running:
@@ -230,7 +227,6 @@ async def test_free_compacts_the_packs_of_all_nodes(tmp_path):
             assert 9 < sum(path.stat().st_size for path in (tmp_path / node).glob(f"packs/{'?' * 16}")) / 2**18 < 9.5
 
 
-@pytest.mark.slow
 async def test_a_vault_without_a_free_block_holds_and_releases_deleted_chunks(mount, tmp_path):
     disk = mount(150)
     await asyncio.to_thread(init, tmp_path / "node", listen="127.0.0.1:0", capacity=GIB, chunk_bytes=MIB)

@@ -19,7 +19,6 @@ def test_every_procedure_and_console_block_of_the_page_has_a_test():
 
 @follows("Most voters are lost, and at least one is left", blocks=1)
 @follows("A node that was offline during `force-quorum`")
-@pytest.mark.slow
 @pytest.mark.timeout(300)
 def test_most_voters_are_lost_and_an_offline_survivor_knows_a_newer_file(site):
     """Takes some seconds, because real nodes must notice that others are gone."""

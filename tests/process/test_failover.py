@@ -5,7 +5,6 @@ import json
 
 import boto3
 import fsspec
-import pytest
 from botocore.config import Config
 
 from dfs_tui.cluster.connect import connected
@@ -15,7 +14,6 @@ from tests.process.helpers import client_of, content, eventually
 from tests.support.cli import Cli
 
 
-@pytest.mark.slow
 async def test_clients_fail_over_when_their_node_is_killed(make_cluster, tmp_path, monkeypatch):
     cluster = await asyncio.to_thread(make_cluster)
     cli, folder = Cli(tmp_path, {"DFS_MDNS": "off"}), tmp_path / "folder"

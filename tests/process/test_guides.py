@@ -31,7 +31,6 @@ def shell(tmp_path: Path) -> Iterator[dict[str, str]]:
         yield environment
 
 
-@pytest.mark.slow
 def test_the_code_blocks_for_several_homes_connect_the_nodes(shell, tmp_path):
     done = run(connect(HOMES), shell, tmp_path / "work")
     assert done.returncode == 0, done.stderr
@@ -92,7 +91,6 @@ def stop_sync_service(machine: Machine) -> None:
         machine.run(f"systemctl --user stop {unit.name}")
 
 
-@pytest.mark.slow
 def test_a_dead_machine_and_a_working_one_are_replaced(linux, site):
     """Takes long, because five nodes start and the cluster must notice that one is gone."""
     invite, join, peers, remove, health, folders = blocks_under("operating.md", "If the machine is dead")
@@ -127,7 +125,6 @@ def test_a_dead_machine_and_a_working_one_are_replaced(linux, site):
     assert porch.reads("Pictures/one.jpg"), "the newest machine has its own copy"
 
 
-@pytest.mark.slow
 def test_a_laptop_and_a_nas_get_a_vault_and_a_witness(linux, site):
     """Takes long, because it runs the blocks of four guides on three nodes."""
     nas, laptop, vault, witness = map(site.machine, ("nas", "laptop", "vault", "witness"))

@@ -5,8 +5,6 @@ import subprocess
 import sys
 from email import message_from_string
 
-import pytest
-
 from tests.support.mail_server import MailServer
 from tests.support.programs import place_of
 
@@ -29,7 +27,6 @@ def from_service(setpriv: str, command: str, timeout_s: float = 5.0) -> str:
     return subprocess.run(line, capture_output=True, text=True, check=True).stdout.strip()
 
 
-@pytest.mark.slow
 def test_a_service_reports_why_a_mail_command_may_have_failed(setpriv):
     """Without privileges, Exim exits with an error and Postfix retries forever."""
     assert "add the plain mail address" in from_service(setpriv, "false")

@@ -92,7 +92,6 @@ def shell(script, place):
     return ended_well(["sh", "-ec", script], os.environ, place)
 
 
-@pytest.mark.slow
 def test_copies_of_a_mount_agree_with_retrieve(node, mounts, tmp_path):
     node.store("tree/script", b"#!/bin/sh\necho ran\n", mode=0o755, mtime_ns=1_234_567_890_123_456_789)
     node.store("tree/private/large", content(1, 700 * KIB), mode=0o600)
@@ -118,7 +117,6 @@ def test_copies_of_a_mount_agree_with_retrieve(node, mounts, tmp_path):
     assert error_of((mounted / "tree/script").write_bytes, b"") == error_of((mounted / "new").mkdir) == errno.EROFS
 
 
-@pytest.mark.slow
 def test_walking_and_reading_a_tree_takes_few_requests(node, mounts, tmp_path):
     files = {f"many/d{n // 20}/f{n}": b"needle %d\n" % n * 50 for n in range(500)}
     node.store_many(files)
@@ -128,7 +126,6 @@ def test_walking_and_reading_a_tree_takes_few_requests(node, mounts, tmp_path):
     assert {key: (mounted / key.removeprefix("many/")).read_bytes() for key in files} == files
 
 
-@pytest.mark.slow
 def test_changes_appear_and_an_open_file_keeps_its_version(node, mounts):
     old, new = content("old", 2 * MIB), content("new", MIB)
     for key, data in (("live/file", old), ("live/purged", old), ("live/gone/deep/file", b"x")):
@@ -150,7 +147,6 @@ def test_changes_appear_and_an_open_file_keeps_its_version(node, mounts):
 
 
 @pytest.mark.parametrize("gap", ["dropped events", "reconnect"])
-@pytest.mark.slow
 def test_changes_whose_events_are_lost_appear(node, mounts, monkeypatch, gap):
     node.store(f"{gap}/first")
     mounted = mounts.start(gap, *node.option)
@@ -168,7 +164,6 @@ def test_changes_whose_events_are_lost_appear(node, mounts, monkeypatch, gap):
     wait_until(lambda: os.listdir(mounted) == ["first", "second"])
 
 
-@pytest.mark.slow
 def test_history_shows_points_in_time_and_versions(node, mounts):
     for key in ("past/notes.txt", "past/sub/removed.txt"):
         node.store(key, b"first")
@@ -202,7 +197,6 @@ def test_history_shows_points_in_time_and_versions(node, mounts):
     assert {error_of(os.listdir, history / name) for name in ("2999-01-01", "soon", "versions/no")} == {errno.ENOENT}
 
 
-@pytest.mark.slow
 def test_the_cache_is_private_survives_a_kill_and_is_verified(node, mounts):
     data = content("cached", 8 * MIB)
     node.store("cached/file", data)
@@ -229,7 +223,6 @@ def test_the_cache_is_private_survives_a_kill_and_is_verified(node, mounts):
     assert fetched_to_read(mounts.start("cached", *node.option)) == 256 * KIB
 
 
-@pytest.mark.slow
 def test_the_command_returns_when_the_mount_works_and_refuses_bad_directories(node, mounts, tmp_path, monkeypatch):
     node.store("a,b/file")
     node.store("removed/file")
@@ -263,7 +256,6 @@ def test_the_command_returns_when_the_mount_works_and_refuses_bad_directories(no
     assert not (tmp_path / "new").exists()
 
 
-@pytest.mark.slow
 def test_the_commands_of_the_manual_run(node, mounts, tmp_path):
     node.store("work/notes.txt", b"buy milk\n")
     time.sleep(1)
@@ -281,7 +273,6 @@ def test_the_commands_of_the_manual_run(node, mounts, tmp_path):
     assert not mounts.mounted()
 
 
-@pytest.mark.slow
 def test_a_directory_of_several_pages_is_listed_and_searched(node, mounts):
     """The first page has 2,000 names, and ends between a file and the folder of the same name."""
     names = [f"{n:04}" for n in range(2100)]
@@ -296,7 +287,6 @@ def test_a_directory_of_several_pages_is_listed_and_searched(node, mounts):
     assert [name[:5] for name in substitutes if (mounted / name).is_file()] == ["1999~", "2050~"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", [1, 2])
 def test_reads_at_random_offsets_agree_with_a_model_while_files_change(node, mounts, seed):
     """Each open file must be exactly one stored version. Two mounts share a cache that is smaller than the files."""
@@ -335,7 +325,6 @@ def test_reads_at_random_offsets_agree_with_a_model_while_files_change(node, mou
     assert 0 < sum(path.stat().st_size for path in mounts.cache.iterdir()) <= 2 * MIB
 
 
-@pytest.mark.slow
 def test_a_full_disk_under_the_cache_causes_no_error(node, mounts, mount):
     data = content("full", 3 * MIB)
     node.store("full/file", data)
@@ -350,7 +339,6 @@ def test_a_full_disk_under_the_cache_causes_no_error(node, mounts, mount):
         subprocess.run(["umount", "--lazy", mounts.cache], check=True)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("is_killed", [False, True])
 def test_a_shell_in_a_detached_mount_cannot_use_relative_keys(node, mounts, is_killed):
     node.store_many({"left.txt": b"top", "left/left.txt": b"inner"})
@@ -367,7 +355,6 @@ def test_a_shell_in_a_detached_mount_cannot_use_relative_keys(node, mounts, is_k
     assert output.count("leave the directory with 'cd'") == 2 and output.endswith("\ntop"), output
 
 
-@pytest.mark.slow
 def test_the_time_in_the_name_of_a_version_selects_that_version(node, mounts, tmp_path):
     node.store("timed/a", b"first")
     mounted = mounts.start("timed", *node.option)
@@ -377,7 +364,6 @@ def test_the_time_in_the_name_of_a_version_selects_that_version(node, mounts, tm
     assert (tmp_path / "past/a").read_bytes() == b"first" and f"as of {when.replace('.', ':')} " in said
 
 
-@pytest.mark.slow
 def test_an_upload_does_not_read_through_a_symlink_in_a_mount(node, mounts, tmp_path):
     private = tmp_path / "private"
     private.write_bytes(b"only on this machine")
@@ -389,7 +375,6 @@ def test_an_upload_does_not_read_through_a_symlink_in_a_mount(node, mounts, tmp_
         assert mounts.cli.ok("cat", f"again/{name}/link", *node.option) == bytes(private)
 
 
-@pytest.mark.slow
 def test_a_stored_history_folder_takes_the_place_of_the_hidden_one(node, mounts):
     node.store("editor/file")
     mounted = mounts.start("editor", *node.option)

@@ -20,7 +20,6 @@ from tests.support.programs import ended_well, place_of
 
 __all__ = ["mounts"]
 
-pytestmark = pytest.mark.slow
 fusermount3, rsync = place_of("fusermount3"), place_of("rsync")
 NOBODY = 65534
 

@@ -42,7 +42,6 @@ class TestSeaweed(ChunkStoreContract):
         await made.close()
 
 
-@pytest.mark.slow
 def test_the_commands_for_a_vault_in_a_bucket_work(weed, seaweed, site):
     ((export, join, node),) = blocks_under("vaults.md", "A vault in a bucket")
     export = export.replace("…", KEY, 1).replace("…", SECRET, 1)

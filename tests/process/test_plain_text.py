@@ -20,7 +20,6 @@ raise SystemExit(host.return_code)
 """
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("key", ["\r", "\x03"])
 def test_a_long_text_is_written_without_a_break_until_a_key_ends_it(key):
     with pexpect.spawn(sys.executable, ["-c", PROGRAM], dimensions=(24, 80), timeout=60) as child:

@@ -65,7 +65,6 @@ def test_the_first_commands_print_what_the_page_shows(page, shell, tmp_path):
             assert comparable((tmp_path / f"{number}.out").read_text()) == comparable(shown), command
 
 
-@pytest.mark.slow
 def test_the_code_blocks_for_several_machines_install_dfs_and_store_photographs(linux, shell, tmp_path):
     """Takes long, because it creates a virtual environment and installs dfs in it."""
     install_systemd(tmp_path / "bin")

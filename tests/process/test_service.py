@@ -16,6 +16,8 @@ from dfs_core.client.sync_service.config import SyncedFolder, daemon_pid, edit_f
 from tests.support.cli import Cli
 from tests.support.systemd import install_systemd
 
+pytestmark = pytest.mark.needs("systemd-analyze")
+
 
 @pytest.fixture
 def systemd(tmp_path: Path) -> Cli:
@@ -25,7 +27,6 @@ def systemd(tmp_path: Path) -> Cli:
     return Cli(tmp_path / "home", {"PATH": path, "XDG_CONFIG_HOME": str(tmp_path), "DFS_SYSTEM_ROOT": str(tmp_path)})
 
 
-@pytest.mark.slow
 def test_a_service_runs_the_node_and_syncs_folders_until_it_is_removed(systemd, tmp_path):
     """The sync daemon is a separate process, because a system-wide node must not read home directories."""
     absent = systemd.run("service", "install")
@@ -70,7 +71,6 @@ def test_a_service_runs_the_node_and_syncs_folders_until_it_is_removed(systemd, 
     assert (tmp_path / "home/node/marker").exists()
 
 
-@pytest.mark.slow
 def test_a_sync_without_a_service_is_reported_and_restarted_after_an_upgrade(systemd, tmp_path):
     """As after `sudo -iu USER`, systemd does not answer. The daemon of an older release leaves no runner.program."""
     (tmp_path / "systemctl").write_text("#!/bin/sh\necho 'Failed to connect to bus' >&2\nexit 1\n")
@@ -91,7 +91,6 @@ def test_a_sync_without_a_service_is_reported_and_restarted_after_an_upgrade(sys
         systemd.ok("folder", "remove", "letters")
 
 
-@pytest.mark.slow
 def test_systemd_finds_nothing_wrong_with_the_units(systemd, tmp_path):
     folder = tmp_path / "a folder with 100% of $HOME"
     systemd.ok("init", "--data-dir", folder, "--listen", "127.0.0.1:0", "--capacity", "1G")
@@ -103,7 +102,6 @@ def test_systemd_finds_nothing_wrong_with_the_units(systemd, tmp_path):
         assert (found.returncode, [line for line in found.stderr.splitlines() if unit.name in line]) == (0, [])
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(os.geteuid() != 0, reason="a system service needs root")
 def test_a_prepared_system_service_starts_when_its_node_is_created(systemd, tmp_path):
     """The service runs as root here, because tests create no users. tests/systemd has the user dfs."""
@@ -125,7 +123,6 @@ def test_a_prepared_system_service_starts_when_its_node_is_created(systemd, tmp_
         systemd.ok("service", "remove", "--system")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("command", [("node",), ("folder", "run")], ids=["node", "sync"])
 def test_a_service_reports_that_it_is_ready_and_logs_with_priorities(systemd, tmp_path, command):
     systemd.ok("init", "--listen", "127.0.0.1:0", "--capacity", "1G")

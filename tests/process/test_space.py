@@ -115,7 +115,6 @@ FAILING_UPLOADS: tuple[Callable[[Client, int, Path], Awaitable[None]], ...] = (
 
 
 @pytest.mark.timeout(300)  # it writes hundreds of MiB through three nodes
-@pytest.mark.slow
 async def test_reported_free_space_is_accurate_even_after_failed_uploads(mount, tmp_path):
     """Uses three disks of different sizes. One belongs to a vault, which has a deletion hold."""
     folders = [mount(size) / "node" for size in (115, 130, 145)]

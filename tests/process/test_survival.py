@@ -42,7 +42,6 @@ async def three_nodes_run(cluster: LocalCluster) -> None:
     await copies_are(cluster, "kept", 3)
 
 
-@pytest.mark.slow
 async def test_with_two_of_three_nodes_down_reads_go_on_and_are_marked_stale(cluster, cli):
     survivor = await leader_of(cluster)
     killed, stopped = (name for name in NAMES if name != survivor)
@@ -92,7 +91,6 @@ async def test_acknowledged_uploads_survive_a_power_cut_of_all_nodes(cluster):
             assert await clients[number % 3].retrieve(key) == data
 
 
-@pytest.mark.slow
 async def test_a_node_killed_while_it_starts_can_be_started(cluster):
     await cluster.stop("n2")
     for _ in range(3):
@@ -114,7 +112,6 @@ SEED = 1
 
 
 @pytest.mark.timeout(720)
-@pytest.mark.slow
 def test_five_nodes_with_random_faults_lose_nothing_and_recover_by_themselves(tmp_path):
     assert may_read_proc(), "the proxies need Linux's /proc to find the process that opened a connection"
     lacking = set(REQUIRED_EVENTS)

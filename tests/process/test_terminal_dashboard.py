@@ -107,7 +107,6 @@ def test_a_session_stores_and_retrieves_a_file_kills_a_node_and_leaves_a_cluster
 
 @pytest.mark.timeout(200)
 @pytest.mark.parametrize("end", ["q", "closed terminal"])
-@pytest.mark.slow
 def test_quitting_while_nodes_start_leaves_none_running(home, end):
     terminal = Terminal(["--base-port", str(draw_base_port()), "--nodes", "2"], {"DFS_HOME": str(home)})
     terminal.until(lambda: set(states(home).values()) & {"starting", "running"} != set(), "the first node")
@@ -123,7 +122,6 @@ def test_quitting_while_nodes_start_leaves_none_running(home, end):
 
 
 @pytest.mark.timeout(200)
-@pytest.mark.slow
 def test_no_color_is_respected(tmp_path):
     terminal = Terminal([], {"DFS_HOME": str(tmp_path), "NO_COLOR": "1"}, module="tests.tui.generated")
     terminal.sees("HEALTHY")
@@ -149,7 +147,6 @@ sys.exit(__main__.main(["--demo"]))
 @pytest.mark.timeout(200)
 @pytest.mark.xdist_group("demo")  # two at the same moment would try the same ports
 @pytest.mark.parametrize("killed", [False, True])
-@pytest.mark.slow
 def test_the_demo_has_real_nodes_and_leaves_nothing_behind(killed, tmp_path):
     with tempfile.TemporaryDirectory() as folder:
         environment = {"DFS_HOME": str(tmp_path), "TMPDIR": folder}

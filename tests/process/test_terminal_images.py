@@ -12,8 +12,6 @@ from pyte.graphics import FG_BG_256
 
 from tests.support.terminal import COLUMNS, ROWS, Terminal
 
-pytestmark = pytest.mark.slow
-
 WIDE, HIGH = 8, 17  # size of a cell in pixels
 PLACEHOLDER = "\U0010eeee"
 PROGRAM = """

@@ -17,7 +17,7 @@ from dfs_core.local import LocalCluster
 from dfs_core.server import Node, NodeConfig
 from dfs_core.server.cluster_init import init
 from dfs_core.server.cluster_join import join
-from tests.world import until
+from tests.support.virtual_time import advance_until
 
 from .helpers import eventually
 
@@ -50,7 +50,6 @@ def found_in_memory(pid: int, *texts: bytes) -> set[bytes]:
     return {text for region in memory_of(pid) for text in texts if text in region}
 
 
-@pytest.mark.slow
 async def test_a_vault_stores_chunks_but_neither_secrets_nor_key_names(cluster, client, cli, tmp_path):
     line = (await client.invite("vault", 600)).line
     vault = tmp_path / "vault"
@@ -136,7 +135,7 @@ async def test_plain_content_appears_in_no_data_directory_and_on_no_connection(t
         line = await one.invite("full", 60.0)
         await asyncio.to_thread(join, line, folders[1], listen="127.0.0.1:0", capacity=GIB)
         two = await run(folders[1])
-        await until(lambda: len(one.voters) == 2)
+        await advance_until(lambda: len(one.voters) == 2)
         await one.store(SECRET_KEY_NAME, large)
         await one.store(f"{SECRET_KEY_NAME}.small", CANARY)
         assert await two.retrieve(SECRET_KEY_NAME) == large

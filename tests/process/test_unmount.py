@@ -21,8 +21,6 @@ from tests.support.mounts import Mounts
 from tests.support.programs import place_of
 from tests.support.systemd import install_systemd
 
-pytestmark = pytest.mark.slow  # each test starts a dozen processes
-
 NODES = 1
 
 fusermount3 = place_of("fusermount3")

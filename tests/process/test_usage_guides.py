@@ -11,7 +11,7 @@ from tests.support.manual import choose_free_ports, commands, run, shell_environ
 from tests.support.programs import place_of
 from tests.support.systemd import install_systemd
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(360)]
+pytestmark = pytest.mark.timeout(360)
 
 linux = place_of("linux")  # on macOS, `folder add` would install a real service
 restic = place_of("restic")

@@ -21,7 +21,6 @@ KINDS = {
 }
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("release", ["0.8.0", "0.9.0"])
 async def test_older_nodes_prevent_such_keys_and_older_gateways_refuse_them(tmp_path, release):
     """Starts a node of each version, and then the release's command line and S3 gateway."""

@@ -39,7 +39,6 @@ def pages_with_frames(cluster: LocalCluster) -> int:
         return catalog.execute("SELECT count(*) FROM page WHERE chunk_bytes = 0").fetchone()[0]
 
 
-@pytest.mark.slow
 def test_below_level_9_its_pages_and_its_setting_have_the_outcomes_of_0_9_0(tmp_path):
     then = run("tests.released.level_8_outcomes", released(RELEASES["0.9.0"]), str(tmp_path / "then")).splitlines()
     assert outcomes(tmp_path / "now") == then
@@ -47,7 +46,6 @@ def test_below_level_9_its_pages_and_its_setting_have_the_outcomes_of_0_9_0(tmp_
     assert outcomes(tmp_path / "raised", 9)[:5] == [": "] * 5
 
 
-@pytest.mark.slow
 async def test_the_frames_and_deltas_of_0_10_0_are_intact(tmp_path):
     """Starts one node."""
     cluster = LocalCluster(await asyncio.to_thread(unpacked, "compressed", tmp_path) / "local")
@@ -66,7 +64,6 @@ async def test_the_frames_and_deltas_of_0_10_0_are_intact(tmp_path):
         await cluster.down()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("release", ["0.8.0", "0.9.0"])
 async def test_compression_waits_for_the_last_upgrade_and_then_builds_on_the_old_chunks(tmp_path, release):
     """Starts a node of each version, and then the release's command line and S3 gateway."""
@@ -119,7 +116,6 @@ def _read_with(cli: Cli, release: str, access: tuple[str, str], edited: bytes) -
         stop_endpoint(process)
 
 
-@pytest.mark.slow
 async def test_a_new_cluster_does_not_compress_while_a_node_of_0_9_0_is_a_member(tmp_path):
     """Starts a node of each version."""
     old, new = LocalCluster(tmp_path / "local", environment=environment_of("0.9.0")), LocalCluster(tmp_path / "local")

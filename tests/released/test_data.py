@@ -199,7 +199,6 @@ async def test_folder_copies_imported_keys_and_synced_folders_of_0_8_0_are_intac
         await cluster.down()
 
 
-@pytest.mark.slow
 async def test_renamed_files_skipped_numbers_and_synced_folders_of_0_9_0_are_intact(tmp_path):
     """Starts three nodes and the sync service."""
     home = await asyncio.to_thread(unpacked, "renamed", tmp_path)

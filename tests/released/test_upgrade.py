@@ -36,7 +36,6 @@ def query_catalogs(cluster: LocalCluster, query: str) -> set[tuple[Any, ...]]:
 
 
 @pytest.mark.timeout(240)
-@pytest.mark.slow
 async def test_nodes_and_clients_of_both_versions_work_in_one_cluster(program, tmp_path):
     old = LocalCluster(tmp_path / "local", environment={"PYTHONPATH": str(program)})
     last = LocalCluster(tmp_path / "local", environment={"PYTHONPATH": str(released(LAST_COMMIT))})
@@ -122,7 +121,6 @@ async def test_nodes_and_clients_of_both_versions_work_in_one_cluster(program, t
         await new.down()
 
 
-@pytest.mark.slow
 async def test_once_all_nodes_are_upgraded_a_cluster_keeps_the_released_program_out(cluster, home, program):
     """The cluster has a vault and an operator, so the upgrade also changes chunk placement and permissions."""
     old = LocalCluster(cluster.root, environment={"PYTHONPATH": str(program)})
@@ -140,7 +138,6 @@ async def test_once_all_nodes_are_upgraded_a_cluster_keeps_the_released_program_
 
 
 @pytest.mark.timeout(240)
-@pytest.mark.slow
 async def test_parts_that_the_released_program_stored_are_composed_once_all_nodes_are_upgraded(program, tmp_path):
     """Attributes and composed versions need a head that the released program cannot read (`LEVEL_S3`)."""
     old = LocalCluster(tmp_path / "local", environment={"PYTHONPATH": str(program)})
@@ -194,7 +191,6 @@ async def test_parts_that_the_released_program_stored_are_composed_once_all_node
         await new.down()
 
 
-@pytest.mark.slow
 async def test_next_to_a_node_of_0_8_0_a_rename_is_not_recorded(tmp_path):
     """Starts a node of each version."""
     last = LocalCluster(tmp_path / "local", environment={"PYTHONPATH": str(released(EIGHTH_COMMIT))})

@@ -2,14 +2,11 @@
 
 import os
 
-import pytest
-
 from tests.support.cli import Cli
 
 from .user_files import CONTENTS, NAMES, save, tree
 
 
-@pytest.mark.slow
 def test_a_folder_comes_back_unchanged_in_the_poorest_locale(cluster, tmp_path):
     cli = Cli(cluster.root.parent, {"LC_ALL": "C", "PYTHONUTF8": "0", "PYTHONCOERCECLOCALE": "0"})
     source, back = tmp_path / "source", tmp_path / "back"
@@ -21,7 +18,6 @@ def test_a_folder_comes_back_unchanged_in_the_poorest_locale(cluster, tmp_path):
     assert tree(back) == tree(source)
 
 
-@pytest.mark.slow
 def test_single_files_come_back_by_the_keys_that_ls_prints(cluster, tmp_path):
     cli = Cli(cluster.root.parent)
     source, back = tmp_path / "source", tmp_path / "back"

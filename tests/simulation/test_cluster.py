@@ -20,7 +20,6 @@ from tests.simulation.scenarios import run_scenario
 CONTENT = Random(1).randbytes(205_000)  # four chunks
 
 
-@pytest.mark.slow
 def test_a_slow_link_carries_each_chunk_once(tmp_path):
     async def work(cluster: SimCluster) -> None:
         first, *others = cluster.nodes
@@ -38,7 +37,6 @@ def test_a_slow_link_carries_each_chunk_once(tmp_path):
 
 
 @pytest.mark.parametrize("silently", [True, False])
-@pytest.mark.slow
 def test_a_restarted_node_keeps_its_copies_and_gets_missing_ones(tmp_path, silently):
     async def work(cluster: SimCluster) -> None:
         first, second, _ = cluster.nodes
@@ -103,7 +101,6 @@ def test_a_condition_that_is_not_met_in_time_is_named(tmp_path):
     run_scenario(5, tmp_path, work, nodes=1)
 
 
-@pytest.mark.slow
 def test_joining_can_be_repeated_with_the_same_invitation(tmp_path):
     async def work(cluster: SimCluster) -> None:
         first, second = cluster.nodes

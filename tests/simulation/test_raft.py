@@ -34,7 +34,6 @@ SEEDS_PER_TEST = 20
 
 
 @pytest.mark.parametrize("first", range(0, SEEDS, SEEDS_PER_TEST))
-@pytest.mark.slow
 def test_no_guarantee_is_broken_by_random_faults(first):
     for seed in range(first, min(first + SEEDS_PER_TEST, SEEDS)):
         try:
@@ -43,7 +42,6 @@ def test_no_guarantee_is_broken_by_random_faults(first):
             raise AssertionError(f"seed {seed}: {error}") from error
 
 
-@pytest.mark.slow
 def test_random_runs_have_faults_and_useful_work():
     outcomes = [run(seed, forwarding=True) for seed in range(12)]
     assert sum(outcome.acknowledged for outcome in outcomes) > 120
@@ -54,7 +52,6 @@ def test_random_runs_have_faults_and_useful_work():
     assert sum(outcome.forwarded for outcome in outcomes) > 10
 
 
-@pytest.mark.slow
 def test_a_seed_gives_the_same_trace_in_every_process():
     program = "from tests.simulation.raft_chaos import run; print([run(seed).trace for seed in range(5)])"
     # The subprocess gets a different hash seed from this process.
@@ -68,7 +65,6 @@ def test_a_seed_gives_the_same_trace_in_every_process():
 # The seed determines the whole run, and the cluster converges after the faults.
 
 
-@pytest.mark.slow
 def test_seeds_differ_in_faults_and_cluster_size():
     chosen = {tuple(sorted({action.__name__ for action in RaftChaos(seed).actions})) for seed in range(20)}
     assert len(chosen) > 10

@@ -6,6 +6,5 @@ from tests.simulation.emergencies import simulate_recovery
 
 
 @pytest.mark.parametrize("seed", [4, 80])
-@pytest.mark.slow
 def test_no_recovery_procedure_makes_a_readable_file_unreadable(seed):
     simulate_recovery(seed)

@@ -24,13 +24,11 @@ FIRST_SEED = int(os.environ.get("DFS_SIM_SEED", "1"))
 
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("seed", [FIRST_SEED, FIRST_SEED + 1])  # `make simulate` runs many more
-@pytest.mark.slow
 def test_no_acknowledged_file_is_lost_by_random_faults(seed):
     simulate(seed)
 
 
 @pytest.mark.timeout(120)
-@pytest.mark.slow
 def test_a_seed_gives_the_same_trace_in_every_process():
     program = "from tests.simulation.simulation import simulate; print(simulate(5, fault_phase_s=1.0)[1])"
     environment = {**os.environ, "PYTHONHASHSEED": "1"}  # differs from the hash seed of this process
@@ -53,7 +51,6 @@ def test_the_error_of_a_failed_run_names_the_seed(monkeypatch):
     assert caught.value.__notes__ == ["seed 12"]
 
 
-@pytest.mark.slow
 def test_a_chunk_lost_after_the_faults_is_noticed(tmp_path, monkeypatch):
     monkeypatch.setattr(simulation, "HEALED_WITHIN_S", 5.0)
 
@@ -71,7 +68,6 @@ def test_a_chunk_lost_after_the_faults_is_noticed(tmp_path, monkeypatch):
     assert "lacks" in caught.value.__notes__[0]
 
 
-@pytest.mark.slow
 def test_a_version_missing_from_the_catalog_is_noticed(tmp_path):
     class Forgetful(Simulation):
         async def _settle_open_attempts(self) -> None:
@@ -124,7 +120,6 @@ def test_seeds_in_the_log_are_not_run_again_but_their_failures_count(ran, tmp_pa
     assert ran == [1, 2, 3, 4, 5]
 
 
-@pytest.mark.slow
 def test_upload_memory_is_recorded_and_an_excess_names_the_node(tmp_path):
     async def scenario(cluster: SimCluster) -> None:
         node, bounds = cluster.nodes[1], MemoryBounds()

@@ -12,7 +12,8 @@ from dfs_core.server import Node
 from dfs_core.server.members import heartbeat
 from dfs_core.server.recovery import secret_and_snapshot_upkeep
 from dfs_core.server.recovery.restore import restore
-from tests.world import World, until
+from tests.support.virtual_time import advance_until
+from tests.world import World
 
 OFTEN_S = 0.05  # instead of once a second, so that nodes exchange their states quickly
 
@@ -56,8 +57,8 @@ class LostCluster:
         await parts.snapshot_worker.take()
         newest = self.full.full.catalog.snapshots()[-1].number
         # A restored node also takes one by itself, which may follow this one.
-        await until(lambda: parts.newest_snapshot_on(self.vault.node_id) >= newest)
-        await until(lambda: chunks.keys() <= self.vault_chunks.keys())
+        await advance_until(lambda: parts.newest_snapshot_on(self.vault.node_id) >= newest)
+        await advance_until(lambda: chunks.keys() <= self.vault_chunks.keys())
 
     def fill_vault(self) -> None:
         """Make the vault refuse all further chunks. Uploads go on with one copy, as if there were more full nodes."""
@@ -92,7 +93,7 @@ class LostCluster:
         )
         self.full = await self.start(self.place.name)
         await self.full.full.recovery.introducer.step()
-        await until(lambda: bool(self.full.full.context.peers.alive()))
+        await advance_until(lambda: bool(self.full.full.context.peers.alive()))
 
     async def lose_full_node(self) -> None:
         await self._world.stop(self.full)
@@ -102,7 +103,7 @@ class LostCluster:
         """Add another vault, and wait until it has all chunks."""
         vault = await self._world.join()
         chunks = self._world.chunks
-        await until(lambda: chunks[self.full.node_id].chunks.keys() <= chunks[vault.node_id].chunks.keys())
+        await advance_until(lambda: chunks[self.full.node_id].chunks.keys() <= chunks[vault.node_id].chunks.keys())
         return vault
 
     async def stop(self, node: Node) -> None:

@@ -1,23 +1,34 @@
-"""Temporary directories on tmpfs, for tests that call fsync often and do not need a real disk."""
+"""Temporary directories in memory, if there is room. Tests call fsync thousands of times."""
 
+import os
+import shutil
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import cache
 from pathlib import Path
 
-import pytest
+import psutil
 
 MEMORY = Path("/dev/shm")
+MEMORY_BYTES_MIN = 8 << 30  # several times the peak usage of a full run
+
+
+@cache
+def scratch_directory() -> Path:
+    """Return the directory for temporary files. TMPDIR is the last choice, since the path of a socket must be short."""
+    if _is_usable(MEMORY) and min(shutil.disk_usage(MEMORY).free, psutil.virtual_memory().available) > MEMORY_BYTES_MIN:
+        return MEMORY
+    return Path("/tmp" if _is_usable(Path("/tmp")) else tempfile.gettempdir()).resolve()
+
+
+def _is_usable(directory: Path) -> bool:
+    """Return whether tests can write scripts to `directory` and run them."""
+    return os.access(directory, os.W_OK) and not os.statvfs(directory).f_flag & getattr(os, "ST_NOEXEC", 0)
 
 
 @contextmanager
 def memory_folder() -> Iterator[Path]:
-    """Yield a temporary directory, on tmpfs if available."""
-    with tempfile.TemporaryDirectory(prefix="dfs-test-", dir=MEMORY if MEMORY.is_dir() else None) as folder:
+    """Yield a temporary directory, also for simulations that run without pytest."""
+    with tempfile.TemporaryDirectory(prefix="dfs-test-", dir=scratch_directory()) as folder:
         yield Path(folder)
-
-
-@pytest.fixture
-def tmp_path() -> Iterator[Path]:
-    with memory_folder() as folder:
-        yield folder

@@ -53,7 +53,6 @@ print(time.time(), SystemClock().wall(), time.monotonic() - before < 3600)
 """
 
 
-@pytest.mark.slow
 def test_the_wall_clocks_are_wrong_and_the_monotonic_one_is_not():
     done = subprocess.run([sys.executable, "-c", SHOWN], capture_output=True, text=True, check=True)
     *walls, monotonic = done.stdout.split()

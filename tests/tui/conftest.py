@@ -13,7 +13,6 @@ import pytest
 import pytest_asyncio
 import textual.app
 import textual.pilot
-import uvloop
 from textual.css import stylesheet
 from textual.css.stylesheet import Stylesheet
 from textual.pilot import Pilot, WaitForScreenTimeout
@@ -26,13 +25,6 @@ __all__ = ("own_world", "world", "world_of_file")
 TURNS = 40  # event loop iterations: enough for a key to pass from the driver to the app to a widget, and for the redraw
 PAUSE_S = 0.002
 VARIABLE = re.compile(r"\$([\w-]+)")
-
-
-def pytest_asyncio_loop_factories():
-    """Run the tests on uvloop, which is 10 % faster. The real dashboard uses the standard loop; tests/process covers
-    it.
-    """
-    return {"uvloop": uvloop.new_event_loop}
 
 
 async def _run_briefly(min_sleep=0.0, max_sleep=0.0):

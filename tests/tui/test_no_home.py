@@ -22,7 +22,6 @@ def _no_home(monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr(pwd, name, mock.Mock(side_effect=KeyError))
 
 
-@pytest.mark.slow
 async def test_without_a_home_directory_the_current_directory_is_offered(drive):
     drive.app.preferences.load()
     assert drive.app.preferences.file is None

@@ -3,8 +3,6 @@
 import re
 from functools import cache
 
-import pytest
-
 from dfs_tui.cluster.shared_value_types import ProcessState
 from dfs_tui.keymap import ACTIONS, DEFAULT_KEY_TABLE, key_name
 from dfs_tui.widgets.table import VirtualTable
@@ -38,7 +36,6 @@ def test_the_test_finds_hints_that_name_a_disabled_key():
     assert not named("12 s ago; r retrieves the selected file; h lists all 9; n2 stops", "keys")
 
 
-@pytest.mark.slow
 async def test_no_hint_names_a_disabled_key_in_any_view_and_state():
     seen = 0
 
@@ -54,7 +51,6 @@ async def test_no_hint_names_a_disabled_key_in_any_view_and_state():
     assert seen > 50
 
 
-@pytest.mark.slow
 async def test_ended_nodes_and_banned_links_name_no_disabled_key():
     async with dashboard(keys=0) as drive:
         drive.app.read_only = True

@@ -212,7 +212,6 @@ async def check_nothing_stays_green(drive):
     assert dots(COPIES) not in drive.text
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("seed", range(int(FIRST), int(LAST) + 1))
 async def test_rows_and_totals_agree_with_the_command_line_after_every_step(seed, tmp_path, monkeypatch):
@@ -239,7 +238,6 @@ async def test_rows_and_totals_agree_with_the_command_line_after_every_step(seed
             await scenario.cluster.down()
 
 
-@pytest.mark.slow
 async def test_transfers_survive_the_death_of_the_leader_that_they_go_through(tmp_path, monkeypatch):
     """Takes several seconds, because it starts three nodes and waits for an election."""
     monkeypatch.setenv("DFS_HOME", str(tmp_path))

@@ -45,7 +45,6 @@ PROGRAMS = {
 
 
 @pytest.mark.parametrize("program", PROGRAMS)
-@pytest.mark.slow
 def test_untrusted_text_cannot_forge_lines_in_a_programs_log(program):
     done = subprocess.run([sys.executable, "-c", SAY + PROGRAMS[program]], capture_output=True, text=True, check=True)
     (line,) = done.stderr.removesuffix("\n").split("\n")

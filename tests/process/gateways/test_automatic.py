@@ -6,8 +6,6 @@ from datetime import UTC, datetime, time, timedelta
 from time import sleep
 from typing import Any
 
-import pytest
-
 from dfs_core.client import Client, NoMajority
 from dfs_core.gateway.buckets import Buckets
 from dfs_core.gateway.lifecycle import Lifecycle, LifecycleCounts
@@ -25,7 +23,6 @@ def lifecycle(client: Client) -> Lifecycle:
     return Lifecycle(client, buckets, Listings(client, buckets))
 
 
-@pytest.mark.slow
 def test_lifecycle_rules_delete_by_age_even_if_the_nodes_were_offline(cluster, endpoint, monkeypatch):
     s3 = endpoint.client()
     s3.create_bucket(Bucket="aging")
@@ -70,7 +67,6 @@ def test_lifecycle_rules_delete_by_age_even_if_the_nodes_were_offline(cluster, e
     assert [each["Key"] for each in s3.list_objects_v2(Bucket="aging")["Contents"]] == ["own"]
 
 
-@pytest.mark.slow
 def test_a_webhook_receives_an_event_for_each_change_to_an_object(webhook, endpoint, cli):
     url, received = webhook
     s3 = endpoint.client()

@@ -3,7 +3,6 @@
 import hashlib
 import time
 
-import pytest
 import urllib3
 
 from tests.support.cli import Cli
@@ -15,7 +14,6 @@ NODES = 1  # clients see no difference
 # -- uploads without an S3 library
 
 
-@pytest.mark.slow
 def test_the_etag_of_a_large_upload_to_a_presigned_url_is_its_md5(endpoint, s3, bucket):
     """GitLab compares the two, and treats an upload with any other ETag as corrupt."""
     data = b"0123456789abcdef" * (9 << 16)
@@ -34,7 +32,6 @@ def test_the_etag_of_a_large_upload_to_a_presigned_url_is_its_md5(endpoint, s3, 
 # -- storage classes
 
 
-@pytest.mark.slow
 def test_the_class_of_an_object_is_changed_by_copying_it_onto_itself(s3, bucket):
     s3.put_object(Bucket=bucket, Key="k", Body=b"x", Metadata={"who": "me"}, StorageClass="GLACIER")
     itself = {"Bucket": bucket, "Key": "k", "CopySource": f"{bucket}/k"}
@@ -115,7 +112,6 @@ def test_grants_to_everyone_map_to_canned_acls(s3, endpoint, bucket):
     assert refusal(s3.put_object, Bucket=bucket, Key="a", GrantRead=f"{everyone}, id=somebody") == "NotImplemented"
 
 
-@pytest.mark.slow
 def test_a_completed_multipart_upload_returns_the_object_url(endpoint, s3, bucket):
     """Clients save this URL. Some read parts until they get status 416."""
     upload = {"Bucket": bucket, "Key": "2024/a b+ü.mp4"}
@@ -127,7 +123,6 @@ def test_a_completed_multipart_upload_returns_the_object_url(endpoint, s3, bucke
     assert (status, b"<Code>InvalidPartNumber<" in response) == (416, True)
 
 
-@pytest.mark.slow
 def test_each_field_of_a_form_may_use_the_filename_variable(endpoint, s3, bucket):
     fields = {"x-amz-meta-name": "${filename}", "Content-Disposition": 'inline; filename="${filename}"'}
     conditions = [["starts-with", "$x-amz-meta-name", "a."], ["starts-with", "$Content-Disposition", ""]]
@@ -144,7 +139,6 @@ def test_each_field_of_a_form_may_use_the_filename_variable(endpoint, s3, bucket
 # -- import
 
 
-@pytest.mark.slow
 def test_an_import_takes_metadata_and_tags_along(endpoint, s3, bucket, cli):
     s3.put_object(Bucket=bucket, Key="ä b+c", Body=b"x", Tagging="a=1&b=%26", Metadata={"who": "me"})
     s3.put_object(Bucket=bucket, Key="plain", Body=b"y")
@@ -159,7 +153,6 @@ def test_an_import_takes_metadata_and_tags_along(endpoint, s3, bucket, cli):
 # -- what is refused
 
 
-@pytest.mark.slow
 def test_an_unknown_operation_is_not_mistaken_for_another_one(endpoint, s3, bucket):
     s3.put_object(Bucket=bucket, Key="k", Body=b"x")
     for method, target in (
@@ -175,7 +168,6 @@ def test_an_unknown_operation_is_not_mistaken_for_another_one(endpoint, s3, buck
     assert refusal(s3.head_bucket, Bucket="new-bucket") == "404"
 
 
-@pytest.mark.slow
 def test_minio_extensions_are_refused(endpoint, s3, bucket):
     s3.put_object(Bucket=bucket, Key="a/b", Body=b"x")
     for method, target, header in (

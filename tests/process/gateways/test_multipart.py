@@ -63,7 +63,6 @@ async def served(cluster: LocalCluster, endpoint: Endpoint, work: Callable[[Any,
         return client.hashes
 
 
-@pytest.mark.slow
 def test_the_node_reads_parts_again_only_if_the_gateway_has_not_hashed_them(cluster, endpoint):
     one, two, three = os.urandom(PART), os.urandom(PART), b"the end"
 
@@ -86,7 +85,6 @@ def test_the_node_reads_parts_again_only_if_the_gateway_has_not_hashed_them(clus
     asyncio.run(check())
 
 
-@pytest.mark.slow
 def test_an_object_that_is_copied_in_ranges_is_neither_read_nor_written(cluster, endpoint):
     body = os.urandom(3 * PART + 5)
 
@@ -117,7 +115,6 @@ def test_an_object_that_is_copied_in_ranges_is_neither_read_nor_written(cluster,
     asyncio.run(served(cluster, endpoint, work))
 
 
-@pytest.mark.slow
 def test_a_wrong_hash_harms_only_the_file_that_was_made_with_it(cluster, tmp_path):
     async def work() -> None:
         async with Client.connect(cluster.nodes()[0].control) as client:
@@ -135,7 +132,6 @@ def test_a_wrong_hash_harms_only_the_file_that_was_made_with_it(cluster, tmp_pat
     asyncio.run(work())
 
 
-@pytest.mark.slow
 def test_an_aborted_upload_rejects_further_parts(endpoint):
     s3 = endpoint.client()
     s3.create_bucket(Bucket="aborted")
@@ -147,7 +143,6 @@ def test_an_aborted_upload_rejects_further_parts(endpoint):
         s3.upload_part(**where, PartNumber=2, Body=b"x")
 
 
-@pytest.mark.slow
 def test_slow_and_simultaneous_clients_with_tls_get_the_right_bytes(endpoint, cli, tmp_path):
     size, certificate = 20_000_003, self_signed(tmp_path)
     contents = {f"k{number}": os.urandom(size + number) for number in range(3)}

@@ -20,8 +20,6 @@ from tests.support.programs import ended_well
 
 from .conftest import Endpoint, create_access, refusal, start_endpoint, stop_endpoint
 
-pytestmark = pytest.mark.slow
-
 NODES = 1  # programs see no difference
 
 DOCUMENT = (Path(__file__).parents[3] / "docs" / "gateways.md").read_text(encoding="utf-8")

@@ -415,7 +415,6 @@ def test_a_refused_body_need_not_be_sent(endpoint, bucket):
     assert b"<Code>AccessDenied</Code>" in answer.read()
 
 
-@pytest.mark.slow
 def test_invalid_and_too_large_xml_is_refused(endpoint, s3, bucket):
     bomb = b'<!DOCTYPE a [<!ENTITY a "aaaa">]><VersioningConfiguration>&a;</VersioningConfiguration>'
     for body, code in ((bomb, b"MalformedXML"), (b"<", b"MalformedXML"), (b" " * 4_200_000, b"EntityTooLarge")):

@@ -55,7 +55,6 @@ async def test_the_s3_gateway_of_a_node_exits_with_the_node(make_cluster, webhoo
     await eventually(lambda: answers(port), lambda there: not there)
 
 
-@pytest.mark.slow
 def test_a_gateway_fails_over_and_reports_whether_the_cluster_is_writable(make_cluster, tmp_path):
     cluster, cli = make_cluster(), Cli(tmp_path)
     process, url = start_endpoint(cli)
@@ -83,7 +82,6 @@ def test_a_gateway_fails_over_and_reports_whether_the_cluster_is_writable(make_c
     assert "Traceback" not in stderr
 
 
-@pytest.mark.slow
 async def test_a_node_reports_why_its_gateway_fails_until_the_gateway_runs(make_cluster, tmp_path):
     with socket.create_server(("127.0.0.1", 0)) as taken:
         address = f"127.0.0.1:{taken.getsockname()[1]}"
@@ -102,7 +100,6 @@ async def test_a_node_reports_why_its_gateway_fails_until_the_gateway_runs(make_
     await eventually(alarms, lambda found: not found)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("settings", "reason"),
     [

@@ -25,7 +25,6 @@ DISK_MIB = range(130, 200, 5)  # the reserve and the reserve file take 80 MiB of
 ROLES = (("full",) * 4, ("full",) * 3, ("full", "full", "full", "vault"))
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("seed", range(int(FIRST), int(LAST or FIRST) + 1))
 async def test_the_account_matches_the_disks_and_free_space_can_be_used(seed, mount, tmp_path):

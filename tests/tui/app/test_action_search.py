@@ -41,14 +41,12 @@ def test_synonyms_belong_to_existing_actions():
     assert SYNONYMS.keys() <= DEFAULT_KEY_TABLE.by_id.keys()
 
 
-@pytest.mark.slow
 async def test_the_palette_runs_the_action_that_a_synonym_names(drive):
     await drive.press("4", "ctrl+p")
     await drive.enter("download")
     await drive.sees("─ Retrieve")
 
 
-@pytest.mark.slow
 async def test_the_palette_prefers_a_name_in_another_view_to_a_description_in_this_one(drive):
     await drive.press("ctrl+p")
     await drive.type("move")

@@ -12,7 +12,6 @@ def running(drive: Drive) -> int:
     return sum(node.state is RUNNING for node in drive.cluster.nodes.values())
 
 
-@pytest.mark.slow
 async def test_nodes_are_killed_after_a_question_and_all_run_again_at_the_end_or_when_it_is_stopped(drive):
     drive.app.chaos.run_command(("10s", "7"))
     await drive.sees("Chaos?")
@@ -40,7 +39,6 @@ def bans(drive: Drive) -> int:
     return sum(len(node.bans) for node in drive.cluster.nodes.values())
 
 
-@pytest.mark.slow
 async def test_chaos_cuts_and_restores_a_link_without_killing_nodes():
     async with dashboard(nodes=3) as drive:
         drive.app.chaos.run_command(("30s", "8"))
@@ -61,7 +59,6 @@ def frozen(drive: Drive) -> set[str]:
     return {node.name for node in drive.cluster.nodes.values() if node.frozen_at >= 0}
 
 
-@pytest.mark.slow
 async def test_a_suspended_node_becomes_suspect_and_continues(drive):
     drive.app.chaos.run_command(("30s", "1"))
     await drive.sees("SIGSTOP")
@@ -78,7 +75,6 @@ async def test_a_suspended_node_becomes_suspect_and_continues(drive):
 
 
 @pytest.mark.parametrize("ending", ["stop", "leave"])
-@pytest.mark.slow
 async def test_stopping_chaos_or_quitting_resumes_suspended_nodes(ending, drive):
     drive.app.chaos.run_command(("30s", "1"))
     await drive.press("c")
@@ -92,7 +88,6 @@ async def test_stopping_chaos_or_quitting_resumes_suspended_nodes(ending, drive)
     assert drive.cluster.now - began < 4.0, "sooner than planned"
 
 
-@pytest.mark.slow
 async def test_chaos_spares_nodes_that_are_still_needed():
     async with dashboard(nodes=3) as drive:
         drive.cluster.kill("n1")
@@ -106,7 +101,6 @@ async def test_chaos_spares_nodes_that_are_still_needed():
         await drive.until(lambda: "skips n" in "".join(line.text for line in drive.app.bridge.log.lines.values()))
 
 
-@pytest.mark.slow
 async def test_where_chaos_is_disabled_the_reason_is_shown():
     async with dashboard(nodes=2) as drive:
         for arguments, said in ((("5s",), "duration must"), (("30s", "x"), "seed must be"), ((), "3 running local")):

@@ -16,7 +16,6 @@ from tests.tui.generated.source import GeneratedClient
 from tests.tui.worlds import HandClock
 
 
-@pytest.mark.slow
 async def test_w_switches_to_the_other_cluster(drive):
     drive.offer()
     known = drive.app.clusters.known
@@ -31,7 +30,6 @@ async def test_w_switches_to_the_other_cluster(drive):
     await drive.sees("3 files")
 
 
-@pytest.mark.slow
 async def test_the_dashboard_quits_when_the_transfers_are_done(tmp_path, drive):
     await begin(drive, tmp_path)
     await drive.press("q")
@@ -54,7 +52,6 @@ async def begin(drive, folder, *, held=False):
     await drive.until(lambda: bool(drive.cluster.transfers))
 
 
-@pytest.mark.slow
 async def test_quitting_warns_about_a_running_change_of_keys(monkeypatch):
     go_on = asyncio.Event()
 
@@ -79,7 +76,6 @@ async def test_quitting_warns_about_a_running_change_of_keys(monkeypatch):
         await drive.sees("nodes 2/2")
 
 
-@pytest.mark.slow
 async def test_attach_switches_to_a_cluster_once_it_answers_and_w_returns(tmp_path, world):
     async with dashboard() as drive:
         drive.offer()
@@ -94,7 +90,6 @@ async def test_attach_switches_to_a_cluster_once_it_answers_and_w_returns(tmp_pa
         await drive.sees("nodes 5/5")
 
 
-@pytest.mark.slow
 async def test_attach_keeps_read_only_mode_and_completes_known_clusters(drive):
     drive.offer()
     await drive.press("colon")
@@ -109,7 +104,6 @@ async def test_attach_keeps_read_only_mode_and_completes_known_clusters(drive):
     assert isinstance(drive.app.bridge.source, ReadOnlySource)
 
 
-@pytest.mark.slow
 async def test_quitting_asks_about_nodes_started_in_other_clusters(drive):
     first = drive.app.bridge.source
     drive.offer()
@@ -122,7 +116,6 @@ async def test_quitting_asks_about_nodes_started_in_other_clusters(drive):
     await drive.until(lambda: first.close.await_args == mock.call(stop_nodes=True))
 
 
-@pytest.mark.slow
 async def test_all_clusters_are_listed_and_one_that_does_not_answer_blocks_nothing(tmp_path, world):
     (tmp_path / "control.sock").symlink_to(world.control)
     async with dashboard(size=(140, 36)) as drive:
@@ -140,7 +133,6 @@ async def test_all_clusters_are_listed_and_one_that_does_not_answer_blocks_nothi
         assert not [worker for worker in drive.app.workers if worker.group == "looks" and worker.is_running]
 
 
-@pytest.mark.slow
 async def test_read_only_mode_disables_all_changes(tmp_path, drive):
     (tmp_path / "a.raw").write_bytes(b"x")
     drive.app.read_only = True
@@ -180,7 +172,6 @@ async def lost(drive):
     await drive.look()
 
 
-@pytest.mark.slow
 async def test_while_reconnecting_other_keys_work_and_escape_clears_a_filter_first(tmp_path):
     async with looking(tmp_path / "s") as drive:
         await lost(drive)
@@ -199,7 +190,6 @@ async def test_while_reconnecting_other_keys_work_and_escape_clears_a_filter_fir
 
 
 @pytest.mark.parametrize("keys", [("r",), ("e", "enter")], ids=["r", "the same address"])
-@pytest.mark.slow
 async def test_after_giving_up_r_or_the_same_address_tries_to_connect_again(keys, tmp_path, world):
     async with looking(tmp_path / "s") as drive:
         await lost(drive)
@@ -216,7 +206,6 @@ async def test_after_giving_up_r_or_the_same_address_tries_to_connect_again(keys
         assert "e Edit address" not in hints(drive)
 
 
-@pytest.mark.slow
 async def test_a_new_address_replaces_the_old_one_once_it_answers(tmp_path, world):
     async with looking(tmp_path / "old") as drive:
         await lost(drive)
@@ -234,7 +223,6 @@ async def test_a_new_address_replaces_the_old_one_once_it_answers(tmp_path, worl
         assert "w goes back" not in drive.text, "there is nothing to go back to"
 
 
-@pytest.mark.slow
 async def test_a_cluster_never_reached_can_be_tried_again(tmp_path, world):
     clock = HandClock()
     nothing = mock.Mock(side_effect=SourceError("no such file or directory: /srv/node7"))
@@ -247,7 +235,6 @@ async def test_a_cluster_never_reached_can_be_tried_again(tmp_path, world):
         await drive.sees("HEALTHY")
 
 
-@pytest.mark.slow
 async def test_a_local_cluster_offers_to_start_and_no_other_address():
     async with dashboard(nodes=2) as drive:
         for name in drive.cluster.nodes:
@@ -260,7 +247,6 @@ async def test_a_local_cluster_offers_to_start_and_no_other_address():
         assert "NOT CONNECTED" not in drive.text
 
 
-@pytest.mark.slow
 async def test_reconnecting_is_possible_in_read_only_mode(tmp_path):
     clock = HandClock()
     source = ReadOnlySource(attached(clock, control=str(tmp_path / "s")))
@@ -287,7 +273,6 @@ async def left(drive):
 @pytest.mark.parametrize(
     ("option", "key", "stopped"), [("", "k", False), ("", "s", True), ("leave", "", False), ("stop", "", True)]
 )
-@pytest.mark.slow
 async def test_quitting_asks_whether_started_nodes_keep_running_unless_an_option_says_so(option, key, stopped):
     async with dashboard() as drive:
         close = started(drive)
@@ -300,7 +285,6 @@ async def test_quitting_asks_whether_started_nodes_keep_running_unless_an_option
     close.assert_awaited_once_with(stop_nodes=stopped)
 
 
-@pytest.mark.slow
 async def test_escape_cancels_quitting_and_ctrl_c_asks_even_in_a_field():
     async with dashboard() as drive:
         close = started(drive)
@@ -315,7 +299,6 @@ async def test_escape_cancels_quitting_and_ctrl_c_asks_even_in_a_field():
 
 
 @pytest.mark.parametrize("held", [False, True], ids=["picture moves", "picture is held"])
-@pytest.mark.slow
 async def test_a_running_transfer_is_not_cancelled_without_a_warning(held, tmp_path, drive):
     drive.offer()
     await begin(drive, tmp_path, held=held)

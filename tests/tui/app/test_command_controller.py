@@ -2,15 +2,12 @@
 
 import json
 
-import pytest
-
 from dfs_tui.app.command_prompt import PromptDialog
 from dfs_tui.transfers.retrieve_dialog import RetrieveDialog
 from dfs_tui.widgets.confirm_dialogs import ConfirmDialog
 from tests.tui.app_driver import Drive, dashboard, make_tree
 
 
-@pytest.mark.slow
 async def test_a_command_that_names_a_node_or_a_key_asks_the_same_question(drive):
     await drive.command("node kill n3")
     await drive.sees("Kill n3?")
@@ -35,7 +32,6 @@ async def test_a_command_that_names_a_node_or_a_key_asks_the_same_question(drive
     await drive.sees("There is no file no such key")
 
 
-@pytest.mark.slow
 async def test_an_invalid_command_is_reported_and_can_be_corrected(drive):
     await drive.command("fly")
     await drive.sees("There is no command 'fly'")
@@ -52,7 +48,6 @@ async def test_an_invalid_command_is_reported_and_can_be_corrected(drive):
     await drive.sees("There is no cluster moon")
 
 
-@pytest.mark.slow
 async def test_tab_completes_and_up_recalls_earlier_commands(tmp_path):
     path = tmp_path / "state.json"
     async with dashboard(state=path) as drive:
@@ -75,7 +70,6 @@ async def test_tab_completes_and_up_recalls_earlier_commands(tmp_path):
         await drive.until(lambda: drive.app.view_name == "nodes")
 
 
-@pytest.mark.slow
 async def test_commands_limit_repair_and_verify_a_key(drive):
     await drive.command("repair 80M")
     await drive.sees("Repair is limited to 80.0 MiB/s")
@@ -86,7 +80,6 @@ async def test_commands_limit_repair_and_verify_a_key(drive):
     await drive.sees(f"{key}: 468 good copies of 156 chunks")
 
 
-@pytest.mark.slow
 async def test_a_command_accepts_a_pattern_of_keys_and_a_target(tmp_path, drive):
     keys = sorted(key for key in drive.cluster.keys if key.startswith("photos/"))
     await drive.command(f"retrieve photos/* to {tmp_path}/")
@@ -109,7 +102,6 @@ async def test_a_command_accepts_a_pattern_of_keys_and_a_target(tmp_path, drive)
     await drive.sees("[skip]")
 
 
-@pytest.mark.slow
 async def test_a_command_stores_a_path_completed_from_the_disk_into_a_given_folder(tmp_path, drive):
     make_tree(tmp_path)
     await drive.press("colon")
@@ -121,7 +113,6 @@ async def test_a_command_stores_a_path_completed_from_the_disk_into_a_given_fold
     await drive.sees("holiday/pics/a b.raw")
 
 
-@pytest.mark.slow
 async def test_an_address_opens_a_view_of_another_cluster_or_a_tab(drive):
     drive.offer()
     await drive.command("transfers failed")
@@ -136,7 +127,6 @@ async def test_an_address_opens_a_view_of_another_cluster_or_a_tab(drive):
     await drive.sees("There is no cluster moon")
 
 
-@pytest.mark.slow
 async def test_up_starts_stopped_nodes_and_adds_missing_ones(drive):
     drive.cluster.kill("n2")
     await drive.pass_time(1.0)
@@ -158,7 +148,6 @@ async def to_activity(drive: Drive, line: str) -> None:
     await drive.look()
 
 
-@pytest.mark.slow
 async def test_repeating_a_dangerous_action_asks_again(drive):
     await drive.press("2")
     drive.app.pane.main_table().select("n2")
@@ -176,7 +165,6 @@ async def test_repeating_a_dangerous_action_asks_again(drive):
     await drive.until(lambda: drive.cluster.nodes["n2"].state == "killed")
 
 
-@pytest.mark.slow
 async def test_an_action_can_be_repeated_from_its_details(drive):
     await drive.press("4")
     key = drive.app.keys.pane.table.cursor_id
@@ -189,7 +177,6 @@ async def test_an_action_can_be_repeated_from_its_details(drive):
     await drive.until(lambda: [action.line for action in actions.values()] == [f"dfs-core verify {key}"] * 2)
 
 
-@pytest.mark.slow
 async def test_an_action_that_cannot_be_repeated_shows_the_reason(drive):
     await drive.press("at", "r")
     assert "No action is selected" in drive.message
@@ -205,7 +192,6 @@ async def test_an_action_that_cannot_be_repeated_shows_the_reason(drive):
     assert "r repeats it" not in drive.text
 
 
-@pytest.mark.slow
 async def test_a_command_never_acts_on_another_file_than_it_names(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     async with dashboard(folders=True, keys=0) as drive:

@@ -191,7 +191,6 @@ def test_the_target_of_a_command_follows_its_last_keyword():
 
 
 @given(st.text(max_size=60))
-@pytest.mark.slow
 def test_any_line_is_parsed_or_refused(text):
     completions(text, KNOWN)
     split(text)

@@ -1,7 +1,5 @@
 """The command line as a dialog."""
 
-import pytest
-
 from dfs_tui.app.command_parser import CompletionSources, completions
 from dfs_tui.app.command_prompt import PromptDialog
 from dfs_tui.widgets.cells import UNICODE
@@ -19,7 +17,6 @@ def dialog_of(palette=False):
     return PromptDialog("Command", found, UNICODE, palette=palette)
 
 
-@pytest.mark.slow
 async def test_an_incomplete_command_from_the_list_stays_in_the_field():
     async with shown(dialog_of) as dialog:
         await dialog.write("node s")

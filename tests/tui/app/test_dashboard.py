@@ -23,14 +23,12 @@ from tests.tui.generated.source import GeneratedSource
 from tests.tui.worlds import HandClock
 
 
-@pytest.mark.slow
 async def test_every_action_of_the_key_table_and_on_a_node_can_be_carried_out(drive):
     carried_out = {name for part in drive.app.controllers for name in dir(part)}
     assert {f"do_{each.id}" for each in ACTIONS if not each.id.startswith("view_")} <= carried_out
     assert {f"do_{action}" for action in NODE_ACTIONS.values()} <= carried_out
 
 
-@pytest.mark.slow
 async def test_a_window_that_is_too_small_shows_a_message_until_it_grows():
     async with dashboard(size=(50, 12)) as drive:
         assert "50 x 12" in drive.text
@@ -41,7 +39,6 @@ async def test_a_window_that_is_too_small_shows_a_message_until_it_grows():
 
 
 @pytest.mark.parametrize("opened", ["", "question_mark"])
-@pytest.mark.slow
 async def test_the_list_on_screen_has_the_keys_after_the_window_was_very_small(drive, opened):
     await drive.press("4", *filter(None, [opened]))
     for size in ((50, 15), (80, 24)):
@@ -52,7 +49,6 @@ async def test_the_list_on_screen_has_the_keys_after_the_window_was_very_small(d
     assert drive.app.pane.main_table().cursor_id == drive.app.pane.main_table().ids[2]
 
 
-@pytest.mark.slow
 async def test_ascii_mode_draws_only_ascii():
     async with dashboard(glyphs=ASCII, size=(80, 24)) as drive:
         for key in (*(key for _, key, _ in VIEWS), "1", "K"):
@@ -60,7 +56,6 @@ async def test_ascii_mode_draws_only_ascii():
             assert drive.text.isascii(), [line for line in screen_lines(drive.app) if not line.isascii()]
 
 
-@pytest.mark.slow
 async def test_an_action_of_another_view_names_that_view(drive):
     await drive.press("3", "K")
     assert "K does nothing here; Kill works only in Home and Nodes." in drive.message
@@ -77,7 +72,6 @@ async def test_an_action_of_another_view_names_that_view(drive):
     assert drive.app.view_name == "keys"
 
 
-@pytest.mark.slow
 async def test_the_action_that_is_chosen_in_the_help_is_done(drive):
     await drive.press("question_mark")
     await drive.filter("store files")
@@ -85,7 +79,6 @@ async def test_the_action_that_is_chosen_in_the_help_is_done(drive):
     await drive.sees("Type the path of a file or directory")
 
 
-@pytest.mark.slow
 async def test_only_an_unbound_letter_shows_a_hint(drive):
     await drive.press("Q")
     assert "Q does nothing here; ? lists all shortcuts." in drive.message
@@ -94,7 +87,6 @@ async def test_only_an_unbound_letter_shows_a_hint(drive):
     assert "does nothing" not in drive.message
 
 
-@pytest.mark.slow
 async def test_a_click_on_a_tab_or_a_hint_equals_its_key(drive):
     await drive.click("5 Transfers")
     assert drive.app.view_name == "transfers"
@@ -102,7 +94,6 @@ async def test_a_click_on_a_tab_or_a_hint_equals_its_key(drive):
     assert "enter runs it" in drive.text
 
 
-@pytest.mark.slow
 async def test_the_first_report_and_a_killed_node_are_shown_immediately():
     clock = HandClock()
     cluster = GeneratedCluster(seed=7, keys_wanted=5, busy=False)
@@ -117,7 +108,6 @@ async def test_the_first_report_and_a_killed_node_are_shown_immediately():
                 await pilot.pause()
 
 
-@pytest.mark.slow
 async def test_after_a_quiet_time_the_clock_advances_and_a_change_is_shown_immediately():
     clock = HandClock()
     app = DfsApp(Bridge(GeneratedSource(GeneratedCluster(seed=7, keys_wanted=5, busy=False), clock), clock), UNICODE)
@@ -139,7 +129,6 @@ async def test_after_a_quiet_time_the_clock_advances_and_a_change_is_shown_immed
             await sees("DEGRADED")
 
 
-@pytest.mark.slow
 async def test_the_screen_is_dimmed_while_no_node_answers(drive):
     assert not drive.app.main_screen.has_class("-stale")
     for name in drive.cluster.nodes:
@@ -152,7 +141,6 @@ async def test_the_screen_is_dimmed_while_no_node_answers(drive):
     assert not drive.app.main_screen.has_class("-stale")
 
 
-@pytest.mark.slow
 async def test_an_unexpected_exception_is_reported_and_the_dashboard_continues_with_the_last_data(drive):
     async def broken() -> None:
         secret = "hunter2"
@@ -168,7 +156,6 @@ async def test_an_unexpected_exception_is_reported_and_the_dashboard_continues_w
     assert drive.app.is_running
 
 
-@pytest.mark.slow
 async def test_a_crash_report_has_no_local_variables(capsys):
     def broken():
         passphrase = "-".join(["correct", "horse"])
@@ -196,7 +183,6 @@ async def test_a_timer_that_fires_while_the_widgets_are_removed_does_nothing():
     assert pumped
 
 
-@pytest.mark.slow
 async def test_only_the_focused_table_is_drawn_with_the_focus():
     async with dashboard(paints=True) as drive:
         await drive.press("4", "1", "tab", "4", "1")

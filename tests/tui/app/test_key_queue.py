@@ -2,8 +2,6 @@
 
 import asyncio
 
-import pytest
-
 from dfs_tui.cluster.local_fs import list_directory
 from dfs_tui.cluster.shared_value_types import NewNode, NodeProposal
 from dfs_tui.nodes.add_dialog import AddNodeDialog
@@ -11,7 +9,6 @@ from dfs_tui.widgets.cells import UNICODE
 from tests.tui.app_driver import make_tree
 
 
-@pytest.mark.slow
 async def test_a_key_after_enter_goes_to_the_view_and_not_into_the_destination(tmp_path, drive):
     drive.app.transfers.open_store([str(make_tree(tmp_path))])
     await drive.look()
@@ -21,7 +18,6 @@ async def test_a_key_after_enter_goes_to_the_view_and_not_into_the_destination(t
     assert entry.line.rstrip("/").endswith("in")
 
 
-@pytest.mark.slow
 async def test_keys_follow_the_focus_through_several_dialogs(drive):
     await drive.press("4")
     await drive.burst("os2")  # the Sort menu, its answer, and a view
@@ -33,7 +29,6 @@ async def test_keys_follow_the_focus_through_several_dialogs(drive):
     assert drive.app.preferences.saved_state.drop == "instant"
 
 
-@pytest.mark.slow
 async def test_a_key_after_enter_waits_for_a_dialog_that_checks_its_fields_first(drive):
     answers, checked = [], asyncio.Event()
 

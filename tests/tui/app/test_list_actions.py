@@ -1,7 +1,5 @@
 """Filtering, sorting, marking and copying in tables and in the log."""
 
-import pytest
-
 from dfs_core.client import KeyDetail
 from dfs_tui.app.cluster_status_text import NOTICE_S
 from dfs_tui.cluster.events import Noted, TransferQueued
@@ -13,7 +11,6 @@ from dfs_tui.widgets.table import VirtualTable
 from tests.tui.app_driver import Drive, dashboard
 
 
-@pytest.mark.slow
 async def test_keys_are_filtered_while_typing_and_letters_trigger_no_command(drive):
     await drive.press("4", "slash")
     await drive.type("notes !todo")
@@ -31,7 +28,6 @@ async def test_keys_are_filtered_while_typing_and_letters_trigger_no_command(dri
     assert "No file matches qKtaS" in drive.text
 
 
-@pytest.mark.slow
 async def test_keys_that_are_waiting_behind_enter_go_to_the_filtered_list(drive):
     await drive.press("4", "slash")
     await drive.burst("notes\rj")
@@ -41,7 +37,6 @@ async def test_keys_that_are_waiting_behind_enter_go_to_the_filtered_list(drive)
     assert table.cursor_id == table.ids[1]
 
 
-@pytest.mark.slow
 async def test_keys_are_sorted_by_a_menu_or_a_heading_which_shows_it(drive):
     await drive.press("4", "o", "s")
     assert "▼ SIZE" in drive.text, "as in all other lists"
@@ -57,7 +52,6 @@ async def test_keys_are_sorted_by_a_menu_or_a_heading_which_shows_it(drive):
         assert drive.app.bridge.keys.order == Order("size", reverse)
 
 
-@pytest.mark.slow
 async def test_dropped_files_on_the_filter_field_open_the_store_dialog(tmp_path, drive):
     (tmp_path / "x.raw").write_bytes(b"x")
     await drive.press("4", "slash")
@@ -67,7 +61,6 @@ async def test_dropped_files_on_the_filter_field_open_the_store_dialog(tmp_path,
     await drive.until(lambda: isinstance(drive.app.screen, StoreDialog))
 
 
-@pytest.mark.slow
 async def test_other_tables_can_be_sorted_by_heading_or_menu(drive):
     await drive.press("2")
     table = drive.app.pane.main_table()
@@ -82,7 +75,6 @@ async def test_other_tables_can_be_sorted_by_heading_or_menu(drive):
     assert list(table.ids) == sorted(largest, reverse=True)
 
 
-@pytest.mark.slow
 async def test_every_table_is_filtered_while_typing(drive):
     for view, typed, said, other in (
         ("cluster", "n3", "1 of 5 · /n3", " n2 "),
@@ -105,7 +97,6 @@ async def test_every_table_is_filtered_while_typing(drive):
         assert drive.app.view_name == view
 
 
-@pytest.mark.slow
 async def test_a_filter_that_hides_all_rows_is_cleared_by_a_key_or_by_opening_one(drive):
     await drive.press("2", "slash")
     await drive.type("no such thing")
@@ -124,7 +115,6 @@ async def test_a_filter_that_hides_all_rows_is_cleared_by_a_key_or_by_opening_on
     assert len(drive.app.pane.main_table().ids) == 5
 
 
-@pytest.mark.slow
 async def test_the_filter_applies_to_the_focused_table(drive):
     for name in ("a.raw", "b.raw"):
         drive.app.bridge.receive(TransferQueued(f"own/{name}", Direction.STORE, name, 10, 1, frozenset((name,)), name))
@@ -139,7 +129,6 @@ async def test_the_filter_applies_to_the_focused_table(drive):
     assert len(transfers.ids) == 2
 
 
-@pytest.mark.slow
 async def test_marked_keys_show_number_and_size_and_share_an_action(drive):
     await drive.press("4", "space", "space")
     first, second = sorted(drive.cluster.keys)[:2]
@@ -155,7 +144,6 @@ async def test_marked_keys_show_number_and_size_and_share_an_action(drive):
     assert "marked" not in drive.text
 
 
-@pytest.mark.slow
 async def test_keys_are_marked_by_range_inversion_and_up_to_the_cursor_and_unmarked_by_escape():
     async with dashboard(keys=10) as drive:
         await drive.press("4", "v", "j", "j", "v")
@@ -173,7 +161,6 @@ def running(drive: Drive) -> list[str]:
     return [name for name, node in drive.cluster.nodes.items() if node.state is ProcessState.RUNNING]
 
 
-@pytest.mark.slow
 async def test_marked_nodes_are_stopped_after_one_question_and_only_stopped_ones_are_started(drive):
     await drive.pass_time(NOTICE_S)
     await drive.press("j", "space", "space")
@@ -190,7 +177,6 @@ async def test_marked_nodes_are_stopped_after_one_question_and_only_stopped_ones
     await drive.until(lambda: len(running(drive)) == 5)
 
 
-@pytest.mark.slow
 async def test_stopping_a_majority_requires_typing_all_names(drive):
     await drive.press("v", "j", "j", "v", "K")
     assert "Kill n1 n2 n3?" in drive.text
@@ -201,7 +187,6 @@ async def test_stopping_a_majority_requires_typing_all_names(drive):
     await drive.until(lambda: running(drive) == ["n4", "n5"])
 
 
-@pytest.mark.slow
 async def test_several_nodes_are_drained_after_one_question_and_removed_one_by_one_by_typing_their_names(drive):
     await drive.press("2", "j", "space", "space", "D")
     await drive.sees("Drain n2 and n3?")
@@ -217,7 +202,6 @@ async def test_several_nodes_are_drained_after_one_question_and_removed_one_by_o
     assert "n3" in drive.cluster.nodes
 
 
-@pytest.mark.slow
 async def test_an_action_on_marked_links_names_all_of_them(drive):
     await drive.press("3", "space", "space", "D")
     assert "Drop 2 connections?" in drive.text
@@ -232,7 +216,6 @@ async def test_an_action_on_marked_links_names_all_of_them(drive):
     await drive.until(lambda: not drive.cluster.nodes["n1"].bans)
 
 
-@pytest.mark.slow
 async def test_marks_hidden_by_a_filter_still_count_and_are_mentioned(drive):
     await drive.pass_time(NOTICE_S)
     await drive.press("2", "space", "space")
@@ -247,7 +230,6 @@ async def test_marks_hidden_by_a_filter_still_count_and_are_mentioned(drive):
     assert "1 of 5" not in drive.text
 
 
-@pytest.mark.slow
 async def test_marks_are_for_nodes_that_exist_and_not_for_a_command_that_names_others(drive):
     await drive.press("tab", "tab", "space")
     assert "Only nodes can be marked here" in drive.message
@@ -270,7 +252,6 @@ async def copied(drive: Drive, *keys: str) -> str:
     return drive.app.clipboard
 
 
-@pytest.mark.slow
 async def test_keys_their_hashes_and_commands_can_be_copied(drive):
     await drive.press("4")
     await drive.until(lambda: isinstance(drive.app.bridge.key_detail, KeyDetail))
@@ -287,7 +268,6 @@ async def test_keys_their_hashes_and_commands_can_be_copied(drive):
     assert await copied(drive) == "\n".join(sorted(drive.cluster.keys)[:2])
 
 
-@pytest.mark.slow
 async def test_other_rows_offer_their_values_for_copying(drive):
     assert await copied(drive, "n") == "n1"
     await drive.press("3")
@@ -311,7 +291,6 @@ def say(drive: Drive, text: str, node: str = "", *, ago: float = 0.0) -> None:
     drive.app.bridge.receive(Noted(Level.INFO, text, node, drive.clock.wall() - ago if ago else 0.0))
 
 
-@pytest.mark.slow
 async def test_the_log_can_be_limited_to_a_node_to_a_level_to_words_and_to_the_last_minutes(drive):
     say(drive, "apples", "n1", ago=400.0)
     say(drive, "pears", "n2", ago=30.0)
@@ -339,7 +318,6 @@ async def test_the_log_can_be_limited_to_a_node_to_a_level_to_words_and_to_the_l
     assert "apples" not in drive.text
 
 
-@pytest.mark.slow
 async def test_a_wrapped_log_line_is_still_one_line_and_the_log_can_be_paused():
     async with dashboard(size=(80, 24)) as drive:
         say(drive, LONG, "n1")
@@ -364,7 +342,6 @@ async def test_a_wrapped_log_line_is_still_one_line_and_the_log_can_be_paused():
         assert table.cursor_id != here, "it continues at the end"
 
 
-@pytest.mark.slow
 async def test_the_format_of_times_can_be_changed_and_a_mark_stays_visible(drive):
     say(drive, "before", "n1", ago=125.0)
     await drive.look()
@@ -381,7 +358,6 @@ async def test_the_format_of_times_can_be_changed_and_a_mark_stays_visible(drive
     assert "Record" not in drive.text, "there is nothing more to a mark"
 
 
-@pytest.mark.slow
 async def test_the_shown_log_lines_can_be_exported(tmp_path, drive):
     drive.app.transfers.download_dir = f"{tmp_path}/"
     say(drive, "apples", "n1")
@@ -401,7 +377,6 @@ async def test_the_shown_log_lines_can_be_exported(tmp_path, drive):
     assert "no lines to save" in drive.message
 
 
-@pytest.mark.slow
 async def test_enter_on_the_timeline_opens_the_log_at_that_time(drive):
     await drive.press("K", "k")
     await drive.until(lambda: bool(drive.app.bridge.timeline.incidents))
@@ -415,7 +390,6 @@ async def test_enter_on_the_timeline_opens_the_log_at_that_time(drive):
     assert "Copy what?" in drive.text
 
 
-@pytest.mark.slow
 async def test_after_a_click_in_the_list_messages_are_visible_beside_a_filter(drive):
     await drive.press("4", "slash")
     await drive.type("alps")

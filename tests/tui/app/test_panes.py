@@ -44,7 +44,6 @@ async def test_every_terminal_shows_what_is_at_its_limit(pane_type, size, kind):
         assert "n2: disk busy 100 %" in host.text
 
 
-@pytest.mark.slow
 async def test_a_resize_redraws_the_whole_layout_without_waiting_for_a_frame():
     async with dashboard(size=(80, 24), keys=3) as drive:
         await drive.pilot.resize_terminal(120, 36)
@@ -53,7 +52,6 @@ async def test_a_resize_redraws_the_whole_layout_without_waiting_for_a_frame():
                 await drive.pilot.pause()
 
 
-@pytest.mark.slow
 async def test_home_and_peers_count_the_same_connections(drive):
     assert "10 of 10 connections up" in drive.text
     await drive.press("3")

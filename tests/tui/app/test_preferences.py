@@ -23,7 +23,6 @@ from tests.tui.generated.source import GeneratedSource
 from tests.tui.worlds import HandClock
 
 
-@pytest.mark.slow
 async def test_view_order_theme_and_sizes_are_restored(tmp_path):
     path = tmp_path / "state.json"
     async with dashboard(state=path) as drive:
@@ -40,7 +39,6 @@ async def test_view_order_theme_and_sizes_are_restored(tmp_path):
         assert theme != "dfs-dark"
 
 
-@pytest.mark.slow
 async def test_a_slow_write_does_not_replace_a_newer_one(tmp_path, monkeypatch):
     path, write = tmp_path / "state.json", preference_files.write
     begun: list[str] = []
@@ -77,7 +75,6 @@ async def test_a_view_requested_during_the_start_overrides_the_saved_one(tmp_pat
         assert app.view_name == "logs"
 
 
-@pytest.mark.slow
 async def test_a_key_pressed_during_the_start_acts_on_the_saved_view(tmp_path):
     path = tmp_path / "state.json"
     path.write_text(state_to_json(SavedState(view="keys", flat=False)))
@@ -96,7 +93,6 @@ async def test_a_key_pressed_during_the_start_acts_on_the_saved_view(tmp_path):
     ("text", "said"),
     [("{", "Could not restore the last"), ('{"dfs_dashboard": 1, "view": "weather", "theme": "gone"}', "")],
 )
-@pytest.mark.slow
 async def test_damaged_or_unknown_settings_give_the_defaults(tmp_path, text, said):
     path = tmp_path / "state.json"
     path.write_text(text)
@@ -105,7 +101,6 @@ async def test_damaged_or_unknown_settings_give_the_defaults(tmp_path, text, sai
         assert (drive.app.view_name, drive.app.theme) == ("cluster", "dfs-dark")
 
 
-@pytest.mark.slow
 async def test_an_unwritable_directory_is_reported_once(tmp_path):
     (tmp_path / "file").touch()
     async with dashboard(state=tmp_path / "file" / "below" / "state.json") as drive:
@@ -115,7 +110,6 @@ async def test_an_unwritable_directory_is_reported_once(tmp_path):
         assert drive.app.is_running
 
 
-@pytest.mark.slow
 async def test_themes_can_be_cycled(drive):
     assert set(THEME_ROUND) <= set(drive.app.available_themes)
     drive.app.theme = THEME_ROUND[-1]
@@ -123,7 +117,6 @@ async def test_themes_can_be_cycled(drive):
     assert f"Theme: {THEME_ROUND[0]}" in drive.message
 
 
-@pytest.mark.slow
 async def test_a_terminal_with_256_colours_gets_the_nearest_ones_of_a_theme(monkeypatch):
     monkeypatch.setenv("TERM", "xterm-256color")
     monkeypatch.delenv("COLORTERM", raising=False)
@@ -160,7 +153,6 @@ def test_each_state_has_its_own_colour_which_is_readable_on_both_backgrounds(the
             assert contrast(getattr(theme, name), str(ground)) >= READABLE, (name, ground)
 
 
-@pytest.mark.slow
 async def test_the_dashboard_survives_sample_pictures_that_cannot_be_written(tmp_path, monkeypatch):
     monkeypatch.setattr(sample_files, "make_pictures", mock.Mock(side_effect=OSError(28, "No space left on device")))
     async with dashboard(state=tmp_path / "state.json", keys=0, nodes=3) as drive:
@@ -169,7 +161,6 @@ async def test_the_dashboard_survives_sample_pictures_that_cannot_be_written(tmp
         await drive.sees("Cannot create the practice pictures: No space left on device")
 
 
-@pytest.mark.slow
 async def test_sample_pictures_do_not_count_as_unstored_changes(tmp_path, monkeypatch):
     monkeypatch.setattr(sample_files, "PICTURES", 2)
     async with dashboard(state=tmp_path / "state.json", keys=0, nodes=3) as drive:
@@ -183,7 +174,6 @@ async def test_sample_pictures_do_not_count_as_unstored_changes(tmp_path, monkey
         assert "not stored" not in drive.text
 
 
-@pytest.mark.slow
 async def test_the_first_minute_leads_new_users_through_a_lost_node(tmp_path):
     path = tmp_path / "state.json"
     async with dashboard(state=path, keys=0, nodes=3, size=(80, 24)) as drive:
@@ -218,7 +208,6 @@ async def test_the_first_minute_leads_new_users_through_a_lost_node(tmp_path):
         await drive.sees("First minute 1/6")
 
 
-@pytest.mark.slow
 async def test_two_dashboards_keep_what_each_has_changed(tmp_path):
     path = tmp_path / "state.json"
 

@@ -2,7 +2,6 @@
 
 import json
 
-import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -18,7 +17,6 @@ def test_saved_settings_round_trip():
 
 
 @given(st.text() | st.recursive(st.none() | st.booleans() | st.integers() | st.text(), st.lists).map(json.dumps))
-@pytest.mark.slow
 def test_invalid_saved_settings_give_the_defaults_and_a_message(text):
     found, said = parse_state(text)
     assert found == SavedState()

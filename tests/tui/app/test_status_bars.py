@@ -1,7 +1,5 @@
 """The dock and the message line."""
 
-import pytest
-
 from dfs_tui.app.cluster_status_text import NOTICE_MAX_S
 from dfs_tui.app.status_bars import STAYS_S
 from dfs_tui.cluster.events import TransferAdvanced, TransferEnded, TransferQueued
@@ -15,7 +13,6 @@ def docked(drive):
     return bool(drive.app.main_widget(Lines, "#dock").display)
 
 
-@pytest.mark.slow
 async def test_running_transfers_are_shown_below_all_other_views_until_a_moment_after_their_end(drive):
     await drive.press("2")
     assert not docked(drive)
@@ -38,7 +35,6 @@ async def test_running_transfers_are_shown_below_all_other_views_until_a_moment_
     assert not docked(drive)
 
 
-@pytest.mark.slow
 async def test_a_long_message_keeps_its_advice_at_80_columns():
     async with dashboard(size=(80, 24), keys=3) as drive:
         height = drive.app.pane.size.height

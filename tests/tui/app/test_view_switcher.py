@@ -1,14 +1,11 @@
 """Switching between views."""
 
-import pytest
-
 from dfs_tui.app import event_bridge
 from dfs_tui.cluster.events import Noted, TransferAdvanced, TransferQueued
 from dfs_tui.cluster.shared_value_types import Direction, Level, ProcessState
 from tests.tui.app_driver import dashboard
 
 
-@pytest.mark.slow
 async def test_keys_go_back_and_forward_from_pane_to_pane_and_to_a_shell(drive):
     await drive.press("4", "6")
     await drive.press("left_square_bracket")
@@ -36,7 +33,6 @@ async def test_keys_go_back_and_forward_from_pane_to_pane_and_to_a_shell(drive):
     assert suspended == [True]
 
 
-@pytest.mark.slow
 async def test_a_frozen_screen_stays_unchanged_and_loses_no_event(drive):
     drive.app.bridge.receive(TransferQueued("own/1", Direction.STORE, "beach.raw", 2048, 1))
     drive.app.bridge.receive(TransferAdvanced("own/1", 1024, 0))
@@ -55,7 +51,6 @@ async def test_a_frozen_screen_stays_unchanged_and_loses_no_event(drive):
     assert "FROZEN" not in drive.text
 
 
-@pytest.mark.slow
 async def test_too_many_delayed_events_unfreeze_the_screen(monkeypatch):
     monkeypatch.setattr(event_bridge, "FROZEN_MAX", 100)
     async with dashboard() as drive:
@@ -66,7 +61,6 @@ async def test_too_many_delayed_events_unfreeze_the_screen(monkeypatch):
         assert not drive.app.bridge.frozen
 
 
-@pytest.mark.slow
 async def test_the_selected_node_is_selected_in_the_next_view(drive):
     pane = lambda: drive.app.pane  # noqa: E731
     selected = lambda: pane().nodes_of(pane().main_table().cursor_id)  # noqa: E731
@@ -85,7 +79,6 @@ async def test_the_selected_node_is_selected_in_the_next_view(drive):
     assert pane().selected_node() == "n2", "a link selects the node at its other end"
 
 
-@pytest.mark.slow
 async def test_a_dead_node_is_started_from_any_view(drive):
     drive.cluster.kill("n3")
     await drive.sees("killed")

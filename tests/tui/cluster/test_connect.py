@@ -16,7 +16,6 @@ from tests.tui.worlds import HandClock, store
 @pytest.mark.parametrize(
     "statement", ["from dfs_tui.app.dashboard import DfsApp", "from dfs_tui.cluster import connect"]
 )
-@pytest.mark.slow
 def test_the_dashboard_is_on_screen_before_dialogs_and_the_client_are_imported(statement):
     heavy = ("dfs_core.client.client", "dfs_core.transport", "dfs_core.crypto", "cryptography")
     heavy += ("dfs_tui.transfers.store_dialog", "dfs_tui.app.help")

@@ -14,7 +14,6 @@ from tests.tui.app_driver import dashboard
 from tests.tui.generated.source import GeneratedClient
 
 
-@pytest.mark.slow
 async def test_the_lists_and_the_clock_go_on_behind_a_question(drive):
     await drive.press("j", "j", "K")
     await drive.sees("Kill n3?")
@@ -30,7 +29,6 @@ async def test_the_lists_and_the_clock_go_on_behind_a_question(drive):
     assert drive.cluster.nodes["n2"].state == "running"
 
 
-@pytest.mark.slow
 async def test_an_answer_changes_nothing_in_a_cluster_that_was_attached_meanwhile(drive):
     copy = drive.offer(seed=7, nodes=5, keys=40)
     await drive.press("4", "ctrl+d")
@@ -41,7 +39,6 @@ async def test_an_answer_changes_nothing_in_a_cluster_that_was_attached_meanwhil
     assert len(copy.keys) == len(drive.cluster.keys) == 40
 
 
-@pytest.mark.slow
 async def test_the_second_of_two_nodes_is_drained_in_the_cluster_of_the_first(monkeypatch):
     change_layout, may_go = GeneratedClient.change_layout, asyncio.Event()
 
@@ -92,7 +89,6 @@ FIELD, COMMAND = ("slash", "d", "o"), ("j",)
         (COMMAND, "4", "l", "':open' to confirm"),
     ],
 )
-@pytest.mark.slow
 async def test_a_question_does_not_open_while_something_else_is_typed(typed, view, key, said, held, drive):
     await drive.press(view, key, *typed)
     held.set()
@@ -100,7 +96,6 @@ async def test_a_question_does_not_open_while_something_else_is_typed(typed, vie
     assert len(drive.app.screen_stack) == 1
 
 
-@pytest.mark.slow
 async def test_a_letter_that_was_on_its_way_does_not_answer_a_late_question(held, drive):
     await drive.press("2", "D")
     later = SimpleNamespace(monotonic=lambda: time.monotonic() + 60)
@@ -114,7 +109,6 @@ async def test_a_letter_that_was_on_its_way_does_not_answer_a_late_question(held
     await drive.until(lambda: drive.cluster.nodes["n1"].draining)
 
 
-@pytest.mark.slow
 async def test_a_command_for_a_cluster_that_was_left_is_kept_in_the_history(tmp_path):
     async with dashboard(state=tmp_path / "state.json") as drive:
         copy = drive.offer(seed=7, nodes=5, keys=40)

@@ -49,7 +49,6 @@ async def retrieve(source, key, path, moved):
     return await source.call(lambda client: client.retrieve_path(key, path, progress=moved), wait_s=None)
 
 
-@pytest.mark.slow
 async def test_all_keys_are_listed_when_the_link_comes_up(world):
     wanted = [world.key(f"k{number:04}") for number in range(1200)]
     for some in (wanted[:500], wanted[500:1000], wanted[1000:]):
@@ -107,7 +106,6 @@ async def test_an_upload_continues_after_a_lost_link(tmp_path, world):
             assert await world.client.retrieve(world.key(name)) == (tmp_path / name).read_bytes()
 
 
-@pytest.mark.slow
 async def test_an_upload_continues_after_a_commit_that_an_election_has_outlasted(tmp_path, world):
     (tmp_path / "in").write_bytes(b"x")
 

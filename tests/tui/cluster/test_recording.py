@@ -59,7 +59,6 @@ def test_a_recording_round_trips_with_its_times(tmp_path):
 
 
 @pytest.mark.parametrize(("version", "chunks", "access"), [("0.2.0", 726, "DEMO1"), ("0.7.0", 595, "")])
-@pytest.mark.slow
 async def test_a_recording_of_an_older_version_shows_the_same_cluster(version, chunks, access):
     """Each released version recorded the same session on its generated cluster: an upload, and a node that stops."""
     clock = HandClock()

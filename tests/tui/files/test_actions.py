@@ -31,7 +31,6 @@ def with_a_past(drive: Drive) -> str:
 
 
 @pytest.mark.parametrize("looked_up", [True, False])
-@pytest.mark.slow
 async def test_undo_and_redo_include_versions_stored_while_the_delete_dialog_was_open(looked_up, monkeypatch, drive):
     if not looked_up:
         monkeypatch.setattr(key_module, "LOOKED_UP_MAX", 0)
@@ -53,7 +52,6 @@ async def test_undo_and_redo_include_versions_stored_while_the_delete_dialog_was
     await drive.until(lambda: key not in drive.cluster.keys)
 
 
-@pytest.mark.slow
 async def test_undo_waits_for_a_deletion_that_runs(monkeypatch, drive):
     go_on = asyncio.Event()
     remove = GeneratedClient.remove
@@ -80,7 +78,6 @@ async def test_undo_waits_for_a_deletion_that_runs(monkeypatch, drive):
     assert first not in drive.cluster.keys
 
 
-@pytest.mark.slow
 async def test_a_key_may_be_deleted_while_a_command_is_typed(drive):
     await drive.press("4", "colon")
     await drive.until(lambda: isinstance(drive.app.screen, PromptDialog))
@@ -91,7 +88,6 @@ async def test_a_key_may_be_deleted_while_a_command_is_typed(drive):
     await drive.sees(left[-1])
 
 
-@pytest.mark.slow
 async def test_an_older_version_is_compared_retrieved_and_after_a_question_restored(tmp_path, drive):
     key = with_a_past(drive)
     old, before = drive.cluster.past.of(key)[1], drive.cluster.keys[key].entry.version
@@ -120,7 +116,6 @@ async def test_an_older_version_is_compared_retrieved_and_after_a_question_resto
     assert drive.cluster.keys[key].entry.version > before
 
 
-@pytest.mark.slow
 async def test_changing_the_copies_of_a_folder_shows_the_cost_first():
     async with dashboard(folders=True) as drive:
         await drive.press("4")
@@ -141,7 +136,6 @@ async def test_changing_the_copies_of_a_folder_shows_the_cost_first():
         await drive.until(lambda: not drive.cluster.copies_chosen)
 
 
-@pytest.mark.slow
 async def test_the_detail_follows_the_cursor_and_the_cluster(drive):
     await drive.press("4")
     first, second = sorted(drive.cluster.keys)[:2]
@@ -154,7 +148,6 @@ async def test_the_detail_follows_the_cursor_and_the_cluster(drive):
     await drive.sees("2 of 3 complete")
 
 
-@pytest.mark.slow
 async def test_on_a_narrow_screen_enter_opens_the_details_and_escape_closes_them():
     async with dashboard(size=(80, 24)) as drive:
         await drive.press("4")
@@ -166,7 +159,6 @@ async def test_on_a_narrow_screen_enter_opens_the_details_and_escape_closes_them
         assert drive.app.view_name == "keys"
 
 
-@pytest.mark.slow
 async def test_the_content_of_a_key_is_read_once_the_cursor_rests_on_it_and_again_after_a_failure(monkeypatch, drive):
     monkeypatch.setattr(inspector, "DEBOUNCE_S", 3600.0)
     answers, look = iter(["no answer within 30 s"]), drive.app.bridge.files.preview
@@ -189,7 +181,6 @@ async def test_the_content_of_a_key_is_read_once_the_cursor_rests_on_it_and_agai
     assert text not in drive.text and "reading ..." in drive.text, "it is not shown under the next file's name"
 
 
-@pytest.mark.slow
 async def test_a_file_is_previewed_and_the_arrows_switch_to_adjacent_files(drive):
     await drive.press("4")
     first, second, *_ = drive.app.keys.pane.table.ids
@@ -212,7 +203,6 @@ async def test_a_file_is_previewed_and_the_arrows_switch_to_adjacent_files(drive
     assert drive.app.keys.pane.table.cursor_id == second
 
 
-@pytest.mark.slow
 async def test_a_filter_by_node_asks_which_keys_it_holds_and_counts_those_that_are_not_known(monkeypatch, drive):
     await drive.press("4")
     with monkeypatch.context() as patch:
@@ -232,7 +222,6 @@ async def test_a_filter_by_node_asks_which_keys_it_holds_and_counts_those_that_a
     assert "40 files" in drive.text
 
 
-@pytest.mark.slow
 async def test_folders_are_opened_and_left_and_the_flat_list_is_a_key_away():
     async with dashboard(folders=True) as drive:
         await drive.press("4")
@@ -274,7 +263,6 @@ async def test_folders_are_opened_and_left_and_the_flat_list_is_a_key_away():
         assert "Only files have a history" in drive.message
 
 
-@pytest.mark.slow
 async def test_folders_are_sorted_filtered_copied_retrieved_and_deleted_like_keys(tmp_path):
     async with dashboard(folders=True) as drive:
         await drive.press("4")
@@ -309,7 +297,6 @@ async def test_folders_are_sorted_filtered_copied_retrieved_and_deleted_like_key
         await drive.until(lambda: all(key in drive.cluster.keys for key in below))
 
 
-@pytest.mark.slow
 async def test_the_keys_of_an_earlier_point_in_time_are_listed_and_retrieved(tmp_path):
     async with dashboard(folders=True) as drive:
         past = drive.cluster.past
@@ -351,7 +338,6 @@ async def test_the_keys_of_an_earlier_point_in_time_are_listed_and_retrieved(tmp
         await drive.sees("may be missing: their versions have expired")
 
 
-@pytest.mark.slow
 async def test_keys_and_folders_are_renamed_in_place():
     async with dashboard(folders=True) as drive:
         keys = drive.cluster.keys
@@ -377,7 +363,6 @@ async def test_keys_and_folders_are_renamed_in_place():
 
 
 @pytest.mark.parametrize("verb", ["M", "C"])
-@pytest.mark.slow
 async def test_a_rename_can_be_undone_and_replaces_a_file_only_after_a_question(verb, drive):
     for key in ("a/one", "a/two"):
         drive.cluster.hold(key, 1 + len(key) * (key == "a/two"), "")
@@ -407,7 +392,6 @@ async def test_the_history_of_a_missing_file_shows_the_error(drive):
     await drive.sees("Cannot load the history: no such key: never")
 
 
-@pytest.mark.slow
 async def test_keys_with_the_same_name_are_not_moved_over_each_other():
     async with dashboard(folders=True) as drive:
         for key in ("a/same", "b/same"):
@@ -449,7 +433,6 @@ async def open_text(drive: Drive, opened: list[Path]) -> str:
     return key
 
 
-@pytest.mark.slow
 async def test_a_changed_file_is_offered_for_storing_once_its_cluster_is_shown_and_can_store(
     opened, monkeypatch, drive
 ):
@@ -472,7 +455,6 @@ async def test_a_changed_file_is_offered_for_storing_once_its_cluster_is_shown_a
     await drive.sees("1 file")
 
 
-@pytest.mark.slow
 async def test_without_a_desktop_a_file_is_opened_in_the_users_editor(opened, tmp_path, monkeypatch, drive):
     editor = tmp_path / "editor"
     editor.write_text('#!/bin/sh\necho "$1: a line more" >> "$2"\n')
@@ -492,7 +474,6 @@ async def test_without_a_desktop_a_file_is_opened_in_the_users_editor(opened, tm
     assert not opened
 
 
-@pytest.mark.slow
 async def test_unstored_changes_of_an_opened_file_and_files_written_beside_it_survive_the_dashboard(opened):
     async with dashboard() as drive:
         await open_text(drive, opened)
@@ -511,7 +492,6 @@ async def test_unstored_changes_of_an_opened_file_and_files_written_beside_it_su
     assert [path.read_text() for path in unstored] == ["a line more", "exported"]
 
 
-@pytest.mark.slow
 async def test_the_list_has_the_focus_after_a_dialog_that_opened_behind_another_window(opened, drive):
     await open_text(drive, opened)
     table = drive.app.keys.pane.table
@@ -529,7 +509,6 @@ async def test_the_list_has_the_focus_after_a_dialog_that_opened_behind_another_
     assert "There is nothing to redo." in drive.message
 
 
-@pytest.mark.slow
 async def test_a_folder_is_not_deleted_or_copied_until_the_listing_has_passed_it(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     async with dashboard(keys=0, folders=True) as drive:
@@ -549,7 +528,6 @@ async def test_a_folder_is_not_deleted_or_copied_until_the_listing_has_passed_it
 
 
 @pytest.mark.parametrize("since", ["time", "action"])
-@pytest.mark.slow
 async def test_undo_asks_first_if_the_change_is_old_or_another_action_has_followed(since, drive):
     key, bridge = min(drive.cluster.keys), drive.app.bridge
     await bridge.files.remove([key])

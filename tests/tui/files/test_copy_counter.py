@@ -5,8 +5,6 @@ import os
 from contextlib import asynccontextmanager
 from functools import partial
 
-import pytest
-
 from dfs_core.client import Client
 from dfs_core.client.filename_key_mapping import folder_key
 from dfs_core.encoding.control_messages import ListKeys, SmallFile
@@ -37,7 +35,6 @@ async def watching(world):
         await asyncio.gather(task, return_exceptions=True)
 
 
-@pytest.mark.slow
 async def test_the_rows_on_screen_are_counted_first_and_then_all_files(own_world, monkeypatch):
     """The single node is not healthy, so no count can be taken from the leader's audit."""
     monkeypatch.setattr(copy_counter, "BATCH_KEYS", 4)

@@ -26,7 +26,6 @@ async def opened(drive: Drive, *keys: str) -> None:
 
 
 @pytest.mark.parametrize("drop", ["ask", "instant"])
-@pytest.mark.slow
 async def test_a_dropped_file_goes_into_the_folder_that_is_open(drop, tmp_path):
     (tmp_path / "list.txt").write_text("bread")
     async with dashboard(folders=True, keys=0) as drive:
@@ -40,7 +39,6 @@ async def test_a_dropped_file_goes_into_the_folder_that_is_open(drop, tmp_path):
         assert len(drive.cluster.past.of("list.txt")) == 1, "the file of this name at the top is as it was"
 
 
-@pytest.mark.slow
 async def test_deleted_files_and_folders_are_brought_back_from_the_trash_which_shows_the_open_folder():
     async with dashboard(folders=True, keys=0) as drive:
         await opened(drive, "trips/rome/map.txt", "trips/rome/bill.txt", "trips/oslo.txt", "stays.txt")
@@ -76,7 +74,6 @@ async def test_deleted_files_and_folders_are_brought_back_from_the_trash_which_s
         await drive.until(lambda: len(drive.cluster.keys) == 2)
 
 
-@pytest.mark.slow
 async def test_a_folder_is_restored_to_a_point_in_time():
     async with dashboard(folders=True, keys=0) as drive:
         await opened(drive, "trips/map.txt", "trips/bill.txt")
@@ -97,7 +94,6 @@ async def test_a_folder_is_restored_to_a_point_in_time():
         assert sizes == {"trips/map.txt": 9, "trips/bill.txt": 9}
 
 
-@pytest.mark.slow
 async def test_tab_and_t_do_the_same_in_every_view():
     async with dashboard(folders=True) as drive:
         for number, (view, _, _) in enumerate(VIEWS, 1):

@@ -63,7 +63,6 @@ def rows(drive, side):
     return {found[0]: found[1] for found in words[1:] if len(found) > 1}
 
 
-@pytest.mark.slow
 async def test_both_folders_are_compared(world, here):
     for name, mine, theirs in (("same", "a", "a"), ("newer", "mine", "old"), ("older", "old", "theirs")):
         write(here / "deep" / name, mine, NEW_NS if name == "newer" else OLD_NS)
@@ -84,7 +83,6 @@ async def test_both_folders_are_compared(world, here):
         await drive.until(lambda: "mine" in rows(drive, 0) and "theirs" in rows(drive, 1))
 
 
-@pytest.mark.slow
 async def test_files_and_folders_are_copied_to_the_other_side(world, here):
     write(here / "a.txt", "new")
     write(here / "pics" / "1.jpg", "one")
@@ -109,7 +107,6 @@ async def test_files_and_folders_are_copied_to_the_other_side(world, here):
         await drive.sees("music/ ")
 
 
-@pytest.mark.slow
 async def test_both_folders_are_synced_after_a_preview(world, here):
     write(here / "mine", "x")
     write(here / "ours", "y")
@@ -135,7 +132,6 @@ async def test_both_folders_are_synced_after_a_preview(world, here):
         assert await world.names() == []
 
 
-@pytest.mark.slow
 async def test_the_sync_preview_shows_which_newer_files_are_replaced_and_which_stay(world, here):
     write(here / "a.txt", "old")
     await world.client.store(world.key("a.txt"), b"newer", mtime_ns=NEW_NS)
@@ -152,7 +148,6 @@ async def test_the_sync_preview_shows_which_newer_files_are_replaced_and_which_s
         assert "was not deleted" in drive.text
 
 
-@pytest.mark.slow
 async def test_a_hung_disk_does_not_block_the_dashboard(here, monkeypatch):
     answers, scandir = threading.Event(), os.scandir
 
@@ -174,7 +169,6 @@ async def test_a_hung_disk_does_not_block_the_dashboard(here, monkeypatch):
         answers.set()
 
 
-@pytest.mark.slow
 async def test_the_last_folder_is_open_again_the_next_time(here, tmp_path):
     write(here / "pics" / "1.jpg", "x")
     for expected in ("~/trip", "~/trip/pics"):
@@ -187,7 +181,6 @@ async def test_the_last_folder_is_open_again_the_next_time(here, tmp_path):
             await drive.until(lambda: "pics" in (tmp_path / "state.json").read_text())
 
 
-@pytest.mark.slow
 async def test_shortcuts_for_cluster_files_do_nothing_in_the_local_pane(here):
     write(here / "a", "x")
     (here / "empty").mkdir()
@@ -208,7 +201,6 @@ async def test_shortcuts_for_cluster_files_do_nothing_in_the_local_pane(here):
         assert "This machine" not in drive.text
 
 
-@pytest.mark.slow
 async def test_local_files_are_sorted_filtered_and_previewed(here):
     for name, text in (("a.txt", "one line"), ("b.txt", "a much longer line"), ("c.raw", "x")):
         write(here / name, text)
@@ -225,7 +217,6 @@ async def test_local_files_are_sorted_filtered_and_previewed(here):
         assert "c.raw" not in drive.text
 
 
-@pytest.mark.slow
 async def test_with_read_only_files_are_compared_and_copied_only_to_this_machine(world, here):
     write(here / "mine", "x")
     await world.put("theirs")
@@ -240,7 +231,6 @@ async def test_with_read_only_files_are_compared_and_copied_only_to_this_machine
         assert "Sync is disabled by --read-only" in drive.message
 
 
-@pytest.mark.slow
 async def test_the_details_of_a_file_take_the_place_of_the_local_pane(here):
     async with dashboard(folders=True, keys=0) as drive:
         drive.cluster.hold("a.txt", 9, "")
@@ -273,7 +263,6 @@ def test_the_panes_follow_each_other_during_a_comparison(path, key, folder, othe
 
 
 @pytest.mark.parametrize("replaces", ["", "a newer one", "the local file"])
-@pytest.mark.slow
 async def test_enter_during_the_sync_preview_starts_the_sync_unless_it_needs_a_review(
     world, here, monkeypatch, replaces
 ):
@@ -301,7 +290,6 @@ async def test_enter_during_the_sync_preview_starts_the_sync_unless_it_needs_a_r
 
 
 @pytest.mark.parametrize("side", ["local", "cluster"])
-@pytest.mark.slow
 async def test_a_copy_asks_again_if_it_would_replace_a_file_that_the_question_did_not_name(world, here, side):
     write(here / "pics" / "named", "mine")
     await world.put("pics/named")
@@ -326,7 +314,6 @@ async def test_a_copy_asks_again_if_it_would_replace_a_file_that_the_question_di
 
 
 @pytest.mark.parametrize("key", ["pics/sub/a", folder_key("pics/sub")])
-@pytest.mark.slow
 async def test_a_copy_names_the_local_file_that_a_folder_would_replace(world, here, key):
     write(here / "pics" / "named", "mine")
     write(here / "pics" / "sub", "mine")

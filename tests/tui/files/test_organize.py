@@ -45,7 +45,6 @@ async def undo(drive, description):
     await drive.sees(f"Undid the {description}")
 
 
-@pytest.mark.slow
 @on_the_loop_of_the_node
 async def test_f2_renames_with_the_cursor_before_the_extension_and_asks_before_it_replaces(world):
     async with files_view(world, "a1.txt", "a10.txt", "a2.txt", "a3.txt/x") as drive:
@@ -60,7 +59,6 @@ async def test_f2_renames_with_the_cursor_before_the_extension_and_asks_before_i
         assert await world.names() == ["a1.txt", "a10.txt", "a2.txt", "a3.txt/x"]
 
 
-@pytest.mark.slow
 @on_the_loop_of_the_node
 async def test_a_new_folder_receives_cut_files_and_can_be_deleted_while_empty(world):
     async with files_view(world, "a", "b", "c", "d/e") as drive:
@@ -81,7 +79,6 @@ async def test_a_new_folder_receives_cut_files_and_can_be_deleted_while_empty(wo
         assert len((await world.client.page_keys(world.key(), folders=True)).entries) == 4
 
 
-@pytest.mark.slow
 @on_the_loop_of_the_node
 async def test_mv_puts_a_file_into_a_folder_and_finishes_interrupted_moves(world):
     await world.put("old/1", "old/2", "done/x")
@@ -123,7 +120,6 @@ async def test_the_details_of_a_renamed_file_list_its_earlier_versions(world):
     assert f"renamed from {world.key('draft')}" in text and "1 B" in text.partition("HISTORY")[2]
 
 
-@pytest.mark.slow
 async def test_a_search_result_leads_to_its_folder_which_is_shown_between_its_parent_and_a_preview():
     async with dashboard(folders=True, keys=0) as drive:
         for key in ("oslo/a.txt", "rome/day 1/b.txt", "rome/forum.jpg"):
@@ -166,7 +162,6 @@ def test_the_preview_of_a_folder_says_how_much_it_leaves_out(files, last):
     assert len(lines) == 3 and text_of(lines[-1]).startswith(last)
 
 
-@pytest.mark.slow
 async def test_files_are_not_moved_to_where_other_selected_files_are():
     async with dashboard(folders=True, keys=0) as drive:
         for key in ("a/a/a/f", "d/x", "e/d/x"):
@@ -179,7 +174,6 @@ async def test_files_are_not_moved_to_where_other_selected_files_are():
             assert refusal in drive.message
 
 
-@pytest.mark.slow
 @on_the_loop_of_the_node
 async def test_z_does_not_offer_to_undo_a_deletion_that_was_purged(world):
     async with files_view(world, "a", "b") as drive:
@@ -195,7 +189,6 @@ async def test_z_does_not_offer_to_undo_a_deletion_that_was_purged(world):
         assert await world.names() == ["a"]
 
 
-@pytest.mark.slow
 @on_the_loop_of_the_node
 async def test_a_merge_shows_its_progress_from_the_start_and_a_move_keeps_the_time_of_the_content(world):
     await world.client.store(world.key("a/old"), b"1", mtime_ns=1_000_000_000 * 10**9)

@@ -364,7 +364,6 @@ async def test_a_folder_that_was_moved_in_part_says_so(bridge, source, monkeypat
     assert [*now(source)] == keys
 
 
-@pytest.mark.slow
 async def test_many_keys_are_removed_and_restored_in_groups_also_if_one_fails(bridge, source, monkeypatch):
     monkeypatch.setattr(tasks, "REMOVE_BATCH_KEYS", 100)
     keys = [f"many/{number}" for number in range(250)]

@@ -140,7 +140,6 @@ def test_the_terms_of_a_link_say_who_can_use_it_and_when_it_ends(route, said, un
     assert unsaid not in text
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("width", [80, 120])
 async def test_a_long_link_is_on_one_line_or_can_be_shown_without_frames(own_world, width):
     await own_world.client.store("a long name that does not fit into the dialog.txt", b"sun")

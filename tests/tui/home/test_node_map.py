@@ -114,7 +114,6 @@ def test_a_symbol_for_several_connections_shows_the_broken_one():
     assert text_of(connection_strip(rows[0], rows, pairs, 10, ASCII)) == "+++++++++X"
 
 
-@pytest.mark.slow
 async def test_cards_are_clicked_and_files_are_marked_retrieved_and_opened_on_the_first_screen():
     async with dashboard(size=(80, 24), nodes=3, folders=True) as drive:
         await drive.click("n3")

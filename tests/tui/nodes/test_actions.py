@@ -3,8 +3,6 @@
 import asyncio
 from unittest import mock
 
-import pytest
-
 from dfs_core.client import MemberChange
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster.events import LocalNodesListed
@@ -20,7 +18,6 @@ from tests.tui.values import preview_of
 from tests.tui.worlds import HandClock, notes
 
 
-@pytest.mark.slow
 async def test_a_node_is_killed_after_a_question_that_names_it_and_the_timeline_opens(drive):
     await drive.press("j", "j", "K")
     assert "Kill n3?" in drive.text
@@ -37,7 +34,6 @@ async def test_a_node_is_killed_after_a_question_that_names_it_and_the_timeline_
     await drive.sees("nodes 5/5")
 
 
-@pytest.mark.slow
 async def test_the_question_about_killing_offers_to_drain_the_nodes_that_it_names(drive):
     drive.cluster.kill("n3")
     await drive.sees("✖ killed")
@@ -51,7 +47,6 @@ async def test_the_question_about_killing_offers_to_drain_the_nodes_that_it_name
     assert drive.cluster.nodes["n2"].state is ProcessState.RUNNING
 
 
-@pytest.mark.slow
 async def test_a_node_is_restarted_or_stopped_cleanly_and_a_disabled_action_says_why(drive):
     await drive.press("S")
     assert "n1 is already running" in drive.message
@@ -76,7 +71,6 @@ async def test_only_nodes_of_the_local_cluster_can_be_killed(drive, monkeypatch)
     assert "is not in the local cluster: kill it where it runs" in drive.message
 
 
-@pytest.mark.slow
 async def test_a_node_is_added_as_given_in_the_dialog_or_the_command(drive):
     await drive.press("a")
     assert "Add a node on this machine" in drive.text
@@ -94,7 +88,6 @@ async def test_a_node_is_added_as_given_in_the_dialog_or_the_command(drive):
     await drive.sees("dfs-core local add")
 
 
-@pytest.mark.slow
 async def test_a_node_that_could_not_be_created_can_be_discarded_or_edited_and_retried(drive):
     failed = LocalNode("tea", "", ProcessState.FAILED, error="port 7421 is taken", wish=NewNode("tea", port=7421))
     here = drive.cluster.local_nodes().nodes
@@ -121,7 +114,6 @@ async def test_a_node_that_could_not_be_created_can_be_discarded_or_edited_and_r
     await drive.sees("nodes 6/6")
 
 
-@pytest.mark.slow
 async def test_with_all_nodes_down_the_dashboard_shows_the_next_step():
     async with dashboard(nodes=2) as drive:
         for name in ("n1", "n2"):
@@ -133,7 +125,6 @@ async def test_with_all_nodes_down_the_dashboard_shows_the_next_step():
         await drive.sees("nodes 1/2")
 
 
-@pytest.mark.slow
 async def test_the_end_of_a_nodes_log_is_shown_even_if_it_comes_late_and_can_be_reloaded(monkeypatch, drive):
     node_log, may_go = actions.node_log, asyncio.Event()
 
@@ -152,7 +143,6 @@ async def test_the_end_of_a_nodes_log_is_shown_even_if_it_comes_late_and_can_be_
     assert "Log of n1" not in drive.text
 
 
-@pytest.mark.slow
 async def test_draining_shows_its_effects_first_and_can_be_undone(drive):
     await drive.press("j", "D")
     await drive.sees("Drain n2?")
@@ -174,7 +164,6 @@ async def test_draining_shows_its_effects_first_and_can_be_undone(drive):
     await drive.until(lambda: "safe to remove" not in drive.text.splitlines()[5])
 
 
-@pytest.mark.slow
 async def test_with_too_few_other_nodes_draining_is_refused_or_keeps_the_copies():
     async with dashboard(nodes=3) as drive:
         await drive.press("D")
@@ -187,7 +176,6 @@ async def test_with_too_few_other_nodes_draining_is_refused_or_keeps_the_copies(
         assert "no file becomes unreadable" in drive.text
 
 
-@pytest.mark.slow
 async def test_the_commands_for_draining_and_undraining_are_distinct(drive):
     await drive.command("node undrain n2")
     await drive.sees("n2 is not being drained.")
@@ -208,7 +196,6 @@ async def test_the_commands_for_draining_and_undraining_are_distinct(drive):
     await drive.sees("Stop draining n2?")
 
 
-@pytest.mark.slow
 async def test_a_question_names_what_would_be_lost_or_that_it_is_not_known(drive):
     asked = mock.AsyncMock(return_value=preview_of(5, 10, 20, 10, at_risk_chunks=3, lost_chunks=2))
     drive.answer(preview_layout=asked)

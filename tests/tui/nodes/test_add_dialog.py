@@ -3,8 +3,6 @@
 import asyncio
 from dataclasses import replace
 
-import pytest
-
 from dfs_tui.cluster.shared_value_types import NewNode, NodeProposal
 from dfs_tui.nodes.add_dialog import AddNodeDialog
 from dfs_tui.nodes.new_node_form import AddRequested
@@ -43,7 +41,6 @@ async def test_enter_accepts_the_defaults_even_before_a_field_has_the_focus():
         assert await answered(dialog) == AddRequested(NewNode(), "dfs-core local add")
 
 
-@pytest.mark.slow
 async def test_tab_moves_through_the_fields_and_a_capacity_above_the_free_space_causes_only_a_warning():
     async with shown(dialog_of) as dialog:
         await dialog.write("tea")

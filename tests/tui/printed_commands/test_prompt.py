@@ -2,8 +2,6 @@
 
 import re
 
-import pytest
-
 from dfs_tui.app.command_parser import parse_command
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.nodes import actions as nodes
@@ -51,7 +49,6 @@ async def _repeating_commands(drive, directory):
     return [*shown, retrieve_again(DownloadRequest(KEY, 1, f"{directory}/"))]
 
 
-@pytest.mark.slow
 async def test_every_command_for_the_prompt_runs(drive, tmp_path, monkeypatch):
     """Takes seconds: it runs about thirty commands, most of which open a dialog."""
     attached, warnings = [], []

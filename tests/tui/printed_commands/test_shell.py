@@ -246,7 +246,6 @@ async def _fixed(user):
         await user.run(line)
 
 
-@pytest.mark.slow
 @pytest.mark.asyncio(loop_scope="module")
 async def test_every_shell_command_of_the_dashboard_runs(own_world, tmp_path, monkeypatch):
     """Takes seconds: it runs about fifty commands."""
@@ -272,7 +271,6 @@ async def test_every_shell_command_of_the_dashboard_runs(own_world, tmp_path, mo
 
 
 @pytest.mark.asyncio(loop_scope="module")
-@pytest.mark.slow
 async def test_a_copied_command_selects_the_cluster_on_screen(world):
     await world.client.store("a.txt", b"a")
     clock, directory = ClockOnTheWall(), str(world.place / "n1")
@@ -283,7 +281,6 @@ async def test_a_copied_command_selects_the_cluster_on_screen(world):
         assert drive.app.clipboard == f"dfs-core retrieve --data-dir {shell_word(directory)} a.txt"
 
 
-@pytest.mark.slow
 def test_the_source_spells_out_the_name_of_each_command():
     assert [one for one in templates() if one.startswith(f"dfs-core {FIELD}")] == [], "it would match any command"
 

@@ -2,8 +2,6 @@
 
 from unittest import mock
 
-import pytest
-
 from dfs_tui.cluster.events import LinkLost, NodeReported
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.gateways.actions import POLL_S
@@ -23,7 +21,6 @@ async def on_link(drive: Drive, by: str, name: str) -> None:
     await drive.look()
 
 
-@pytest.mark.slow
 async def test_a_ban_is_explained_shown_at_both_ends_and_on_the_home_screen_and_lifted(drive):
     await on_link(drive, "n1", "n3")
     await drive.press("B")
@@ -47,7 +44,6 @@ async def test_a_ban_is_explained_shown_at_both_ends_and_on_the_home_screen_and_
     assert "dfs-core peers ban" in drive.text
 
 
-@pytest.mark.slow
 async def test_a_ban_that_is_refused_or_cannot_be_asked_for_says_why(drive):
     await on_link(drive, "n1", "n3")
     drive.answer(ban_peer=mock.AsyncMock(side_effect=SourceError("it would reach no majority")))
@@ -61,7 +57,6 @@ async def test_a_ban_that_is_refused_or_cannot_be_asked_for_says_why(drive):
     assert len(drive.app.bridge.row_marks["peers"]) == 1, "it stays marked"
 
 
-@pytest.mark.slow
 async def test_commands_ask_the_same_questions_as_keys(drive):
     await drive.command("peers ban n2 n4")
     await drive.sees("Make n2 ban n4?")
@@ -90,7 +85,6 @@ def paused(drive: Drive) -> set[str]:
     return {f"{name}/{worker}" for name, node in drive.cluster.nodes.items() for worker in node.paused}
 
 
-@pytest.mark.slow
 async def test_a_worker_can_be_paused_and_resumed(drive):
     await on_worker(drive, "n3/scrub")
     await drive.press("P")
@@ -108,7 +102,6 @@ async def test_a_worker_can_be_paused_and_resumed(drive):
     assert ":workers pause scrub n3" in drive.text
 
 
-@pytest.mark.slow
 async def test_marked_workers_are_changed_together_with_a_chosen_pace(drive):
     await on_worker(drive, "n2/scrub")
     await drive.press("space", "space", "P")
@@ -122,7 +115,6 @@ async def test_marked_workers_are_changed_together_with_a_chosen_pace(drive):
     assert drive.cluster.nodes["n4"].paces == {"scrub": 20.0}
 
 
-@pytest.mark.slow
 async def test_the_menu_can_change_the_worker_on_all_nodes(drive):
     await on_worker(drive, "n3/resync")
     await drive.press("x", "a")
@@ -134,7 +126,6 @@ async def test_the_menu_can_change_the_worker_on_all_nodes(drive):
     await drive.sees("0 chunks (0 B) are being freed")
 
 
-@pytest.mark.slow
 async def test_commands_change_workers_and_name_unknown_ones(drive):
     await drive.press("7")
     await drive.sees("audit")
@@ -154,7 +145,6 @@ async def hurt(drive: Drive) -> None:
     await drive.sees("repair speed")
 
 
-@pytest.mark.slow
 async def test_in_the_recovery_view_brackets_change_the_repair_limit(drive):
     await hurt(drive)
     assert "repair speed unlimited; press [ to limit" in drive.text
@@ -173,7 +163,6 @@ async def test_in_the_recovery_view_brackets_change_the_repair_limit(drive):
     assert "repair speed unlimited" in drive.text
 
 
-@pytest.mark.slow
 async def test_with_read_only_neither_workers_nor_the_repair_limit_are_changed(drive):
     drive.app.read_only = True
     await hurt(drive)
@@ -189,7 +178,6 @@ async def test_with_read_only_neither_workers_nor_the_repair_limit_are_changed(d
     assert not paused(drive)
 
 
-@pytest.mark.slow
 async def test_copies_on_a_restarted_node_are_reported_as_returned(drive):
     await drive.press("2")
     drive.app.pane.main_table().select("n2")
@@ -210,7 +198,6 @@ async def test_copies_on_a_restarted_node_are_reported_as_returned(drive):
     await drive.sees("Killed n2; repaired in")
 
 
-@pytest.mark.slow
 async def test_the_recovery_sheet_is_confirmed_and_leaves_no_trace():
     async with dashboard(paints=True) as drive:
         drive.cluster.recovery_confirmed = False
@@ -230,7 +217,6 @@ async def test_the_recovery_sheet_is_confirmed_and_leaves_no_trace():
             assert "emode" not in text
 
 
-@pytest.mark.slow
 async def test_gateways_access_keys_and_operators_are_listed(drive):
     await drive.press("2")
     await drive.sees("invited by laptop, seen")
@@ -254,7 +240,6 @@ async def test_gateways_access_keys_and_operators_are_listed(drive):
     await drive.sees("Could not list the access keys: no majority")
 
 
-@pytest.mark.slow
 async def test_a_synced_folder_is_listed_as_an_ongoing_transfer(drive):
     told = drive.app.bridge.view.reports["n1"].report
     folder = watched_of("/srv/photos", "photos", "up", drive.clock.wall(), problem="the disk is full")

@@ -2,13 +2,10 @@
 
 import asyncio
 
-import pytest
-
 from dfs_core.client import FreeableFound, SpaceAccount
 from dfs_tui.cluster.events import SpaceMeasured
 
 
-@pytest.mark.slow
 async def test_freeing_space_can_be_limited_to_what_loses_no_file_and_the_view_follows(drive):
     await drive.command("free")
     await drive.sees("Free up space?")
@@ -20,7 +17,6 @@ async def test_freeing_space_can_be_limited_to_what_loses_no_file_and_the_view_f
     assert "Unused data" not in drive.text
 
 
-@pytest.mark.slow
 async def test_only_the_selected_row_is_freed(drive):
     await drive.press("u")
     await drive.sees("after 30 d")
@@ -33,7 +29,6 @@ async def test_only_the_selected_row_is_freed(drive):
     assert drive.cluster.freed == {"versions"}
 
 
-@pytest.mark.slow
 async def test_old_versions_are_purged_only_after_a_typed_confirmation(drive):
     await drive.command("free")
     await drive.sees("Free up space?")
@@ -45,7 +40,6 @@ async def test_old_versions_are_purged_only_after_a_typed_confirmation(drive):
     assert drive.cluster.freed == {"deleted", "versions"}
 
 
-@pytest.mark.slow
 async def test_the_view_says_that_it_measures_and_that_its_figures_are_out_of_date(drive):
     await drive.press("u")
     await drive.sees("measured at")
@@ -69,7 +63,6 @@ async def test_the_view_says_that_it_measures_and_that_its_figures_are_out_of_da
     await drive.until(lambda: "changed since" not in drive.text and "measuring" not in drive.text)
 
 
-@pytest.mark.slow
 async def test_missing_figures_are_marked(drive):
     await drive.press("u")
     await drive.sees("after 30 d")

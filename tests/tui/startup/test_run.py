@@ -30,7 +30,6 @@ def initial_settings():
     [(signal.SIGTERM, FIRST), (signal.SIGHUP, b"HEALTHY"), (signal.SIGINT, MOUSE)],
     ids=["SIGTERM at once", "SIGHUP", "SIGINT while it draws first"],
 )
-@pytest.mark.slow
 def test_a_signal_restores_the_terminal(tmp_path, number, moment):
     terminal = Terminal([], {"DFS_HOME": str(tmp_path)}, module="tests.tui.generated")
     terminal.until(lambda: moment in terminal.raw, repr(moment))
@@ -46,7 +45,6 @@ def test_a_signal_restores_the_terminal(tmp_path, number, moment):
     assert b"Traceback" not in terminal.raw
 
 
-@pytest.mark.slow
 def test_the_mouse_can_be_left_to_the_terminal(tmp_path):
     (tmp_path / "dashboard.toml").write_text("mouse = false")
     terminal = Terminal([], {"DFS_HOME": str(tmp_path)}, module="tests.tui.generated")
@@ -55,7 +53,6 @@ def test_the_mouse_can_be_left_to_the_terminal(tmp_path):
         assert MOUSE not in terminal.raw
 
 
-@pytest.mark.slow
 def test_a_dashboard_goes_on_while_its_program_is_replaced(tmp_path, monkeypatch):
     """It takes some seconds, because the rest of the program is imported when the first data are on screen."""
     monkeypatch.delenv("PYTHONDONTWRITEBYTECODE", raising=False)

@@ -49,7 +49,6 @@ assert "textual" in sys.modules
 """
 
 
-@pytest.mark.slow
 def test_the_terminal_is_restored_after_any_error():
     terminal = Terminal(["-c", PROGRAM], {}, program=sys.executable)
     assert terminal.leaves() == 0

@@ -38,7 +38,6 @@ def keep(path: Path | str, direction: str = "both", **state: object) -> SyncedFo
     return made
 
 
-@pytest.mark.slow
 async def test_a_folder_that_needs_confirmation_is_reported_and_can_be_confirmed(drive):
     keep("/srv/letters", state="waits", questions=(ASKED,))
     await drive.until(lambda: "needs your confirmation to sync: press 8" in drive.message)
@@ -54,7 +53,6 @@ async def test_a_folder_that_needs_confirmation_is_reported_and_can_be_confirmed
     await drive.until(lambda: "paused" in drive.text)
 
 
-@pytest.mark.slow
 async def test_the_question_about_a_restored_folder_offers_versions_instead_of_a_deletion(drive):
     question = Question("/srv/letters", "3 files went back", "store the older versions", 3, went_back=True)
     keep("/srv/letters", state="waits", questions=(question,))
@@ -66,7 +64,6 @@ async def test_the_question_about_a_restored_folder_offers_versions_instead_of_a
     await drive.until(lambda: load_folders()[0].wish.act == "remove")
 
 
-@pytest.mark.slow
 async def test_what_is_pending_and_each_conflict_are_shown_with_both_versions_side_by_side(home):
     copy = home / "letters/tea.conflict-20261224-180000-laptop.txt"
     copy.parent.mkdir()
@@ -103,7 +100,6 @@ def test_a_stopped_sync_service_is_shown_with_the_shortcut_that_starts_it():
     assert "dfs-core folder resume" in stopped_text(changeable=False)
 
 
-@pytest.mark.slow
 async def test_no_folder_can_be_synced_with_the_demo(drive):
     drive.app.clusters.known = {DEMO: lambda: drive.app.bridge.source}
     await drive.press("8", "A")
@@ -124,7 +120,6 @@ def test_a_question_about_a_disk_does_not_speak_of_a_deletion(question, offered)
     assert "Deleted" not in "".join(prompt.paragraphs)
 
 
-@pytest.mark.slow
 async def test_a_conflict_marks_the_tab_and_a_download_only_folder_cannot_keep_the_copy(home):
     copy = home / "letters/tea.conflict-20261224-180000-laptop.txt"
     copy.parent.mkdir()
@@ -144,7 +139,6 @@ async def test_a_conflict_marks_the_tab_and_a_download_only_folder_cannot_keep_t
     assert (home / "letters/tea.txt").read_text() == "theirs"
 
 
-@pytest.mark.slow
 async def test_a_large_window_shows_the_settings_of_the_selected_folder(drive):
     await drive.press("8")
     await drive.sees("How sync works")
@@ -153,7 +147,6 @@ async def test_a_large_window_shows_the_settings_of_the_selected_folder(drive):
     assert "12 on both sides" in drive.text
 
 
-@pytest.mark.slow
 async def test_the_folders_are_shown_even_if_reading_them_takes_longer_than_the_polling_interval(drive, monkeypatch):
     read = tasks.folders
 

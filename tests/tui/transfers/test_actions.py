@@ -22,7 +22,6 @@ async def begin(drive: Drive, folder: Path) -> None:
     await drive.sees("%")
 
 
-@pytest.mark.slow
 async def test_an_upload_shows_durable_bytes_and_details_and_continues_after_a_pause(tmp_path, drive):
     await begin(drive, tmp_path)
     await drive.until(lambda: "▰▬" in drive.text and "▬▭" in drive.text)
@@ -38,7 +37,6 @@ async def test_an_upload_shows_durable_bytes_and_details_and_continues_after_a_p
     assert "big.raw" in drive.cluster.keys
 
 
-@pytest.mark.slow
 async def test_a_failed_transfer_keeps_its_reason_and_can_be_retried_once(tmp_path, drive):
     await begin(drive, tmp_path)
     (transfer,) = drive.cluster.transfers.values()
@@ -53,7 +51,6 @@ async def test_a_failed_transfer_keeps_its_reason_and_can_be_retried_once(tmp_pa
     assert "failed or cancelled transfers can be retried" in drive.message
 
 
-@pytest.mark.slow
 async def test_a_transfer_that_is_under_way_is_selected_and_can_be_cancelled_and_retried(tmp_path, drive):
     (tmp_path / "x").write_bytes(b"x")
     await drive.paste(str(tmp_path / "x"))
@@ -89,7 +86,6 @@ async def queue(drive: Drive, folder: Path, names: str) -> None:
         await drive.look()
 
 
-@pytest.mark.slow
 async def test_a_prioritised_transfer_runs_next_and_shows_it(tmp_path, drive):
     await queue(drive, tmp_path, "xy")
     assert [transfer.key for transfer in drive.cluster.transfers.values()] == [f"many/{number}" for number in range(4)]
@@ -104,7 +100,6 @@ async def test_a_prioritised_transfer_runs_next_and_shows_it(tmp_path, drive):
     assert "No file is waiting" in drive.message or "No running" in drive.message
 
 
-@pytest.mark.slow
 async def test_marked_transfers_are_deprioritised_and_cancelled_together(tmp_path, drive):
     await queue(drive, tmp_path, "xyz")
     await drive.press("g", "j", "space")
@@ -144,7 +139,6 @@ async def retrieve(drive: Drive, downloads: dict[str, Path]) -> tuple[str, Path]
     return downloads.popitem()
 
 
-@pytest.mark.slow
 async def test_in_a_browser_r_downloads_the_file_without_a_dialog_and_leaves_none(downloads, monkeypatch, drive):
     key, file = await retrieve(drive, downloads)
     assert "stands for the demo's" in file.read_text()
@@ -177,7 +171,6 @@ def opened(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     return paths
 
 
-@pytest.mark.slow
 async def test_enter_opens_a_retrieved_file_but_a_program_only_after_a_question(tmp_path, opened, drive):
     await drive.press("4", "r")
     await drive.enter(f"{tmp_path}/", instead=True)
@@ -210,7 +203,6 @@ async def test_enter_opens_a_retrieved_file_but_a_program_only_after_a_question(
     await drive.sees(f"{open_with.program()} ")
 
 
-@pytest.mark.slow
 async def test_only_files_on_this_machine_are_opened_and_none_in_a_browser(tmp_path, opened, drive):
     await drive.press("5")
     drive.app.perform("open")

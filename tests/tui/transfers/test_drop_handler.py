@@ -15,7 +15,6 @@ from dfs_tui.transfers.upload_plan import INSTANT_BYTES_MAX, PlannedFile
 from tests.tui.app_driver import keys_of, make_tree
 
 
-@pytest.mark.slow
 async def test_pastes_are_one_drop_and_a_later_one_is_added_unless_another_dialog_is_open(tmp_path, drive):
     folder = make_tree(tmp_path)
     await drive.paste(f"{folder}/a b.raw ")
@@ -34,7 +33,6 @@ async def test_pastes_are_one_drop_and_a_later_one_is_added_unless_another_dialo
     assert "Kill n1?" in drive.text
 
 
-@pytest.mark.slow
 async def test_a_path_typed_by_the_terminal_is_one_drop_and_no_command_even_if_the_program_is_busy(tmp_path, drive):
     folder = tmp_path / "quit delete Kill stop all"
     folder.mkdir()
@@ -50,7 +48,6 @@ async def test_a_path_typed_by_the_terminal_is_one_drop_and_no_command_even_if_t
     assert len(drive.app.screen_stack) == 2
 
 
-@pytest.mark.slow
 async def test_a_text_that_arrives_as_a_burst_and_names_no_file_does_nothing(drive):
     for text in ("'/qKtaSsr/4/5/6'", "/qKtaSsr/4\r/5/6"):
         await drive.burst(text)
@@ -78,7 +75,6 @@ async def test_a_text_that_arrives_as_a_burst_and_names_no_file_does_nothing(dri
     assert "Kill n1?" in drive.text
 
 
-@pytest.mark.slow
 async def test_a_quickly_typed_command_or_filter_triggers_no_other_key(drive):
     await drive.burst(":nodes\r")
     await drive.until(lambda: drive.app.view_name == "nodes")
@@ -109,7 +105,6 @@ async def test_keys_for_views_and_the_command_line_are_not_delayed(monkeypatch, 
     assert len(drive.app.screen_stack) == 2
 
 
-@pytest.mark.slow
 async def test_a_small_dropped_file_is_stored_immediately_unless_its_key_exists_and_can_be_undone(tmp_path, drive):
     path = tmp_path / "note.md"
     path.write_text("x" * 100)
@@ -131,7 +126,6 @@ async def test_a_small_dropped_file_is_stored_immediately_unless_its_key_exists_
     assert "note.md" not in drive.cluster.keys
 
 
-@pytest.mark.slow
 async def test_undo_during_an_instant_upload_cancels_it(tmp_path, drive):
     with (tmp_path / "big.raw").open("wb") as file:
         file.truncate(INSTANT_BYTES_MAX - 1)
@@ -148,7 +142,6 @@ async def test_undo_during_an_instant_upload_cancels_it(tmp_path, drive):
 
 
 @pytest.mark.parametrize("held", [False, True], ids=["picture moves", "picture is held"])
-@pytest.mark.slow
 async def test_undo_after_all_bytes_were_sent_waits_for_the_upload(held, tmp_path, monkeypatch, drive):
     (tmp_path / "note.md").write_text("x" * 100)
     confirmed = asyncio.Event()

@@ -21,7 +21,6 @@ def dialog_of():
     return RetrieveDialog([ENTRY], "/home/me/", listed, UNICODE)
 
 
-@pytest.mark.slow
 async def test_a_target_can_be_pasted_or_completed_and_is_never_empty():
     async with shown(dialog_of) as dialog:
         dialog.app.post_message(events.Paste("sub/\n"))

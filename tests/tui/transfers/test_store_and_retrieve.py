@@ -5,15 +5,12 @@ import shutil
 import threading
 from pathlib import Path
 
-import pytest
-
 from dfs_tui.app.saved_state_format import SavedState, state_to_json
 from dfs_tui.transfers import scan as scanning
 from dfs_tui.transfers.actions import default_download_dir
 from tests.tui.app_driver import dashboard, make_tree
 
 
-@pytest.mark.slow
 async def test_a_typed_path_is_completed_confirmed_and_stored(tmp_path, drive):
     (tmp_path / "holiday.raw").write_bytes(b"x" * 60_000_000)
     await drive.press("s")
@@ -33,7 +30,6 @@ async def test_a_typed_path_is_completed_confirmed_and_stored(tmp_path, drive):
     assert "holiday.raw" in drive.text.splitlines()[4]
 
 
-@pytest.mark.slow
 async def test_files_with_unchanged_content_are_skipped(tmp_path, drive):
     folder = make_tree(tmp_path)
     await drive.paste(str(folder))
@@ -47,7 +43,6 @@ async def test_files_with_unchanged_content_are_skipped(tmp_path, drive):
     await drive.sees("Stored pics/ (3 files); 2 already had the same content")
 
 
-@pytest.mark.slow
 async def test_the_next_run_suggests_the_last_target_folder(tmp_path):
     state, folder = tmp_path / "state.json", tmp_path / "mine"
     (tmp_path / "file").touch()
@@ -71,7 +66,6 @@ async def test_the_next_run_suggests_the_last_target_folder(tmp_path):
         assert drive.app.preferences.saved_state.place == f"{folder}/", "it may be there again the next time"
 
 
-@pytest.mark.slow
 async def test_a_target_on_a_disk_that_hangs_does_not_block_the_dashboard(tmp_path, monkeypatch):
     (tmp_path / "state.json").write_text(state_to_json(SavedState(place="/dead/mount/", flat=True)))
     hangs = threading.Event()
@@ -100,7 +94,6 @@ def test_files_are_retrieved_to_the_downloads_folder_if_it_exists(tmp_path, monk
     assert default_download_dir() == "~/Downloads/"
 
 
-@pytest.mark.slow
 async def test_a_store_confirmed_during_the_scan_starts_afterwards_or_says_why_not(drive, tmp_path, monkeypatch):
     may_end, scan = asyncio.Event(), scanning.scan
 

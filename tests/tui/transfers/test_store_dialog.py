@@ -3,7 +3,6 @@
 import asyncio
 import threading
 
-import pytest
 from textual import events
 
 from dfs_core.client.excludes import Excluded
@@ -108,7 +107,6 @@ async def test_the_needed_space_follows_the_cluster_while_the_dialog_is_open(mon
         await dialog.sees("9.00 MiB x 3 copies = 27.0 MiB of 1.00 TiB free")
 
 
-@pytest.mark.slow
 async def test_an_unreadable_path_is_reported_and_can_be_replaced_by_typing_or_in_a_browser():
     async with shown(dialog_of) as dialog:
         await dialog.write("/slow")
@@ -186,7 +184,6 @@ async def test_a_typed_name_is_kept_after_another_drop():
         await dialog.sees("mine yours")
 
 
-@pytest.mark.slow
 async def test_files_are_left_out_by_patterns():
     async with shown(lambda: dialog_of("/d/pics"), (80, 30)) as dialog:
         await dialog.sees("9 files")

@@ -33,9 +33,9 @@ from dfs_tui.transfers.progress import DOWNLOAD_ADVICE, UPLOAD_ADVICE, UploadTra
 from dfs_tui.transfers.state import DownloadRequest, UploadRequest
 from dfs_tui.transfers.tasks import PauseGate, PrioritySlots, retrieve_line, store_line
 from dfs_tui.transfers.upload_plan import PlannedFile, Scan, ScannedFile, plan
+from tests.support.virtual_time import advance_until
 from tests.tui.values import entry_of
 from tests.tui.worlds import HandClock, RealSource
-from tests.world import until
 
 
 def test_a_transfer_is_described_as_its_command():
@@ -90,7 +90,6 @@ async def test_a_download_follows_only_the_users_own_symlinks(world, tmp_path, n
     assert ("link: is a symlink that came from the cluster" in bridge.log.text) == is_from_cluster
 
 
-@pytest.mark.slow
 async def test_a_folder_is_retrieved_also_by_a_dashboard_that_only_reads(world, tmp_path):
     await world.put("pics/a", "pics/sub/b", data=b"hello")
     await world.put("pics/large", data=bytes(9 << 20))
@@ -193,7 +192,7 @@ async def test_a_transfer_resumed_before_its_pause_took_effect_is_restarted():
         await end.wait()
 
     running = asyncio.create_task(gate.run_unpaused(act))
-    await until(lambda: len(begun) == 1)
+    await advance_until(lambda: len(begun) == 1)
     gate.pause()
     gate.resume()
     end.set()
@@ -226,7 +225,7 @@ class Waiters:
     async def end(self, name: str) -> None:
         self.ends[name].set()
         before = len(self.had)
-        await until(lambda: self.tasks[name].done() and len(self.had) > before)
+        await advance_until(lambda: self.tasks[name].done() and len(self.had) > before)
 
 
 async def test_a_priority_given_while_waiting_decides_the_next_transfer_and_else_their_order():
@@ -252,7 +251,7 @@ async def test_the_slot_of_a_transfer_cancelled_as_it_is_granted_goes_to_the_nex
     async with waiters.turns.slot(lambda: 0):
         await waiters.come("b", "c")
     waiters.tasks["b"].cancel()  # it was given the turn just now, and does not know yet
-    await until(lambda: waiters.had == ["c"])
+    await advance_until(lambda: waiters.had == ["c"])
     assert waiters.tasks["b"].cancelled()
 
 

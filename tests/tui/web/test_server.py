@@ -149,7 +149,6 @@ async def test_on_other_addresses_three_wrong_passwords_use_up_the_link():
             assert 'id="terminal"' in await answer.text()
 
 
-@pytest.mark.slow
 async def test_a_window_shows_the_dashboard_and_ends_with_it():
     async with serve(ListenAddress("127.0.0.1", 0), command=[sys.executable, "-m", "tests.tui.generated"]) as served:
         await served.enter()

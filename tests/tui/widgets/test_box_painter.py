@@ -1,13 +1,11 @@
 """The shortcuts in painting boxes give the same result as Textual."""
 
-import pytest
 from textual._styles_cache import StylesCache
 
 from dfs_tui.widgets.text_lines import BoxTitles
 from tests.tui.app_driver import dashboard
 
 
-@pytest.mark.slow
 async def test_boxes_look_as_if_textual_had_painted_them_from_scratch():
     async with dashboard(nodes=3, keys=5, paints=True) as drive:
         boxes = [box for box in drive.app.pane.query("*") if isinstance(box, BoxTitles) and box.size]

@@ -158,7 +158,6 @@ def test_clipped_text_never_exceeds_its_width(text, width):
 
 
 @given(st.text(), st.integers(0, 60))
-@pytest.mark.slow
 def test_padded_text_has_exactly_its_width(text, width):
     assert cell_len(fmt.pad(fmt.printable(text), width)) == width
 

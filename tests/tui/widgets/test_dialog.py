@@ -1,6 +1,5 @@
 """Behaviour that all dialogs share."""
 
-import pytest
 from rich.style import Style as RichStyle
 from textual.color import Color
 
@@ -14,7 +13,6 @@ def test_many_buttons_move_closer_together_to_fit():
     assert len(text_of(Dialog.buttons([*choices, ("esc", "Cancel")]))) <= LINE_WIDTH
 
 
-@pytest.mark.slow
 async def test_without_colours_the_screen_below_stays_readable(monkeypatch):
     monkeypatch.setenv("NO_COLOR", "1")
     async with dashboard() as drive:

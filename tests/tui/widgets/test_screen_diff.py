@@ -71,7 +71,6 @@ def paintings(draw):
 @example(["\x1b[2;1Habc\x1b[1;1H", "\x1b[2J", "\x1b[2;1Habc\x1b[1;1H"])
 @example(["\x1b[1;1Ha\x1b[1;1H", "\x1b[4;1Haaaaaaaaaaaaaaaaaaaa日日\u0301\x1b[1;1Ha\x1b[1;1H"])
 @given(st.lists(paintings() | st.sampled_from(["\x1b[2J", "\x1b[?2026h", "\x1b[?25l", "\x1b[H\x1b[2Jab"]), max_size=8))
-@pytest.mark.slow
 def test_any_sequence_of_paintings_looks_the_same(updates):
     terminals = Terminals(WIDTH, HEIGHT)
     for update in updates:
@@ -113,7 +112,6 @@ def painted(monkeypatch):
     return make
 
 
-@pytest.mark.slow
 async def test_a_letter_of_a_filter_takes_few_bytes(painted):
     terminals = painted(200, 60)
     async with dashboard(size=(200, 60), paints=True) as drive:
@@ -132,7 +130,6 @@ async def test_a_letter_of_a_filter_takes_few_bytes(painted):
 
 
 @pytest.mark.parametrize(("keys", "seen"), [("", "HEALTHY"), ("K", "Kill n1?")])
-@pytest.mark.slow
 async def test_a_shortcut_repairs_a_screen_that_another_program_wrote_to(keys, seen, painted):
     terminals = painted(120, 36)
     async with dashboard(paints=True) as drive:
@@ -147,7 +144,6 @@ async def test_a_shortcut_repairs_a_screen_that_another_program_wrote_to(keys, s
         assert not terminals.shows("Broadcast")
 
 
-@pytest.mark.slow
 async def test_a_window_that_shrinks_briefly_is_repainted(painted):
     terminals = painted(120, 36)
     async with dashboard(paints=True) as drive:

@@ -24,7 +24,6 @@ def lock(drafts, mode, days, **more):
     return LockVersion(drafts.bytes(), "k", 1, mode, days * DAY_MS, days * DAY_MS, **more)
 
 
-@pytest.mark.slow
 def test_nothing_deletes_a_locked_version(locking, drafts):
     assert LEVEL_OBJECT_LOCK <= FEATURE_LEVEL
     assert locking.apply(lock(drafts, "compliance", 1)).reason == ""

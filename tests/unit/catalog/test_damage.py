@@ -165,7 +165,6 @@ def damaged_reads(kind: Kind, name: str, killed: bool, tmp_path: Path) -> tuple[
 
 @pytest.mark.parametrize("killed", [False, True], ids=["stopped", "killed"])
 @pytest.mark.parametrize("name", ["log", "catalog", "state", "objects"])
-@pytest.mark.slow
 def test_damage_is_noticed_or_does_no_harm(kinds, tmp_path, name, killed):
     found, wrong = damaged_reads(kinds[name], name, killed, tmp_path)
     assert not wrong

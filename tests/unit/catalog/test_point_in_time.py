@@ -50,7 +50,6 @@ def facts(versions):
     return [(version.key, version.number, version.size) for version in versions]
 
 
-@pytest.mark.slow
 def test_a_listing_at_a_point_in_time_matches_the_replayed_log(story):
     @settings(max_examples=150, deadline=None)
     @given(at_ms=moments, prefix=prefixes, limit=st.sampled_from([1, 3, 1000]))
@@ -71,7 +70,6 @@ def test_a_listing_at_a_point_in_time_matches_the_replayed_log(story):
     check()
 
 
-@pytest.mark.slow
 def test_a_delimited_listing_at_a_point_in_time_has_the_folders_that_had_files_then(story):
     @settings(max_examples=150, deadline=None)
     @given(at_ms=moments, prefix=prefixes, limit=st.sampled_from([1, 3, 1000]))
@@ -92,7 +90,6 @@ def test_a_delimited_listing_at_a_point_in_time_has_the_folders_that_had_files_t
     check()
 
 
-@pytest.mark.slow
 def test_folders_are_as_large_as_all_files_in_them(story, monkeypatch):
     monkeypatch.setattr(folder_queries, "BLOCK_KEYS", 3)
 
@@ -118,7 +115,6 @@ def test_folders_are_as_large_as_all_files_in_them(story, monkeypatch):
     check()
 
 
-@pytest.mark.slow
 def test_changes_between_two_points_in_time_are_the_difference_of_their_listings(story):
     @settings(max_examples=150, deadline=None)
     @given(both=st.tuples(moments, moments), to_now=st.booleans(), prefix=prefixes, limit=st.sampled_from([1, 3, 1000]))

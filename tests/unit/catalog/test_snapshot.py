@@ -191,7 +191,6 @@ applier.install(Path(sys.argv[1]))
 """
 
 
-@pytest.mark.slow
 def test_a_crash_while_installing_leaves_the_old_catalog_or_the_new_one(busy, drafts, tmp_path):
     for _ in range(30):
         busy.apply(drafts.commit("large", [drafts.page(addresses=1024)]))

@@ -37,7 +37,6 @@ async def test_a_presigned_url_is_signed_as_browsers_request_it(share, own_world
     assert "also serves any file that is later stored as 'My Photos #1?/ä b.jpg'" in ended.err
 
 
-@pytest.mark.slow
 async def test_a_presigned_url_points_to_a_gateway_that_other_machines_can_reach(share):
     here, anywhere, there = "http://127.0.0.1:1", "https://0.0.0.0:7480", "https://10.0.0.5:7480"
     assert (await share([here, anywhere, there], "b/k")).out.startswith(f"{there}/b/k?")
@@ -48,7 +47,6 @@ async def test_a_presigned_url_points_to_a_gateway_that_other_machines_can_reach
         assert "must be a URL like https://" in (await share([], "b/k", "--endpoint", wrong)).err
 
 
-@pytest.mark.slow
 async def test_a_top_level_file_is_not_shared_through_a_gateway_of_an_older_release(own_at, own_world):
     (own,) = await own_world.client.peers()
     old = replace(own, gateways=["https://10.0.0.5:7480"], version="0.9.0")

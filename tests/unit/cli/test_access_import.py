@@ -81,7 +81,6 @@ def test_a_service_account_still_expires_after_its_import(tmp_path):
     assert {each.id: may_read(each) for each in found} == {"anna": True, "future": True, "past": False}
 
 
-@pytest.mark.slow
 async def test_an_import_names_what_it_leaves_out_and_a_repetition_names_what_has_changed(own_at, own_world, tmp_path):
     async def results(*options, **parts):
         ended = await own_at("access", "import", str(export(tmp_path, EVERYTHING, **parts)), "--json", *options)
@@ -115,7 +114,6 @@ async def test_a_revoked_key_returns_only_if_it_is_named(own_at, own_world, tmp_
     assert (await own_at(*command, "--only", "anna")).out == "anna: created\n"
 
 
-@pytest.mark.slow
 async def test_advice_about_one_key_gives_no_access_to_another(own_at, own_world, tmp_path):
     async def run(secret):
         users = {"anna": ANNA["anna"] | {"secretKey": secret}, "cam": ANNA["anna"]}
@@ -184,7 +182,6 @@ def test_a_bucket_that_minio_denied_is_still_listed_as_it_was_there(tmp_path):
     assert shows_bucket(S3Request("GET", "", "", {}, {}, GrantedAccess(policies=anna.policies), None), "taxes")
 
 
-@pytest.mark.slow
 async def test_a_key_reaches_files_that_no_import_stored_only_with_a_confirmation(own_at, own_world, tmp_path):
     client = own_world.client
     for key in ("moved/a", "mixed/a", "older/a", "other/a"):
@@ -234,7 +231,6 @@ async def test_a_key_is_named_only_for_the_own_or_renamed_files_that_it_reaches(
     assert "access to home/, with" in await asked(hers, lists)
 
 
-@pytest.mark.slow
 async def test_a_bad_export_gets_one_message(own_at, tmp_path):
     for parts, why in (
         ({"groups": None}, "it lacks iam-assets/groups.json"),

@@ -49,7 +49,6 @@ async def test_invite_says_from_where_the_node_can_be_reached(at, world, own, ot
     assert said not in (await at("invite", "--no-address")).err
 
 
-@pytest.mark.slow
 async def test_a_refused_invite_prints_only_the_refusal(own_world):
     code, output = await own_world.run("invite", node=await own_world.join("vault"))
     assert code != 0 and len(output.splitlines()) == 1, output

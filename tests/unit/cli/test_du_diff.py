@@ -4,7 +4,6 @@ import asyncio
 import json
 from datetime import datetime
 
-import pytest
 from blake3 import blake3
 
 
@@ -23,7 +22,6 @@ def make(folder, **files):
         path.write_text(text)
 
 
-@pytest.mark.slow
 async def test_what_changed_in_a_folder_is_listed_retrieved_and_undone(at, world, tmp_path):
     async def ok(*words: object) -> str:
         ended = await at(*map(str, words))

@@ -13,7 +13,7 @@ import pytest
 
 from dfs_core.cli.progress import ProgressBar
 from tests.support.cli import Cli
-from tests.world import status_when
+from tests.support.virtual_time import advance_until
 
 
 async def test_an_unreadable_file_does_not_keep_the_others_from_being_stored(at, tmp_path, monkeypatch):
@@ -62,7 +62,6 @@ async def test_the_bar_of_a_retrieved_folder_has_a_total_and_reaches_it(at, worl
         assert (sum(moved), totals[-1]) == (9010, 9010)
 
 
-@pytest.mark.slow
 async def test_a_stored_symlink_is_written_as_a_link_or_as_text_into_a_pipe(at, world, tmp_path):
     await world.client.store("p/latest", b"v3", mode=stat.S_IFLNK | 0o777)
     for words in (("cat", "p/latest"), ("retrieve", "p/latest", "-o", "-")):
@@ -81,7 +80,6 @@ async def printed(home, client, *words, pipe="cat"):
 
 
 @pytest.mark.parametrize("name", ["cat", "ls"])
-@pytest.mark.slow
 async def test_a_closed_pipe_ends_a_command_quietly(at, world, tmp_path, name):
     """The output is larger than the pipe's buffer."""
     line = b"0" * 999
@@ -93,10 +91,9 @@ async def test_a_closed_pipe_ends_a_command_quietly(at, world, tmp_path, name):
     assert await printed(tmp_path, world.client, *words, pipe="head -n 1") == (141, line + b"\n", b"")
 
 
-@pytest.mark.slow
 async def test_store_says_if_more_copies_follow(own_world):
     await own_world.join("vault")
-    await status_when(own_world.client, lambda status: status.copies == 2)
+    await advance_until(own_world.client.status, lambda status: status.copies == 2)
     await own_world.client.set_copies("films", 2)
     (film := own_world.place / "film").write_bytes(bytes(5000))
     assert "2 of 3 copies so far," in (await own_world.run("store", str(film)))[1]

@@ -18,10 +18,11 @@ from dfs_core.limits import MIB
 from dfs_core.model.ids import FOLDER_PART
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster.events import KeysListed
+from tests.support.virtual_time import advance_until
 from tests.tui.worlds import HandClock, RealSource, notes
 from tests.unit.client.conftest import write
 from tests.unit.client.test_folder_sync import synchronise_key
-from tests.world import CHUNK, status_when
+from tests.world import CHUNK
 
 
 async def numbers(world):
@@ -39,7 +40,6 @@ async def unfinished(world):
     return [move for move in (await world.client.status()).unfinished_moves if move.source.startswith(world.key())]
 
 
-@pytest.mark.slow
 async def test_numbers_are_set_at_the_target_before_the_first_file_and_removed_after_the_last(at, world):
     await world.put("a/x", "a/sub/y", "a/z", "ab/x")
     await set_numbers(world, {"a": 4, "a/sub": 1, "a/z": 2, "ab": 5})
@@ -91,11 +91,11 @@ async def test_a_running_move_is_listed_as_running_and_an_interrupted_one_is_fin
     world.answers[CopyKey] = lambda request: fail() if request.source.endswith("2") else None
     held = world.hold(CopyKey)
     moving = asyncio.create_task(at(*command))
-    await status_when(world.client, lambda status: any(move.running for move in status.unfinished_moves))
+    await advance_until(world.client.status, lambda status: any(move.running for move in status.unfinished_moves))
     held.set()
     ended = await moving
     assert ended.code and not ended.out and "is not complete, after 2 of 3 files → finish it with" in ended.err
-    await status_when(world.client, lambda status: not any(move.running for move in status.unfinished_moves))
+    await advance_until(world.client.status, lambda status: not any(move.running for move in status.unfinished_moves))
     assert "was interrupted → finish it with 'dfs-core mv -r " in (await at("status")).out
     (listed,) = json.loads((await at("status", "--json")).out)["unfinished_moves"]
     assert (listed["source"], listed["target"], listed["running"]) == (world.key("a"), world.key("into/a"), False)
@@ -149,7 +149,7 @@ async def test_a_move_is_not_successful_if_a_file_has_arrived_in_the_old_folder(
     world.meanwhile[CopyKey] = lambda: world.put("a/late")
     ended = await at("mv", "-r", world.key("a"), world.key("b"))
     assert ended.code and not ended.out and "a/late' is still in the old folder" in ended.err
-    await status_when(world.client, lambda status: not any(move.running for move in status.unfinished_moves))
+    await advance_until(world.client.status, lambda status: not any(move.running for move in status.unfinished_moves))
     assert (await at("mv", "-r", "--give-up", world.key("a"), world.key("b"))).code == 0
     assert (await numbers(world), await unfinished(world)) == ({"a": 4, "b": 4}, [])
     assert (await at("mv", "-r", "--give-up", world.key("a"), world.key("b"))).code == 3
@@ -182,7 +182,6 @@ async def test_the_dashboard_moves_numbers_with_a_folder_and_back_with_its_undo(
     assert (await numbers(world), await world.names()) == ({"a": 4, "few": 1}, ["a/x", "few/y"])
 
 
-@pytest.mark.slow
 async def test_a_directory_that_is_renamed_in_a_synced_folder_keeps_its_number(world, tmp_path):
     async def sync():
         return await synchronise_key(world.client, tmp_path, Direction.BOTH, world.key("k"), delete=True)
@@ -210,7 +209,6 @@ async def test_a_directory_that_is_renamed_in_a_synced_folder_keeps_its_number(w
     assert "k/b now has a target of 3 copies instead of 4" in note
 
 
-@pytest.mark.slow
 async def test_a_copy_into_a_folder_with_more_copies_is_as_durable_as_an_upload_or_is_refused(own_world, own_at):
     """Takes seconds: it starts three nodes, and the leader waits for free space before it refuses."""
     world, client = own_world, own_world.client
@@ -234,7 +232,7 @@ async def test_a_copy_into_a_folder_with_more_copies_is_as_durable_as_an_upload_
     await client.store("one/large", Random(1).randbytes(3 * MIB))
     for node in world.nodes.values():
         await client.change_layout(MemberChange(str(node.node_id), capacity=2 * MIB))
-    await status_when(client, lambda status: status.room.free_bytes < MIB)
+    await advance_until(client.status, lambda status: status.room.free_bytes < MIB)
     with patch.multiple("dfs_core.server.api.reservations", WAIT_S=0, POLL_INTERVAL_S=0):
         ended = await own_at("cp", "-r", "one", "three")
     assert ended.code and "three/ needs 3 copies, and the additional" in ended.err

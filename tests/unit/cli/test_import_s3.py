@@ -27,7 +27,6 @@ def import_from(at, monkeypatch):
     return run
 
 
-@pytest.mark.slow
 async def test_reimport_copies_source_changes_and_keeps_local_changes(import_from, world):
     here = world.client
     with serving() as there:
@@ -53,7 +52,6 @@ async def test_reimport_copies_source_changes_and_keeps_local_changes(import_fro
         assert replaced.keys() == {"f/changed here", "f/deleted", "f/own", "f/replaced by another"}
 
 
-@pytest.mark.slow
 async def test_a_folder_is_not_imported_into_itself(at, world, monkeypatch):
     key = await world.client.create_access("own gateway")
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", key.access_key_id)
@@ -68,7 +66,6 @@ async def test_a_folder_is_not_imported_into_itself(at, world, monkeypatch):
     assert {entry.key async for entry in world.client.keys("own/")} == {"own/sub/a", "own/sub2/a"}
 
 
-@pytest.mark.slow
 async def test_a_prefix_without_objects_is_an_error_unless_it_was_imported(import_from):
     with serving() as service:
         service.objects["2024/a"] = b"x"
@@ -84,7 +81,6 @@ async def test_a_prefix_without_objects_is_an_error_unless_it_was_imported(impor
             assert ended.code == 0 and "the source has no object below" in ended.err
 
 
-@pytest.mark.slow
 async def test_a_purged_folder_is_imported_again_only_with_replace(import_from, at, world):
     with serving() as service:
         service.objects["purged"] = b"x"
@@ -119,7 +115,6 @@ async def test_an_object_may_take_longer_than_a_chunk(import_from, world, monkey
     assert await world.client.retrieve("f/video") == b"long"
 
 
-@pytest.mark.slow
 async def test_folders_that_a_console_has_created_are_imported_once(import_from, world):
     with serving() as service:
         service.objects.update({"vault/": b"", "vault/2024/": b"", "vault/empty": b"", "vault/x": b"x"})
@@ -153,7 +148,6 @@ async def test_the_service_is_asked_for_the_region_of_the_bucket(import_from):
     assert len(asked) > 2 and all("eu-central-1" in line for line in asked[1:])
 
 
-@pytest.mark.slow
 async def test_the_import_stops_with_one_message_once_the_source_is_gone(import_from, monkeypatch):
     monkeypatch.setattr(source_connection, "RETRY_DELAYS_S", (0.0,))
     downloads = []

@@ -26,7 +26,6 @@ async def store(world, *keys, data=b"x"):
         await world.client.store(key, data)
 
 
-@pytest.mark.slow
 async def test_keys_are_escaped_on_a_terminal_and_unchanged_in_a_pipe(at, world):
     await store(world, EVIL)
     assert (await at("ls")).out == EVIL + "\n"
@@ -144,7 +143,6 @@ JOURNALS = {
 }
 
 
-@pytest.mark.slow
 async def test_restoring_a_folder_leaves_out_the_journals_and_lock_files_of_existing_files(at, world):
     journals = [name for names in JOURNALS.values() for name in names]
     lost = ["letter", "repo/Cargo.lock", "repo/poetry.lock", "travel-journal"]
@@ -183,7 +181,6 @@ async def test_restoring_a_version_of_a_database_names_the_journal_beside_it(at,
     assert ended.err.count("may belong") == 1 and f"{first.key}-wal may belong to another version" in ended.err
 
 
-@pytest.mark.slow
 async def test_the_command_that_the_dashboard_shows_for_a_move_has_the_same_result(at, world):
     """This starts a dashboard. Its `mv` merges two folders, where `dfs-core mv -r` with these slashes would nest."""
     async with dashboard(folders=True, keys=0) as drive:

@@ -53,7 +53,6 @@ def top(scene, tmp_path, monkeypatch):
     return tmp_path
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("directory", "line"), AMBIGUOUS)
 async def test_a_path_in_a_mount_is_never_taken_for_a_key(scene, top, monkeypatch, directory, line):
     await scene.prepare("")

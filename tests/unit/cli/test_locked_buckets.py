@@ -3,13 +3,10 @@
 import shlex
 from datetime import UTC, datetime, timedelta
 
-import pytest
-
 from dfs_core.model.ids import FOLDER_PART
 from dfs_core.model.s3_versioning import CREATED, ENABLED, STATUS
 
 
-@pytest.mark.slow
 async def test_a_bucket_with_locked_versions_is_neither_removed_nor_renamed(own_at, own_world):
     client = own_world.client
     for bucket in ("box", "bo"):

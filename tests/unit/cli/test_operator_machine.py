@@ -17,11 +17,9 @@ from dfs_core.server.cluster_join import join
 from dfs_tui.__main__ import clusters_of, options_of
 from dfs_tui.cluster.connect import dial
 from tests.support.sync_machines import Machine, soon
-from tests.world import status_when, until
+from tests.support.virtual_time import advance_until
 
 from .command import run
-
-pytestmark = pytest.mark.slow
 
 
 @pytest.fixture(autouse=True)
@@ -61,8 +59,8 @@ async def test_a_synced_folder_uses_nodes_that_joined_later_also_after_a_restart
             await world.join("vault")
             other = await world.client_of(await world.join("full"))
             last = await world.join("full")
-            await status_when(other, lambda status: len(status.voters) == 3)
-            await until(lambda: address(last) in Operator.load(operator_dir()).addresses())
+            await advance_until(other.status, lambda status: len(status.voters) == 3)
+            await advance_until(lambda: address(last) in Operator.load(operator_dir()).addresses())
             await world.stop(world.node)
             await arrives("while running")
         async with machine.running():
@@ -76,7 +74,7 @@ async def test_a_client_learns_of_new_nodes_from_a_vault_and_does_not_stay_with_
     assert (await dfs("status", "--connect", address(world.node))).code == 0
     new = await world.join("full")
     asked = await world.client_of(vault)
-    await status_when(asked, lambda status: [address(new)] in [peer.addresses for peer in status.peers])
+    await advance_until(asked.status, lambda status: [address(new)] in [peer.addresses for peer in status.peers])
     old = address(world.node)
     await world.stop(world.node)
     async with Client.connect_tls(operator_dir(), old, moves=True) as client:

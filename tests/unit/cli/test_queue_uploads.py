@@ -17,7 +17,7 @@ from dfs_core.cli.main import main
 from dfs_core.cli.run import INTERRUPTED, QUEUED
 from dfs_core.disk import mounts
 from dfs_core.server import process
-from tests.world import until
+from tests.support.virtual_time import advance_until
 
 do = partial(asyncio.to_thread, main)  # while a node answers in this thread
 
@@ -93,7 +93,6 @@ def test_each_command_is_tried_until_it_ends_whatever_the_others_do(started, tmp
     assert len(listed(capsys)) == 2
 
 
-@pytest.mark.slow
 def test_a_refused_job_is_retried_with_backoff_and_reported(started, monkeypatch, capsys):
     """Each attempt may send the complete file again."""
     now_s, tried_s = 1.8e9, list[float]()
@@ -193,7 +192,6 @@ class Cards:
         self._table.write_text(table)
 
 
-@pytest.mark.slow
 async def test_a_job_only_counts_as_stored_if_its_card_was_mounted(started, tmp_path, world, monkeypatch, capsys):
     cards = Cards(tmp_path, monkeypatch)
     words = ["store", "-r", str(cards.folder), "--queue"]
@@ -258,7 +256,6 @@ async def stored(world):
     return [entry.key async for entry in world.client.keys("")]
 
 
-@pytest.mark.slow
 async def test_a_queued_file_is_only_sent_to_its_own_cluster(started, tmp_path, world, monkeypatch, capsys):
     """The office's cluster can be reached first, from the terminal that is set up for it."""
     (tmp_path / "home/node").mkdir(parents=True)
@@ -273,7 +270,6 @@ async def test_a_queued_file_is_only_sent_to_its_own_cluster(started, tmp_path, 
     assert await stored(world) == ["tea.txt"]
 
 
-@pytest.mark.slow
 async def test_a_job_is_not_sent_to_a_cluster_that_replaced_its_own(started, tmp_path, world, capsys):
     assert await do(["init"]) == 0
     assert await do(["store", "tea.txt", "--queue"]) == QUEUED
@@ -284,19 +280,17 @@ async def test_a_job_is_not_sent_to_a_cluster_that_replaced_its_own(started, tmp
     assert not await stored(world)
 
 
-@pytest.mark.slow
 async def test_send_does_not_return_while_another_process_has_unfinished_commands(started, tmp_path, world, capsys):
     assert await do(["store", "tea.txt", "--queue"]) == QUEUED
     runs(world, tmp_path / "home/node")
     with (tmp_path / "home/client/queue/lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         sending = asyncio.create_task(do(["queue", "send"]))
-        await until(lambda: "another process" in capsys.readouterr().err)
+        await advance_until(lambda: "another process" in capsys.readouterr().err)
     assert await sending == 0
     assert len(await stored(world)) == 1
 
 
-@pytest.mark.slow
 async def test_a_name_that_is_not_utf_8_is_queued_and_stored(started, tmp_path, world, run):
     name = os.fsdecode(b"gr\xf6\xdfe.jpg")
     (tmp_path / name).write_text("old photo")
@@ -309,7 +303,6 @@ async def test_a_name_that_is_not_utf_8_is_queued_and_stored(started, tmp_path, 
     assert len(await stored(world)) == 1
 
 
-@pytest.mark.slow
 async def test_a_job_queued_by_an_older_release_is_sent(started, tmp_path, world, capsys):
     """As written by 0.5.0."""
     kept = {"id": "1", "words": ["store", "tea.txt"], "folder": str(tmp_path), "queued_ms": 1, "state": "waits"}
@@ -340,7 +333,6 @@ def test_a_node_starts_although_it_cannot_write_to_the_queue(started, tmp_path, 
     assert len(started) == len(listed(capsys)) == 1
 
 
-@pytest.mark.slow
 async def test_a_deleted_file_does_not_hold_back_the_others(started, tmp_path, world, capsys):
     (tmp_path / "deleted").touch()
     assert await do(["store", "deleted", "tea.txt", "--queue"]) == QUEUED

@@ -31,7 +31,6 @@ async def is_confirmed(world):
     return (await world.client.status()).recovery_confirmed
 
 
-@pytest.mark.slow
 async def test_a_sheet_is_confirmed_when_the_user_says_so(own_at, own_world, monkeypatch):
     assert "dfs recovery sheet" in (await own_at("recovery", "show")).out
     assert not await is_confirmed(own_world), "a pipe has not kept it"
@@ -42,7 +41,6 @@ async def test_a_sheet_is_confirmed_when_the_user_says_so(own_at, own_world, mon
         assert await is_confirmed(own_world) == confirms
 
 
-@pytest.mark.slow
 async def test_a_typed_sheet_is_checked(own_at, own_world, tmp_path, monkeypatch):
     assert (await own_at("recovery", "show", "--confirm")).code == 0
     assert await is_confirmed(own_world)
@@ -183,7 +181,6 @@ def test_the_qr_code_on_a_terminal_contains_the_sheet():
     assert RecoverySheet.parse(read(rows)) == SHEET
 
 
-@pytest.mark.slow
 def test_the_qr_code_has_a_quiet_zone_and_a_maximum_length_and_can_be_an_image():
     rows = qr_matrix("A" * BYTES_MAX)
     edges = [*rows[:QUIET_ZONE], *rows[-QUIET_ZONE:], *(row[:QUIET_ZONE] + row[-QUIET_ZONE:] for row in rows)]

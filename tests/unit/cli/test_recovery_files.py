@@ -156,7 +156,6 @@ def test_at_selects_the_snapshot_and_nothing_is_overwritten(run, vault, tmp_path
 
 
 @pytest.mark.parametrize("minutes", [(5, 5, 5, 5), (1, 2, 9, 4)], ids=["in one second", "one late"])
-@pytest.mark.slow
 def test_snapshots_are_listed_in_the_order_taken_and_each_can_be_selected(run, vault, tmp_path, minutes):
     for number, minute in enumerate(minutes):
         vault.store({f"{number}": b"x"})
@@ -194,7 +193,6 @@ def test_one_folder_and_one_file_of_many_can_be_chosen(run, vault, tmp_path):
     assert missing.code == 3 and "'nothing'" in missing.err
 
 
-@pytest.mark.slow
 def test_among_many_snapshots_those_before_and_after_a_mass_change_are_listed(run, vault):
     files = {f"file {number}": b"x" for number in range(30)}
     vault.store(files)
@@ -229,7 +227,6 @@ def test_a_forged_catalog_is_skipped(run, vault, tmp_path, forge):
     assert contents(tmp_path / "to") == {"a": b"a"}
 
 
-@pytest.mark.slow
 def test_forged_snapshots_hide_no_real_one_and_do_not_fill_the_disk(run, vault, monkeypatch):
     monkeypatch.setattr(vault_snapshots, "NUMBERS_MAX", 4_000)
     vault.store({"a": b"a"})

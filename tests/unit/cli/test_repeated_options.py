@@ -20,7 +20,6 @@ def options(command=dfs_core_command, path=()):
             yield from options(command.get_command(context, name), (*path, name))
 
 
-@pytest.mark.slow
 def test_every_option_refuses_a_second_value_unless_it_is_repeatable():
     for path, option in options():
         first, last = option.opts[0], option.opts[-1]
@@ -51,7 +50,6 @@ def test_equal_values_and_operands_are_no_conflict(line):
     parse(*line.split())
 
 
-@pytest.mark.slow
 async def test_an_option_before_the_subcommand_overrides_the_environment(at, world, monkeypatch, tmp_path):
     monkeypatch.setenv("DFS_DATA_DIR", str(tmp_path))
     assert (await at("layout", "show")).code != 0

@@ -9,7 +9,7 @@ from dfs_core.client import FileStored, batch, upload
 from dfs_core.encoding.control_messages import FilesStored, RetrieveFiles, SmallFile, StoreFiles
 from dfs_core.errors import NotEnoughCopies, PeerTimeout
 from dfs_core.transport.link import Link
-from tests.world import until
+from tests.support.virtual_time import advance_until
 
 FILES = [SmallFile(key, os.urandom(16), 5, 0o600, key.encode()) for key in ("t/1", "t/2")]
 
@@ -38,7 +38,7 @@ async def test_after_a_lost_link_only_dialling_has_a_deadline(client, world, mon
     monkeypatch.setattr(batch, "retry_until_reply", connect_first)
     world.answers[StoreFiles] = world.lose_link
     storing_all = asyncio.create_task(client.store_files(FILES))
-    await until(lambda: not world.answers)
+    await advance_until(lambda: not world.answers)
     asyncio.get_running_loop().call_later(0.6, world.hold(StoreFiles).set)
     assert all(isinstance(one, FileStored) for one in await storing_all)
     assert len(world.asked(StoreFiles)) == 2

@@ -27,7 +27,6 @@ def control(tmp_path_factory):
     run(running.__aexit__(None, None, None))
 
 
-@pytest.mark.slow
 def test_files_are_stored_listed_and_retrieved(control, tmp_path):
     with SyncClient.connect(control) as client:
         assert client.store("drinks/a", b"tea").size == 3
@@ -87,7 +86,6 @@ def test_a_call_from_a_callback_is_refused(control, tmp_path):
         client.retrieve_path("photos/2", tmp_path / "2", progress=lambda done: client.status())
 
 
-@pytest.mark.slow
 def test_an_unfinished_listing_may_be_dropped_by_the_thread_of_the_loop(control):
     async def collect() -> None:
         gc.collect()
@@ -112,7 +110,6 @@ def test_a_client_passed_to_another_process_gets_its_own_link(control):
         assert _size(client) == 3
 
 
-@pytest.mark.slow
 def test_every_method_of_the_client_exists_with_current_types():
     for name, method in inspect.getmembers(Client, inspect.isfunction):
         if not name.startswith("_"):

@@ -73,7 +73,6 @@ async def test_files_with_another_name_on_disk_keep_their_keys(world, folder, ru
 
 @pytest.mark.parametrize("direction", [Direction.DOWN, Direction.BOTH])
 @each_name
-@pytest.mark.slow
 async def test_changes_in_the_store_reach_files_with_another_name_on_disk(world, folder, name, local, direction):
     """A changed file does not appear a second time, and a removed one does not come back."""
     for stored in (f"k/{name}.txt", f"k/{name}/old", f"k/{name}/removed", "k/other"):
@@ -290,7 +289,6 @@ async def test_every_command_survives_a_lost_connection_during_the_listing(world
         assert not watcher.failed.called
 
 
-@pytest.mark.slow
 async def test_small_files_share_log_entries_however_many_copies_are_wanted(world, folder):
     for number in range(200):
         write(folder / str(number), os.urandom(5000))

@@ -42,7 +42,6 @@ async def test_an_invalid_new_key_is_refused_before_sending(world):
     assert world.requests == []
 
 
-@pytest.mark.slow
 async def test_a_client_reconnects_after_a_restart_of_its_node(own_world):
     assert await own_world.client.peers()
     async with own_world.stopped():

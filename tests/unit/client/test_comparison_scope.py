@@ -39,7 +39,6 @@ async def after_events(machine, *names):
 
 
 @pytest.mark.parametrize("below", ["", "/file"])
-@pytest.mark.slow
 async def test_a_substitute_name_is_never_stored(world, a, below):
     await a.sync()
     real, local = f"d/{LONG}{below}", f"d/{SUBSTITUTE}{below}"
@@ -73,7 +72,6 @@ async def test_a_name_that_both_sides_create_in_different_unicode_forms_is_one_f
     assert await after_events(a, event) == []
 
 
-@pytest.mark.slow
 async def test_a_file_that_became_a_directory_is_removed_with_the_first_file_in_it(world, a):
     fill(a.path, "x")
     await a.sync()
@@ -85,7 +83,6 @@ async def test_a_file_that_became_a_directory_is_removed_with_the_first_file_in_
     assert await after_events(a, "x/inside") == ["remove x/inside", "store x"]
 
 
-@pytest.mark.slow
 async def test_a_change_is_stored_under_all_names_of_a_file(world, a):
     fill(a.path, "d/report")
     (a / "alias").symlink_to("d/report")
@@ -110,7 +107,6 @@ async def test_a_rename_during_a_run_is_a_rename(world, a):
     assert await after_events(a, "old") == ["rename new"]
 
 
-@pytest.mark.slow
 async def test_a_mass_deletion_needs_confirmation_also_if_events_name_its_files(world, a):
     names = [str(number) for number in range(12)]
     fill(a.path, *names)
@@ -130,7 +126,6 @@ async def test_an_ordinary_change_compares_nothing_else(world, a):
     assert (await a.sync(f"{COMPOSED}/a")).acts == [f"store {COMPOSED}/a"]
 
 
-@pytest.mark.slow
 async def test_directories_that_were_made_during_an_inotify_overflow_are_watched(world, folder, monkeypatch):
     read = INotify.read
 

@@ -8,7 +8,7 @@ import pytest
 from dfs_core.client import PeerUnreachable, connection
 from dfs_core.client.connection import RETRY_RESET_S, THE_NODE, with_reconnect
 from dfs_core.encoding.control_messages import GetStatus
-from tests.world import until
+from tests.support.virtual_time import advance_until
 
 
 @pytest.mark.parametrize(("lasted_s", "tries"), [(1.0, 3), (RETRY_RESET_S + 1, 8)])
@@ -31,7 +31,7 @@ async def test_a_long_transfer_may_lose_its_link_more_often(monkeypatch, lasted_
 async def test_a_client_reports_in_plain_words_that_its_node_is_stopping(own_world):
     own_world.hold(GetStatus)
     request = asyncio.create_task(own_world.client.status())
-    await until(lambda: bool(own_world.asked(GetStatus)))
+    await advance_until(lambda: bool(own_world.asked(GetStatus)))
     await own_world.stop(own_world.node)
     with pytest.raises(PeerUnreachable, match=r"^the node: it is stopping$"):
         await request

@@ -40,7 +40,6 @@ DOUBTS = {
 
 
 @pytest.mark.parametrize(("left", "direction"), [("nothing", UP), *((left, BOTH) for left in DOUBTS)])
-@pytest.mark.slow
 async def test_a_folder_without_its_files_does_not_remove_all_its_keys(world, folder, left, direction):
     fill(folder, *FILES[:3])
     await synchronise(world, folder, direction, delete=True)
@@ -75,7 +74,6 @@ async def test_files_come_back_with_the_options_that_the_question_names(world, f
 
 
 @pytest.mark.parametrize("direction", [UP, BOTH])
-@pytest.mark.slow
 async def test_a_dated_file_that_is_replaced_each_night_needs_no_confirmation(world, folder, direction):
     write(folder / "monday", "1")
     await synchronise(world, folder, direction, delete=True)
@@ -94,7 +92,6 @@ async def test_a_dated_file_that_is_replaced_each_night_needs_no_confirmation(wo
     assert "other/a" in await world.names("other/")
 
 
-@pytest.mark.slow
 async def test_an_emptied_folder_needs_confirmation_only_if_it_had_nearly_all_files(world, folder):
     """The mount point of a missing disk is empty. A deleted folder is gone."""
     for name in [f"photos/{year}/{number}" for year in range(3) for number in range(20)] + ["a", "b", "c/d"]:
@@ -111,7 +108,6 @@ async def test_an_emptied_folder_needs_confirmation_only_if_it_had_nearly_all_fi
 
 
 @pytest.mark.parametrize("direction", [UP, DOWN, BOTH])
-@pytest.mark.slow
 async def test_a_mass_deletion_needs_confirmation_unlike_a_deleted_or_renamed_folder(world, folder, direction):
     other = folder.with_name("other")
     fill(folder, *FILES)

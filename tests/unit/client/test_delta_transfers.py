@@ -93,7 +93,6 @@ def small(world, name, content):
 
 
 @pytest.mark.parametrize("probes", [False, True])
-@pytest.mark.slow
 async def test_content_that_the_cluster_has_is_not_sent(world, laptop, file, monkeypatch, probes):
     monkeypatch.setattr(delta_upload, "PROBE_BYTES_MIN", 0 if probes else 2 * SIZE)
     file.chmod(0o640)
@@ -110,7 +109,6 @@ async def test_content_that_the_cluster_has_is_not_sent(world, laptop, file, mon
 
 
 @pytest.mark.parametrize("seed", range(4))
-@pytest.mark.slow
 async def test_edits_cost_about_their_size_in_both_directions(world, laptop, file, seed):
     random, copy = Random(seed), file.with_name("copy")
     copy.write_bytes(file.read_bytes())
@@ -130,7 +128,6 @@ async def test_a_batch_sends_only_new_bytes(world, laptop):
     assert {name: await world.client.retrieve(world.key(name)) for name in contents} == contents
 
 
-@pytest.mark.slow
 async def test_new_text_travels_compressed(world, laptop, tmp_path):
     client, content, path = laptop.client, text(Random(4), SIZE), tmp_path / "text"
     path.write_bytes(content)

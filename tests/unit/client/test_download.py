@@ -327,7 +327,6 @@ _places = st.sampled_from(["a", "b", "c", "in/a", "in/b", "in/c", "in/in/a"])
 
 @given(st.dictionaries(_places, _texts, min_size=1, max_size=7), st.sampled_from(IfExists))
 @settings(max_examples=120)
-@pytest.mark.slow
 def test_no_combination_of_links_leads_out_of_the_folder(links, if_exists):
     with tempfile.TemporaryDirectory() as outside:
         root = Path(os.path.realpath(outside), "root")

@@ -116,7 +116,6 @@ PATTERNS = st.builds(
 
 @settings(max_examples=80, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(st.lists(PATTERNS, min_size=1, max_size=4))
-@pytest.mark.slow
 def test_patterns_select_the_same_files_as_git(tmp_path, patterns):
     if not (tmp_path / ".git").exists():
         subprocess.run(["git", "init", "-q", tmp_path], check=True)

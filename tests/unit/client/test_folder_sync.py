@@ -94,7 +94,6 @@ def sent(world, *kinds):
     return sum(len(world.asked(kind)) for kind in kinds)
 
 
-@pytest.mark.slow
 async def test_sync_up_copies_local_changes_to_the_cluster(world, folder):
     for name in ("a", "d/b", "empty"):
         write(folder / name, name * 5000 if name == "a" else "" if name == "empty" else name)
@@ -109,7 +108,6 @@ async def test_sync_up_copies_local_changes_to_the_cluster(world, folder):
     assert (await synchronise(world, folder, delete=True)).acts == []
 
 
-@pytest.mark.slow
 async def test_a_new_file_takes_little_memory_until_it_is_stored(world, folder, monkeypatch):
     for number in range(2000):
         (folder / f"{number:04}").touch()
@@ -130,7 +128,6 @@ async def test_a_new_file_takes_little_memory_until_it_is_stored(world, folder, 
     assert 100 < plan_bytes / count < 600, "a million files need this many megabytes"
 
 
-@pytest.mark.slow
 async def test_sync_down_copies_stored_changes_to_the_folder(world, folder):
     for name in ("a", "d/b", "d/c"):
         await put(world, f"{name}", name.encode(), mtime_ns=5, mode=0o640)
@@ -156,7 +153,6 @@ async def test_a_dry_run_lists_the_same_actions_and_changes_nothing(world, folde
     assert [act for act in done.acts if act not in conflicts] == planned.acts
 
 
-@pytest.mark.slow
 async def test_a_renamed_file_moves_no_bytes(world, folder):
     write(folder / "large", os.urandom(100_000))
     write(folder / "small", "small")
@@ -251,7 +247,6 @@ async def test_names_that_change_only_in_case_are_followed_where_case_is_ignored
     assert on_disk(folder).keys() == {"img_1.jpg", "Photos/a", "Photos/b", "other"}
 
 
-@pytest.mark.slow
 async def test_names_that_change_only_in_case_cost_no_listing_for_each_file(world, folder, monkeypatch):
     """A folder may have 100,000 photos."""
     listings = []
@@ -331,7 +326,6 @@ async def test_an_unwritable_sync_base_causes_a_warning_that_files_come_back(wor
     assert [str(own_record.parent) in note and "come back" in note for note in came_back.notes] == [True]
 
 
-@pytest.mark.slow
 async def test_files_that_were_deleted_while_they_were_excluded_come_back(world, folder):
     """To save space here. In one direction, nothing can bring them back, so they are only kept in the store."""
     for direction in (UP, BOTH):
@@ -351,7 +345,6 @@ async def test_files_that_were_deleted_while_they_were_excluded_come_back(world,
     assert (await synchronise(world, folder, BOTH, delete=True)).acts == ["remove raw/1"]
 
 
-@pytest.mark.slow
 async def test_read_only_folders_are_updated_and_stay_so(world, folder, monkeypatch):
     """As in Go's module cache. Killed on the way, the next run does not take the open folder for a change."""
     access = disk.access
@@ -411,7 +404,6 @@ async def test_a_file_that_vanishes_or_moves_meanwhile_is_no_failure(world, fold
     assert await in_store(world) == {"a": b"a", "0": b"z"}
 
 
-@pytest.mark.slow
 async def test_a_folder_that_was_missing_catches_up_when_it_returns(world, folder, tmp_path):
     """An empty one has stood in for it, as a mount point does."""
     names, other = [str(number) for number in range(10)], tmp_path / "other"
@@ -438,7 +430,6 @@ async def test_a_folder_that_was_missing_catches_up_when_it_returns(world, folde
 
 
 @pytest.mark.parametrize("size", [10, 3 * MIB])
-@pytest.mark.slow
 async def test_a_file_that_grows_while_it_is_stored_is_in_no_conflict_with_itself(world, folder, size):
     """As one that is being copied into the folder, or a log."""
     film, read = folder / "film", upload.open_file_blocking
@@ -494,7 +485,6 @@ async def test_a_folder_that_is_moved_during_a_run_removes_nothing(world, folder
     assert (await in_store(world)).keys() == {"a", "b", "d/c"}
 
 
-@pytest.mark.slow
 async def test_another_disk_at_the_same_place_does_not_remove_the_files_of_the_first(world, folder, monkeypatch):
     """Part of a disk's files may be deleted without a question."""
     monkeypatch.setattr(guarding, "mounts_of", lambda _: [Mount(Path("/"), ""), Mount(folder / "disk", "")])
@@ -595,7 +585,6 @@ async def test_on_a_usb_stick_a_change_is_stored_that_kept_the_date(world, usb_s
     assert await in_store(world) == {key: b"two", "other": b"other"}
 
 
-@pytest.mark.slow
 async def test_on_a_usb_stick_only_files_that_may_have_changed_are_read_again(world, usb_stick, own_record):
     photo = write(usb_stick / "photo", "one")
     write(usb_stick / "other", "other")
@@ -640,7 +629,6 @@ async def test_a_file_is_read_once_and_then_known_by_its_ctime(world, folder, mo
                 assert (await synchronise(world, folder, direction)).acts == []
 
 
-@pytest.mark.slow
 async def test_permissions_and_times_alone_move_no_bytes(world, folder):
     write(folder / "a", os.urandom(9000))
     await synchronise(world, folder)
@@ -668,7 +656,6 @@ async def test_a_symlink_stays_until_the_stored_content_differs_and_its_target_n
 
 
 @pytest.mark.parametrize(("here", "there"), [(UP, DOWN), (BOTH, BOTH)])
-@pytest.mark.slow
 async def test_folders_without_files_and_permissions_of_folders_follow_as_well(world, folder, here, there):
     """Also a renamed folder leaves no empty one, and a removed one does not come back."""
     other = folder.with_name("other")
@@ -699,7 +686,6 @@ async def test_a_partial_sync_removes_all_directories_that_it_empties(world, fol
     assert [path.name for path in folder.iterdir()] == ["a"]
 
 
-@pytest.mark.slow
 async def test_a_file_and_a_folder_of_one_name_replace_each_other(world, folder):
     other = folder.with_name("other")
     write(folder / "x", "file")
@@ -744,7 +730,6 @@ async def test_a_locked_file_in_the_way_of_a_folder_does_not_stop_the_others(wor
     assert on_disk(folder) == {"a": b"a", "b": b"new", "c": b"c", "notes": b"notes"}
 
 
-@pytest.mark.slow
 async def test_files_that_cannot_have_their_names_on_this_disk_are_synchronised(world, folder):
     """A Mac allows 255 characters, Linux 255 bytes. And a key may be a file and a folder."""
     long = "ж" * 200
@@ -794,7 +779,6 @@ async def test_a_file_that_another_computer_edits_while_its_key_is_removed_stays
     assert on_disk(folder) == await in_store(world) == {"edited": b"new", "other": b"other"}
 
 
-@pytest.mark.slow
 async def test_nothing_is_decided_without_a_leader(world, folder, monkeypatch):
     """Keys that were changed wait for it only once, however many they are."""
     monkeypatch.setattr(batch_listing_and_hashing, "LEADER_WAIT_S", 0.0)
@@ -827,7 +811,6 @@ async def test_a_version_number_that_an_older_cluster_reused_hides_no_change(wor
     assert {*on_disk(folder).values()} == {*(await in_store(world)).values()} == both
 
 
-@pytest.mark.slow
 async def test_only_named_parts_are_compared(world, folder):
     fill(folder, "a", "d/b", "d/e/c", "d.txt", "x.o")
     write(folder / ".dfsignore", "*.o\n")
@@ -1125,7 +1108,6 @@ def two_folders(cluster, step_ns):
 
 
 @pytest.mark.timeout(900)
-@pytest.mark.slow
 def test_what_nobody_deleted_is_still_there_and_both_sides_become_the_same():
     """Also if the cluster is lost in each night from the second on, and restored to the state after the first day."""
 
@@ -1177,7 +1159,6 @@ def test_what_nobody_deleted_is_still_there_and_both_sides_become_the_same():
         all_of()
 
 
-@pytest.mark.slow
 async def test_a_file_that_a_restored_node_has_lost_is_stored_again_even_if_the_sync_began_before_the_election(
     own_world, tmp_path
 ):

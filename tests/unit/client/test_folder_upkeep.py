@@ -40,7 +40,6 @@ async def pair(world, tmp_path):
     return tmp_path / "a", tmp_path / "b"
 
 
-@pytest.mark.slow
 async def test_a_replaced_file_keeps_its_group_tags_and_acl(world, pair):
     a, b = pair
     entries = ((1, 6, -1), (2, 4, 4321), (4, 4, -1), (16, 4, -1), (32, 4, -1))  # user 4321 may read
@@ -57,7 +56,6 @@ async def test_a_replaced_file_keeps_its_group_tags_and_acl(world, pair):
     assert (await sync(world, a)).acts == []
 
 
-@pytest.mark.slow
 async def test_new_files_below_a_setgid_directory_get_its_group(world, pair):
     a, b = pair
     fill(a, "team/old")
@@ -82,7 +80,6 @@ def empty(folder):
 
 
 @pytest.mark.parametrize("answer", ["--yes", "resume --delete"])
-@pytest.mark.slow
 async def test_a_mass_deletion_is_confirmed_once(world, pair, answer):
     a, b = pair
     empty(a)
@@ -102,7 +99,6 @@ async def test_a_mass_deletion_is_confirmed_once(world, pair, answer):
         await sync(world, b)
 
 
-@pytest.mark.slow
 async def test_the_last_two_files_are_deleted_without_a_question(world, tmp_path):
     a, b = tmp_path / "a", tmp_path / "b"
     fill(a, "scan 1", "scan 2")

@@ -12,7 +12,7 @@ from dfs_core.client.folders.delete_confirmation import DeleteConfirmation
 from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.local_writer import PartialFile, partial_name
 from dfs_core.errors import Unconfirmed
-from tests.world import until
+from tests.support.virtual_time import advance_until
 
 from .conftest import Watcher, damage, fill, on_disk, refusing, write
 from .test_folder_sync import in_store, put, sync_options
@@ -78,7 +78,6 @@ async def settle(world, *machines):
 
 
 @pytest.mark.parametrize("ignore_file", ["p/.dfsignore", ".dfsignore"])
-@pytest.mark.slow
 async def test_excluded_files_follow_a_renamed_directory(world, a, b, ignore_file):
     await share_project(a, b, ignore_file)
     (a / "p").rename(a / "q")
@@ -88,7 +87,6 @@ async def test_excluded_files_follow_a_renamed_directory(world, a, b, ignore_fil
     assert not any(path.exists() for path in (a / "p", b / "p", a / "q/private"))
 
 
-@pytest.mark.slow
 async def test_excluded_files_follow_a_directory_whose_keys_move_one_by_one(world, a, b):
     await share_project(a, b)
     for name in ("main", ".dfsignore", "src/code"):
@@ -99,7 +97,6 @@ async def test_excluded_files_follow_a_directory_whose_keys_move_one_by_one(worl
     assert not (b / "p").exists()
 
 
-@pytest.mark.slow
 async def test_excluded_files_do_not_follow_to_where_they_would_be_synced(world, a, b):
     await share_project(a, b, ".dfsignore", "/p/**/.env\nmodules/\n")
     (a / "p").rename(a / "q")
@@ -107,7 +104,6 @@ async def test_excluded_files_do_not_follow_to_where_they_would_be_synced(world,
     assert b.files() - a.files() == {"p/.env", "p/private/.env", "q/modules/m"}
 
 
-@pytest.mark.slow
 async def test_excluded_files_do_not_follow_files_into_an_older_directory(world, a, b):
     fill(a.path, "q/own")
     await share_project(a, b, ".dfsignore")
@@ -118,7 +114,6 @@ async def test_excluded_files_do_not_follow_files_into_an_older_directory(world,
     assert b.files() - a.files() == {"p/.env", "p/modules/m", "p/private/.env"}
 
 
-@pytest.mark.slow
 async def test_excluded_files_of_a_deleted_directory_stay_excluded_without_the_sync_base(world, a, b, own_record):
     await share_project(a, b)
     shutil.rmtree(a / "p")
@@ -138,7 +133,6 @@ async def test_excluded_files_of_a_deleted_directory_stay_excluded_without_the_s
 
 
 @pytest.mark.parametrize("case", ["edited on b", "interrupted rm -r", "replaced", "emptied"])
-@pytest.mark.slow
 async def test_a_directory_that_outlives_its_deletion_keeps_its_rules(world, a, b, case):
     await share_project(a, b)
     if case == "interrupted rm -r":
@@ -176,7 +170,6 @@ async def test_a_replaced_directory_keeps_its_rules_if_the_pass_ends_after_the_u
 @pytest.mark.parametrize(
     ("ignore_file", "patterns"), [("p/.dfsignore", ".env\nmodules/\n"), (".dfsignore", "/p/**/.env\n/p/modules/\n")]
 )
-@pytest.mark.slow
 async def test_a_directory_with_only_excluded_files_gives_way_to_a_file(world, a, b, ignore_file, patterns):
     await share_project(a, b, ignore_file, patterns)
     write(b / "p/[ä] #\\/.env", "secret")
@@ -190,7 +183,6 @@ async def test_a_directory_with_only_excluded_files_gives_way_to_a_file(world, a
     assert list(on_disk(b / "p-excluded").values()).count(b"secret") == 4
 
 
-@pytest.mark.slow
 async def test_a_directory_without_excluded_files_leaves_nothing_when_a_file_replaces_it(world, a, b):
     fill(a.path, "other", "p/main", "p/.dfsignore")
     await settle(world, a, b)
@@ -201,7 +193,6 @@ async def test_a_directory_without_excluded_files_leaves_nothing_when_a_file_rep
     assert {path.name for path in b.path.iterdir()} == {"other", "p"}
 
 
-@pytest.mark.slow
 async def test_temporary_files_that_no_download_can_use_are_deleted(world, a, b):
     fill(a.path, "other", "p/deep/main")
     await settle(world, a, b)
@@ -222,7 +213,6 @@ async def test_temporary_files_that_no_download_can_use_are_deleted(world, a, b)
     assert not (a / "p").exists()
 
 
-@pytest.mark.slow
 async def test_an_ignore_file_stays_if_it_cannot_be_kept(world, a, b, monkeypatch):
     await share_project(a, b)
     shutil.rmtree(a / "p")
@@ -235,7 +225,6 @@ async def test_an_ignore_file_stays_if_it_cannot_be_kept(world, a, b, monkeypatc
 
 
 @pytest.mark.parametrize("how", ["edited", "deleted", "moved"])
-@pytest.mark.slow
 async def test_a_pattern_that_a_user_removes_ends_on_all_machines(world, a, b, how):
     await share_project(a, b)
     if how == "edited":
@@ -253,7 +242,6 @@ async def test_a_pattern_that_a_user_removes_ends_on_all_machines(world, a, b, h
 
 
 @pytest.mark.parametrize("events", [(), ("p/.env",)])
-@pytest.mark.slow
 async def test_an_arriving_ignore_file_applies_before_anything_is_uploaded(world, a, b, events):
     fill(b.path, "p/main")
     await b.sync()
@@ -267,7 +255,6 @@ async def test_an_arriving_ignore_file_applies_before_anything_is_uploaded(world
     assert (await b.sync(*events)).acts == ["retrieve p/.dfsignore", "store p/new"]
 
 
-@pytest.mark.slow
 async def test_both_versions_of_an_ignore_file_in_conflict_apply(world, a, b):
     await share_project(a, b)
     write(a / "p/.dfsignore", "!.env\n")
@@ -309,16 +296,17 @@ async def test_an_ignore_file_that_is_open_for_writing_exposes_nothing(world, fo
     async with watching(world, folder, Direction.UP) as watcher:
         await watcher.until("store k/.dfsignore")
         with path.open("w") as file:
-            await until(lambda: bool(watcher.sync.scope.open_keys))  # only `REST_S` protects the time before that
+            await advance_until(
+                lambda: bool(watcher.sync.scope.open_keys)
+            )  # only `REST_S` protects the time before that
             write(folder / ".env", "secret")
-            await until(lambda: bool(watcher.problems))
+            await advance_until(lambda: bool(watcher.problems))
             assert "is still being changed" in watcher.problems[0].text
             file.write(".env\nmore\n")
         await watcher.until("store k/.dfsignore")
     assert await world.names() == ["k/.dfsignore"]
 
 
-@pytest.mark.slow
 async def test_an_invalid_line_stops_uploads_and_deletes_nothing_until_it_is_corrected(world, tmp_path):
     machine = Machine(world, tmp_path / "a")
     fill(machine.path, "old")
@@ -334,7 +322,6 @@ async def test_an_invalid_line_stops_uploads_and_deletes_nothing_until_it_is_cor
 
 
 @pytest.mark.parametrize("answer", ["no question", "confirm", "bring back"])
-@pytest.mark.slow
 async def test_a_restored_ignore_file_exposes_nothing_on_any_machine(world, a, b, answer):
     names = [".dfsignore", *([] if answer == "no question" else "123")]
     fill(a.path, *names[1:], "same")
@@ -364,7 +351,6 @@ async def test_a_restored_ignore_file_exposes_nothing_on_any_machine(world, a, b
 
 
 @pytest.mark.parametrize("restored", ["new mtime", "missing"])
-@pytest.mark.slow
 async def test_an_ignore_file_in_a_confirmed_restore_exposes_nothing_on_any_machine(world, a, b, restored):
     fill(a.path, *"1234")
     if restored == "new mtime":
@@ -394,7 +380,6 @@ async def test_an_ignore_file_in_a_confirmed_restore_exposes_nothing_on_any_mach
 
 @pytest.mark.parametrize("restored", ["new mtime", "missing"])
 @pytest.mark.parametrize("other", ["edited", "deleted"])
-@pytest.mark.slow
 async def test_an_ignore_file_in_a_small_restore_exposes_nothing_on_any_machine(world, a, b, restored, other):
     fill(a.path, *"1234", "p/main", "p/letter", *([] if restored == "missing" else ["p/.dfsignore"]))
     await settle(world, a, b)
@@ -428,7 +413,6 @@ async def test_removing_a_new_pattern_is_no_restore(world, a):
     assert (await a.sync()).acts == ["store .dfsignore", "store film", "store letter"]
 
 
-@pytest.mark.slow
 async def test_bringing_back_newer_files_deletes_none_that_the_cluster_excludes(world, a):
     fill(a.path, *"123", ".env", "private/key", "deleted")
     await a.sync()

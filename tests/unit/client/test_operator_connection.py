@@ -28,7 +28,6 @@ def address(world):
     return str(world.node.ready_line["listen"])
 
 
-@pytest.mark.slow
 async def test_an_operator_can_do_what_a_local_client_does(world, folder, address, monkeypatch):
     links, dial = [], Operator.dial
 

@@ -9,14 +9,13 @@ import pytest
 from dfs_core.client import Client, IfExists, NoMajority, NotFound, SyncClient, confirmed_reads, track_reads
 from dfs_core.filesystem import DfsFileSystem, StaleReadWarning
 from dfs_core.paths import SelectedNode
-from tests.world import until
+from tests.support.virtual_time import advance_until
 
 
 async def listed(items):
     return [item async for item in items]
 
 
-@pytest.mark.slow
 async def test_every_read_is_tracked_and_can_be_confirmed(world, tmp_path):
     key, missing = world.key("a"), world.key("missing")
     version = (await world.client.store(key, b"x")).version
@@ -69,11 +68,10 @@ async def test_every_read_is_tracked_and_can_be_confirmed(world, tmp_path):
                 assert await are_stale() == {False}
 
 
-@pytest.mark.slow
 async def test_a_confirmed_read_moves_to_a_node_that_has_a_leader(own_world, monkeypatch):
     await own_world.put("a")
     other = await own_world.join("full")
-    await until(lambda: other.full.consensus.leader is not None)
+    await advance_until(lambda: other.full.consensus.leader is not None)
     sockets = (own_world.control, Path(str(other.ready_line["control"])))
     monkeypatch.setattr("dfs_core.client.client.meant_node", lambda _: SelectedNode(sockets, ""))
     async with Client.connect() as client:
@@ -112,7 +110,6 @@ async def test_the_blocking_client_and_fsspec_follow_the_flag(world):
     assert await world.names() == ["d/a"]
 
 
-@pytest.mark.slow
 async def test_commands_warn_or_refuse(world, tmp_path):
     """In this world a write would succeed, as it does when the leader returns between the read and the write.
 

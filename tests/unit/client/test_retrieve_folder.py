@@ -135,7 +135,6 @@ async def test_an_existing_folder_keeps_its_permissions_unless_replaced(client, 
 # -- names
 
 
-@pytest.mark.slow
 async def test_a_deeply_nested_folder_is_retrieved(client, put, tmp_path):
     deep = "/".join("d" * 1100)
     await put(f"t/{deep}", b"x")
@@ -276,7 +275,6 @@ async def test_of_a_file_and_an_empty_folder_with_one_name_the_newer_is_written(
 # -- kept links
 
 
-@pytest.mark.slow
 async def test_stored_symlinks_are_created_unless_they_point_outside(client, put, tmp_path):
     good = {
         "to file": "v3",
@@ -401,7 +399,6 @@ async def test_names_that_a_file_system_considers_equal_lose_no_file(client, put
 # -- cost, and going on
 
 
-@pytest.mark.slow
 async def test_partial_files_of_interrupted_runs_are_removed(client, put, tmp_path, monkeypatch):
     await put_all(client, {f"t/{number}": b"%d" % number for number in range(200)})
     for name, content in (("7", "0" * 64), ("8", "1" * 64), ("not of this tree", "2" * 64)):
@@ -461,7 +458,6 @@ async def test_a_folder_without_keys_is_an_error(client, put, tmp_path):
     assert not (tmp_path / "out").exists()
 
 
-@pytest.mark.slow
 async def test_small_files_are_retrieved_together_and_succeed_or_fail_separately(client, world, tmp_path, monkeypatch):
     files = {f"{number % 3}/f{number}": b"%d" % number for number in range(600)}
     await put_all(client, {f"t/{name}": data for name, data in files.items()}, mtime_ns=5, mode=0o600)

@@ -17,7 +17,7 @@ from dfs_core.encoding.control_messages import RetrieveFile, StoreFileWith
 from dfs_core.errors import InvalidInput, NoMajority
 from dfs_core.limits import KIB, MIB
 from tests.support.sync_machines import Machine, soon
-from tests.world import answer_when, until
+from tests.support.virtual_time import advance_until
 
 from .conftest import on_disk, write
 
@@ -71,7 +71,6 @@ def test_the_traffic_for_a_growing_file_is_proportional_to_its_size(gap_s, is_op
     assert sum(size for _, size in done) < 3.5 * writes[-1][1]
 
 
-@pytest.mark.slow
 def test_a_file_that_never_rests_is_stored_at_growing_intervals():
     times = [at_s for at_s, _ in uploads([(number * 0.2, KIB) for number in range(4 * 18_000)])]
     assert [round((b - a) / 30) for a, b in pairwise([0, *times[:9]])] == [1, 2, 4, 8, 16, 32, 64, 120, 120]
@@ -83,7 +82,6 @@ def test_each_ordinary_save_is_stored_within_seconds(gap_s, delay_s):
     assert all(at_s < saved_s + delay_s for (saved_s, _), (at_s, _) in zip(writes, uploads(writes), strict=True))
 
 
-@pytest.mark.slow
 async def test_a_file_that_is_being_written_waits_while_others_are_synced(machine, world, folder, monkeypatch):
     monkeypatch.setattr("dfs_core.client.folders.changing_files.BUSY_REST", 10**6)
     monkeypatch.setattr("dfs_core.client.folders.changing_files.FIRST_DEADLINE", 10**4)
@@ -118,12 +116,11 @@ async def start_film(world, folder, act):
         (folder / "d/film").write_bytes(FILM)
     else:
         await world.put("k/d/film", data=FILM)
-    await until(stall.began.is_set)
+    await advance_until(stall.began.is_set)
     return stall
 
 
 @pytest.mark.parametrize("act", ["store", "retrieve"])
-@pytest.mark.slow
 async def test_small_changes_do_not_wait_for_a_large_transfer(machine, world, folder, act):
     async with machine.running(is_same):
         stall = await start_film(world, folder, act)
@@ -143,7 +140,6 @@ async def test_small_changes_do_not_wait_for_a_large_transfer(machine, world, fo
 
 
 @pytest.mark.parametrize("change", ["deleted", "excluded", "renamed", "overwritten", "stored by another machine"])
-@pytest.mark.slow
 async def test_a_change_of_a_file_that_is_being_uploaded_is_not_lost(machine, world, folder, change):
     film, expected = folder / "d/film", {}
     async with machine.running(is_same):
@@ -171,7 +167,6 @@ async def test_a_change_of_a_file_that_is_being_uploaded_is_not_lost(machine, wo
     assert has_done("rename", "d/movie")(state) == (change == "renamed")
 
 
-@pytest.mark.slow
 async def test_a_file_that_is_purged_after_its_large_upload_does_not_return(machine, world, folder):
     (folder / "film").write_bytes(FILM)
     os.utime(folder / "film", (0, 0))  # it is at rest
@@ -181,7 +176,6 @@ async def test_a_file_that_is_purged_after_its_large_upload_does_not_return(mach
     assert "k/film" not in await world.names() and not (folder / "film").exists()
 
 
-@pytest.mark.slow
 async def test_a_download_of_a_removed_file_is_cancelled_and_leaves_nothing(machine, world, folder):
     async with machine.running(is_same):
         stall = await start_film(world, folder, "retrieve")
@@ -193,7 +187,6 @@ async def test_a_download_of_a_removed_file_is_cancelled_and_leaves_nothing(mach
     assert not (await world.client.page_keys(world.key("k/d"), folders=True)).entries
 
 
-@pytest.mark.slow
 async def test_a_file_that_was_renamed_and_changed_is_removed_only_after_its_upload(machine, world, folder):
     (folder / "old").write_bytes(FILM + b"old")
     async with machine.running(is_same):
@@ -206,7 +199,6 @@ async def test_a_file_that_was_renamed_and_changed_is_removed_only_after_its_upl
 
 @pytest.mark.parametrize("act", ["store", "retrieve"])
 @pytest.mark.parametrize("end", ["pause", "error"])
-@pytest.mark.slow
 async def test_an_interrupted_transfer_is_made_again(machine, world, folder, act, end):
     def pause(*, paused):
         machine.change(lambda all_: all_.__setitem__(0, msgspec.structs.replace(all_[0], paused=paused)))
@@ -215,7 +207,7 @@ async def test_an_interrupted_transfer_is_made_again(machine, world, folder, act
         stall = await start_film(world, folder, act)
         if end == "pause":
             pause(paused=True)
-            await until(lambda: not any(task.get_name() == world.key("k") for task in asyncio.all_tasks()))
+            await advance_until(lambda: not any(task.get_name() == world.key("k") for task in asyncio.all_tasks()))
             stall.over.set()
             assert ("k/d/film" in await world.names()) != (folder / "d/film").exists()
             pause(paused=False)
@@ -242,7 +234,6 @@ async def test_an_own_upload_causes_no_comparison():
     assert await changes.next(9) == {"k/a"}
 
 
-@pytest.mark.slow
 async def test_a_download_only_folder_undoes_local_changes(world, tmp_path, folder):
     machine = Machine(world, tmp_path / "list")
     added = machine.add(folder, direction="down")
@@ -256,7 +247,6 @@ async def test_a_download_only_folder_undoes_local_changes(world, tmp_path, fold
 
 
 @pytest.mark.parametrize("content", [b"small", FILM], ids=["small", "large"])
-@pytest.mark.slow
 async def test_a_folder_with_a_failed_file_is_not_in_sync(machine, world, folder, content):
     async with machine.running(is_same):
         world.refuse(StoreFileWith, InvalidInput("refused"))
@@ -265,10 +255,9 @@ async def test_a_folder_with_a_failed_file_is_not_in_sync(machine, world, folder
         assert (state.state, summary(state)) == ("trouble", "1 file not synced; will retry")
         world.answers.clear()
         await machine.until(is_same)
-        await answer_when(world.names, lambda names: "k/new" in names)
+        await advance_until(world.names, lambda names: "k/new" in names)
 
 
-@pytest.mark.slow
 async def test_an_idle_folder_is_not_in_sync_while_its_node_has_no_leader(machine, world, monkeypatch):
     monkeypatch.setattr(worker, "LEADER_CHECK_S", 0.05)
     async with machine.running(is_same):
@@ -282,7 +271,6 @@ def test_a_file_that_is_closed_after_each_write_soon_waits_until_it_rests():
     assert [size // (300 * KIB) for _, size in done] == [1, 2, 20]
 
 
-@pytest.mark.slow
 async def test_an_upload_only_folder_undoes_changes_in_the_cluster_but_not_in_a_loop(world, tmp_path, folder):
     machine = Machine(world, tmp_path / "list")
     machine.add(folder, direction="up")

@@ -27,7 +27,7 @@ from dfs_core.client.folders.restore import removed_below, restore_all
 from dfs_core.encoding.control_messages import GetHistory, ListKeys, StoreFile, StoreFiles, VersionPage
 from dfs_core.errors import FileUnusable, InvalidInput, NoMajority, NotEnoughCopies, NotFound
 from dfs_core.limits import FILES_IN_FLIGHT, MIB
-from tests.world import until
+from tests.support.virtual_time import advance_until
 
 from .conftest import Watcher, fill, names, put_all, write
 
@@ -49,7 +49,6 @@ def make_tree(folder: Path, count: int) -> dict[str, bytes]:
     return files
 
 
-@pytest.mark.slow
 async def test_a_folder_tree_is_stored_under_its_names_with_few_files_at_once(client, world, each_version, tmp_path):
     is_old = each_version == "0.1.0"
     kind, most = (StoreFile, FILES_IN_FLIGHT) if is_old else (StoreFiles, BATCHES_IN_FLIGHT)
@@ -58,7 +57,7 @@ async def test_a_folder_tree_is_stored_under_its_names_with_few_files_at_once(cl
     may_end = world.hold(kind)
     watcher = Watcher()
     running = asyncio.create_task(store_roots(client, [Root(str(tmp_path / "tree"), "t", True)], watcher))
-    await until(lambda: len(world.asked(kind)) >= most)
+    await advance_until(lambda: len(world.asked(kind)) >= most)
     assert await client.peers(), "a round trip later there still are no more"
     assert len(world.asked(kind)) == most
     may_end.set()
@@ -167,7 +166,6 @@ async def test_an_error_that_concerns_all_files_ends_the_run(client, world, each
     assert watcher.done == []
 
 
-@pytest.mark.slow
 async def test_a_second_run_sends_only_missing_files(client, world, tmp_path):
     files = make_tree(tmp_path / "tree", 1000)
     first, second = Watcher(), Watcher()
@@ -261,7 +259,6 @@ def edit(path: Path, how: str, number: int) -> None:
 @pytest.mark.parametrize("record", ["counts", "is too young", "is lost"])
 @settings(max_examples=6, suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(rounds=st.lists(st.lists(st.sampled_from(EDITS), min_size=4, max_size=4), min_size=1, max_size=4))
-@pytest.mark.slow
 async def test_after_any_edits_the_stored_tree_equals_the_folder(client, world, record, rounds):
     with tempfile.TemporaryDirectory() as place, pytest.MonkeyPatch.context() as monkeypatch:
         folder = Path(place)
@@ -354,7 +351,6 @@ async def test_a_tree_is_not_written_through_a_link(client, put, tmp_path):
     assert [type(problem.error) for problem in watcher.problems] == [InvalidInput]
 
 
-@pytest.mark.slow
 async def test_all_keys_removed_below_a_folder_are_restored_and_failures_reported(client, world):
     removed = [f"d/{number:04}" for number in range(300)]
     await put_all(client, dict.fromkeys((*removed, "d", "da", "d/there"), b"x"))

@@ -81,7 +81,6 @@ def test_each_pair_of_folder_and_key_has_a_file_of_its_own(tmp_path, own_record)
     assert {path.parent.stat().st_mode & 0o077 for path in found} == {0}
 
 
-@pytest.mark.slow
 def test_the_database_can_be_closed_while_a_thread_of_a_cancelled_run_still_reads_it(tmp_path):
     """SQLite ended the process in most of these cases."""
     filled(tmp_path, *(f"k/{number}" for number in range(10_000))).close()

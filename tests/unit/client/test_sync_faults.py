@@ -37,7 +37,6 @@ def full_after_opening():
         yield
 
 
-@pytest.mark.slow
 async def test_a_sync_that_cannot_open_its_base_brings_no_deleted_file_back(world, folder):
     fill(folder, "deleted here", "deleted there", "other", "more")
     await both(world, folder)
@@ -61,7 +60,6 @@ async def test_results_that_a_full_disk_refused_are_saved_later(world, folder):
     assert await both(world, folder) == ["delete last"]
 
 
-@pytest.mark.slow
 async def test_a_file_takes_the_name_of_a_directory_whose_content_was_moved(world, folder, other):  # noqa: F811
     fill(folder, "d/a", "other")
     await both(world, folder, other)
@@ -129,7 +127,6 @@ async def touched_elsewhere(world, folder, other):  # noqa: F811
     await both(world, other)
 
 
-@pytest.mark.slow
 async def test_an_edit_during_the_sync_does_not_conflict_with_a_touch(world, folder, other):  # noqa: F811
     async def edit():
         write(folder / "a", "edited")
@@ -141,7 +138,6 @@ async def test_an_edit_during_the_sync_does_not_conflict_with_a_touch(world, fol
 
 
 @pytest.mark.parametrize("act", ["store", "remove"])
-@pytest.mark.slow
 async def test_a_hash_that_cannot_be_fetched_is_no_change_of_content(world, folder, other, act):  # noqa: F811
     await touched_elsewhere(world, folder, other)
     write(folder / "a", "edited") if act == "store" else (folder / "a").unlink()

@@ -19,7 +19,7 @@ from dfs_core.client.sync_service.status_text import details, summary
 from dfs_core.encoding.control_messages import FileStored, GetStatus, StoreFileWith
 from dfs_core.errors import InvalidInput, NoMajority, NotFound, OutcomeUnknown
 from tests.support.sync_machines import Machine, soon
-from tests.world import answer_when, status_when, until
+from tests.support.virtual_time import advance_until
 
 from .conftest import on_disk, refusing, write
 
@@ -44,7 +44,6 @@ def is_same(state):
     return state.state == "same"
 
 
-@pytest.mark.slow
 async def test_a_listed_folder_stays_in_sync_through_restarts_and_a_lost_node(machine, world, folder, caplog):
     machine.add(folder, excludes=("*.tmp",))
     (folder / "a").write_text("a")
@@ -65,7 +64,6 @@ async def test_a_listed_folder_stays_in_sync_through_restarts_and_a_lost_node(ma
     assert f"{folder} is not being synced: {state.problem}" in caplog.messages
 
 
-@pytest.mark.slow
 async def test_what_looks_like_a_missing_disk_waits_for_an_answer_while_all_else_goes_on(machine, world, folder):
     machine.add(folder)
     for name in "abc":
@@ -80,7 +78,7 @@ async def test_what_looks_like_a_missing_disk_waits_for_an_answer_while_all_else
             said = " ".join(details(load_folders(machine.place)[0], state))
             assert "--yes" not in said
             assert all(f"'dfs-core folder resume '{machine.world.key('k')}' --{answer}'" in said for answer in ANSWERS)
-            await status_when(world.client, lambda status: MACHINE in {one.waits_on for one in status.folders})
+            await advance_until(world.client.status, lambda status: MACHINE in {one.waits_on for one in status.folders})
             (folder / new).write_text(new)
             await machine.until(lambda state, new=new: state.recent[0].name == new)
             assert len(await world.names()) == len(gone) + 1
@@ -90,7 +88,6 @@ async def test_what_looks_like_a_missing_disk_waits_for_an_answer_while_all_else
             assert await world.names() == [f"k/{name}" for name in left]
 
 
-@pytest.mark.slow
 async def test_a_folder_that_is_gone_is_neither_made_nor_emptied_and_may_come_back(machine, world, folder, tmp_path):
     machine.add(folder)
     (folder / "a").write_text("a")
@@ -109,7 +106,6 @@ async def test_a_folder_that_is_gone_is_neither_made_nor_emptied_and_may_come_ba
 
 
 @pytest.mark.parametrize("direction", ["both", "up", "down"])
-@pytest.mark.slow
 async def test_only_deletions_made_while_a_folder_was_listed_are_propagated(machine, world, folder, direction):
     reach = NodeTarget(control=str(world.control))
     (folder / "own").write_text("own")
@@ -145,7 +141,6 @@ def empty(folder):
         path.unlink()
 
 
-@pytest.mark.slow
 async def test_an_answer_is_given_once_whatever_happens_to_the_state_and_the_clock(machine, world, folder, monkeypatch):
     machine.add(folder)
     fill_three(folder, "a")
@@ -178,7 +173,6 @@ async def test_requesting_a_comparison_confirms_no_deletion(machine, world, fold
 
 
 @pytest.mark.parametrize("act", ["remove", "keep"])
-@pytest.mark.slow
 async def test_an_answer_that_waits_for_the_cluster_is_for_the_shown_files_only(machine, world, folder, act):
     machine.add(folder)
     names = [str(number) for number in range(20)]
@@ -215,7 +209,6 @@ async def test_a_folder_is_not_reported_in_sync_while_changes_are_debounced(mach
         assert (state.pending_files, summary(state)) == (0, "comparing")
 
 
-@pytest.mark.slow
 async def test_a_download_only_folder_waits_for_files_and_can_be_recreated(machine, world, folder):
     machine.add(folder, direction="down")
     async with machine.running(is_same):
@@ -230,7 +223,6 @@ async def test_a_download_only_folder_waits_for_files_and_can_be_recreated(machi
     assert on_disk(folder) == {"a": b"x"}
 
 
-@pytest.mark.slow
 async def test_a_folder_resumes_soon_after_the_cluster_has_a_leader_again(machine, world, folder, monkeypatch):
     machine.add(folder)
     monkeypatch.setattr(worker, "ERROR_RETRY_S", (3600.0,))
@@ -253,7 +245,6 @@ async def test_a_folder_resumes_soon_after_the_cluster_has_a_leader_again(machin
 
 
 @pytest.mark.parametrize("next_", ["is stored", "is refused at first", "comes from others"])
-@pytest.mark.slow
 async def test_an_upload_whose_response_was_lost_causes_no_conflict_later(machine, world, folder, monkeypatch, next_):
     others = next_ == "comes from others"
     machine.add(folder)
@@ -308,7 +299,7 @@ async def test_a_pause_and_a_change_of_the_list_take_effect_immediately(machine,
         machine.change(lambda folders: folders.__setitem__(slice(None), [made]))
         await machine.until(lambda state: state.files == 1)
         assert await world.names() == ["k/a", "o/b"]
-        await until(lambda: not (machine.place / f"{other.id}.state").exists())
+        await advance_until(lambda: not (machine.place / f"{other.id}.state").exists())
 
 
 async def test_a_slow_write_does_not_replace_the_last_state_of_a_stopped_daemon(machine, folder, monkeypatch):
@@ -324,9 +315,9 @@ async def test_a_slow_write_does_not_replace_the_last_state_of_a_stopped_daemon(
     monkeypatch.setattr(daemon, "write_state", write_slowly)
     machine.add(folder)
     async with machine.running():
-        await until(began.is_set)
+        await advance_until(began.is_set)
         asyncio.get_running_loop().call_later(0.1, may_end.set)
-    await until(lambda: "same" in written)
+    await advance_until(lambda: "same" in written)
     assert written[-1] != "same"
 
 
@@ -340,7 +331,6 @@ async def test_unwatchable_directories_are_reported_with_the_remedy(machine, tmp
     assert "sudo sysctl fs.inotify.max_user_watches" in " ".join(details(load_folders(machine.place)[0], state))
 
 
-@pytest.mark.slow
 async def test_a_conflict_is_listed_until_somebody_has_chosen(machine, world, folder):
     await world.put("k/letter.txt", data=b"theirs")
     machine.add(folder)
@@ -351,7 +341,7 @@ async def test_a_conflict_is_listed_until_somebody_has_chosen(machine, world, fo
         assert sum("conflicts with the stored version" in line for line in machine.log) == 1
         Path(copy).replace(folder / "letter.txt")
         await machine.until(lambda state: not state.conflicts)
-        await answer_when(world.names, lambda names: names == ["k/letter.txt"])
+        await advance_until(world.names, lambda names: names == ["k/letter.txt"])
 
 
 def test_a_folder_is_found_by_its_path_its_key_or_enough_of_its_id(machine, tmp_path):

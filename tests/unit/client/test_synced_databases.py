@@ -113,7 +113,6 @@ def databases(folder):
 
 
 @both_modes
-@pytest.mark.slow
 async def test_an_open_database_arrives_as_one_file_with_its_committed_rows(sync, start, a, b, mode):
     program = start(a, mode).add(1)
     await sync(a, b)
@@ -133,7 +132,6 @@ async def test_an_open_database_arrives_as_one_file_with_its_committed_rows(sync
 
 @both_modes
 @pytest.mark.parametrize("edits", [False, True])
-@pytest.mark.slow
 async def test_an_open_database_is_not_replaced_until_it_is_closed(sync, start, a, b, mode, edits):
     program = start(a, mode).add(1)
     await sync(a, b)
@@ -150,7 +148,6 @@ async def test_an_open_database_is_not_replaced_until_it_is_closed(sync, start, 
 
 @both_modes
 @pytest.mark.parametrize("edits", [False, True])
-@pytest.mark.slow
 async def test_an_open_database_is_not_deleted_until_it_is_closed(sync, start, a, b, mode, edits):
     program = start(a, mode).add(1)
     await sync(a, b)
@@ -165,7 +162,6 @@ async def test_an_open_database_is_not_deleted_until_it_is_closed(sync, start, a
 
 
 @pytest.mark.parametrize("change", ["edit", "delete", "conflict"])
-@pytest.mark.slow
 async def test_a_database_that_is_opened_during_the_sync_stays(sync, start, a, b, change):
     start(a).add(1).close()
     await sync(a, b)
@@ -176,7 +172,6 @@ async def test_a_database_that_is_opened_during_the_sync_stays(sync, start, a, b
     assert (await sync(a, on_plan=lambda steps: start(a))).acts == []
 
 
-@pytest.mark.slow
 async def test_the_sync_service_continues_when_a_reader_closes_the_database(world, sync, start, a, b, monkeypatch):
     """Closing a file that was only read causes no event."""
     monkeypatch.setattr("dfs_core.client.folders.scheduler.POLL_S", 0.05)
@@ -196,7 +191,6 @@ async def test_the_sync_service_continues_when_a_reader_closes_the_database(worl
     assert databases(a) == ["1b"]
 
 
-@pytest.mark.slow
 async def test_locks_reveal_a_program_that_cannot_be_inspected(sync, start, a, b, monkeypatch):
     monkeypatch.setattr("dfs_core.client.sqlite_files.PROC", str(b))
     start(a).add(1)
@@ -207,7 +201,6 @@ async def test_locks_reveal_a_program_that_cannot_be_inspected(sync, start, a, b
 
 @both_modes
 @pytest.mark.parametrize("edits", [False, True])
-@pytest.mark.slow
 async def test_the_journal_of_a_crashed_program_stays_with_its_rows(sync, start, a, b, mode, edits):
     program = start(a, mode).add(1)
     await sync(a, b)
@@ -223,7 +216,6 @@ async def test_the_journal_of_a_crashed_program_stays_with_its_rows(sync, start,
 
 @pytest.mark.parametrize("named", ["", "-wal"])
 @pytest.mark.parametrize("name", ["db", "e\u0301"])
-@pytest.mark.slow
 async def test_an_event_for_any_file_of_a_database_uploads_its_rows(world, sync, start, a, b, name, named):
     """The stored name may be spelled differently."""
     start(a).add(1).close()
@@ -239,7 +231,6 @@ async def test_an_event_for_any_file_of_a_database_uploads_its_rows(world, sync,
     assert not [one async for one in world.client.keys(world.key("k/")) if one.key.endswith(("-wal", "\u0301"))]
 
 
-@pytest.mark.slow
 async def test_a_renamed_database_keeps_the_rows_in_its_journal(sync, start, a, b):
     start(a).add(1).close()
     await sync(a, b)
@@ -251,7 +242,6 @@ async def test_a_renamed_database_keeps_the_rows_in_its_journal(sync, start, a, 
 
 
 @both_modes
-@pytest.mark.slow
 async def test_stored_journals_are_applied_and_go_with_the_next_upload(world, sync, start, a, b, mode):
     """`store -r` and release 0.8.0 store journals as files."""
     start(a, mode).add(1).run(*UNFINISHED).crash()
@@ -265,7 +255,6 @@ async def test_stored_journals_are_applied_and_go_with_the_next_upload(world, sy
     assert [one.key async for one in world.client.keys(world.key("k/db"))] == [world.key("k/db")]
 
 
-@pytest.mark.slow
 async def test_the_removal_of_a_stored_journal_commits_its_transaction(world, sync, start, a, b):
     program = start(a, "delete").add(1).run(*UNFINISHED)
     journal = (a / "db-journal").read_bytes()
@@ -289,7 +278,6 @@ async def test_a_journal_makes_sync_delete_no_other_file(sync, start, a, tmp_pat
     assert (len((await sync(a)).problems), outside.exists()) == (1, True)
 
 
-@pytest.mark.slow
 async def test_a_journal_without_its_database_does_not_damage_one_that_arrives(sync, start, a, b):
     start(a).add("a").close()
     await sync(b, a)
@@ -308,7 +296,6 @@ async def test_journals_are_excluded_with_their_database_and_namesakes_are_ordin
     assert sorted(on_disk(b)) == ["lonely-wal", "other", "travel", "travel-journal"]
 
 
-@pytest.mark.slow
 async def test_an_excluded_journal_stays_with_its_open_database_when_the_directory_is_renamed(sync, start, a, b):
     fill(a, "old/1", "old/2")
     program = start(a / "old").add(1)
@@ -319,7 +306,6 @@ async def test_an_excluded_journal_stays_with_its_open_database_when_the_directo
     assert (rows(a / "old/db"), rows(a / "new/db")) == ("12", "1")
 
 
-@pytest.mark.slow
 async def test_one_way_syncs_treat_a_database_as_a_unit(sync, start, a, b):
     start(a).add(1)
     await sync(a, direction=Direction.UP)
@@ -330,7 +316,6 @@ async def test_one_way_syncs_treat_a_database_as_a_unit(sync, start, a, b):
 
 
 @pytest.mark.parametrize("is_open", [False, True])
-@pytest.mark.slow
 async def test_a_restored_database_with_a_journal_gets_its_newer_rows_back(sync, start, a, b, is_open):
     fill(a, "x", "y", "z")
     program = start(a).add(1)
@@ -369,7 +354,6 @@ def conflict(sync, start, a, b):
 
 @both_modes
 @pytest.mark.parametrize(("kept", "expected"), [("copy", ["1ac"]), ("current", ["1b"]), ("both", ["1ac", "1b"])])
-@pytest.mark.slow
 async def test_resolving_a_conflict_keeps_each_database_with_its_journal(sync, conflict, a, b, mode, kept, expected):
     program, copy = await conflict(mode)
     other = Program(copy, mode).add("c").run(*UNFINISHED)
@@ -388,7 +372,6 @@ async def test_resolving_a_conflict_keeps_each_database_with_its_journal(sync, c
 
 
 @both_modes
-@pytest.mark.slow
 async def test_the_journals_of_a_conflict_copy_are_no_conflicts(conflict, b, mode):
     program, copy = await conflict(mode)
     program.crash()
@@ -408,7 +391,6 @@ async def test_the_journals_of_a_conflict_copy_are_no_conflicts(conflict, b, mod
 
 @both_modes
 @pytest.mark.parametrize("how", ["rename", "overwrite", "backup", "unseen"])
-@pytest.mark.slow
 async def test_a_journal_is_not_applied_to_a_file_that_replaced_its_database(sync, start, conflict, a, b, mode, how):
     program, copy = await conflict(mode)
     if how == "unseen":
@@ -427,7 +409,6 @@ async def test_a_journal_is_not_applied_to_a_file_that_replaced_its_database(syn
     assert len(list(b.glob("db.orphaned-*"))) == 1
 
 
-@pytest.mark.slow
 async def test_a_database_that_is_replaced_under_its_program_waits(sync, conflict, a, b):
     program, copy = await conflict()
     copy.replace(b / "db")
@@ -437,7 +418,6 @@ async def test_a_database_that_is_replaced_under_its_program_waits(sync, conflic
     assert databases(a) == ["1a"]
 
 
-@pytest.mark.slow
 async def test_a_checkpoint_does_not_separate_a_database_from_its_journal(sync, start, a, b):
     program = start(a).add(1)
     await sync(a)
@@ -455,7 +435,6 @@ async def test_a_damaged_database_does_not_replace_the_stored_one(sync, start, a
     assert databases(b) == ["1"]
 
 
-@pytest.mark.slow
 async def test_an_orphaned_journal_is_reported_and_not_uploaded(sync, start, a, b):
     start(a).add(1).close()
     start(a).add(2).crash()
@@ -469,7 +448,6 @@ async def test_an_orphaned_journal_is_reported_and_not_uploaded(sync, start, a, 
     assert databases(b) == ["12"]
 
 
-@pytest.mark.slow
 async def test_the_rows_of_a_stored_journal_stay_until_the_upload_happens(world, sync, start, a, b, tmp_path):
     start(a).add(1).crash()
     await store_roots(world.client, Root(str(a), world.key("k"), folder=True), Watcher())
@@ -482,7 +460,6 @@ async def test_the_rows_of_a_stored_journal_stay_until_the_upload_happens(world,
     assert databases(a) == ["12"]
 
 
-@pytest.mark.slow
 async def test_a_file_that_replaces_the_directory_of_an_open_database_is_no_conflict(a, b, sync, start):
     fill(a, "d/note")
     start(a / "d").add("1").close()

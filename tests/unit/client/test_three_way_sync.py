@@ -94,7 +94,6 @@ async def test_a_node_without_checkpoints_deletes_no_file_that_it_may_have_lost(
 
 
 @pytest.mark.parametrize("lookups_max", [0, 100], ids=["listed", "looked up"])
-@pytest.mark.slow
 async def test_an_unnoticed_rollback_loses_no_file(own_world, folder, other, monkeypatch, lookups_max):
     monkeypatch.setattr(sync_checkpoint, "SINGLE_LOOKUPS_MAX", lookups_max)
     monkeypatch.setattr(NumberSkip, "entry", lambda _: b"")  # as after a disk image: the version numbers do not jump
@@ -125,7 +124,6 @@ async def test_an_unnoticed_rollback_loses_no_file(own_world, folder, other, mon
     assert set(on_disk(folder).values()) == {b"EDITED", b"edited elsewhere", b"only copy", b"same", b"same too"}
 
 
-@pytest.mark.slow
 async def test_a_touch_or_chmod_neither_beats_an_edit_nor_undoes_a_deletion(world, folder, other):
     fill(folder, "1", "2", "3", "4", "5", "6")
     await both(world, folder, other)
@@ -147,7 +145,6 @@ async def test_a_touch_or_chmod_neither_beats_an_edit_nor_undoes_a_deletion(worl
     assert await both(world, other, folder) == []
 
 
-@pytest.mark.slow
 async def test_permissions_that_no_user_changed_stay_on_their_machine(world, folder, other):
     fill(folder, "diary", "new/deep/page", "known/a")
     fill(other, "diary", "known/a")
@@ -224,7 +221,6 @@ async def test_a_transfer_leaves_a_base_that_removes_nothing(world, folder, othe
     assert await both(world, folder) == ["remove there"], "it is still known to have been on both sides"
 
 
-@pytest.mark.slow
 async def test_the_bases_of_transfers_are_bounded(world, folder, own_record, monkeypatch):
     monkeypatch.setattr(transfer_base, "UNUSED_BASES_MAX", 2)
     monkeypatch.setattr(transfer_base, "SPARE_ENTRIES_MAX", 1)
@@ -245,7 +241,6 @@ async def test_the_bases_of_transfers_are_bounded(world, folder, own_record, mon
 
 
 @pytest.mark.parametrize(("copy", "answer"), [(shutil.copy2, "confirm"), (shutil.copy, "bring back")])
-@pytest.mark.slow
 async def test_a_restored_folder_waits_for_an_answer(world, folder, other, copy, answer):
     fill(folder, "a", "b", "c", "d", "deleted/since")
     await both(world, folder)
@@ -274,7 +269,6 @@ async def test_a_restored_folder_waits_for_an_answer(world, folder, other, copy,
     assert await both(world, folder) == []
 
 
-@pytest.mark.slow
 async def test_renaming_files_that_look_alike_takes_one_request_for_each_hash(world, folder, other):
     for number in range(20):
         write(folder / f"old/{number}", f"{number:02}", when_ns=10**18)
@@ -303,7 +297,6 @@ async def test_a_key_that_this_disk_refused_is_not_removed(world, folder, comman
     assert (await synchronise(world, folder, UP, delete=True)).acts == ["remove a"]
 
 
-@pytest.mark.slow
 async def test_the_sync_service_brings_back_the_newer_files_of_a_restored_folder(world, folder, tmp_path):
     fill(folder, "a", "b", "c")
     await both(world, folder)
@@ -321,7 +314,6 @@ async def test_the_sync_service_brings_back_the_newer_files_of_a_restored_folder
     assert list(on_disk(folder).values()).count(b"older") == 3, "content that the cluster never had is kept"
 
 
-@pytest.mark.slow
 async def test_a_restored_git_branch_waits_for_an_answer_but_git_commands_do_not(world, folder, other):
     def git(*words):
         command = ["git", "-c", "user.name=a", "-c", "user.email=a@example.org", *words]
@@ -380,7 +372,6 @@ async def test_one_run_deletes_all_hard_links_of_a_file(world, folder, other):
     assert set(on_disk(folder)) == {"same"}
 
 
-@pytest.mark.slow
 async def test_a_file_that_is_renamed_back_is_not_replaced_by_a_new_file_with_that_name(world, folder, other):
     fill(folder, "first", "same")
     await both(world, folder)
@@ -393,7 +384,6 @@ async def test_a_file_that_is_renamed_back_is_not_replaced_by_a_new_file_with_th
 
 
 @pytest.mark.parametrize("excluded", [[], ["d/x.env"]], ids=["created again", "stays"])
-@pytest.mark.slow
 async def test_a_new_directory_does_not_get_the_permissions_of_a_deleted_one(world, folder, other, excluded):
     fill(folder, "d/old", "same", *excluded)
     write(folder / ".dfsignore", "*.env")

@@ -110,7 +110,6 @@ def test_no_key_leads_out_of_the_target_folder(text):
     assert path.is_relative_to("/no/such/target/")
 
 
-@pytest.mark.slow
 def test_folders_can_be_nested_deeper_than_the_recursion_limit(tmp_path):
     depth = sys.getrecursionlimit() + 100
     descriptor = os.open(tmp_path, os.O_RDONLY)
@@ -268,7 +267,6 @@ def look(root: bytes) -> dict[bytes, Thing]:
 
 @given(tree=_trees)
 @settings(max_examples=25, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
-@pytest.mark.slow
 async def test_any_folder_tree_round_trips(client, world, tree):
     home = tempfile.mkdtemp()
     await world.empty()

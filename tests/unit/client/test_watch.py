@@ -22,7 +22,7 @@ from dfs_core.client.folders.watch import PendingChanges, sync_continuously
 from dfs_core.client.tree import Root
 from dfs_core.disk import mounts
 from tests.simulation.loop import VirtualLoop
-from tests.world import until
+from tests.support.virtual_time import advance_until
 
 from .conftest import Watcher, fill, refusing, write
 from .test_folder_sync import sync_options
@@ -101,7 +101,7 @@ async def test_changes_on_disk_are_stored_while_the_node_restarts(world, folder)
         await watcher.until("store k/d/b")
         with world.without_leader():
             write(folder / "c")
-            await until(lambda: bool(watcher.notes))
+            await advance_until(lambda: bool(watcher.notes))
         assert "no majority" in watcher.notes[0]
         await watcher.until("store k/c")
         (folder / "a").unlink()
@@ -262,7 +262,7 @@ async def test_what_was_confirmed_counts_for_the_first_run_only(world, folder):
     async with watching(world, folder, Direction.UP, confirmed=9) as watcher:
         await watcher.until("remove k/old")
         (folder / "a").unlink()
-        await until(lambda: bool(watcher.notes))
+        await advance_until(lambda: bool(watcher.notes))
     assert "not mounted" in watcher.notes[0]
     assert await world.names() == ["k/a"]
 
@@ -275,7 +275,7 @@ async def test_a_folder_that_is_renamed_with_its_parent_is_not_a_deleted_one(wor
         await watcher.until("store k/d/c")
         folder.parent.rename(moved.parent)
         write(moved / "a", "changed")
-        await until(lambda: bool(watcher.notes))
+        await advance_until(lambda: bool(watcher.notes))
         assert "was moved or replaced" in watcher.notes[0]
         assert await world.names() == ["k/a", "k/b", "k/d/c"]
         assert not folder.exists()

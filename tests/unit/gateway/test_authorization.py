@@ -100,7 +100,6 @@ class World:
 
 
 @pytest.mark.parametrize("seed", range(3))
-@pytest.mark.slow
 async def test_a_denied_request_changes_nothing_and_reveals_nothing(node, client, seed):
     random = Random(seed)
     world = World(node, await users_of(client), random)

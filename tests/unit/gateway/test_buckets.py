@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from dfs_core.gateway.buckets import Buckets
-from tests.world import until
+from tests.support.virtual_time import advance_until
 
 
 @pytest.fixture
@@ -30,7 +30,7 @@ async def test_concurrent_requests_share_one_lookup(store, slow):
     buckets = Buckets(store)
     asking = [asyncio.create_task(buckets.get("box")) for _ in range(5)]
     await asyncio.sleep(0)
-    await until(lambda: bool(slow))
+    await advance_until(lambda: bool(slow))
     slow[0].set()
     assert len({id(found) for found in await asyncio.gather(*asking)}) == 1
     assert (await buckets.get("box")).name == "box"
@@ -42,7 +42,7 @@ async def test_a_lookup_from_before_a_change_is_not_cached(store, slow):
     buckets = Buckets(store)
 
     async def turn(number: int) -> None:
-        await until(lambda: len(slow) > number)
+        await advance_until(lambda: len(slow) > number)
 
     early = asyncio.create_task(buckets.get("box"))
     await turn(0)

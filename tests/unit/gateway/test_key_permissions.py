@@ -67,7 +67,6 @@ async def test_a_key_with_several_buckets_reaches_each_within_its_prefix(store, 
     assert await ask("PUT", "/two/open/b", by="app", x_amz_acl="public-read") == 403
 
 
-@pytest.mark.slow
 async def test_a_write_only_key_uploads_and_does_nothing_else(store, ask, answer):
     await create(store, "drop", buckets=["one"], write_only=True)
     assert await ask("PUT", "/one/b", b"x", by="drop") == 200
@@ -104,7 +103,6 @@ async def test_a_write_only_key_uploads_and_does_nothing_else(store, ask, answer
         await create(store, "neither", read_only=True, write_only=True)
 
 
-@pytest.mark.slow
 async def test_uploads_with_a_public_acl_stay_private_if_the_key_or_the_bucket_came_from_minio(store, ask):
     await create(store, "app", policies=[(KeyStatement(True, ("putobject", "createbucket"), ("*",)),)])
     await admit(store, "one")
@@ -135,7 +133,6 @@ async def test_a_bucket_policy_can_narrow_a_key_policy_but_not_widen_it(store, a
 
 
 @pytest.mark.usefixtures("imported")
-@pytest.mark.slow
 async def test_an_imported_key_can_do_nothing_in_a_folder_that_no_s3_client_created(ask, answer):
     assert await ask("PUT", "/one") == 200 and await ask("PUT", "/one?versioning", VERSIONED) == 200
     for kind, method, what in ACTIONS:
@@ -150,7 +147,6 @@ async def test_an_imported_key_can_do_nothing_in_a_folder_that_no_s3_client_crea
 
 
 @pytest.mark.usefixtures("imported")
-@pytest.mark.slow
 async def test_a_bucket_admits_imported_keys_until_it_is_renamed_or_deleted_and_its_copy_does_not(store, ask, answer):
     made, moved = f"made/{FOLDER_PART}", f"moved/{FOLDER_PART}"
     assert await ask("PUT", "/made?versioning", VERSIONED) == await ask("PUT", "/other") == 200

@@ -9,7 +9,7 @@ from blake3 import blake3
 
 from dfs_core.gateway import multipart_hashes
 from dfs_core.gateway.multipart_hashes import RunningHashes
-from tests.world import until
+from tests.support.virtual_time import advance_until
 
 FOLDER = "‛uploads/bucket~1"
 
@@ -82,10 +82,9 @@ async def test_an_idle_upload_is_no_longer_tracked(hashes, monkeypatch):
     with hashes.arriving(FOLDER) as part:
         part.add_block(b"restarts the timer")
     assert hashes.buffered > 0
-    await until(lambda: not hashes.buffered)
+    await advance_until(lambda: not hashes.buffered)
 
 
-@pytest.mark.slow
 async def test_a_client_that_leaves_while_its_part_is_hashed_spoils_no_hash(hashes):
     content = os.urandom(1 << 20) * 32
 
@@ -95,7 +94,7 @@ async def test_a_client_that_leaves_while_its_part_is_hashed_spoils_no_hash(hash
             await part.stored(1, 10)
 
     task = asyncio.create_task(send_whole())
-    await until(lambda: bool(hashes.buffered))
+    await advance_until(lambda: bool(hashes.buffered))
     task.cancel()
     await asyncio.gather(task, return_exceptions=True)
     assert task.cancelled()

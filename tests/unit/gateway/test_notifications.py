@@ -12,7 +12,7 @@ from dfs_core.client import KeyChanged, Refused
 from dfs_core.gateway import notifications
 from dfs_core.gateway.notifications import EventNotifier
 from tests.support.kept_versions import KeptVersions
-from tests.world import until
+from tests.support.virtual_time import advance_until
 
 
 class Watched(KeptVersions):
@@ -79,7 +79,6 @@ async def test_an_older_content_that_is_current_again_is_reported_as_a_new_objec
     assert await told(store, 4) == [created, ("ObjectTagging:Put", "box/k"), created, created]
 
 
-@pytest.mark.slow
 async def test_all_changes_are_delivered_in_order_despite_outages(world, monkeypatch, caplog):
     monkeypatch.setattr(notifications, "RETRY_DELAYS_S", (0.01, 0.01))
     client, received = world.client, list[dict[str, Any]]()
@@ -100,7 +99,7 @@ async def test_all_changes_are_delivered_in_order_despite_outages(world, monkeyp
 
         async def tell(until_):
             telling = asyncio.create_task(EventNotifier(client, str(webhook.make_url("/"))).run())
-            await until(until_)
+            await advance_until(until_)
             telling.cancel()
             await asyncio.gather(telling, return_exceptions=True)
 

@@ -12,7 +12,6 @@ def store(own_world):
     return own_world.client
 
 
-@pytest.mark.slow
 async def test_an_imported_null_version_keeps_its_id_until_it_is_replaced(store, answer, ask):
     async def versioning(status):
         text = f"<VersioningConfiguration><Status>{status}</Status></VersioningConfiguration>"

@@ -33,7 +33,6 @@ async def public(ask, *names):
     return [name for name in names if await ask("GET", f"/pub/{name}", by="") == 200]
 
 
-@pytest.mark.slow
 async def test_revoked_files_stay_private_when_another_file_is_made_public(store, owner, ask):
     await store.store("pub/old", b"x", attributes={"dfs-acl": "public-read"})  # as release 0.8.0 stores it
     await owner("PUT", "/pub/b", b"x")
@@ -48,7 +47,6 @@ async def test_revoked_files_stay_private_when_another_file_is_made_public(store
     assert await public(ask, "a", "b", "old") == ["a", "b"]
 
 
-@pytest.mark.slow
 async def test_copying_moving_and_restoring_make_nothing_public(store, owner, ask, own_world):
     await owner("PUT", "/pub?versioning", VERSIONED)
     await owner("PUT", "/pub/a", b"y", x_amz_acl="public-read")

@@ -37,7 +37,6 @@ def signed_by(key, gateway, path):
     return presigned(gateway.url, path, key.access_key_id, key.secret_access_key, expires_s=60, now_s=time.time())
 
 
-@pytest.mark.slow
 async def test_a_presigned_url_serves_a_top_level_file_and_no_other(own_world):
     client, large = own_world.client, bytes(range(256)) * 2000
     for key, content in (("ä #1?.txt", large), ("other", b"private"), ("box/a", b"private")):

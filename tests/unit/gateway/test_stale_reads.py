@@ -47,7 +47,6 @@ def expired_caches(monkeypatch):
     monkeypatch.setattr(server, "ACCESS_CACHE_TTL_S", 0.0)
 
 
-@pytest.mark.slow
 async def test_without_a_leader_every_request_gets_a_503_and_changes_nothing(own_world):
     """The access key and the bucket are still cached, so the operation itself must notice."""
     async with gateway(own_world) as send:
@@ -75,7 +74,6 @@ async def test_without_a_leader_every_request_gets_a_503_and_changes_nothing(own
         assert await send("GET", "/box/a") == (200, None, b"Monday")
 
 
-@pytest.mark.slow
 async def test_a_refused_read_names_the_option_that_allows_it(own_world):
     async with gateway(own_world) as send:
         with own_world.without_leader():
@@ -102,7 +100,6 @@ async def test_an_explicit_version_is_readable_without_a_leader_but_its_absence_
             assert (await send("PUT", "/box/b", b"x"))[0] == 503  # the access key may have been revoked
 
 
-@pytest.mark.slow
 async def test_the_option_serves_marked_reads_and_no_writes(own_world):
     async with gateway(own_world, allow_stale_reads=True) as send:
         assert await send("GET", "/box/a") == (200, None, b"Monday")

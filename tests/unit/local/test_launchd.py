@@ -100,7 +100,6 @@ async def test_a_folder_that_the_daemon_may_not_open_is_reported(world, tmp_path
     assert advice in warning if is_denied else not warning
 
 
-@pytest.mark.slow
 async def test_a_peer_that_the_node_may_not_dial_is_reported(own_world, privacy, monkeypatch):
     async def refuse(*_, **__):
         raise OSError(errno.EHOSTUNREACH, "Connect call failed")

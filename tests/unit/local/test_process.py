@@ -16,7 +16,7 @@ import pytest
 from dfs_core.errors import NodeFailed
 from dfs_core.local import process
 from dfs_core.local.process import LOG_NAME, READY_NAME, NodePlan, Ready, environment, freeze, log_tail, read_ready, run
-from tests.world import until
+from tests.support.virtual_time import advance_until
 
 
 def test_an_ended_process_is_gone_before_it_is_reaped(child):
@@ -84,7 +84,6 @@ def mark(child: subprocess.Popen[bytes]) -> str:
     return process.start_mark(child.pid) or ""
 
 
-@pytest.mark.slow
 async def test_a_frozen_process_resumes_after_the_given_time(child, tmp_path, monkeypatch):
     """No module in the current folder shadows an import of the guard."""
     (tmp_path / "select.py").write_text("raise SystemExit('not this one')")
@@ -97,7 +96,7 @@ async def test_a_frozen_process_resumes_after_the_given_time(child, tmp_path, mo
 async def test_a_frozen_process_resumes_on_request(child, guard_hangs):
     """Cancelled twice, as by a second Ctrl-C."""
     task = asyncio.create_task(freeze(child.pid, mark(child), LONG_S))
-    await until(lambda: frozen(child))
+    await advance_until(lambda: frozen(child))
     guard = guard_of(child)
     if guard_hangs:
         os.kill(guard, signal.SIGSTOP)
@@ -117,17 +116,16 @@ async def test_a_frozen_process_resumes_when_the_caller_ends_or_the_guard_is_ter
     """There is only the guard, as if its starter did nothing more."""
     command = [sys.executable, "-m", process.__name__, str(child.pid), mark(child), str(LONG_S)]
     with subprocess.Popen(command, stdin=subprocess.PIPE) as guard:  # noqa: ASYNC220 - nothing else goes on
-        await until(lambda: frozen(child))
+        await advance_until(lambda: frozen(child))
         if number:
             guard.send_signal(number)
         else:
             guard.stdin.close()  # as the kernel does for a killed process
-        await until(lambda: not frozen(child))
+        await advance_until(lambda: not frozen(child))
         assert number or await asyncio.to_thread(guard.wait, 10) == 0
         guard.kill()
 
 
-@pytest.mark.slow
 async def test_an_ended_process_or_another_one_with_its_id_is_not_frozen(child):
     known = mark(child)
     assert not await freeze(child.pid, "the mark of another process", LONG_S)
@@ -139,7 +137,7 @@ async def test_an_ended_process_or_another_one_with_its_id_is_not_frozen(child):
 
 async def test_a_frozen_process_resumes_when_its_guard_is_killed(child):
     task = asyncio.create_task(freeze(child.pid, mark(child), LONG_S))
-    await until(lambda: frozen(child))
+    await advance_until(lambda: frozen(child))
     os.kill(guard_of(child), signal.SIGKILL)
     await task
     assert not frozen(child)
@@ -199,7 +197,6 @@ async def test_a_successful_command_returns_its_output_and_logs_its_messages(tmp
     assert (tmp_path / "n1").stat().st_mode & 0o077 == 0
 
 
-@pytest.mark.slow
 async def test_a_failed_command_is_reported_with_its_own_message(tmp_path):
     with pytest.raises(NodeFailed, match=r"n1: .*no invitation") as caught:
         await run(plan(tmp_path), ["join", "-"], {}, given=AsyncMock(return_value="\n"))

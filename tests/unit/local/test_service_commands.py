@@ -57,7 +57,6 @@ def installed(*words: str | Path) -> ServicePlan:
     return plan
 
 
-@pytest.mark.slow
 def test_installing_again_keeps_each_option_until_it_is_replaced_or_dropped(machine):
     keys = machine / '100% of "$KEYS"'
     keys.write_text("A=b\n")
@@ -229,7 +228,6 @@ def test_a_node_never_has_both_a_user_service_and_a_system_service(machine, monk
     assert "sudo journalctl -u dfs" in run("service", "status").output
 
 
-@pytest.mark.slow
 async def test_an_outdated_copy_of_the_node_does_not_replace_its_service(own_world, machine):
     current = own_world.place / "n1"
 
@@ -318,7 +316,6 @@ def test_an_option_of_the_node_before_the_dashes_gets_a_command_that_works(machi
     assert service("dfs", system=False).installed_plan().options == ("--listen", "127.0.0.1:7", "--map-port")
 
 
-@pytest.mark.slow
 def test_bad_options_leave_the_service_as_it_was(machine, monkeypatch):
     """This systemctl reports a failure while the unit has a certain option."""
     monkeypatch.setattr(service_report, "is_running", lambda _: True)
@@ -390,7 +387,6 @@ def test_a_new_system_service_enables_the_sync_service_that_its_removal_disabled
     assert "the folders of ann are synced again" in output and controlled == [("enable", "dfs-folders.service")]
 
 
-@pytest.mark.slow
 async def test_a_synced_folder_follows_the_system_node_to_another_directory(own_world, machine):
     old, new = machine / "old", own_world.place / "n1"
     old.symlink_to(new)

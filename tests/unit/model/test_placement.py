@@ -92,7 +92,6 @@ def naive(address: bytes, layout: Layout) -> tuple[NodeId, ...]:
 
 
 @given(addresses, member_lists)
-@pytest.mark.slow
 def test_the_order_equals_a_naive_implementation(address, members):
     made = Layout(1, tuple(members), 3)
     assert ranked(address, made) == naive(address, made)
@@ -223,7 +222,6 @@ def test_the_number_of_copies_on_vaults_follows_from_the_members(vaults, full, c
     assert Layout(1, tuple(members), copies, 2).copies_by_kind() == wanted
 
 
-@pytest.mark.slow
 def test_vaults_hold_copies_by_capacity_and_few_move_on_a_change():
     vaults = [replace(member(n, capacity=size * GIB), role="vault") for n, size in enumerate((100, 200, 300))]
     full = [member(n) for n in range(10, 13)]

@@ -133,7 +133,6 @@ few_versions = st.builds(Policy, st.integers(1, 3), st.integers(0, 40 * DAY), st
 
 @settings(max_examples=200)
 @given(some_rows, few_versions, st.integers(40 * DAY, 41 * DAY), st.integers(0, 40 * DAY))
-@pytest.mark.slow
 def test_every_retained_point_in_time_keeps_its_version(rows, policy, now_ms, ago_ms):
     rows = rows[:THINNED_ABOVE]
     lost = deletable(rows, policy, now_ms)

@@ -10,7 +10,6 @@ from pathlib import Path
 from random import Random
 
 import pytest
-import uvloop
 
 from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.log import LogStore
@@ -33,19 +32,12 @@ from dfs_core.model.raft_types import COMMAND, Configuration, HardState, LogEntr
 from dfs_core.replication.files import writer
 from dfs_core.replication.log.consensus import Consensus
 from dfs_core.replication.log.snapshots import SnapshotFetcher, SnapshotSource, finish_incoming
-from tests.simulation.loop import VirtualLoop
 
 from .chunk_world import node_id
 from .file_world import Files
 
 _CLOCK = SystemClock()
 QUICK = RaftSettings(election_timeout_s_min=0.1, election_timeout_s_max=0.2, heartbeat_s=0.03)
-
-
-def pytest_asyncio_loop_factories(item):
-    if item.get_closest_marker("virtual_time"):
-        return {"virtual": lambda: VirtualLoop(disk_s=lambda: 0.001)}
-    return {"uvloop": uvloop.new_event_loop}
 
 
 def record(number: int, role: str = "full", state: str = "joined") -> MemberRecord:
@@ -136,7 +128,7 @@ def small_pages(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture
 async def seats(tmp_path: Path) -> AsyncIterator[list[Seat]]:
-    """Three voters that have just been started. Use `virtual_time`, or a stall of 0.2 s ends the leadership."""
+    """Three voters that have just been started."""
     async with AsyncExitStack() as stack:
         yield await open_seats(tmp_path, 3, stack)
 

@@ -17,7 +17,7 @@ from dfs_core.model.ids import NodeId, VersionId
 from dfs_core.replication.files.batch_reader import read_batch
 from dfs_core.replication.files.batch_writer import NewFile, UploadBatcher, write_batch
 from dfs_core.replication.files.writer import BytesSource, UploadRequest
-from tests.world import until
+from tests.support.virtual_time import advance_until
 
 from .chunk_world import World, cancel, node_id
 from .file_world import Files
@@ -280,7 +280,7 @@ async def test_cancelled_uploads_are_not_committed_later_and_do_not_disturb_the_
     await asyncio.sleep(0.01)
     for cancelled in (storing[0], storing[2]):
         await cancel(cancelled)
-    await until(lambda: len(files.log.commands) == 2)
+    await advance_until(lambda: len(files.log.commands) == 2)
     files.world.going_on.set()
     results = await asyncio.gather(*storing, return_exceptions=True)
     assert [isinstance(result, FileStored) for result in results] == [False, True, False, True]

@@ -34,7 +34,7 @@ from dfs_core.replication.chunks.deferred_fsync import DeferredFsyncQueue
 from dfs_core.replication.chunks.gc_race_recovery import recount_copies
 from dfs_core.replication.chunks.transfer_limits import Budget
 from dfs_core.store.local_backend import FileChunkStore
-from tests.world import until
+from tests.support.virtual_time import advance_until
 
 from .chunk_world import World, node_id, settle
 from .conftest import PAGE
@@ -182,7 +182,7 @@ async def test_a_lost_deferred_copy_is_queued_for_repair(world, monkeypatch, how
         world.unsynced.clear()
         world.down = {late} if how == "is down" else set()
         world.chunks.deferred.expect(late, ADDRESS, placed.as_of, pytest.fail)
-        await until(lambda: bool(world.missed))
+        await advance_until(lambda: bool(world.missed))
     assert world.missed == [(ADDRESS, late)]
 
 
@@ -330,7 +330,6 @@ async def test_a_chunk_can_be_read_from_others_if_the_local_disk_fails(world, mo
         await world.chunks.fetch(ADDRESS)
 
 
-@pytest.mark.slow
 async def test_a_holder_that_cannot_check_its_copy_causes_no_error(elsewhere, monkeypatch):
     unhandled: list[object] = []
     asyncio.get_running_loop().set_exception_handler(lambda loop, context: unhandled.append(context))

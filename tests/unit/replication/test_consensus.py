@@ -31,12 +31,10 @@ from dfs_core.replication.log.follower_relay import QUEUED_BYTES
 from dfs_core.replication.log.proposals import COMMAND_OVERHEAD_BYTES, EXTRA_SUBMITTERS, RESUBMIT_S, Proposals
 from tests.simulation.loop import VirtualLoop
 from tests.support.clock import ManualClock
-from tests.world import until
+from tests.support.virtual_time import advance_until
 
 from .chunk_world import cancel
 from .conftest import node_id, open_seats
-
-pytestmark = pytest.mark.virtual_time
 
 
 def commit(number, key):
@@ -79,7 +77,7 @@ async def test_log_time_also_counts_a_long_pause_in_which_nothing_was_written(tm
     async with AsyncExitStack() as stack:
         clock = ManualClock()
         (seat,) = await open_seats(tmp_path, 1, stack, clock)
-        await until(lambda: seat.consensus.leads)
+        await advance_until(lambda: seat.consensus.leads)
         await seat.consensus.propose(commit(1, "a"))
         before = seat.catalog.cluster().log_ms
         clock.advance(3600)
@@ -173,11 +171,11 @@ async def test_a_leader_with_a_full_disk_resigns_and_follows_once_it_has_space(s
 
     monkeypatch.setattr(full.log, "save", save_if_there_is_room)
     assert (await others[0].consensus.propose(commit(2, "meanwhile"))).version == 2
-    await until(lambda: any(seat.consensus.leads for seat in others))
+    await advance_until(lambda: any(seat.consensus.leads for seat in others))
     assert (await others[1].consensus.propose(commit(3, "led by another"))).version == 3
     assert full.catalog.current("led by another") is None
     room.set()
-    await until(lambda: full.catalog.current("led by another") is not None)
+    await advance_until(lambda: full.catalog.current("led by another") is not None)
 
 
 async def test_applying_continues_once_the_catalog_has_space(seats, monkeypatch):
@@ -250,7 +248,7 @@ class World:
 
     async def handed_over(self, count):
         """Return once proposals were handed over so often."""
-        await until(lambda: len(self.handed) >= count)
+        await advance_until(lambda: len(self.handed) >= count)
 
     def apply(self, *numbers):
         """The log has decided these."""

@@ -20,7 +20,7 @@ from dfs_core.store.local_backend import FileChunkStore
 from dfs_core.store.memory import MemoryChunkStore
 from dfs_core.transport.mesh import Mesh
 from tests.support.damaged_files import damage
-from tests.world import until
+from tests.support.virtual_time import advance_until
 
 from .chunk_world import KeptInMemory, beside, make_fence, node_id
 
@@ -95,7 +95,7 @@ async def test_the_fence_does_not_advance_while_deleting_fails(holder, monkeypat
         with pytest.raises(FenceBehind):
             await holder.fence.wait_for(5)
         broken[0] = False
-        await until(lambda: holder.fence.up_to >= 5)
+        await advance_until(lambda: holder.fence.up_to >= 5)
     assert not holder.store.chunks
 
 

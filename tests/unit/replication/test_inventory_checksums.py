@@ -17,7 +17,7 @@ from dfs_core.store.deletion_hold_index import HELD_NAME, DeletionHoldIndex
 from dfs_core.store.memory import MemoryChunkStore
 from dfs_core.store.open import open_store
 from dfs_core.testing.store_contract import ChunkStoreContract
-from tests.world import until
+from tests.support.virtual_time import advance_until
 
 from .audit_world import ME, AuditWorld
 from .chunk_world import beside, cancel, node_id, settle
@@ -57,7 +57,7 @@ class Shelf:
         self.store = InventoriedStore(self.bare, self.inventory)
 
     async def counted(self):
-        await until(lambda: bool(self.inventory.counted))
+        await advance_until(lambda: bool(self.inventory.counted))
 
     def running(self):
         return beside(self.inventory.run(self.bare, SystemClock()))
@@ -125,7 +125,7 @@ async def test_a_copy_that_was_never_flushed_is_not_counted_when_a_vault_deletes
     data = bytes(PACKED_BYTES_MAX + 1)
     address = Address.of(data)
     async with beside(known.run(vault, SystemClock())):
-        await until(lambda: known.counted)
+        await advance_until(lambda: known.counted)
         await store.put_unsynced(address, data)
         assert await store.delete(address)
         monkeypatch.setattr(vault, "list_bucket", listed := AsyncMock(return_value=[]))
@@ -166,11 +166,11 @@ async def test_a_partition_is_counted_again_after_a_cancelled_change_and_when_a_
         await asyncio.sleep(0)
         shelf.bare.chunks[ALL[0]] = CHUNKS[ALL[0]]  # a disk may have come that far
         await cancel(put)
-        await until(shelf.is_right)
+        await advance_until(shelf.is_right)
         shelf.bare.chunks.clear()
         with pytest.raises(ChunkNotFound):
             await shelf.store.get(ALL[0])
-        await until(shelf.is_right)
+        await advance_until(shelf.is_right)
 
 
 async def test_all_partitions_are_recounted_periodically(shelf, monkeypatch):
@@ -178,7 +178,7 @@ async def test_all_partitions_are_recounted_periodically(shelf, monkeypatch):
     async with shelf.running():
         await shelf.counted()
         shelf.bare.chunks.update(list(CHUNKS.items())[:1])
-        await until(shelf.is_right)
+        await advance_until(shelf.is_right)
 
 
 async def test_a_report_contains_only_changed_partitions(shelf):
@@ -221,9 +221,9 @@ async def test_partitions_that_a_listing_found_empty_are_recounted(shelf, start,
         await shelf.counted()
         shelf.bare.chunks.clear()
         shelf.inventory.compare(start, EMPTY_SUM, end)
-        await until(lambda: shelf.inventory.sum_of(inside.partition) == EMPTY_SUM)
+        await advance_until(lambda: shelf.inventory.sum_of(inside.partition) == EMPTY_SUM)
         if end == PARTITION_COUNT:
-            await until(shelf.is_right)
+            await advance_until(shelf.is_right)
         assert (shelf.inventory.sum_of(behind.partition) == EMPTY_SUM) == (end == PARTITION_COUNT)
 
 

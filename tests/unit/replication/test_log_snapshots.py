@@ -24,12 +24,10 @@ from dfs_core.replication.log.compaction import LogCompactor
 from dfs_core.replication.log.snapshots import INCOMING_NAME, KEPT_S, PART_NAME, SnapshotSource, finish_incoming
 from tests.support.clock import ManualClock
 from tests.support.context import context
-from tests.world import until
+from tests.support.virtual_time import advance_until
 
 from .conftest import Seat, open_seats, record
 from .test_consensus import commit, follower_of, leader_of
-
-pytestmark = pytest.mark.virtual_time
 
 
 @pytest.fixture
@@ -97,7 +95,7 @@ async def cut_off_behind(seats: list[Seat], away: Seat) -> None:
     away.peers.cut = {seat.peers.me for seat in rest}
     await asyncio.gather(*(rest[0].consensus.propose(commit(number, f"key{number}")) for number in range(1, 60)))
     for seat in rest:
-        await until(lambda seat=seat: seat.consensus.applied_index >= rest[0].consensus.applied_index)
+        await advance_until(lambda seat=seat: seat.consensus.applied_index >= rest[0].consensus.applied_index)
         index = seat.applier.make_durable()
         seat.consensus.compact(index)
         seat.log.cut(index)
@@ -120,11 +118,11 @@ async def test_an_interrupted_download_resumes_and_a_damaged_one_restarts(seats,
 
     away.peers.fetch_bytes = breaking
     away.peers.cut = set()
-    await until(lambda: away.catalog.counts().keys == 59)
+    await advance_until(lambda: away.catalog.counts().keys == 59)
     offsets = [page.offset for page in away.peers.pages]
     assert offsets == 2 * sorted(set(offsets)), "no page came twice before the damage was found, nor after that"
     home = tmp_path / str(away.peers.me.digest[0])
-    await until(lambda: not (home / INCOMING_NAME).exists() and not (home / PART_NAME).exists())
+    await advance_until(lambda: not (home / INCOMING_NAME).exists() and not (home / PART_NAME).exists())
 
 
 async def test_a_snapshot_that_does_not_fit_on_the_disk_is_downloaded_only_once(seats, tmp_path, monkeypatch):
@@ -142,20 +140,20 @@ async def test_a_snapshot_that_does_not_fit_on_the_disk_is_downloaded_only_once(
     monkeypatch.setattr(Path, "replace", no_room)
     monkeypatch.setattr(snapshots.shutil, "disk_usage", lambda _: SimpleNamespace(free=free[0]))
     away.peers.cut = set()
-    await until(lambda: "are free: free up space" in str(away.fetcher.alarm()))
+    await advance_until(lambda: "are free: free up space" in str(away.fetcher.alarm()))
     asked = len(away.peers.pages)
     await asyncio.sleep(3 * snapshots.RETRY_S)
     assert len(away.peers.pages) == asked == 1, "nobody is asked before there is space"
     free[0] = 10**9
-    await until(lambda: not free[0])  # it came, and its copy does not fit
+    await advance_until(lambda: not free[0])  # it came, and its copy does not fit
     asked = len(away.peers.pages)
     await asyncio.sleep(3 * snapshots.RETRY_S)
     assert len(away.peers.pages) == asked
     free[0], full[0] = 10**9, False
-    await until(lambda: away.catalog.counts().keys == 59)
+    await advance_until(lambda: away.catalog.counts().keys == 59)
     offsets = [page.offset for page in away.peers.pages if page.offset]
     assert offsets == sorted(set(offsets)), "no page came twice"
-    await until(lambda: not (home / PART_NAME).exists())
+    await advance_until(lambda: not (home / PART_NAME).exists())
 
 
 async def test_an_installation_interrupted_between_catalog_and_log_is_finished(tmp_path):
@@ -198,11 +196,13 @@ async def test_a_snapshot_that_is_not_needed_is_deleted(seats, tmp_path):
     await seats[0].consensus.propose(commit(1, "key"))
     leader = await leader_of(seats)
     seat = await follower_of(seats)
-    await until(lambda: seat.consensus.applied_index == leader.consensus.last_index)  # else it needs the snapshot
+    await advance_until(
+        lambda: seat.consensus.applied_index == leader.consensus.last_index
+    )  # else it needs the snapshot
     seat.fetcher.want(SnapshotWanted(leader.peers.me.digest, 1))
-    await until(lambda: len(seat.peers.pages) > 1 and seat.peers.pages[-1].offset > 0)
+    await advance_until(lambda: len(seat.peers.pages) > 1 and seat.peers.pages[-1].offset > 0)
     home = tmp_path / str(seat.peers.me.digest[0])
-    await until(lambda: not (home / PART_NAME).exists() and not (home / INCOMING_NAME).exists())
+    await advance_until(lambda: not (home / PART_NAME).exists() and not (home / INCOMING_NAME).exists())
     assert seat.consensus.applied_index >= 2
     assert seat.log.first_index == 1
 
@@ -225,7 +225,6 @@ async def store(seat: Seat, first: int, count: int) -> None:
         await seat.consensus.propose(commit(number, f"key{number % 10}"))
 
 
-@pytest.mark.slow
 async def test_a_log_grows_to_at_most_twice_its_kept_size(seats):
     seat = await leader_of(seats)
     upkeep, largest = upkeep_of(seat), 0
@@ -252,7 +251,7 @@ async def test_a_node_that_lacks_only_kept_entries_needs_no_snapshot(seats):
     for seat in rest:
         assert await upkeep_of(seat).step() or seat.log.size_bytes <= 2 * KEPT_BYTES
     away.peers.cut = set()
-    await until(lambda: away.consensus.applied_index >= leader.consensus.applied_index)
+    await advance_until(lambda: away.consensus.applied_index >= leader.consensus.applied_index)
     assert not away.peers.pages
 
 

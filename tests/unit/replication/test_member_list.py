@@ -202,7 +202,6 @@ def first_stop():
     return ""
 
 
-@pytest.mark.slow
 def test_no_change_of_voters_stops_a_cluster_that_works():
     assert first_stop() == ""
 

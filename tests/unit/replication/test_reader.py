@@ -19,7 +19,6 @@ from dfs_core.replication.files.under_replicated import under_replicated_version
 CHUNK = CHUNK_BYTES_MIN
 
 
-@pytest.mark.slow
 async def test_every_range_returns_exactly_its_bytes_and_reads_only_the_chunks_it_covers(files, monkeypatch):
     data = os.urandom(2 * CHUNK + 100)
     await files.store("key", data)

@@ -15,7 +15,7 @@ from dfs_core.replication.log.member_list import MemberList
 from dfs_core.server.recovery.secret_rotation import Rotation
 from tests.support.clock import ManualClock
 from tests.support.context import context
-from tests.world import until
+from tests.support.virtual_time import advance_until
 
 from .chunk_world import beside, node_id
 from .conftest import record
@@ -111,7 +111,7 @@ async def test_a_node_that_was_offline_queries_full_nodes_until_one_sends_the_cu
     world.missing_epoch = SecretEpochRecord(2, ClusterSecrets({2: secret}, 2).hash(2), b"certificate", False, 7)
     world.told = {**first, THREE: secret}
     async with beside(world.rotation.run()):
-        await until(lambda: "refreshed" in world.happened)
+        await advance_until(lambda: "refreshed" in world.happened)
     held = [each for each in world.happened if isinstance(each, tuple) and each[0] == "held here"]
     assert held == [("held here", 2, secret)]
     assert {VAULT, GONE}.isdisjoint(world.said(AskSecret))

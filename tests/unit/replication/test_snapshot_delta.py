@@ -15,7 +15,7 @@ from dfs_core.replication.snapshot_delta import decode_delta, encode_delta
 from dfs_core.replication.workers import snapshot_base
 from dfs_core.server.recovery.restore import drill
 from tests.support.lost_cluster import LostCluster
-from tests.world import until
+from tests.support.virtual_time import advance_until
 
 
 def reader(data):
@@ -33,7 +33,6 @@ async def decoded(delta, base):
     return b"".join([segment async for segment in decode_delta(reader(delta), reader(base))])
 
 
-@pytest.mark.slow
 async def test_a_delta_has_only_the_new_bytes_however_far_they_move_the_rest():
     random = Random(1)
     base, added = random.randbytes(10 * MIB), random.randbytes(7 * MIB)
@@ -80,7 +79,6 @@ async def drilled(cluster):
     return found.snapshot.number, found.snapshot.keys
 
 
-@pytest.mark.slow
 async def test_a_small_change_adds_little_to_a_vault_and_survives_lost_and_damaged_chunks(cluster):
     chunks = cluster.vault_chunks
     before = sum(map(len, chunks.values()))
@@ -103,7 +101,6 @@ async def test_a_small_change_adds_little_to_a_vault_and_survives_lost_and_damag
         await drilled(cluster)
 
 
-@pytest.mark.slow
 async def test_a_delta_keeps_its_base_after_that_snapshot_is_dropped(cluster):
     await cluster.full.store("one more", b"line")
     roots = [await next_root(cluster) for _ in range(SNAPSHOTS_KEPT)]
@@ -111,14 +108,13 @@ async def test_a_delta_keeps_its_base_after_that_snapshot_is_dropped(cluster):
     assert all(root.base == base for root in roots)
     while await cluster.full.full.recovery.snapshot_worker.step():
         pass
-    await until(lambda: catalog.snapshots()[0].number == 3)
+    await advance_until(lambda: catalog.snapshots()[0].number == 3)
     needed = [*(each.digest for each in addresses(base)), *(address for address, _, _ in base.spares)]
     assert all(catalog.references(needed).values())
     await cluster.come_back()
     assert await cluster.full.retrieve("one more") == b"line"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("why", ["compress off", "old base", "lost base", "rotation"])
 async def test_a_snapshot_is_whole_without_a_suitable_base(cluster, monkeypatch, why):
     base = (await next_root(cluster)).base

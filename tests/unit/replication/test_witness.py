@@ -32,7 +32,7 @@ from dfs_core.replication.log.witness import EntrySealer, Witness
 from dfs_core.store.node_state import NodeState
 from tests.support.clock import ManualClock
 from tests.support.context import context
-from tests.world import until
+from tests.support.virtual_time import advance_until
 
 from .chunk_world import beside
 
@@ -91,7 +91,7 @@ class Started:
     async def answer(self, message, sender=FULL):
         self.sent.clear()
         self.witness.receive(NodeId(sender), message)
-        await until(lambda: bool(self.sent))
+        await advance_until(lambda: bool(self.sent))
         return self.sent[-1]
 
 
@@ -133,7 +133,7 @@ async def test_a_witness_keeps_what_an_earlier_leader_of_0_5_0_lacks(tmp_path, m
             while here.places:
                 here.clock.advance(witness_module.CHECK_INTERVAL_S)
                 await asyncio.sleep(0.001)
-        await until(lambda: here.witness.log.first_index != 1)
+        await advance_until(lambda: here.witness.log.first_index != 1)
         assert here.witness.log.first_index == 2
 
 

@@ -12,7 +12,7 @@ from dfs_core.limits import CHUNK_BYTES_MIN, FILE_BYTES_MAX, INLINE_BYTES_MAX, M
 from dfs_core.model.ids import VersionId
 from dfs_core.replication.chunks.transfer_limits import Budget, WindowSizes
 from dfs_core.replication.files.writer import BytesSource, UploadRequest, check_size
-from tests.world import until
+from tests.support.virtual_time import advance_until
 
 from .chunk_world import cancel, node_id
 from .conftest import PAGE
@@ -69,11 +69,10 @@ async def test_an_upload_that_fails_after_its_first_page_is_abandoned(files):
     source = EndsAfterTheFirstPage(os.urandom(CHUNK) * (PAGE + 2) + b"x")
     with pytest.raises(FileChanged):
         await files.upload(source, FILE_BYTES_MAX)
-    await until(lambda: any(isinstance(command, Abandon) for command in files.log.commands))
+    await advance_until(lambda: any(isinstance(command, Abandon) for command in files.log.commands))
     assert files.catalog.uploads() == []
 
 
-@pytest.mark.slow
 async def test_a_failed_upload_leaves_no_unhandled_exception(files):
     lost = []
     asyncio.get_running_loop().set_exception_handler(lambda loop, context: lost.append(context))
@@ -107,7 +106,7 @@ async def test_bytes_in_flight_are_limited_when_holders_are_slow(files, monkeypa
 
     monkeypatch.setattr(Budget, "acquire", noted)
     storing = asyncio.create_task(files.upload(BytesSource(os.urandom(20 * CHUNK))))
-    await until(lambda: bool(files.world.messages and files.writer.window.used))
+    await advance_until(lambda: bool(files.world.messages and files.writer.window.used))
     files.world.going_on.set()
     await storing
     assert 0 < max(taken) <= SMALL.upload
@@ -138,7 +137,7 @@ async def test_a_buffer_is_not_reused_while_it_is_being_sent_to_a_slow_holder(fi
 async def test_a_cancelled_upload_releases_its_window_and_creates_no_key(files):
     files.world.slow = OTHERS
     storing = asyncio.create_task(files.store("key", os.urandom(20 * CHUNK)))
-    await until(lambda: bool(files.world.messages))
+    await advance_until(lambda: bool(files.world.messages))
     await cancel(storing)
     assert storing.cancelled()
     assert files.writer.window.used == 0
@@ -187,7 +186,6 @@ async def test_bytes_count_as_fully_copied_after_the_last_copy(files, windows):
     assert copies_told(files) == {4}
 
 
-@pytest.mark.virtual_time
 async def test_deferred_copies_count_once_they_are_flushed(files):
     files.writer.windows = WindowSizes(defer_fsync_after=CHUNK)
     stored = await files.store("key", os.urandom(4 * CHUNK))
@@ -195,7 +193,7 @@ async def test_deferred_copies_count_once_they_are_flushed(files):
     await files.settle()
     assert any(files.world.unsynced.values())
     assert sum(everywhere for _, _, everywhere in files.told) < 4 * CHUNK
-    await until(lambda: sum(everywhere for _, _, everywhere in files.told) >= 4 * CHUNK)
+    await advance_until(lambda: sum(everywhere for _, _, everywhere in files.told) >= 4 * CHUNK)
     assert copies_told(files) == {4}
     assert not any(files.world.unsynced.values())
 

@@ -25,7 +25,6 @@ async def lifecycle_of(moving, bucket):
         return []
 
 
-@pytest.mark.slow
 async def test_public_access_needs_one_confirmation(moving):
     await moving.set_policy("old")
     done = await moving.move()
@@ -37,7 +36,6 @@ async def test_public_access_needs_one_confirmation(moving):
     assert moving.questions == 2 and await moving.is_public("new/more")
 
 
-@pytest.mark.slow
 async def test_another_name_within_the_reach_of_an_imported_user_needs_a_confirmation(moving):
     client = moving.world.client
     for name, denied in (("frank", "old/*"), ("gina", "new/*")):
@@ -57,7 +55,6 @@ async def test_another_name_within_the_reach_of_an_imported_user_needs_a_confirm
     assert moving.said.count("new: these existing access keys reach this folder: tests") == 1
 
 
-@pytest.mark.slow
 async def test_an_interruption_names_what_stays_off(moving, monkeypatch):
     await moving.set_policy("old")
     await moving.move(confirm=True)
@@ -77,7 +74,6 @@ async def test_an_interruption_names_what_stays_off(moving, monkeypatch):
     assert moving.said[-1] == "new: public access is blocked until an import finishes without errors"
 
 
-@pytest.mark.slow
 async def test_a_dry_run_prints_the_difference_and_changes_nothing(moving):
     await moving.set_policy("old")
     shown: list[str] = []
@@ -88,7 +84,6 @@ async def test_a_dry_run_prints_the_difference_and_changes_nothing(moving):
     )
 
 
-@pytest.mark.slow
 async def test_a_changed_policy_ends_the_old_one_even_without_a_confirmation(moving):
     await moving.set_policy("old")
     await moving.move(confirm=True)
@@ -98,7 +93,6 @@ async def test_a_changed_policy_ends_the_old_one_even_without_a_confirmation(mov
     assert not await moving.is_public("new/secret")
 
 
-@pytest.mark.slow
 async def test_each_object_is_as_readable_as_its_acl_made_it(moving):
     await moving.ask("put_bucket_acl", Bucket="old", ACL="public-read")
     await moving.put("private", b"x", ACL="private")
@@ -113,7 +107,6 @@ async def test_each_object_is_as_readable_as_its_acl_made_it(moving):
         assert await moving.differences() == 0
 
 
-@pytest.mark.slow
 async def test_earlier_files_get_no_settings_without_a_confirmation(moving):
     await moving.world.client.store("new/mine", b"x")
     await moving.ask("put_bucket_lifecycle_configuration", Bucket="old", LifecycleConfiguration={"Rules": RULES})
@@ -125,7 +118,6 @@ async def test_earlier_files_get_no_settings_without_a_confirmation(moving):
     )
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("folder", ["new", "new/logs"])
 @pytest.mark.parametrize("setting", ["policy", "lifecycle"])
 async def test_private_objects_enter_a_public_or_expiring_folder_only_after_a_confirmation(moving, folder, setting):
@@ -140,7 +132,6 @@ async def test_private_objects_enter_a_public_or_expiring_folder_only_after_a_co
     assert (await moving.move(folder=folder)).copied == 1
 
 
-@pytest.mark.slow
 async def test_an_unfinished_history_is_neither_public_nor_expired(moving, monkeypatch):
     await moving.set_policy("old")
     await moving.ask("put_bucket_lifecycle_configuration", Bucket="old", LifecycleConfiguration={"Rules": RULES})
@@ -164,7 +155,6 @@ async def test_an_unfinished_history_is_neither_public_nor_expired(moving, monke
     assert await moving.differences() == 0
 
 
-@pytest.mark.slow
 async def test_a_setting_that_cannot_be_read_is_an_error_and_stays(moving, monkeypatch):
     await moving.set_policy("old", {"Effect": "Deny", "Action": "s3:DeleteObject"})
     await moving.move()
@@ -186,7 +176,6 @@ def test_no_allow_statement_comes_without_the_deny_that_limits_it():
     assert converted.lost_deny and not converted.text and len(converted.notes) == 2
 
 
-@pytest.mark.slow
 async def test_an_object_that_is_uploaded_again_before_its_download_gets_its_new_acl_and_tags(moving, monkeypatch):
     await moving.put("page", b"x", ACL="public-read", Tagging="state=public")
     content = SourceBucket.content

@@ -12,7 +12,6 @@ from dfs_core.s3_import.provenance import records_prefix
 from dfs_core.s3_import.source import SourceBucket
 from dfs_core.s3_import.spool import Spool
 
-pytestmark = pytest.mark.slow
 LEDGER = f"{records_prefix('new')}ledger/"
 SKIPPED = "new/versions: was deleted permanently in the cluster after an earlier import, so it is skipped"
 

@@ -19,7 +19,6 @@ from .moving import RULES
 LATER = datetime.now(UTC).replace(microsecond=0) + timedelta(days=3)
 
 
-@pytest.mark.slow
 async def test_versions_are_imported_in_order_and_only_once(moving):
     assert (await moving.move()).copied == 6
     assert await moving.is_equal()
@@ -35,7 +34,6 @@ async def test_versions_are_imported_in_order_and_only_once(moving):
     assert await moving.differences() == 0
 
 
-@pytest.mark.slow
 async def test_reimport_keeps_local_changes(moving):
     await moving.move()
     await moving.put("versions", b"own", "new")
@@ -48,7 +46,6 @@ async def test_reimport_keeps_local_changes(moving):
     assert await moving.differences() == 3
 
 
-@pytest.mark.slow
 async def test_versions_deleted_at_the_source_are_removed_on_request(moving):
     await moving.move()
     listed = await moving.ask("list_object_versions", Bucket="old", Prefix="versions")
@@ -60,7 +57,6 @@ async def test_versions_deleted_at_the_source_are_removed_on_request(moving):
     assert await moving.differences() == 1, "the other one is only here"
 
 
-@pytest.mark.slow
 async def test_a_version_is_found_by_its_old_id(moving):
     """Programs may have saved the old id. MinIO's ids are not numeric, so the test gives an entry such an id."""
     client = moving.world.client
@@ -71,7 +67,6 @@ async def test_a_version_is_found_by_its_old_id(moving):
     assert answer["Body"].read() == b"3"
 
 
-@pytest.mark.slow
 async def test_reimport_adds_the_metadata_that_release_0_7_0_omitted(moving):
     """Release 0.7.0 copied neither `Expires` nor the modification time that S3 clients see."""
     await moving.put("a", b"x", Expires=datetime(2030, 1, 1, tzinfo=UTC))
@@ -84,7 +79,6 @@ async def test_reimport_adds_the_metadata_that_release_0_7_0_omitted(moving):
     assert (here["ExpiresString"], here["LastModified"]) == (there["ExpiresString"], there["LastModified"])
 
 
-@pytest.mark.slow
 async def test_neither_an_import_nor_a_comparison_succeeds_on_a_stale_listing(moving, monkeypatch):
     """The source is a gateway of the same node. It keeps working, because it needs no page of keys for a known user."""
     monkeypatch.setattr("dfs_core.gateway.server.ACCESS_CACHE_TTL_S", 3600.0)
@@ -95,7 +89,6 @@ async def test_neither_an_import_nor_a_comparison_succeeds_on_a_stale_listing(mo
             await work()
 
 
-@pytest.mark.slow
 async def test_an_undeleted_object_returns_but_not_one_that_was_deleted_in_the_cluster(moving):
     await moving.move()
     await moving.ask("delete_object", Bucket="new", Key="versions")
@@ -107,7 +100,6 @@ async def test_an_undeleted_object_returns_but_not_one_that_was_deleted_in_the_c
     assert await moving.is_equal()
 
 
-@pytest.mark.slow
 async def test_locks_of_older_versions_follow_the_source_but_those_of_the_cluster_stay(moving):
     await moving.move()
     older = [{"Key": key, "VersionId": (await moving.ids(key))[0]} for key in ("versions", "deleted")]
@@ -125,7 +117,6 @@ async def test_locks_of_older_versions_follow_the_source_but_those_of_the_cluste
     assert "new/versions: keeps a retention or legal hold that was set in the cluster" in moving.said
 
 
-@pytest.mark.slow
 async def test_a_version_has_its_lock_even_if_the_import_gets_no_further(moving, monkeypatch):
     async def never_sent(*_, **__):
         pass
@@ -140,7 +131,6 @@ async def test_a_version_has_its_lock_even_if_the_import_gets_no_further(moving,
     assert (await moving.ask("head_object", Bucket="new", Key="versions"))["ObjectLockRetainUntilDate"] == LATER
 
 
-@pytest.mark.slow
 async def test_a_legal_hold_of_the_cluster_is_named_if_its_version_is_stored_again(moving):
     await moving.move(versions=False)
     await moving.ask("put_object_legal_hold", Bucket="new", Key="versions", LegalHold={"Status": "ON"})
@@ -149,7 +139,6 @@ async def test_a_legal_hold_of_the_cluster_is_named_if_its_version_is_stored_aga
     assert "new/versions: keeps a retention or legal hold that was set in the cluster" in moving.said
 
 
-@pytest.mark.slow
 async def test_older_versions_are_inserted_without_copying_the_current_one_again(moving):
     """The copy of a version that is locked in compliance mode has to stay, which does not make `--verify` fail."""
     await moving.put("versions", b"4", ObjectLockMode="COMPLIANCE", ObjectLockRetainUntilDate=LATER)
@@ -161,7 +150,6 @@ async def test_older_versions_are_inserted_without_copying_the_current_one_again
     assert "versions that are locked in compliance mode" in moving.said[-1]
 
 
-@pytest.mark.slow
 async def test_a_version_that_was_restored_in_the_cluster_is_a_local_change(moving):
     await moving.move()
     await moving.world.client.restore("new/versions", int((await moving.ids("versions", "new"))[0]))
@@ -170,7 +158,6 @@ async def test_a_version_that_was_restored_in_the_cluster_is_a_local_change(movi
         assert await moving.world.client.retrieve("new/versions") == b"1"
 
 
-@pytest.mark.slow
 async def test_delete_removes_only_what_this_source_stored_under_any_address(moving):
     await moving.ask("create_bucket", Bucket="other")
     await moving.put("of another bucket", b"x", "other")
@@ -182,7 +169,6 @@ async def test_delete_removes_only_what_this_source_stored_under_any_address(mov
     assert await moving.world.client.retrieve("new/of another bucket") == b"x"
 
 
-@pytest.mark.slow
 async def test_an_object_that_delete_removed_is_imported_when_it_returns(moving):
     await moving.move(versions=False)
     await moving.ask("delete_object", Bucket="old", Key="versions")
@@ -191,7 +177,6 @@ async def test_an_object_that_delete_removed_is_imported_when_it_returns(moving)
     assert (await moving.move(versions=False)).copied == 1
 
 
-@pytest.mark.slow
 async def test_an_object_with_a_customer_key_is_named_and_does_not_make_verify_fail(moving, monkeypatch):
     """The message is that of MinIO and Amazon. The version before the unreadable one must not become current."""
     error = "<Error><Code>InvalidRequest</Code><Message>The object was stored using a form of Server Side Encryption."
@@ -209,7 +194,6 @@ async def test_an_object_with_a_customer_key_is_named_and_does_not_make_verify_f
     assert await moving.differences() == 0
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("versions", [True, False])
 async def test_removing_most_of_a_bucket_needs_a_confirmation_each_time(moving, versions):
     await moving.ask("create_bucket", Bucket="arch")
@@ -228,7 +212,6 @@ async def test_removing_most_of_a_bucket_needs_a_confirmation_each_time(moving, 
         assert (await moving.move(confirm=True, **options)).removed == 2
 
 
-@pytest.mark.slow
 async def test_a_restriction_of_the_default_cors_rule_is_no_difference(moving, monkeypatch):
     async def allows_any_origin(bucket):
         return True
@@ -243,7 +226,6 @@ async def test_a_restriction_of_the_default_cors_rule_is_no_difference(moving, m
     assert await moving.differences() == 0
 
 
-@pytest.mark.slow
 async def test_a_null_delete_marker_is_found_by_its_old_id(moving):
     await moving.ask("create_bucket", Bucket="paused")
     for status in ("Enabled", "Suspended"):
@@ -264,7 +246,6 @@ async def test_a_null_delete_marker_is_found_by_its_old_id(moving):
         assert await moving.world.client.retrieve(f"{bucket}/a") == b"Enabled"
 
 
-@pytest.mark.slow
 async def test_a_comparison_says_how_to_remove_a_replaced_version(moving):
     await moving.move()
     await moving.put("versions", b"own", "new")
@@ -276,7 +257,6 @@ async def test_a_comparison_says_how_to_remove_a_replaced_version(moving):
     assert await moving.differences() == 0
 
 
-@pytest.mark.slow
 async def test_an_import_without_versions_says_what_it_leaves_out(moving):
     await moving.move(versions=False)
     advice = "new: left out 4 older versions or delete markers of the source: add --versions to include all versions"

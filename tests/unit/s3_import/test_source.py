@@ -116,7 +116,6 @@ async def tags(here):
 
 
 @pytest.mark.parametrize("counts", [True, False])
-@pytest.mark.slow
 async def test_an_object_whose_tags_are_denied_is_imported_without_them(service, copy, world, said, counts):
     here = world.client
     service.tags, service.status, service.counts = {"a": "b"}, 403, counts
@@ -152,7 +151,6 @@ async def test_an_object_whose_tags_cannot_be_read_is_left_for_the_next_import(s
     assert await tags(world.client) is None and set(service.asked) == {"/bucket/k"}
 
 
-@pytest.mark.slow
 async def test_tags_changed_at_the_source_are_copied_with_replace(service, copy, world):
     here = world.client
     service.tags = {f"tag {number}": "v" * 200 for number in range(10)}
@@ -180,7 +178,6 @@ async def test_all_metadata_that_the_gateway_supports_is_imported(service, copy,
     assert "x-amz-id-2" not in found
 
 
-@pytest.mark.slow
 async def test_an_object_is_imported_over_a_connection_that_breaks(service, copy, world):
     here = world.client
     service.content, service.carried = random.Random(1).randbytes(3_000_000), 1_100_000

@@ -37,7 +37,6 @@ def test_other_objects_must_match_as_a_whole(headers):
         checked({**headers, CRC: COMPOSITE}, b"abcdefg")
 
 
-@pytest.mark.slow
 async def test_a_multipart_object_that_is_damaged_on_the_way_is_not_imported(moving, monkeypatch):
     await moving.ask("create_bucket", Bucket="films")
     upload = {"Bucket": "films", "Key": "a", "ChecksumAlgorithm": "CRC32"}

@@ -33,7 +33,7 @@ from dfs_core.server.members.addresses import (
 from dfs_core.transport.discovery import Announcement, cluster_tag, node_tag
 from tests.support.clock import ManualClock
 from tests.support.context import context
-from tests.world import until
+from tests.support.virtual_time import advance_until
 
 V4, V6 = "0.0.0.0:7420", "[::]:7420"
 
@@ -221,7 +221,7 @@ async def test_members_that_announce_themselves_are_dialled_also_if_they_join_la
     peers = SimpleNamespace(suggest=lambda node, addresses: dialled.append((node, addresses)))
     lan = LanDiscovery(context(node=ME.node_id, cluster=CLUSTER, members=listed, peers=peers), "127.0.0.1:7420")
     running = asyncio.create_task(lan.run())
-    await until(lambda: bool(air.ears))
+    await advance_until(lambda: bool(air.ears))
 
     def hear(node, cluster=CLUSTER):
         air.ears[0](Announcement(cluster_tag(cluster), node_tag(node), ("10.0.0.9:7420",)))
@@ -249,7 +249,7 @@ async def test_two_nodes_that_both_got_new_addresses_find_each_other(tmp_path, m
         line = await one.invite("vault", 60.0)
         await asyncio.to_thread(join, line, tmp_path / "two", listen="127.0.0.1:0", capacity=GIB)
     async with Node(NodeConfig.load(tmp_path / "one")) as one, Node(NodeConfig.load(tmp_path / "two")) as two:
-        await until(lambda: bool(one.context.peers.alive() and two.context.peers.alive()))
+        await advance_until(lambda: bool(one.context.peers.alive() and two.context.peers.alive()))
 
 
 async def test_a_changed_address_is_announced_again_by_mdns(monkeypatch):
@@ -259,9 +259,9 @@ async def test_a_changed_address_is_announced_again_by_mdns(monkeypatch):
     monkeypatch.setattr(addresses_module, "CHECK_INTERVAL_S", 0.001)
     here = context(node=ME.node_id, cluster=CLUSTER, members=MemberList(members(1, ME.node_id)))
     running = asyncio.create_task(LanDiscovery(here, "127.0.0.1:7420").run())
-    await until(lambda: bool(air.ears))  # it listens without a network too
+    await advance_until(lambda: bool(air.ears))  # it listens without a network too
     for number in (1, 2):
         addresses[:] = [f"10.0.0.{number}:7420"]
-        await until(lambda number=number: len(air.announced) == number)
+        await advance_until(lambda number=number: len(air.announced) == number)
     running.cancel()
     assert [each.addresses for each in air.announced] == [("10.0.0.1:7420",), ("10.0.0.2:7420",)]

@@ -13,7 +13,7 @@ from dfs_core.server.maintenance import alerts
 from dfs_core.server.maintenance.alerts import Alerts, merged
 from tests.support.clock import ManualClock
 from tests.support.context import Heard, context
-from tests.world import until
+from tests.support.virtual_time import advance_until
 
 from .exchanges import ask
 
@@ -24,7 +24,7 @@ async def test_a_full_node_watches_by_itself(own_world, monkeypatch):
     monkeypatch.setattr(alerts, "CHECK_INTERVAL_S", 0.01)
     async with own_world.stopped():
         pass
-    await until(lambda: looked.called)
+    await advance_until(lambda: looked.called)
 
 
 def test_merging_alert_states_is_commutative_and_many_commands_evict_no_receiver():

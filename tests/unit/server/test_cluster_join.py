@@ -37,7 +37,8 @@ from dfs_core.server.config import CONFIG_NAME, IDENTITY_NAME, MEMBERS_NAME, SEC
 from dfs_core.server.members import addresses
 from dfs_core.store.data_dir import DataDir
 from dfs_core.store.node_state import NodeState
-from tests.world import CHUNK, until
+from tests.support.virtual_time import advance_until
+from tests.world import CHUNK
 
 
 async def invited(world, role="full"):
@@ -76,7 +77,6 @@ async def test_a_joined_node_has_what_its_role_needs_and_its_settings_stay(world
         await joined(await invited(world), vault)
 
 
-@pytest.mark.slow
 async def test_a_vault_takes_chunks_regardless_of_entries_applied_since_it_joined(own_world):
     """It reads no log; what full nodes applied meanwhile must not count against it, nor is it asked for the log."""
     client, vault = own_world.client, await own_world.join()
@@ -88,7 +88,7 @@ async def test_a_vault_takes_chunks_regardless_of_entries_applied_since_it_joine
     for number in range(5):
         await client.store(f"meanwhile {number}", b"small")
     again = await own_world.start("n2")
-    await until(lambda: vault.node_id in peers.alive())
+    await advance_until(lambda: vault.node_id in peers.alive())
     addresses = {peer.node: peer.addresses for peer in await client.peers()}
     assert addresses[str(vault.node_id)] == [again.ready_line["listen"]] != [vault.ready_line["listen"]]
     assert (await client.store("again", os.urandom(CHUNK))).copies == 2
@@ -112,7 +112,6 @@ async def test_local_problems_are_found_before_the_invitation_is_used(world, tmp
     assert not (tmp_path / "third").exists(), "its own files are deleted"
 
 
-@pytest.mark.slow
 async def test_a_join_that_was_cut_off_is_finished_by_repeating_it(world, tmp_path, monkeypatch):
     """The node may have been admitted, so its key stays."""
     for name, patched in {"set_up_member": Mock(side_effect=StoreError("cut off")), "REDEEM_TIMEOUT_S": 0.0}.items():

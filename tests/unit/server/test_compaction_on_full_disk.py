@@ -4,12 +4,9 @@ import errno
 from random import Random
 from unittest.mock import patch
 
-import pytest
-
 from dfs_core.store.durable_io import Disk
-from tests.world import World, answer_when, until
-
-pytestmark = pytest.mark.slow
+from tests.support.virtual_time import advance_until
+from tests.world import World
 
 
 async def test_a_chunk_whose_deletion_could_not_be_recorded_does_not_come_back_as_zeros(tmp_path):
@@ -28,8 +25,8 @@ async def test_a_chunk_whose_deletion_could_not_be_recorded_does_not_come_back_a
             patch.object(Disk, "write_at", side_effect=no_space),
         ):
             await client.free("deleted")
-            await answer_when(client.status, lambda status: not status.pending_free.chunks)
-            await until(lambda: write.call_count > 2)  # compaction has released what it could, and tried again
+            await advance_until(client.status, lambda status: not status.pending_free.chunks)
+            await advance_until(lambda: write.call_count > 2)  # compaction has released what it could, and tried again
             await world.stop(world.node)
         client = await world.client_of(await world.start("n1"))
         await client.store("again", purged)

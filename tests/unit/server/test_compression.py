@@ -17,7 +17,8 @@ from dfs_core.replication.files.chunk_encoding import COMPRESSED, PLAIN, encode_
 from dfs_core.replication.files.writer import UploadRequest
 from tests.support.contents import inserted, noise, text
 from tests.support.damaged_frames import damaged_frame
-from tests.world import CHUNK, until
+from tests.support.virtual_time import advance_until
+from tests.world import CHUNK
 
 
 def chunks(world):
@@ -152,7 +153,7 @@ async def test_unrelated_or_much_shorter_content_keeps_no_base_alive(world):
         await added_by(world, key, content)
         assert not await bases_of(world, key)
     await world.client.change_setting("chunk_bytes", CHUNK)
-    await until(lambda: world.node.full.writer.chunk_bytes() == CHUNK)
+    await advance_until(lambda: world.node.full.writer.chunk_bytes() == CHUNK)
 
 
 async def test_a_page_takes_no_more_bases_than_its_limit(world, monkeypatch):

@@ -114,7 +114,6 @@ def test_a_log_that_is_lost_twice_begins_in_an_unused_term(folder, interrupted):
 
 
 @pytest.mark.parametrize("voters", [[ME], [ME, OTHER]], ids=["the only voter", "one of two"])
-@pytest.mark.slow
 def test_a_sole_voter_salvages_the_entries_after_the_damage(tmp_path, voters):
     """No other node has these entries, and after a power cut the catalog may lack them."""
     entries = [LogEntry(index, 1, NOOP) for index in range(1, 40)]

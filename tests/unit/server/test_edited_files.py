@@ -10,7 +10,8 @@ import pytest
 from dfs_core.client import Client, FileVersion, SmallFile
 from dfs_core.limits import KIB, PAGE_BASES_MAX, PAGE_CHUNKS_MAX
 from tests.support.contents import noise, text
-from tests.world import CHUNK, World, answer_when, until
+from tests.support.virtual_time import advance_until
+from tests.world import CHUNK, World
 
 COPIES = 2  # one on the vault and one on either full node, so that uploads and downloads also fetch their bases
 
@@ -129,13 +130,15 @@ async def expire_and_collect(files, world):
         async def kept(key=key):
             return [entry async for entry in world.client.history(key) if not entry.removed]
 
-        entries = await answer_when(kept, lambda found: len([each for each in found if not each.renamed_from]) <= 2)
+        entries = await advance_until(kept, lambda found: len([each for each in found if not each.renamed_from]) <= 2)
         files.versions[key] = {entry.version: versions[entry.version] for entry in entries}
     await world.client.change_setting("history_versions", 100)
     await world.client.collect()
     chunks = await files.chunks()
     garbage = before - {chunk.address for chunk in chunks}
-    await until(lambda: not any(str(address) in garbage for each in world.chunks.values() for address in each.chunks))
+    await advance_until(
+        lambda: not any(str(address) in garbage for each in world.chunks.values() for address in each.chunks)
+    )
     bases, others = ({chunk.address for chunk in chunks if bool(chunk.length) == is_own} for is_own in (False, True))
     assert garbage and bases - others, "no base has outlived its version"
     assert all(len(chunk.holders) >= COPIES for chunk in await files.chunks())
@@ -148,7 +151,7 @@ async def lose_and_repair(files, world):
     for key, versions in files.versions.items():
         for version in versions:
             assert not (await files.client.verify(key, version)).lost
-    await answer_when(files.chunks, lambda chunks: all(len(chunk.holders) >= COPIES for chunk in chunks))
+    await advance_until(files.chunks, lambda chunks: all(len(chunk.holders) >= COPIES for chunk in chunks))
 
 
 async def restore_from_the_vault(files, world: World, vault):
@@ -160,7 +163,7 @@ async def restore_from_the_vault(files, world: World, vault):
     sheet, address = world.place / "sheet.txt", vault.ready_line["listen"]
     await run("export", sheet)
     await run("snapshot")
-    await answer_when(world.client.snapshots, lambda found: found.snapshots[-1].known == len(world.nodes))
+    await advance_until(world.client.snapshots, lambda found: found.snapshots[-1].known == len(world.nodes))
     for node in [node for node in world.nodes.values() if node is not vault]:
         await world.stop(node)
     assert json.loads(await run("drill", sheet, "--from", address, "--all", "--json"))["ok"]
@@ -171,12 +174,11 @@ async def restore_from_the_vault(files, world: World, vault):
         assert (world.place / "files" / key).read_bytes() == files.current(key), key
     await run("restore", sheet, "--from", address, "--data-dir", world.place / "restored", "--yes")
     client = await world.client_of(await world.start("restored"))
-    await answer_when(client.peers, lambda peers: "up" in {peer.liveness for peer in peers})
-    await answer_when(client.status, lambda status: status.leader)
+    await advance_until(client.peers, lambda peers: "up" in {peer.liveness for peer in peers})
+    await advance_until(client.status, lambda status: status.leader)
     files.clients = [client]
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("seed", [1])
 async def test_every_version_and_range_comes_back(own_world, seed):
@@ -201,7 +203,6 @@ async def test_every_version_and_range_comes_back(own_world, seed):
     await files.check()
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(300)
 async def test_a_file_of_two_pages_comes_back_although_one_has_reached_its_limit_of_bases(own_world):
     """Stores 70 MiB twice. Each new chunk is made of two old chunks that lie 100 chunks apart."""

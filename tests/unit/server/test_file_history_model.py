@@ -217,7 +217,6 @@ def is_kept(state, deletions_expire, undone):
 
 
 @pytest.mark.parametrize("seed", range(int(os.environ.get("DFS_HISTORY_SEEDS", "2"))))
-@pytest.mark.slow
 async def test_history_trash_and_past_listings_agree_with_the_model(own_world, seed):
     """Takes over a second, which is the shortest time for which a deleted file can be kept."""
     both = Both(own_world, seed)

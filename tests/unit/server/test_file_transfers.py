@@ -27,7 +27,8 @@ from dfs_core.model.ids import NodeId
 from dfs_core.replication.event_bus import EventBus
 from dfs_core.replication.files import batch_writer
 from dfs_core.server.api.file_transfers import ENDED_KEPT, REPORT_INTERVAL_S, Transfers
-from tests.world import CHUNK, answer_when, until
+from tests.support.virtual_time import advance_until
+from tests.world import CHUNK
 
 
 def small(world, name, content=b"tea", **changed):
@@ -40,7 +41,7 @@ async def transfers_of(world):
 
 
 async def under_way(world):
-    return (await answer_when(partial(transfers_of, world), lambda found: found and found[0].state == "active"))[0]
+    return (await advance_until(partial(transfers_of, world), lambda found: found and found[0].state == "active"))[0]
 
 
 async def stream(data):
@@ -199,7 +200,7 @@ async def test_a_cancelled_transfer_ends_immediately_and_a_connected_client_is_n
     await client.store(key, bytes(9 * MIB))  # more than fits into the buffers of a link
     with nullcontext() if client_gone else pytest.raises(Cancelled):
         await retrieve()
-    ended = await answer_when(partial(transfers_of, world), lambda found: all(one.state != "active" for one in found))
+    ended = await advance_until(partial(transfers_of, world), lambda found: all(one.state != "active" for one in found))
     states = [(one.direction, one.state, one.error) for one in ended]
     assert states == [("retrieve", "cancelled", ""), ("store", "done", ""), ("store", "cancelled", "")]
 
@@ -235,7 +236,6 @@ def opened(folder):
     return [path for path in paths if path.startswith(f"{folder}/")]
 
 
-@pytest.mark.slow
 async def test_a_file_that_changes_during_the_upload_fails_and_one_that_grows_keeps_its_first_size(world, file):
     def rewrite(done):
         with file.open("r+b") as changing:
@@ -268,10 +268,9 @@ async def test_a_cancelled_transfer_of_a_passed_file_leaves_nothing(world, file,
     await world.client.store_path(file, key)
     await cancelled(world.client.retrieve_path(key, tmp_path / "out"))
     assert not (tmp_path / "out").exists()
-    await until(lambda: opened(tmp_path) == [])
+    await advance_until(lambda: opened(tmp_path) == [])
 
 
-@pytest.mark.slow
 async def test_a_client_that_disconnects_leaves_no_file_open(world, file, tmp_path):
     def lose(done):
         world.link.drop("the test cuts it")
@@ -279,13 +278,13 @@ async def test_a_client_that_disconnects_leaves_no_file_open(world, file, tmp_pa
     key, world.is_stuck = world.key("k"), True
     with pytest.raises(PeerUnreachable, match="was not stored"):
         await world.client.store_path(file, key, progress=lose)
-    await until(lambda: opened(tmp_path) == [])
+    await advance_until(lambda: opened(tmp_path) == [])
     world.is_stuck = False
     await world.client.store_path(file, key)
     world.is_stuck = True
     with pytest.raises(PeerUnreachable):
         await world.client.retrieve_path(key, tmp_path / "out", progress=lose)
-    await until(lambda: opened(tmp_path) == [])
+    await advance_until(lambda: opened(tmp_path) == [])
     world.is_stuck = False
     done = await world.client.retrieve_path(key, tmp_path / "out")
     assert done.resumed >= 4 * MIB
@@ -380,7 +379,6 @@ async def test_ended_transfers_have_their_mean_rate_their_size_or_their_reason_a
     assert not transfers.cancel(ended[0].id) and not transfers.cancel("nonsense")
 
 
-@pytest.mark.slow
 async def test_small_files_that_a_program_stores_at_the_same_time_are_batched(world, monkeypatch):
     """Covers sizes from just above the limit for inline files up to the limit for batched requests."""
     together = AsyncMock(side_effect=batch_writer.write_batch)

@@ -19,18 +19,18 @@ from dfs_core.replication.log.member_list import MemberList, known_members
 from dfs_core.server.maintenance.health import CHECK_INTERVAL_S, REPEAT_S, SHARE_S, SILENT_S, HealthBoard, HealthSharer
 from tests.support.clock import ManualClock
 from tests.support.context import context
-from tests.world import CHUNK, answer_when
+from tests.support.virtual_time import advance_until
+from tests.world import CHUNK
 
 ME, OTHER, VAULT = (NodeId(bytes([number]) * 32) for number in (1, 2, 3))
 
 
 @pytest.mark.usefixtures("hurried")
-@pytest.mark.slow
 async def test_every_node_shows_the_leaders_count_and_lists_files_with_missing_copies(own_world):
     """Three copies are wanted and two nodes are there."""
     client, there = own_world.client, await own_world.client_of(await own_world.join("full"))
     stored = await client.store("a", bytes(CHUNK))
-    far = await answer_when(there.health, lambda found: found.report.copies_found == [0, 0, 1])
+    far = await advance_until(there.health, lambda found: found.report.copies_found == [0, 0, 1])
     near, status = await client.health(), await there.status()
     assert (near.state, near.report.under_chunks, near.report.term) == (far.state, 1, status.term)
     assert (status.health, status.copies_found, status.under_chunks) == (far.state, [0, 0, 1], 1)

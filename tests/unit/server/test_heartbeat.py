@@ -20,7 +20,7 @@ from dfs_core.server.members.addresses import AddressBook
 from dfs_core.server.members.heartbeat import ROUTINE_RECIPIENTS, Heartbeat, PeerRecords, load_members
 from tests.support.clock import ManualClock
 from tests.support.context import context
-from tests.world import until
+from tests.support.virtual_time import advance_until
 
 from ..replication.conftest import record
 
@@ -220,6 +220,6 @@ async def test_members_and_their_addresses_survive_a_restart(state):
     kept.on_members(known)
     for address in (signed(ME), b"nonsense", signed(OTHER)):
         kept.on_address_record(address)
-    await until(lambda: bool(state.get("members") and state.address_records()))
+    await advance_until(lambda: bool(state.get("members") and state.address_records()))
     assert load_members(state) == known
     assert state.address_records() == [signed(OTHER)]

@@ -28,7 +28,8 @@ from dfs_core.server.api import file_transfers as files_api
 from dfs_core.server.api import key_operations as keys_api
 from dfs_core.server.api.key_operations import CHUNKS_LISTED_MAX, HISTORY_MAX, UNKNOWN
 from dfs_core.transport.hello import PROTOCOL_MAX
-from tests.world import CHUNK, until
+from tests.support.virtual_time import advance_until
+from tests.world import CHUNK
 
 COMPOSED, DECOMPOSED = "caf\u00e9", "cafe\u0301"
 
@@ -48,12 +49,11 @@ async def test_an_entry_has_what_was_stored(world):
     assert (cheap.entry.hash, cheap.entry.copies, cheap.holders, cheap.history) == (entry.hash, UNKNOWN, {}, [])
 
 
-@pytest.mark.slow
 async def test_the_holders_of_chunks_are_shown_and_copies_are_those_of_the_rarest_chunk(own_world):
     client, nodes = own_world.client, [own_world.node, *[await own_world.join("full") for _ in range(2)]]
     await client.store("a", os.urandom(2 * CHUNK + 5))
     await client.store("small", b"tea")
-    await until(lambda: all(len(own_world.chunks[node.node_id].chunks) == 3 for node in nodes))
+    await advance_until(lambda: all(len(own_world.chunks[node.node_id].chunks) == 3 for node in nodes))
     for node in nodes:  # they would replace what is lost here
         await (await own_world.client_of(node)).set_worker("resync", "pause")
 
@@ -346,7 +346,6 @@ async def test_concurrent_small_calls_are_batched(own_world, monkeypatch):
 
 
 @pytest.mark.parametrize("gathers", [False, True])
-@pytest.mark.slow
 async def test_the_content_of_a_short_file_comes_with_its_entry(own_world, gathers, monkeypatch):
     """Unless one request has so many files that their contents do not fit in one message."""
     monkeypatch.setattr(files_api, "PREFETCH_TIMEOUT_S", 30)  # however busy this machine is

@@ -13,7 +13,8 @@ from dfs_core.errors import InvalidInput, Refused, StaleLayout
 from dfs_core.limits import GIB, SEAL_OVERHEAD_BYTES
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.server.api.settings import SharedSettings
-from tests.world import CHUNK, World, answer_when, recorded, status_when, until
+from tests.support.virtual_time import advance_until
+from tests.world import CHUNK, World, recorded
 
 pytestmark = pytest.mark.usefixtures("hurried")
 
@@ -32,14 +33,13 @@ async def test_a_change_that_was_previewed_on_another_layout_is_refused(node, cl
     await client.change_layout(change, found.revision)
     with pytest.raises(StaleLayout):
         await client.change_layout([MemberChange(me, zone="cellar")], found.revision)
-    await status_when(client, lambda status: status.capacity == GIB // 2)
+    await advance_until(client.status, lambda status: status.capacity == GIB // 2)
     (only,) = (await client.layout()).nodes
     assert (only.zone, only.capacity) == ("attic", GIB // 2)
     await client.change_layout([MemberChange(me, zone="")])
     assert (await client.layout()).nodes[0].zone == ""
 
 
-@pytest.mark.slow
 async def test_a_node_is_drained_and_the_draining_undone(own_world):
     client, vault = own_world.client, str((await own_world.join()).node_id)
     assert (await client.preview_layout([])).storing_after == 2
@@ -54,14 +54,15 @@ async def test_a_node_is_drained_and_the_draining_undone(own_world):
         await client.change_layout([MemberChange(vault, state="removed")])
 
 
-@pytest.mark.slow
 async def test_every_node_reports_how_many_referenced_chunks_a_node_holds(own_world):
     """`dfs-core drain` waits for 0, although deleted chunks stay for a day."""
     client, there = own_world.client, await own_world.client_of(await own_world.join("full"))
     await client.store("key", b"x" * 100_000)
     await client.remove("key", purge=True)
     for asked in (client, there):
-        await answer_when(asked.layout, lambda found: all(each.chunks and not each.held_chunks for each in found.nodes))
+        await advance_until(
+            asked.layout, lambda found: all(each.chunks and not each.held_chunks for each in found.nodes)
+        )
 
 
 async def test_invalid_layout_changes_are_refused(world):
@@ -109,13 +110,12 @@ def test_a_vault_follows_the_full_node_that_has_read_furthest():
     assert (agreed.repair_bytes_s, agreed.scrub_ms) == (7, SETTINGS["scrub_ms"].default)
 
 
-@pytest.mark.slow
 async def test_a_vault_that_calls_itself_a_full_node_sets_nothing(own_world):
     vault = await own_world.join()
     for node in (vault.node_id, NodeId(b"n" * 32)):  # the second is no member
         vault.context.reports[node] = report(9, "full", 10**9, 10**7)
     await own_world.client.change_setting("repair_bytes_s", 10**6)
-    await until(lambda: vault.chunk_service.agreed.repair_bytes_s == 10**6)
+    await advance_until(lambda: vault.chunk_service.agreed.repair_bytes_s == 10**6)
 
 
 async def chunks_of(world: World, key: str) -> set[Address]:
@@ -123,7 +123,6 @@ async def chunks_of(world: World, key: str) -> set[Address]:
     return {Address.parse(chunk.address) for chunk in found.chunks}
 
 
-@pytest.mark.slow
 async def test_a_folders_number_of_copies_also_applies_to_files_moved_into_it(own_world):
     """What becomes of copies that are there already: tests/cluster/test_copies.py."""
     world, client = own_world, own_world.client
@@ -136,7 +135,7 @@ async def test_a_folders_number_of_copies_also_applies_to_files_moved_into_it(ow
 
     async def has(key: str, copies: int) -> None:
         chunks = await chunks_of(world, key)
-        await until(lambda: all(copies_of(chunk) == copies for chunk in chunks))
+        await advance_until(lambda: all(copies_of(chunk) == copies for chunk in chunks))
 
     await client.store("Photos/one", both := os.urandom(CHUNK))
     await client.set_copies("Films", 1)
@@ -147,7 +146,7 @@ async def test_a_folders_number_of_copies_also_applies_to_files_moved_into_it(ow
     found = {one.path: (one.copies, one.files, one.bytes, one.disk_bytes) for one in (await client.copies()).folders}
     sealed = CHUNK + SEAL_OVERHEAD_BYTES
     assert found == {"": (3, 1, CHUNK, 3 * sealed), "Films": (1, 2, 2 * CHUNK, 2 * sealed)}
-    await answer_when(client.copies, lambda listed: not listed.counting)
+    await advance_until(client.copies, lambda listed: not listed.counting)
     _, shown = await world.run("copies")
     assert re.search(r"Films +1 +128 KiB +128 KiB +256 KiB", shown) and "Films: 128 KiB stay on disk for files" in shown
     await client.move("Films/new", "Photos/new")
@@ -168,7 +167,6 @@ async def test_files_count_towards_the_nearest_folder_with_its_own_number_of_cop
     assert (one.copies, one.chosen, one.files, one.bytes) == (2, False, 1, 5)
 
 
-@pytest.mark.slow
 async def test_rules_about_copies_use_the_numbers_of_folders_that_have_files(own_world):
     client, other = own_world.client, await own_world.join("full")
     await client.change_setting("copies", 1)
@@ -176,7 +174,7 @@ async def test_rules_about_copies_use_the_numbers_of_folders_that_have_files(own
         await client.set_copies(folder, copies)
     await client.store("Photos/a", b"a")
     await client.store("gone!", b"next to the folder")
-    await answer_when(client.health, lambda found: found.state == "HEALTHY" and found.report.most_copies == 2)
+    await advance_until(client.health, lambda found: found.state == "HEALTHY" and found.report.most_copies == 2)
     assert (await client.layout()).most_copies == 2
     code, output = await own_world.run("remove", other.node_id.short)
     assert code and "only 1 of 2 copies per chunk possible" in output and "but the target is 2" in output

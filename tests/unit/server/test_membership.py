@@ -23,7 +23,8 @@ from dfs_core.replication.log.member_list import MemberList
 from dfs_core.server.api.node_names import NameRegistry
 from dfs_core.server.members.membership import NAMED_MAX, ClusterApi, RemovalCheck
 from tests.support.context import context
-from tests.world import CHUNK, answer_when, recorded, until
+from tests.support.virtual_time import advance_until
+from tests.world import CHUNK, recorded
 
 from .exchanges import FakeLink, ask
 
@@ -56,7 +57,6 @@ async def test_no_operator_invites_full_nodes_even_without_a_permission_check():
         await ask(api, Invite("full"), FakeLink(NodeId(b"n" * 32), "operator"))
 
 
-@pytest.mark.slow
 async def test_a_node_that_is_needed_is_removed_by_force_only(own_world):
     client, vault = own_world.client, await own_world.join()
     await own_world.put("a", data=bytes(CHUNK))
@@ -319,7 +319,6 @@ def test_only_a_proof_for_this_invitation_and_key_is_accepted(admission):
             admission.check(request(invitation, joiner, **wrong))
 
 
-@pytest.mark.slow
 async def test_remove_names_the_files_that_lose_their_last_copy_before_it_asks(own_world, monkeypatch):
     """The audit takes a few seconds to count the copies."""
     monkeypatch.setattr("dfs_core.replication.files.under_replicated.SCAN_VERSIONS_MAX", 1)  # as in a large catalog
@@ -328,11 +327,11 @@ async def test_remove_names_the_files_that_lose_their_last_copy_before_it_asks(o
     await own_world.client.change_layout(MemberChange(str(own_world.node.node_id), state="draining"))
     for name in ("a", "b"):
         await own_world.put(name, data=name.encode() * 100_000)
-    await until(lambda: not own_world.chunks[own_world.node.node_id].chunks)
+    await advance_until(lambda: not own_world.chunks[own_world.node.node_id].chunks)
     await own_world.client.change_layout(MemberChange(str(own_world.node.node_id), state="joined"))
     await own_world.end(vault)
     removal = MemberChange(str(vault.node_id), state="removed")
-    await answer_when(lambda: own_world.client.preview_layout(removal), lambda found: not found.lost_unknown)
+    await advance_until(lambda: own_world.client.preview_layout(removal), lambda found: not found.lost_unknown)
     _, output = await own_world.run("remove", str(vault.node_id), "--force")
     shown = output.partition("from the cluster permanently?")[0]
     assert re.findall(r"no copy +(\S+) \(version", shown) == [own_world.key("a"), own_world.key("b")]

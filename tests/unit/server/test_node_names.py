@@ -9,7 +9,7 @@ from dfs_core.model.member import Member
 from dfs_core.replication.log.member_list import MemberList, known_members
 from dfs_core.server.api import node_names
 from dfs_core.server.api.node_names import NameRegistry, choose_name, name_at_start, saved_name_records
-from tests.world import status_when
+from tests.support.virtual_time import advance_until
 
 ANNA, BERT, STRANGER = (Identity.from_seed(bytes([number]) * 32) for number in (1, 2, 3))
 
@@ -82,13 +82,12 @@ def test_the_last_change_of_the_own_name_counts_wherever_it_was_made(state):
     assert name_at_start(state, "cellar", "nas.home") == "cellar", "node.toml was changed after that"
 
 
-@pytest.mark.slow
 async def test_a_node_is_renamed_through_another_one_and_keeps_its_name(own_world, client):
     other = await own_world.join("full")
     await client.rename_node(str(own_world.node.node_id), "attic")
     with pytest.raises(Refused, match="another member is called"):
         await client.rename_node(str(other.node_id), "ATTIC")
     await client.rename_node(str(other.node_id), "Küche")
-    await status_when(client, lambda status: "Küche" in {peer.name for peer in status.peers})
+    await advance_until(client.status, lambda status: "Küche" in {peer.name for peer in status.peers})
     await own_world.stop(other)
     assert (await (await own_world.client_of(await own_world.start("n2"))).status()).name == "Küche"

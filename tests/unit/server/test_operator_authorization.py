@@ -24,7 +24,7 @@ from dfs_core.encoding.control_messages import Invite
 from dfs_core.encoding.messages import ALL_MESSAGES, permission_for, senders_of, tag_of
 from dfs_core.model.layout import LEVEL_PERMISSIONS
 from dfs_core.server.cluster_join import join
-from tests.world import until
+from tests.support.virtual_time import advance_until
 
 
 @pytest_asyncio.fixture(loop_scope="module")
@@ -41,7 +41,6 @@ async def enter(node, client, tmp_path):
         yield admit
 
 
-@pytest.mark.slow
 async def test_each_permission_allows_its_requests_and_no_more(node, client, enter):
     async def blocks():
         yield b"third"
@@ -75,7 +74,6 @@ async def test_each_permission_allows_its_requests_and_no_more(node, client, ent
     assert not (await reader.page_keys()).entries
 
 
-@pytest.mark.slow
 async def test_the_number_of_copies_follows_a_folder_that_is_moved_by_an_operator_who_may_only_store(client, enter):
     storer = await enter("storer", "store")
     await client.store("taxes/a", b"a")
@@ -86,7 +84,6 @@ async def test_the_number_of_copies_follows_a_folder_that_is_moved_by_an_operato
     assert [(one.path, one.copies) for one in (await client.copies()).folders[1:]] == [("archive", 4)]
 
 
-@pytest.mark.slow
 async def test_only_a_manager_changes_the_rules_of_a_bucket(client, enter):
     """An S3 gateway applies the rules with full permissions: a lifecycle rule permanently deletes versions."""
     storer, manager = await enter("storer", "store"), await enter("manager", "manage")
@@ -145,7 +142,7 @@ async def test_an_operator_is_listed_with_its_permission_its_inviter_and_when_it
     boss = await enter("boss", "")
     helper = await enter("helper", "read", by=boss)
     await helper.status()
-    await until(lambda: node.full.catalog.level() == LEVEL_PERMISSIONS)
+    await advance_until(lambda: node.full.catalog.level() == LEVEL_PERMISSIONS)
     listed = {one.name: one for one in await client.operators()}
     assert {name: one.can for name, one in listed.items()} == {"boss": "manage", "helper": "read"}
     assert listed["helper"].invited_by == listed["boss"].node
@@ -157,7 +154,6 @@ async def test_an_operator_is_listed_with_its_permission_its_inviter_and_when_it
     assert [one.name for one in await client.operators()] == ["boss"]
 
 
-@pytest.mark.slow
 async def test_all_that_a_removed_operator_created_ends_with_it(node, client, enter, tmp_path):
     await client.invite("operator", can="read")  # from now on, the log notes who created what
     thief = await enter("thief", "manage")

@@ -37,7 +37,7 @@ from dfs_core.limits import ASK_CHUNKS_MAX, CONFIRM_CHUNKS_MAX, OWE_CHUNKS_MAX, 
 from dfs_core.model.ids import PARTITION_COUNT, Address
 from dfs_core.replication.chunks import arrivals, gc_fence
 from dfs_core.transport.mesh import send_bytes
-from tests.world import status_when, until
+from tests.support.virtual_time import advance_until
 
 TEA, MILK = Address.of(b"tea"), Address.of(b"milk")
 BOTH = TEA.digest + MILK.digest
@@ -48,7 +48,7 @@ async def peers(world_of_file):
     """Two more full nodes: every chunk belongs on all three. What the first node is to repair waits."""
     joined = [await world_of_file.join("full") for _ in range(2)]
     for node in joined:
-        await until(lambda node=node: len(node.full.context.peers.alive()) == 2)
+        await advance_until(lambda node=node: len(node.full.context.peers.alive()) == 2)
     for worker in ("resync", "rebalance"):
         await world_of_file.client.set_worker(worker, "pause")
     return joined
@@ -77,7 +77,6 @@ async def fetch(world, request):
     return reply, bytes(data)
 
 
-@pytest.mark.slow
 async def test_chunks_are_on_disk_when_the_holder_answers(world, store):
     before = await world.client.status()
     assert await ask(world, StoreChunk(TEA.digest, 3), b"tea") == Stored(had=False)
@@ -89,7 +88,6 @@ async def test_chunks_are_on_disk_when_the_holder_answers(world, store):
     assert (after.stored_bytes - before.stored_bytes, after.served_bytes) == (13, before.served_bytes)
 
 
-@pytest.mark.slow
 async def test_a_chunk_is_accepted_from_one_repair_at_a_time(world, store, monkeypatch):
     async def offer(by):
         return list((await ask(world, OfferChunks(BOTH), by=by)).states)
@@ -130,7 +128,9 @@ async def test_chunks_are_sent_whole_and_damaged_ones_never(world, store):
         assert await fetch(world, FetchChunks(names, 6)) == (ChunksFollow([1, 2, 0, 0, 0], 3), b"abb")
     assert read.call_args.args[1] == 6, "more is not even read"
     assert await fetch(world, FetchChunks(names, 10)) == (ChunksFollow([1, 2, 0, 4, 0], 7), b"abbdddd")
-    await status_when(world.client, lambda status: status.served_bytes == served + 13)  # counted once it is sent
+    await advance_until(
+        world.client.status, lambda status: status.served_bytes == served + 13
+    )  # counted once it is sent
     with pytest.raises(ChunkCorrupt):
         await fetch(world, FetchChunk(addresses[2].digest))
     assert store.quarantined == [(addresses[2], b"rot")]

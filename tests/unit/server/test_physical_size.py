@@ -10,7 +10,8 @@ from dfs_core.encoding.space_messages import DataSize, MeasureFolders
 from dfs_core.errors import PeerTooOld
 from dfs_core.limits import SEAL_OVERHEAD_BYTES
 from dfs_core.server.api import data_size
-from tests.world import CHUNK, status_when
+from tests.support.virtual_time import advance_until
+from tests.world import CHUNK
 
 pytestmark = pytest.mark.usefixtures("hurried")
 SEALED = CHUNK + SEAL_OVERHEAD_BYTES
@@ -43,7 +44,7 @@ async def test_shared_chunks_count_once_in_each_folder_and_once_in_the_cluster(o
 
     with patch.object(data_size, "AT_ONCE_VERSIONS_MAX", 0):  # a large catalog is measured in the background
         await client.store("more", b"y" * 50)
-        await status_when(client, lambda status: status.data.physical_bytes == 3 * SEALED + 150)
+        await advance_until(client.status, lambda status: status.data.physical_bytes == 3 * SEALED + 150)
 
     own_world.refuse(MeasureFolders, PeerTooOld("n1", "MeasureFolders"))
     assert await du(own_world, "b") == {"b/": (2 * CHUNK + 100,)}

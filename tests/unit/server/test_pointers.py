@@ -19,7 +19,7 @@ from dfs_core.server.recovery.secret_and_snapshot_upkeep import PointerRegistry,
 from dfs_core.store.node_state import NodeState
 from tests.support.context import context
 from tests.support.lost_cluster import LostCluster
-from tests.world import answer_when, until
+from tests.support.virtual_time import advance_until
 
 from .exchanges import ask
 
@@ -82,7 +82,7 @@ async def test_the_newest_pointers_survive_a_restart_and_are_reported_once_saved
     book.receive(shared(pointer(1)), own_catalog=False)
     newest = [pointer(number) for number in range(4, SNAPSHOTS_KEPT + 4)]
     assert (book.pointers, book.to_share()) == (newest, shared(*newest))
-    await until(lambda: kept.told[-1] == (SNAPSHOTS_KEPT + 3, 1))
+    await advance_until(lambda: kept.told[-1] == (SNAPSHOTS_KEPT + 3, 1))
     running.cancel()
     again = kept.book()
     assert (again.pointers, again.epoch, again.authority) == (newest, 1, AUTHORITIES[0])
@@ -146,7 +146,6 @@ async def test_only_a_vault_follows_the_members_that_are_introduced_unless_it_kn
         await introduce(4)
 
 
-@pytest.mark.slow
 async def test_a_vault_is_introduced_at_its_current_address_until_it_has_a_newer_list(tmp_path, monkeypatch):
     async with LostCluster(tmp_path) as cluster:
         introducer, members = cluster.full.full.recovery.introducer, cluster.full.full.context.members
@@ -164,11 +163,11 @@ async def test_a_vault_is_introduced_at_its_current_address_until_it_has_a_newer
             return await introducer.step()
 
         # The vault is really linked, so it can get a newer list at the same time, and then refuses this one.
-        await answer_when(introduce_moved_list, lambda accepted: accepted == 1)
+        await advance_until(introduce_moved_list, lambda accepted: accepted == 1)
         cluster.vault.context.members.offer(structs.replace(cluster.vault.context.members.known, revision=10**6))
         assert await introducer.step() == 0
         assert cluster.vault.context.members.revision == 10**6
         monkeypatch.undo()
         await cluster.vault.context.peers.close()
-        await until(lambda: introducer.unlinked_vaults() == [vault])
+        await advance_until(lambda: introducer.unlinked_vaults() == [vault])
         assert await introducer.step() == 0, "it is tried again later"

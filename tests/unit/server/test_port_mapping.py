@@ -27,7 +27,8 @@ from dfs_core.server.members.port_mapping import (
 )
 from dfs_core.server.members.upnp_http_client import RouterRequester
 from tests.support.clock import ManualClock
-from tests.world import World, answer_when
+from tests.support.virtual_time import advance_until
+from tests.world import World
 
 HERE, OTHER, PORT = "127.0.0.1", "192.168.1.9", 7420
 SERVICE = "urn:schemas-upnp-org:service:WANIPConnection:1"
@@ -266,7 +267,7 @@ async def test_a_node_knows_who_reaches_it_only_through_the_router(own_world):
     await own_world.join()
 
     async def examined() -> MemberExamined:
-        (member, *_) = await answer_when(own_world.client.examine, lambda members: members[0].asked)
+        (member, *_) = await advance_until(own_world.client.examine, lambda members: members[0].asked)
         assert not member.no_way_back
         return member
 

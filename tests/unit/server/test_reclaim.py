@@ -16,7 +16,8 @@ from dfs_core.replication.workers import gc
 from dfs_core.server import Node, NodeConfig
 from dfs_core.server.cluster_init import init
 from dfs_core.server.cluster_join import join
-from tests.world import CHUNK, World, status_when, until
+from tests.support.virtual_time import advance_until
+from tests.world import CHUNK, World
 
 pytestmark = pytest.mark.usefixtures("hurried")
 
@@ -26,7 +27,6 @@ async def freeable(world: World) -> dict[str, tuple[int, int]]:
     return {each.kind: (each.count, each.bytes // CHUNK) for each in (await world.client.free()).kinds if each.count}
 
 
-@pytest.mark.slow
 async def test_each_kind_frees_its_estimate_and_nothing_else_and_nothing_during_a_gc_pause(own_world):
     client, held = own_world.client, own_world.chunks[own_world.node.node_id].chunks
     shared, last = os.urandom(CHUNK), os.urandom(3 * CHUNK)
@@ -50,17 +50,16 @@ async def test_each_kind_frees_its_estimate_and_nothing_else_and_nothing_during_
         assert "nothing can be freed now: nothing is deleted until 'dfs-core recovery lift'" in shown
         assert "about to free" not in shown
     assert (await client.free(["deleted"], report=False)).kinds == []
-    await until(lambda: len(held) == 10)
+    await advance_until(lambda: len(held) == 10)
     assert {each.kind: each.count for each in (await client.free(["versions"])).kinds}["versions"] == 1
-    await until(lambda: len(held) == 8)
+    await advance_until(lambda: len(held) == 8)
     assert [entry.key async for entry in client.history("gone")] == ["gone", "gone"]
     await client.free(["removed"])
-    await until(lambda: len(held) == 4)
+    await advance_until(lambda: len(held) == 4)
     assert await client.retrieve("film") == last + shared
     assert await freeable(own_world) == {}
 
 
-@pytest.mark.slow
 async def test_two_nodes_on_one_disk_offer_it_once(tmp_path, monkeypatch):
     """Each of them was told that it has a pebibyte. One that is away is not counted before it has reported."""
     disk = os.statvfs(tmp_path)
@@ -71,7 +70,9 @@ async def test_two_nodes_on_one_disk_offer_it_once(tmp_path, monkeypatch):
         await asyncio.to_thread(join, line, tmp_path / "two", listen="127.0.0.1:0", capacity=1 << 50)
         control = str(first.ready_line["control"])
         async with Node(NodeConfig.load(tmp_path / "two")), Client.connect(control) as client:
-            found = await status_when(client, lambda status: [peer.free > 0 for peer in status.peers] == [True, True])
+            found = await advance_until(
+                client.status, lambda status: [peer.free > 0 for peer in status.peers] == [True, True]
+            )
     free = shutil.disk_usage(tmp_path).free
     assert found.room.offered_bytes == pytest.approx(free, rel=0.05)
     assert found.room.free_bytes == pytest.approx(free / 2, rel=0.05)
@@ -79,7 +80,7 @@ async def test_two_nodes_on_one_disk_offer_it_once(tmp_path, monkeypatch):
         Node(NodeConfig.load(tmp_path / "one")) as first,
         Client.connect(str(first.ready_line["control"])) as client,
     ):
-        found = await status_when(client, lambda status: status.room.free_bytes >= 0)
+        found = await advance_until(client.status, lambda status: status.room.free_bytes >= 0)
     assert found.room.offered_bytes == pytest.approx(free, rel=0.05)
 
 
@@ -87,14 +88,13 @@ COUNT = 5  # more than are condemned at once
 BYTES = COUNT * (CHUNK + SEAL_OVERHEAD_BYTES)
 
 
-@pytest.mark.slow
 async def test_one_request_deletes_all_due_chunks_and_a_vault_holds_them(own_world, monkeypatch):
     monkeypatch.setattr(gc, "CONDEMN_BATCH_CHUNKS", 2)
     client, vault = own_world.client, await own_world.join()
     there = await own_world.client_of(vault)
     await client.set_worker("collect", "pause")
     await client.store("a", os.urandom(COUNT * CHUNK))
-    await status_when(there, lambda status: status.chunks == COUNT)
+    await advance_until(there.status, lambda status: status.chunks == COUNT)
     await client.remove("a", purge=True)
     early = await client.collect(dry_run=True)
     assert (early.chunks, early.pending.chunks, early.pending.bytes) == (0, COUNT, BYTES)
@@ -105,13 +105,12 @@ async def test_one_request_deletes_all_due_chunks_and_a_vault_holds_them(own_wor
         held_back = await client.collect()
         assert (held_back.off, held_back.pending.condemned_chunks) == ("somebody forced a majority", 0)
     assert (await client.collect()).chunks == COUNT
-    await status_when(client, lambda status: status.pending_free == PendingFree())
+    await advance_until(client.status, lambda status: status.pending_free == PendingFree())
     assert own_world.chunks[own_world.node.node_id].chunks == {}
-    status = await status_when(there, lambda status: status.chunks == 0)
+    status = await advance_until(there.status, lambda status: status.chunks == 0)
     assert (status.held.chunks, status.held.bytes) == (COUNT, BYTES)
 
 
-@pytest.mark.slow
 async def test_an_offline_node_keeps_deletions_pending_until_it_is_out(own_world):
     client, vault = own_world.client, await own_world.join()
     await client.set_worker("collect", "pause")
@@ -120,7 +119,7 @@ async def test_an_offline_node_keeps_deletions_pending_until_it_is_out(own_world
     await client.remove("a", purge=True)
     await client.change_setting("grace_ms", 0)
     assert (await client.collect()).pending == PendingFree(COUNT, BYTES, COUNT, BYTES)
-    await status_when(client, lambda status: status.chunks == 0)
+    await advance_until(client.status, lambda status: status.chunks == 0)
     assert (await client.status()).pending_free.condemned_chunks == COUNT
     await own_world.node.full.context.consensus.propose(SetMember(b"out", vault.node_id.digest, state="out"))
-    await status_when(client, lambda status: status.pending_free == PendingFree())
+    await advance_until(client.status, lambda status: status.pending_free == PendingFree())

@@ -12,7 +12,8 @@ from dfs_core.limits import GIB, MIB
 from dfs_core.model.ids import Address
 from dfs_core.server.maintenance import disk_space
 from dfs_core.store.durable_io import DiskReserve
-from tests.world import CHUNK, answer_when, recorded, status_when, until
+from tests.support.virtual_time import advance_until
+from tests.world import CHUNK, recorded
 
 from ..client.conftest import Watcher
 
@@ -26,7 +27,7 @@ async def test_a_scrub_reads_every_chunk_on_request(own_world):
     assert (before.hurried, before.total) == (False, 2)
     assert (await client.start_scrub()).hurried
     await recorded(watcher, "2 chunks")
-    assert (await answer_when(client.scrub, lambda now: now.tours != before.tours)).last_checked == 2
+    assert (await advance_until(client.scrub, lambda now: now.tours != before.tours)).last_checked == 2
     await client.set_worker("scrub", "pause")
     with pytest.raises(InvalidInput, match="resume scrub"):
         await client.start_scrub()  # or `dfs-core scrub --now` would never finish
@@ -35,7 +36,7 @@ async def test_a_scrub_reads_every_chunk_on_request(own_world):
 async def test_repair_hurries_every_node_and_names_those_that_are_silent(own_world):
     here, vault = own_world.node.node_id, await own_world.join()
     # At first, it does not know that it is a member.
-    started = await answer_when(own_world.client.repair, lambda started: not started.silent)
+    started = await advance_until(own_world.client.repair, lambda started: not started.silent)
     assert started.hurried == [str(here), str(vault.node_id)]
     assert {"resync", "rebalance"} <= {worker.name for worker in started.workers}
     await own_world.end(vault)
@@ -60,7 +61,7 @@ async def test_worker_settings_are_recorded_and_survive_a_restart(own_world):
     async with own_world.stopped():
         pass
     # A node that has just started reads this in the background.
-    workers = await answer_when(client.workers, lambda workers: sum(worker.paused for worker in workers) == 2)
+    workers = await advance_until(client.workers, lambda workers: sum(worker.paused for worker in workers) == 2)
     found = {worker.name: (worker.paused, worker.pace) for worker in workers}
     assert (found["resync"], found["scrub"][0]) == ((True, 3.0), True)
     (alarm,) = (await client.status()).alarms
@@ -99,14 +100,13 @@ async def test_a_folder_that_is_stored_again_replaces_lost_chunks(own_world, tmp
     key = f"{tmp_path.name}/a"
     own_world.lose((await client.stat(key, chunk_list=True)).chunks[0].address, here)
     await client.start_scrub()
-    assert (await status_when(client, lambda status: status.health == "LOST")).lost_chunks == 1
+    assert (await advance_until(client.status, lambda status: status.health == "LOST")).lost_chunks == 1
     assert [entry.key async for entry in client.unreadable_keys()] == [key]
     await store_roots(client, root_of(tmp_path, recursive=True), watcher)
     assert len(watcher.same) == 1
     assert (await client.verify(key)).good == 2
 
 
-@pytest.mark.slow
 async def test_versions_are_given_up_by_number_without_changing_the_policy(world):
     client, key = world.client, world.key("key")
     settings = (await client.settings()).settings
@@ -160,12 +160,11 @@ async def test_a_version_that_is_purged_during_the_request_is_not_reported_as_in
         await world.client.verify(key)
 
 
-@pytest.mark.slow
 async def test_a_damaged_copy_is_quarantined_reported_and_replaced(own_world):
     client, vault = own_world.client, await own_world.join()
     here, there = own_world.chunks[own_world.node.node_id], own_world.chunks[vault.node_id]
     await client.store("a", bytes(CHUNK))
-    await until(lambda: len(there.chunks) == 1)
+    await advance_until(lambda: len(there.chunks) == 1)
     ((address, whole),) = here.chunks.items()
     here.chunks[address], watcher = b"rot", own_world.node.events.subscribe()
     assert (await client.verify("a")).damaged == 1
@@ -174,17 +173,16 @@ async def test_a_damaged_copy_is_quarantined_reported_and_replaced(own_world):
     assert (event.node, event.address) == (str(own_world.node.node_id), str(address))
     await recorded(watcher, "was replaced")
     assert (here.chunks, here.quarantined) == ({address: whole}, [(address, b"rot")])
-    assert (await status_when(client, lambda status: not status.resync_length)).damaged == 1
+    assert (await advance_until(client.status, lambda status: not status.resync_length)).damaged == 1
 
 
-@pytest.mark.slow
 async def test_copies_for_an_intermittent_node_are_queued_only_while_it_is_online(own_world):
     client, laptop, owed = own_world.client, await own_world.join(), own_world.node.chunk_service.pending_copies
     await client.set_worker("resync", "pause")
 
     async def comes_and_goes(away_s: int) -> None:
         await client.change_layout([MemberChange(str(laptop.node_id), away_s=away_s)])
-        await until(lambda: bool(own_world.node.full.context.members.layout.intermittent) is (away_s > 0))
+        await advance_until(lambda: bool(own_world.node.full.context.members.layout.intermittent) is (away_s > 0))
 
     async def waiting(content: bytes) -> int:
         own_world.node.chunk_service.forward_chunks([Address.of(content)], None)
@@ -208,7 +206,7 @@ async def test_repair_forgets_what_is_deleted_everywhere(own_world):
     await owed.add_local([address], [0])
     await client.remove("a", purge=True)
     await client.free("deleted")
-    await until(lambda: not own_world.chunks[own_world.node.node_id].chunks)
+    await advance_until(lambda: not own_world.chunks[own_world.node.node_id].chunks)
     assert not owed.length()
 
 
@@ -224,7 +222,7 @@ async def test_a_full_disk_is_reported_until_there_is_enough_space_again(own_wor
 
     async def after_a_look() -> list[str]:
         seen = len(looks)
-        await until(lambda: len(looks) > seen + 1)
+        await advance_until(lambda: len(looks) > seen + 1)
         return (await client.status()).alarms
 
     monkeypatch.setattr(disk_space, "CHECK_INTERVAL_S", 0.01)
@@ -237,10 +235,10 @@ async def test_a_full_disk_is_reported_until_there_is_enough_space_again(own_wor
     await recorded(watcher, "no space left for chunks")
     full = "this node has no room for another chunk (a chunk needs up to 2 MiB); new chunks go to other nodes"
     assert await after_a_look() == [full]
-    await status_when(client, lambda status: "(a chunk needs up to 2 MiB)" in " ".join(status.reasons))
+    await advance_until(client.status, lambda status: "(a chunk needs up to 2 MiB)" in " ".join(status.reasons))
     store.set_capacity(3 * MIB)
     assert await after_a_look() == [full], "some space is left, but less than a chunk"
-    status = await status_when(client, lambda status: status.free and "no room" in " ".join(status.reasons))
+    status = await advance_until(client.status, lambda status: status.free and "no room" in " ".join(status.reasons))
     assert [peer.full for peer in status.peers] == [True]
     store.set_capacity(GIB)
     await recorded(watcher, "has free space again")
@@ -249,12 +247,11 @@ async def test_a_full_disk_is_reported_until_there_is_enough_space_again(own_wor
     assert "the disk or quota of this node is full of other data" in str(await after_a_look())
 
 
-@pytest.mark.slow
 async def test_every_node_says_that_other_data_has_filled_the_disk_of_one(own_world, monkeypatch):
     vault = await own_world.join("vault")
     data_dir = own_world.place / own_world.folders[vault.node_id]
     monkeypatch.setattr(DiskReserve, "adjust", lambda reserve: data_dir not in vars(reserve).values())
-    await status_when(own_world.client, lambda status: "other data" in str(status.reasons))
+    await advance_until(own_world.client.status, lambda status: "other data" in str(status.reasons))
     name = own_world.node.in_text(vault.node_id.short)
     for command in ("status", "health", "doctor"):
         shown = (await own_world.run(command))[1]

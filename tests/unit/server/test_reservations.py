@@ -23,7 +23,8 @@ from dfs_core.replication.files.writer import FileWriter
 from dfs_core.server.api import reservations, reserved_source
 from dfs_core.server.maintenance import aborted_uploads, reclaimable
 from dfs_core.transport.mesh import Mesh
-from tests.world import CHUNK, answer_when, status_when, until
+from tests.support.virtual_time import advance_until
+from tests.world import CHUNK
 
 pytestmark = pytest.mark.usefixtures("hurried")
 
@@ -34,7 +35,7 @@ async def fill(world):
     """Give the node a capacity that a few chunks fill, and wait until its status shows that."""
     await world.client.change_setting("chunk_bytes", MIB)
     await world.client.change_layout(MemberChange(str(world.node.node_id), capacity=CAPACITY))
-    await status_when(world.client, lambda status: status.room.free_bytes <= CAPACITY)
+    await advance_until(world.client.status, lambda status: status.room.free_bytes <= CAPACITY)
 
 
 def small(key, content):
@@ -55,7 +56,6 @@ async def parts(size, first=b"", *, ends=False):
         await asyncio.sleep(0.02)
 
 
-@pytest.mark.slow
 async def test_a_file_that_does_not_fit_is_refused_before_it_is_sent_or_ends_early_and_leaves_nothing(own_world):
     await fill(own_world)
     with pytest.raises(NotEnoughCopies, match=r"21\.0 MiB do not fit: .* would be full, 1\.\d* MiB more are needed"):
@@ -63,11 +63,10 @@ async def test_a_file_that_does_not_fit_is_refused_before_it_is_sent_or_ends_ear
     assert not chunks(own_world)
     with pytest.raises(NotEnoughCopies, match=r"the rest of the upload does not fit: \S+ would be full →"):
         await own_world.client.store_stream(parts(2 * CAPACITY, ends=True), "film")
-    await until(lambda: not chunks(own_world))
+    await advance_until(lambda: not chunks(own_world))
     await own_world.client.store_stream(parts(CAPACITY * 19 // 20, ends=True), "photo")
 
 
-@pytest.mark.slow
 async def test_content_that_is_already_stored_needs_no_space(own_world):
     await fill(own_world)
     film, photos = os.urandom(CAPACITY - 5 * MIB), [os.urandom(MIB) for _ in range(4)]
@@ -84,26 +83,26 @@ async def test_content_that_is_already_stored_needs_no_space(own_world):
     await own_world.client.store_files([small(f"more/{each[:8].hex()}", each) for each in (*photos, os.urandom(CHUNK))])
 
 
-@pytest.mark.slow
 async def test_a_file_that_is_stored_as_deltas_needs_no_space_when_it_is_stored_again(own_world):
     await fill(own_world)
     film = os.urandom(9 * MIB)
     await own_world.client.store("film", film)
     await own_world.client.store("film", b"tag" + film)
     await own_world.client.store("other", os.urandom(5 * MIB))
-    await status_when(own_world.client, lambda status: status.room.free_bytes < 8 * MIB)
+    await advance_until(own_world.client.status, lambda status: status.room.free_bytes < 8 * MIB)
     assert (await own_world.client.store("film", b"tag" + film)).new_chunks == 0
 
 
-@pytest.mark.slow
 async def test_an_upload_that_begins_like_a_stored_file_takes_no_reserved_space(own_world, monkeypatch):
     monkeypatch.setattr(reserved_source, "FULL_CLAIM_S", 3600.0)  # so that a busy machine does not end the claim
     await fill(own_world)
     film = os.urandom(9 * MIB)
     await own_world.client.store("film", film)
-    await status_when(own_world.client, lambda status: not status.reservations and status.room.free_bytes > 8 * MIB)
+    await advance_until(
+        own_world.client.status, lambda status: not status.reservations and status.room.free_bytes > 8 * MIB
+    )
     other = asyncio.create_task(own_world.client.store_stream(parts(0), "other", size=8 * MIB))
-    await status_when(own_world.client, lambda status: [each.key for each in status.reservations] == ["other"])
+    await advance_until(own_world.client.status, lambda status: [each.key for each in status.reservations] == ["other"])
     await own_world.client.store("edited", film[:-1] + b"edit")
     with pytest.raises(NotEnoughCopies, match="the rest of the upload does not fit"):
         await own_world.client.store("mostly new", film[:MIB] + os.urandom(8 * MIB))
@@ -111,7 +110,6 @@ async def test_an_upload_that_begins_like_a_stored_file_takes_no_reserved_space(
     await asyncio.gather(other, return_exceptions=True)
 
 
-@pytest.mark.slow
 async def test_a_slow_upload_is_named_and_then_keeps_only_what_it_can_use_soon(own_world, monkeypatch):
     monkeypatch.setattr(reserved_source, "FULL_CLAIM_S", 3600.0)  # so that a busy machine does not end the claim
     await fill(own_world)
@@ -119,7 +117,7 @@ async def test_a_slow_upload_is_named_and_then_keeps_only_what_it_can_use_soon(o
     await client.change_setting("copies", 1)
     await client.change_layout(MemberChange(str(vault.node_id), capacity=CAPACITY))
     slow = asyncio.create_task(client.store_stream(parts(0), "secret", size=CAPACITY * 3 // 2))
-    await status_when(client, lambda status: [each.key for each in status.reservations] == ["secret"])
+    await advance_until(client.status, lambda status: [each.key for each in status.reservations] == ["secret"])
     assert "30.0 MiB for the upload of secret on" in (await own_world.run("status"))[1]
     with pytest.raises(NotEnoughCopies, match=r"need 30\.0 MiB \(the largest: 'secret' on .*: 30\.0 MiB\)") as refused:
         await client.store("film", bytes(CAPACITY))
@@ -140,11 +138,12 @@ async def with_a_small_third_node(world):
     _, small_node = await world.join("vault"), await world.join("vault")
     await world.client.change_setting("chunk_bytes", MIB)
     await world.client.change_layout(MemberChange(str(small_node.node_id), capacity=CAPACITY))
-    await status_when(world.client, lambda status: sum(0 < peer.free <= CAPACITY for peer in status.peers) == 1)
+    await advance_until(
+        world.client.status, lambda status: sum(0 < peer.free <= CAPACITY for peer in status.peers) == 1
+    )
     return small_node
 
 
-@pytest.mark.slow
 async def test_more_copies_are_refused_if_one_node_has_no_room_for_its_share(own_world):
     """Takes seconds, because it waits for the reports of three nodes."""
     client, small_node = own_world.client, await with_a_small_third_node(own_world)
@@ -172,7 +171,6 @@ async def test_more_copies_are_refused_if_one_node_has_no_room_for_its_share(own
     await client.change_setting("copies", 3)  # the folder with its own number needs no space
 
 
-@pytest.mark.slow
 async def test_more_copies_need_room_for_missing_copies_but_not_for_existing_ones(own_world):
     """Takes seconds, because it waits for the reports of three nodes."""
     client, _ = own_world.client, await with_a_small_third_node(own_world)
@@ -187,18 +185,17 @@ async def test_more_copies_need_room_for_missing_copies_but_not_for_existing_one
         await client.set_copies(folder, 1)
         await client.store(f"{folder}/film", os.urandom(CAPACITY * 7 // 10))
     await client.set_copies("first", 3)
-    await answer_when(client.copies, lambda found: not found.counting)
+    await advance_until(client.copies, lambda found: not found.counting)
     with pytest.raises(NotEnoughCopies, match="second needs 3 copies"):
         await client.set_copies("second", 3)
     await set_repair("resume")
-    await status_when(client, lambda status: status.copies_found[3:] >= [14] and not status.under_chunks)
+    await advance_until(client.status, lambda status: status.copies_found[3:] >= [14] and not status.under_chunks)
     await set_repair("pause")
     for copies in (1, 3):  # the surplus copies still exist
         await client.set_copies("first", copies)
-        await answer_when(client.copies, lambda found: not found.counting)
+        await advance_until(client.copies, lambda found: not found.counting)
 
 
-@pytest.mark.slow
 async def test_repair_and_copies_name_the_full_node_that_they_wait_for(own_world):
     """Takes seconds, because it waits for the reports of three nodes."""
     client, small_node = own_world.client, await with_a_small_third_node(own_world)
@@ -207,29 +204,27 @@ async def test_repair_and_copies_name_the_full_node_that_they_wait_for(own_world
         (film := own_world.place / "film").write_bytes(os.urandom(size))
         code, shown = await own_world.run("store", str(film))
         assert (code, f"not all 3 copies fit; too little space on {name}" in shown) == (0, warns), shown
-    await status_when(client, lambda status: status.under_chunks and status.repair.waits_for == [name])
+    await advance_until(client.status, lambda status: status.under_chunks and status.repair.waits_for == [name])
     assert f"left, waiting for space on {name}\n" in (await own_world.run("health"))[1]
     shown = (await own_world.run("copies"))[1]
     assert "MiB of copies are missing and wait for space" in shown
     assert f"no room for another chunk on {name} → 'dfs-core free'" in shown
 
 
-@pytest.mark.slow
 async def test_repair_uses_another_node_instead_of_a_full_one(own_world):
     """Takes seconds, because it waits for the audit of four nodes."""
     client = own_world.client
     await client.change_setting("copies", 2)
     full, leaving, _ = [await own_world.join("full") for _ in range(3)]
     own_world.chunks[full.node_id].capacity_bytes = 0
-    await status_when(client, lambda status: sum(peer.full for peer in status.peers) == 1)
+    await advance_until(client.status, lambda status: sum(peer.full for peer in status.peers) == 1)
     await client.store("film", os.urandom(40 * CHUNK))
     await own_world.end(leaving)
     await client.remove_member(str(leaving.node_id), force=True)
-    await until(lambda: sum(len(own_world.chunks[node].chunks) for node in own_world.nodes) >= 80)
-    await status_when(client, lambda status: status.health == "HEALTHY" and not status.repair.waits_for)
+    await advance_until(lambda: sum(len(own_world.chunks[node].chunks) for node in own_world.nodes) >= 80)
+    await advance_until(client.status, lambda status: status.health == "HEALTHY" and not status.repair.waits_for)
 
 
-@pytest.mark.slow
 async def test_a_node_without_room_is_sent_no_chunks_until_it_has_some(own_world):
     """Takes two seconds, because repair must have had time to try."""
     client, _, small_node = own_world.client, await own_world.join("vault"), await own_world.join("vault")
@@ -239,23 +234,22 @@ async def test_a_node_without_room_is_sent_no_chunks_until_it_has_some(own_world
     def peer(status):
         return next(each for each in status.peers if each.node == str(small_node.node_id))
 
-    await status_when(client, lambda status: 0 < peer(status).free < 2 * MIB)
+    await advance_until(client.status, lambda status: 0 < peer(status).free < 2 * MIB)
     await client.store("first", os.urandom(MIB))
-    before = peer(await status_when(client, lambda status: peer(status).full)).sent_bytes
+    before = peer(await advance_until(client.status, lambda status: peer(status).full)).sent_bytes
     await client.store("film", os.urandom(4 * MIB))
     await client.store("note", os.urandom(CHUNK))
-    await status_when(client, lambda status: status.under_chunks == 4 and "no room" in str(status.reasons))
+    await advance_until(client.status, lambda status: status.under_chunks == 4 and "no room" in str(status.reasons))
     await asyncio.sleep(1)
     assert peer(await client.status()).sent_bytes - before < MIB
     await client.change_layout(MemberChange(str(small_node.node_id), capacity=CAPACITY))
-    await status_when(client, lambda status: peer(status).chunks >= 6)
+    await advance_until(client.status, lambda status: peer(status).chunks >= 6)
 
 
-@pytest.mark.slow
 async def test_the_last_free_space_is_reserved_only_once(own_world):
     await fill(own_world)
     first = asyncio.create_task(own_world.client.store_stream(parts(4 * MIB), "one", size=CAPACITY * 3 // 4))
-    await until(lambda: bool(chunks(own_world)))
+    await advance_until(lambda: bool(chunks(own_world)))
     with pytest.raises(NotEnoughCopies, match="and other uploads need 1"):
         await own_world.client.store_stream(parts(MIB), "two", size=CAPACITY // 2)
     first.cancel()
@@ -263,23 +257,21 @@ async def test_the_last_free_space_is_reserved_only_once(own_world):
     await own_world.client.store("two", os.urandom(CAPACITY // 2))
 
 
-@pytest.mark.slow
 async def test_an_upload_waits_while_the_chunks_of_a_cancelled_one_are_deleted(own_world, monkeypatch):
     known = FileWriter.known_chunks
     monkeypatch.setattr(FileWriter, "known_chunks", lambda self, found: time.sleep(0.5) or known(self, found))
     await fill(own_world)
     first = asyncio.create_task(own_world.client.store_stream(parts(CAPACITY * 3 // 4), "one", size=CAPACITY * 7 // 8))
-    await until(lambda: chunks(own_world) > CAPACITY // MIB // 2)
+    await advance_until(lambda: chunks(own_world) > CAPACITY // MIB // 2)
     first.cancel()
-    await until(lambda: own_world.node.full.writer.is_discarding)
+    await advance_until(lambda: own_world.node.full.writer.is_discarding)
     await own_world.client.store("two", os.urandom(CAPACITY * 3 // 4))
 
 
-@pytest.mark.slow
 async def test_an_upload_that_does_not_fit_first_names_the_nodes_to_start(own_world):
     """Also if the cluster does not wait for that node any more."""
     vault = await own_world.join("vault")
-    await until(lambda: vault.node_id in own_world.node.full.context.peers.alive())
+    await advance_until(lambda: vault.node_id in own_world.node.full.context.peers.alive())
     await own_world.end(vault)
     later = patch.object(Mesh, "returning", return_value=frozenset())  # as after some seconds
     with later, pytest.raises(NotEnoughCopies, match="1 of 2 required copies"):
@@ -287,7 +279,7 @@ async def test_an_upload_that_does_not_fit_first_names_the_nodes_to_start(own_wo
     await fill(own_world)
     context = own_world.node.full.context
     await context.consensus.propose(SetMember(bytes(16), vault.node_id.digest, state="out"))
-    await until(lambda: len(context.members.layout.storing()) == 1)
+    await advance_until(lambda: len(context.members.layout.storing()) == 1)
     with later, pytest.raises(NotEnoughCopies, match=f"→ start {own_world.node.in_text(vault.node_id.short)}, or"):
         await own_world.client.store_stream(parts(MIB), "film", size=2 * CAPACITY)
 
@@ -295,37 +287,34 @@ async def test_an_upload_that_does_not_fit_first_names_the_nodes_to_start(own_wo
 async def begin(world, count, first=b"", ready=lambda: True):
     """Cancel an upload once the node has this many chunks and `ready()` is true."""
     storing = asyncio.create_task(world.client.store_stream(parts(CAPACITY * 3 // 4, first), "film"))
-    await until(lambda: (chunks(world) >= count and ready()) or storing.done())
+    await advance_until(lambda: (chunks(world) >= count and ready()) or storing.done())
     storing.cancel()
     await asyncio.gather(storing, return_exceptions=True)
 
 
-@pytest.mark.slow
 async def test_a_cancelled_upload_frees_its_space_for_others(own_world):
     """Until the space is needed, the upload can be repeated without sending its chunks again."""
     held = own_world.chunks[own_world.node.node_id]
     await fill(own_world)
     await begin(own_world, CAPACITY // MIB // 2)
     assert held.chunks
-    await status_when(own_world.client, lambda status: 0.9 * CAPACITY < status.room.free_bytes <= CAPACITY)
+    await advance_until(own_world.client.status, lambda status: 0.9 * CAPACITY < status.room.free_bytes <= CAPACITY)
     await own_world.client.store("photo", os.urandom(CAPACITY * 9 // 10))
 
 
-@pytest.mark.slow
 async def test_cancelled_uploads_count_as_free_only_with_the_chunks_that_arrived(own_world):
     await fill(own_world)
     client, uploads = own_world.client, own_world.node.full.aborted_uploads
     await client.store("photo", os.urandom(4 * MIB))
-    before = await status_when(client, lambda status: status.room.free_bytes < CAPACITY - 4 * MIB)
+    before = await advance_until(client.status, lambda status: status.room.free_bytes < CAPACITY - 4 * MIB)
     own_world.node.full.writer.finish_in_background(
         asyncio.create_task(uploads.discard({os.urandom(32): 2 * MIB}, immediately=False))  # it was still in flight
     )
     await begin(own_world, 6)
-    await until(lambda: bool(uploads.left_over_on()) and uploads.left_over_bytes() > 4 * MIB)
-    await status_when(client, lambda s: s.free < before.free and s.room.free_bytes == before.room.free_bytes)
+    await advance_until(lambda: bool(uploads.left_over_on()) and uploads.left_over_bytes() > 4 * MIB)
+    await advance_until(client.status, lambda s: s.free < before.free and s.room.free_bytes == before.room.free_bytes)
 
 
-@pytest.mark.slow
 async def test_a_stream_of_the_reported_size_gets_all_copies_although_a_cancelled_upload_is_in_the_way(own_world):
     """Takes seconds, because it waits for the reports of three nodes. The other two have room for the quorum."""
     client = own_world.client
@@ -333,14 +322,18 @@ async def test_a_stream_of_the_reported_size_gets_all_copies_although_a_cancelle
         await own_world.join("vault")
     await client.change_setting("chunk_bytes", MIB)
     await client.change_layout(MemberChange(str(own_world.node.node_id), capacity=CAPACITY))
-    empty = await status_when(client, lambda status: status.copies == 3 and 0 < status.room.free_bytes < CAPACITY)
+    empty = await advance_until(
+        client.status, lambda status: status.copies == 3 and 0 < status.room.free_bytes < CAPACITY
+    )
     await begin(own_world, 8)
-    await until(lambda: bool(own_world.node.full.aborted_uploads.left_over_on()))
-    await status_when(client, lambda status: status.free < 13 * MIB and status.room.free_bytes == empty.room.free_bytes)
+    await advance_until(lambda: bool(own_world.node.full.aborted_uploads.left_over_on()))
+    await advance_until(
+        client.status, lambda status: status.free < 13 * MIB and status.room.free_bytes == empty.room.free_bytes
+    )
     stored = await client.store_stream(parts(empty.room.free_bytes, ends=True), "film")
-    await until(lambda: not own_world.node.full.aborted_uploads.left_over_on())
+    await advance_until(lambda: not own_world.node.full.aborted_uploads.left_over_on())
     assert stored.size > 19 * MIB
-    await until(lambda: chunks(own_world) == stored.chunks)
+    await advance_until(lambda: chunks(own_world) == stored.chunks)
 
 
 def delay_page_until_abandoned(monkeypatch):
@@ -363,7 +356,6 @@ def delay_page_until_abandoned(monkeypatch):
 
 
 @pytest.mark.parametrize("upload", ["multipart", "large", "large with a page in flight"])
-@pytest.mark.slow
 async def test_an_ended_upload_frees_its_space_after_a_restart_but_a_purged_file_does_not(
     own_world, monkeypatch, upload
 ):
@@ -380,7 +372,7 @@ async def test_an_ended_upload_frees_its_space_after_a_restart_but_a_purged_file
             await begin(own_world, CAPACITY // MIB * 2 // 3)
         else:
             await begin(own_world, len(purged) + 4, ready=delay_page_until_abandoned(monkeypatch))
-        await until(lambda: own_world.node.full.aborted_uploads.left_over_bytes() > 0)
+        await advance_until(lambda: own_world.node.full.aborted_uploads.left_over_bytes() > 0)
     async with own_world.stopped():
         pass
     client = await own_world.client_of(own_world.node)
@@ -388,30 +380,27 @@ async def test_an_ended_upload_frees_its_space_after_a_restart_but_a_purged_file
     assert purged <= own_world.chunks[own_world.node.node_id].chunks.keys()
 
 
-@pytest.mark.slow
 async def test_a_cancelled_upload_no_longer_counts_as_free_once_it_is_repeated(own_world):
     await fill(own_world)
     film = os.urandom(CAPACITY * 3 // 4)
     await begin(own_world, CAPACITY // MIB // 2, film)
-    await until(lambda: own_world.node.full.aborted_uploads.left_over_bytes() > 0)
+    await advance_until(lambda: own_world.node.full.aborted_uploads.left_over_bytes() > 0)
     await own_world.client.store("film", film + os.urandom(CHUNK))
-    await status_when(own_world.client, lambda status: status.room.free_bytes <= CAPACITY // 4)
+    await advance_until(own_world.client.status, lambda status: status.room.free_bytes <= CAPACITY // 4)
 
 
-@pytest.mark.slow
 async def test_free_also_ends_the_cancelled_uploads_of_other_nodes(own_world):
     """They would otherwise count the deleted chunks as free space a second time."""
     follower = await own_world.join("full")
     client = await own_world.client_of(follower)
-    await status_when(client, lambda status: status.copies == 2)
+    await advance_until(client.status, lambda status: status.copies == 2)
     await client.store(f"{UPLOADS}bucket~1/00001", os.urandom(CHUNK))
     await client.remove(f"{UPLOADS}bucket~1", prefix=True, purge=True)
-    await until(lambda: follower.full.aborted_uploads.left_over_bytes() > 0)
+    await advance_until(lambda: follower.full.aborted_uploads.left_over_bytes() > 0)
     await own_world.client.free("deleted")
-    await until(lambda: not follower.full.aborted_uploads.left_over_bytes())
+    await advance_until(lambda: not follower.full.aborted_uploads.left_over_bytes())
 
 
-@pytest.mark.slow
 async def test_an_upload_waits_as_long_as_space_keeps_becoming_free(own_world, monkeypatch):
     """Takes seconds, because the deletions must outlast the usual wait several times."""
     monkeypatch.setattr(reservations, "WAIT_S", 1.5)
@@ -419,7 +408,7 @@ async def test_an_upload_waits_as_long_as_space_keeps_becoming_free(own_world, m
     await own_world.client.change_setting("grace_ms", 0)
     for number in range(18):
         await own_world.client.store(str(number), os.urandom(MIB))
-    await status_when(own_world.client, lambda status: status.room.free_bytes < 2 * MIB)
+    await advance_until(own_world.client.status, lambda status: status.room.free_bytes < 2 * MIB)
     storing = asyncio.create_task(own_world.client.store("film", os.urandom(18 * MIB)))
     for number in range(18):
         await own_world.client.remove(str(number), purge=True)
@@ -427,47 +416,44 @@ async def test_an_upload_waits_as_long_as_space_keeps_becoming_free(own_world, m
     await storing
 
 
-@pytest.mark.slow
 async def test_next_to_an_older_leader_free_names_it_and_a_cancelled_upload_frees_its_space(own_world, monkeypatch):
     """Takes about a second, because it waits for the reports of both nodes."""
     follower = await own_world.join("full")
     client = await own_world.client_of(follower)
     await client.change_layout(MemberChange(str(follower.node_id), capacity=CAPACITY))
     await fill(own_world)
-    await status_when(client, lambda status: 0 < status.room.free_bytes <= CAPACITY)
+    await advance_until(client.status, lambda status: 0 < status.room.free_bytes <= CAPACITY)
     leader = follower.full.context.peers.link(own_world.node.node_id)
     monkeypatch.setattr(leader.connection, "hello", replace(leader.hello, protocol_max=FreeSpace.protocol - 1))
     with pytest.raises(Refused, match=r"only the leader can free space, but node .* runs an older dfs.*upgrade it"):
         await client.free()
     storing = asyncio.create_task(client.store_stream(parts(CAPACITY * 3 // 4), "film"))
-    await until(lambda: chunks(own_world) >= CAPACITY // MIB // 2)
+    await advance_until(lambda: chunks(own_world) >= CAPACITY // MIB // 2)
     storing.cancel()
-    await until(lambda: follower.full.aborted_uploads.left_over_bytes() > 0)
+    await advance_until(lambda: follower.full.aborted_uploads.left_over_bytes() > 0)
     await client.store("photo", os.urandom(CAPACITY * 3 // 4))
     assert not leader.ended
 
 
-@pytest.mark.slow
 async def test_chunks_that_were_part_of_a_file_stay_for_the_grace_time(own_world):
     held, data = own_world.chunks[own_world.node.node_id].chunks, os.urandom(4 * CHUNK)
     await own_world.client.store("film", data)
     await own_world.client.remove("film", purge=True)
     old = set(held)
     await begin(own_world, len(old) + 40, data)
-    await until(lambda: own_world.node.full.aborted_uploads.left_over_bytes() > 0)
+    await advance_until(lambda: own_world.node.full.aborted_uploads.left_over_bytes() > 0)
     own_world.node.full.aborted_uploads.hurry()
-    await until(lambda: set(held) == old)
+    await advance_until(lambda: set(held) == old)
 
 
-@pytest.mark.slow
 async def test_the_chunks_of_many_failed_uploads_are_not_remembered(own_world, monkeypatch):
     monkeypatch.setattr(aborted_uploads, "KEPT_MAX", 1)
     held = own_world.chunks[own_world.node.node_id].chunks
     await begin(own_world, 10)
-    await until(lambda: own_world.node.full.aborted_uploads.left_over_bytes() > 0)
+    await advance_until(lambda: own_world.node.full.aborted_uploads.left_over_bytes() > 0)
     kept = len(held)
     await begin(own_world, kept + 10)
-    await until(lambda: len(held) == kept)
+    await advance_until(lambda: len(held) == kept)
 
 
 async def test_free_deletes_abandoned_parts_but_not_the_state_of_a_gateway(own_world, monkeypatch):

@@ -34,9 +34,7 @@ from dfs_core.store.data_dir import DataDir
 from dfs_core.transport.link import Link
 from dfs_core.transport.mesh import DialResult
 from tests.support.lost_cluster import LostCluster
-from tests.world import answer_when, until
-
-pytestmark = pytest.mark.slow
+from tests.support.virtual_time import advance_until
 
 
 @pytest.fixture
@@ -71,14 +69,14 @@ async def test_a_restored_cluster_continues_with_a_new_node_once_the_user_confir
     assert (found.number, found.keys, found.lost, found.passed_over) == (2, 1, (lost,), ())
     assert found.newest_ms > 0
     node = await cluster.start("new")
-    await until(lambda: bool(node.context.peers.alive()))
+    await advance_until(lambda: bool(node.context.peers.alive()))
     assert await node.retrieve("file") == cluster.data
     async with Client.connect(str(node.ready_line["control"])) as client:
         assert await client.find_access("minioadmin") == key
     assert [str(voter) for voter in node.voters] == [made.node_id]
     states = {str(member.node): member.state for member in node.full.catalog.layout().members}
     assert states[lost] == "removed"
-    await until(lambda: cluster.vault.context.members.revision == node.context.members.revision)
+    await advance_until(lambda: cluster.vault.context.members.revision == node.context.members.revision)
 
 
 async def test_the_reason_for_skipping_the_newest_snapshot_is_reported(cluster, monkeypatch):
@@ -176,7 +174,7 @@ async def test_an_old_sheet_is_refused_once_the_vaults_know_of_a_rotation(cluste
     reports, vault = cluster.full.full.context.reports, cluster.vault.node_id
     async with await Client.connect(str(cluster.full.ready_line["control"])) as client:
         await client.rotate_secret()
-    await until(lambda: reports[vault].secret_epoch == 2)
+    await advance_until(lambda: reports[vault].secret_epoch == 2)
     await cluster.lose_full_node()
     with pytest.raises(DfsError, match="accepts this recovery sheet"):
         await restored(cluster)
@@ -191,9 +189,9 @@ async def test_a_compromised_full_node_is_ignored_and_removed(cluster):
     made = await restored(cluster, addresses=both, ignores_full_nodes=True)
     assert made.snapshot.lost == (str(full.node_id),)
     node = await cluster.start("new")
-    await until(lambda: node.context.peers.alive() == {vault.node_id})
+    await advance_until(lambda: node.context.peers.alive() == {vault.node_id})
     assert await node.retrieve("file") == cluster.data
-    await until(lambda: full.node_id not in vault.context.peers.alive())
+    await advance_until(lambda: full.node_id not in vault.context.peers.alive())
 
 
 @pytest.mark.parametrize(("name", "is_missing"), [("cluster", True), ("cluster", False), ("epoch", False)])
@@ -278,7 +276,7 @@ async def test_files_that_were_purged_before_the_last_snapshot_come_back(cluster
     last = 2 + SNAPSHOTS_KEPT  # so the vault has no pointer to the states before
     for _ in range(SNAPSHOTS_KEPT):
         await upkeep.take()
-    await until(lambda: cluster.full.full.recovery.newest_snapshot_on(cluster.vault.node_id) == last)
+    await advance_until(lambda: cluster.full.full.recovery.newest_snapshot_on(cluster.vault.node_id) == last)
     await cluster.lose_full_node()
     made = await restored(cluster)
     assert (made.snapshot.number, made.snapshot.keys, made.snapshot.removed_later) == (2, 6, 5)
@@ -294,11 +292,11 @@ async def test_purged_files_that_the_vault_has_released_are_later_changes_and_no
     released = [Address.parse(address) for address in chunks_of(cluster, "purged")]
     async with Client.connect(str(cluster.full.ready_line["control"])) as client:
         await client.remove("purged", purge=True)
-        await answer_when(client.status, lambda it: (it.vaults.newer, it.vaults.deleted) == (1, 1))
-        await answer_when(client.status, lambda it: it.vaults.text.startswith("yes, the remaining files"))
+        await advance_until(client.status, lambda it: (it.vaults.newer, it.vaults.deleted) == (1, 1))
+        await advance_until(client.status, lambda it: it.vaults.text.startswith("yes, the remaining files"))
         await client.free("deleted")
-    await answer_when(cluster.vault.status, lambda it: it.vaults.deleted and it.vaults.snapshot_on)
-    await answer_when(cluster.vault.chunk_service.store.usage, lambda it: it.held_chunks == len(released))
+    await advance_until(cluster.vault.status, lambda it: it.vaults.deleted and it.vaults.snapshot_on)
+    await advance_until(cluster.vault.chunk_service.store.usage, lambda it: it.held_chunks == len(released))
     assert "'dfs-core recovery snapshot'" in (await cluster.run_on_vault("held", "--release", "--yes"))[1]
     assert not (await rehearsed(cluster)).ok, "the vault alone cannot know of the purge"
     code, output = await cluster.run("recovery", "drill", *cluster.sheet.text().split())
@@ -317,7 +315,7 @@ async def snapshots_that_the_vault_cannot_store(cluster):
     for _ in range(SNAPSHOTS_KEPT + 1):
         await recovery.snapshot_worker.take()
     last = cluster.full.full.catalog.snapshots()[-1].number
-    await until(lambda: recovery.newest_snapshot_on(cluster.vault.node_id) >= last)
+    await advance_until(lambda: recovery.newest_snapshot_on(cluster.vault.node_id) >= last)
 
 
 async def test_the_last_snapshot_of_a_full_vault_is_kept_named_and_restored(cluster):
@@ -325,10 +323,10 @@ async def test_the_last_snapshot_of_a_full_vault_is_kept_named_and_restored(clus
     worker, catalog = cluster.full.full.recovery.snapshot_worker, cluster.full.full.catalog
     while await worker.step():
         pass
-    await until(lambda: [each.number for each in catalog.snapshots()] == [1, *range(3, SNAPSHOTS_KEPT + 3)])
+    await advance_until(lambda: [each.number for each in catalog.snapshots()] == [1, *range(3, SNAPSHOTS_KEPT + 3)])
     async with Client.connect(str(cluster.vault.ready_line["control"])) as client:
         on_vault = {str(cluster.vault.node_id): 1}
-        await answer_when(client.status, lambda it: (it.vaults.snapshot, it.vaults.snapshot_on) == (9, on_vault))
+        await advance_until(client.status, lambda it: (it.vaults.snapshot, it.vaults.snapshot_on) == (9, on_vault))
     await cluster.lose_full_node()
     assert all(await cluster.vault.chunk_service.store.delete_many(list(cluster.vault_chunks)))  # into the hold
     for found in (await rehearsed(cluster), await restored(cluster)):
@@ -353,7 +351,7 @@ async def old_snapshots_after_cleanup(node):
     """Drop the snapshots that are not needed, and return the numbers of the rest without the newest ones."""
     parts = node.full
     worker = parts.recovery.snapshot_worker
-    await answer_when(worker.step, lambda worked: not worked and not worker.droppable(parts.catalog.snapshots()))
+    await advance_until(worker.step, lambda worked: not worked and not worker.droppable(parts.catalog.snapshots()))
     return [each.number for each in parts.catalog.snapshots()[:-SNAPSHOTS_KEPT]]
 
 
@@ -361,18 +359,18 @@ async def test_the_last_snapshot_of_a_full_vault_is_kept_while_the_vault_is_mark
     await cluster.take_snapshot()
     cluster.fill_vault()
     worker = cluster.full.full.recovery.snapshot_worker
-    await answer_when(worker.step, lambda _: worker.coverage.complete_on == {cluster.vault.node_id: 2})
+    await advance_until(worker.step, lambda _: worker.coverage.complete_on == {cluster.vault.node_id: 2})
     await cluster.stop(cluster.vault)
     vault, context = cluster.vault.node_id, cluster.full.full.context
-    await until(lambda: vault not in context.peers.alive())
+    await advance_until(lambda: vault not in context.peers.alive())
     await context.consensus.propose(SetMember(bytes(16), vault.digest, state="out", expects="joined"))
-    await until(lambda: context.members.member(vault).state == "out")
+    await advance_until(lambda: context.members.member(vault).state == "out")
     for _ in range(SNAPSHOTS_KEPT + 1):
         await worker.take()
     assert await old_snapshots_after_cleanup(cluster.full) == [2]
     await cluster.stop(cluster.full)
     restarted = await cluster.start("n1")
-    await until(lambda: restarted.full.consensus.leads)
+    await advance_until(lambda: restarted.full.consensus.leads)
     assert await old_snapshots_after_cleanup(restarted) == [2], "also by a leader that has never seen the vault"
 
 
@@ -391,7 +389,7 @@ async def snapshots_that_only_another_vault_stores(cluster, other):
     worker = cluster.full.full.recovery.snapshot_worker
     await snapshots_that_the_vault_cannot_store(cluster)
     newest = cluster.full.full.catalog.snapshots()[-1].number
-    await answer_when(worker.step, lambda _: worker.coverage.complete_on.get(other.node_id) == newest)
+    await advance_until(worker.step, lambda _: worker.coverage.complete_on.get(other.node_id) == newest)
 
 
 async def test_the_last_snapshot_of_a_full_vault_is_kept_between_its_return_and_being_marked_in(cluster):
@@ -400,7 +398,7 @@ async def test_the_last_snapshot_of_a_full_vault_is_kept_between_its_return_and_
     async with Client.connect(str(cluster.full.ready_line["control"])) as client:
         await client.set_worker("absence", "pause")  # so that the vault stays out although it is connected
     await context.consensus.propose(SetMember(bytes(16), vault.digest, state="out", expects="joined"))
-    await until(lambda: context.members.member(vault).state == "out")
+    await advance_until(lambda: context.members.member(vault).state == "out")
     assert await old_snapshots_after_cleanup(cluster.full) == [1]
     assert vault not in cluster.full.full.recovery.snapshot_worker.coverage.complete_on
 
@@ -451,7 +449,7 @@ async def test_releasing_the_hold_needs_force_if_the_vault_has_no_other_snapshot
         await snapshots_that_the_vault_cannot_store(cluster)
         await cluster.full.full.consensus.propose(DropSnapshot(bytes(16), 1))  # as an older leader does
     on_vault = {str(cluster.vault.node_id): catalog.snapshots()[-1].number if has_snapshot else 0}
-    await answer_when(cluster.vault.status, lambda status: status.vaults.snapshot_on == on_vault)
+    await advance_until(cluster.vault.status, lambda status: status.vaults.snapshot_on == on_vault)
     code, output = await cluster.run_on_vault("held", "--release", "--yes")
     assert (code, await store.which_here([junk])) == ((0, [False]) if has_snapshot else (1, [True]))
     assert ("This vault has no complete catalog snapshot" in output) is not has_snapshot
@@ -476,7 +474,7 @@ async def test_a_lost_chunk_of_an_old_snapshot_is_not_reported_as_lost_data(clus
     del cluster.vault_chunks[root]
     await cluster.come_back()
     async with Client.connect(str(cluster.full.ready_line["control"])) as client:
-        found = await answer_when(client.health, lambda it: "no file is affected" in "".join(it.reasons))
+        found = await advance_until(client.health, lambda it: "no file is affected" in "".join(it.reasons))
     assert (found.state != "LOST", found.report.lost_chunks) == (True, 1)
 
 
@@ -535,7 +533,7 @@ async def test_the_leader_tests_the_vaults_by_itself_and_every_node_shows_the_re
             cluster.full.chunk_service.health_board, "current", lambda: HealthFound(HealthReport(), "HEALTHY", [], 0.0)
         )
         assert not await worker.step(), "health does not promise anything yet"
-    await until(lambda: cluster.full.health.report.vaults.restorable)
+    await advance_until(lambda: cluster.full.health.report.vaults.restorable)
     with monkeypatch.context() as patch:
         patch.setattr(restore_drill, "RETRY_AFTER_S", 0.0)
         patch.setattr(cluster.full.context.peers, "reach", AsyncMock(return_value=DialResult(failure="no answer")))
@@ -544,18 +542,18 @@ async def test_the_leader_tests_the_vaults_by_itself_and_every_node_shows_the_re
     assert await worker.step()
     assert (worker.last.ok, worker.last.files, worker.last.read) == (True, 1, 1), worker.last
     assert not await worker.step(), "the next one is due in a week"
-    await until(lambda: cluster.vault.health.report.vaults.drilled == worker.last)
+    await advance_until(lambda: cluster.vault.health.report.vaults.drilled == worker.last)
     assert "could restore all 1 files" in cluster.vault.health.report.vaults.text
     monkeypatch.setattr("dfs_core.store.deletion_hold_index.DeletionHoldIndex.oldest_root", lambda index: 86_400.0)
     await cluster.vault.hold.update_alarms()
-    await until(lambda: "older snapshots back to" in cluster.vault.health.report.vaults.text)
+    await advance_until(lambda: "older snapshots back to" in cluster.vault.health.report.vaults.text)
     monkeypatch.setattr(restore_drill, "PERIOD_S", 0.0)
     intact = dict(cluster.vault_chunks)
     cluster.vault_chunks.clear()
     assert await worker.step()
     assert not worker.last.ok and worker.last.text
     monkeypatch.setattr(restore_drill, "PERIOD_S", 1e9)
-    await until(lambda: "failed" in cluster.vault.health.report.vaults.text)
+    await advance_until(lambda: "failed" in cluster.vault.health.report.vaults.text)
     cluster.vault_chunks |= intact
     assert (await cluster.run("recovery", "drill", *cluster.sheet.text().split()))[0] == 0
-    await until(lambda: "could restore all 1 files" in cluster.vault.health.report.vaults.text)
+    await advance_until(lambda: "could restore all 1 files" in cluster.vault.health.report.vaults.text)

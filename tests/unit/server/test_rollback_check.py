@@ -17,7 +17,7 @@ from dfs_core.server.members.surplus_copy_grace import DOCUMENT, OFTEN_RETURNS, 
 from dfs_core.transport.hello import Hello
 from tests.support.clock import ManualClock
 from tests.support.context import context
-from tests.world import until
+from tests.support.virtual_time import advance_until
 
 ME, OTHER, THIRD, VAULT = (NodeId(letter * 32) for letter in (b"m", b"o", b"t", b"v"))
 NONCE = b"my own nonce 123"
@@ -221,7 +221,7 @@ class World:
             for listener in self.listeners:
                 listener(known)
             self.clock.advance(hours * 3600)
-        await until(lambda: DOCUMENT in self.kept)  # it is saved in a thread
+        await advance_until(lambda: DOCUMENT in self.kept)  # it is saved in a thread
 
     def spares(self, free=50):
         return self.returns.current(lambda: {NAS: SimpleNamespace(free=free, capacity=100)}).keepers
@@ -242,7 +242,7 @@ async def test_surplus_copies_stay_for_some_time_after_a_return_where_there_is_s
     assert world.spares() == frozenset()
     await world.night()
     world.returns.end_grace_period()
-    await until(lambda: len(world.kept) == 2)
+    await advance_until(lambda: len(world.kept) == 2)
     world.returns = world.start()
     assert world.spares() == frozenset(), "a restart does not revive a grace period that was ended"
 

@@ -146,7 +146,6 @@ async def test_attributes_can_be_given_at_the_end_of_the_stream_unless_they_are_
     assert await world.names() == ["key"]
 
 
-@pytest.mark.slow
 async def test_composed_files_are_retrieved_with_their_folder_and_skipped_when_stored_again(own_world, tmp_path):
     client = own_world.client
     contents = {"large": [b"a" * (3 << 20), b"b" * 5_000, b"c" * (2 << 20)], "small": [b"tea", b" ", b"milk"]}

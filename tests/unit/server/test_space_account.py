@@ -14,7 +14,8 @@ from dfs_core.limits import KIB, MIB, PACKED_BYTES_MAX
 from dfs_core.model.ids import UPLOADS, Address
 from dfs_core.server.maintenance import chunk_census, reclaimable
 from dfs_core.util.format import format_size
-from tests.world import CHUNK, World, answer_when, status_when, until
+from tests.support.virtual_time import advance_until
+from tests.world import CHUNK, World
 
 pytestmark = pytest.mark.usefixtures("hurried")
 
@@ -61,7 +62,6 @@ async def test_a_chunk_is_in_its_most_valuable_category(own_world, monkeypatch, 
     assert freed == {"deleted": 7, "removed": 4, "versions": 2}, "neither kind alone frees the chunk that both use"
 
 
-@pytest.mark.slow
 async def test_free_spares_what_was_removed_or_replaced_while_its_question_was_open(own_world, monkeypatch):
     client = own_world.client
     for key in ("counted", "removed later", "replaced later"):
@@ -83,12 +83,11 @@ async def test_free_spares_what_was_removed_or_replaced_while_its_question_was_o
 
 
 @pytest.mark.parametrize("is_older", [False, True])
-@pytest.mark.slow
 async def test_the_chunks_of_a_running_upload_are_not_orphans_on_any_node(own_world, monkeypatch, is_older):
     other = await own_world.join("full")
     client, go_on = await own_world.client_of(other), asyncio.Event()
-    await status_when(client, lambda status: status.copies == 2)
-    await until(lambda: other.full.writer.chunk_bytes() == CHUNK)
+    await advance_until(client.status, lambda status: status.copies == 2)
+    await advance_until(lambda: other.full.writer.chunk_bytes() == CHUNK)
     if is_older:
         link = own_world.node.full.context.peers.link(other.node_id)
         monkeypatch.setattr(link.connection, "hello", replace(link.hello, protocol_max=MeasureSpace.protocol - 1))
@@ -100,7 +99,7 @@ async def test_the_chunks_of_a_running_upload_are_not_orphans_on_any_node(own_wo
             await asyncio.sleep(0.02)
 
     storing = asyncio.create_task(client.store_stream(endless(), "film"))
-    await until(lambda: all(len(store.chunks) > 4 for store in own_world.chunks.values()))
+    await advance_until(lambda: all(len(store.chunks) > 4 for store in own_world.chunks.values()))
     assert [set(in_chunks(each)) for each in (await accounts(own_world.client)).values()] == [{"unfinished"}] * 2
     assert "S3 parts can be freed an hour after" in (await own_world.run("free", "unfinished"))[1]
     assert {each.kind: each.expiry for each in (await client.space()).kinds}["unfinished"].endswith("S3 parts 7 d")
@@ -108,12 +107,11 @@ async def test_the_chunks_of_a_running_upload_are_not_orphans_on_any_node(own_wo
     await storing
 
 
-@pytest.mark.slow
 async def test_a_copy_is_surplus_only_while_the_intended_holder_has_its_own(own_world):
     client, other = own_world.client, await own_world.join("full")
     await client.change_setting("copies", 1)
     await client.set_worker("audit", "pause")
-    await status_when(client, lambda status: status.copies == 1)
+    await advance_until(client.status, lambda status: status.copies == 1)
     await client.store("film", os.urandom(CHUNK))
     holder, second = sorted(own_world.nodes.values(), key=lambda node: not own_world.chunks[node.node_id].chunks)
     ((address, data),) = own_world.chunks[holder.node_id].chunks.items()
@@ -123,13 +121,12 @@ async def test_a_copy_is_surplus_only_while_the_intended_holder_has_its_own(own_
     assert in_chunks((await accounts(await own_world.client_of(other)))[str(second.node_id)]) == {"current": 1}
 
 
-@pytest.mark.slow
 async def test_older_and_unreachable_nodes_show_what_is_known_and_mark_the_rest(own_world, monkeypatch):
     leader, follower, vault = own_world.node, await own_world.join("full"), await own_world.join()
     client = await own_world.client_of(follower)
-    await status_when(client, lambda status: status.copies == 3)
+    await advance_until(client.status, lambda status: status.copies == 3)
     await client.store("film", os.urandom(2 * CHUNK))
-    await status_when(client, lambda status: all(peer.bytes > 2 * CHUNK for peer in status.peers))
+    await advance_until(client.status, lambda status: all(peer.bytes > 2 * CHUNK for peer in status.peers))
     await own_world.end(vault)
     link = follower.full.context.peers.link(leader.node_id)
     monkeypatch.setattr(link.connection, "hello", replace(link.hello, protocol_max=MeasureSpace.protocol - 1))
@@ -149,7 +146,6 @@ def du(directory) -> int:
     return int(subprocess.run(["du", "-sB1", directory], capture_output=True, check=True).stdout.split()[0])
 
 
-@pytest.mark.slow
 async def test_the_account_adds_up_to_the_directory_and_all_commands_agree(tmp_path):
     """Runs a full node, a vault and a witness on real files, and waits for their reports."""
     async with World.running(tmp_path) as world:
@@ -157,7 +153,7 @@ async def test_the_account_adds_up_to_the_directory_and_all_commands_agree(tmp_p
         async with world.stopped():
             pass
         client, vault, witness = await world.client_of(world.node), await world.join(), await world.join("witness")
-        await status_when(client, lambda status: status.copies == 2)
+        await advance_until(client.status, lambda status: status.copies == 2)
         await store_every_kind(client)
         await client.store("packed", os.urandom(40 * CHUNK))  # so that too little is dead for compaction
         await client.store("inline", os.urandom(KIB))
@@ -173,8 +169,8 @@ async def test_the_account_adds_up_to_the_directory_and_all_commands_agree(tmp_p
             return [found[str(node)].used_bytes - du(tmp_path / name) for node, name in world.folders.items()]
 
         there = await world.client_of(vault)
-        await status_when(there, lambda status: status.held.chunks >= 7)
-        await answer_when(differences, lambda found: found == [0, 0, 0])  # the log grows in between, now and then
+        await advance_until(there.status, lambda status: status.held.chunks >= 7)
+        await advance_until(differences, lambda found: found == [0, 0, 0])  # the log grows in between, now and then
 
         async def disagreements() -> list[tuple]:
             found, pairs = await accounts(client), []
@@ -186,7 +182,7 @@ async def test_the_account_adds_up_to_the_directory_and_all_commands_agree(tmp_p
                 pairs += [(account.free, status.free), (account.free, peer.free), (account.reserve, status.reserve)]
             return [pair for pair in pairs if pair[0] != pair[1]]
 
-        await answer_when(disagreements, lambda found: not found)
+        await advance_until(disagreements, lambda found: not found)
         found = await accounts(client)
         full, held, voting = (found[str(node.node_id)] for node in (world.node, vault, witness))
         assert full.used["dead"] > 7 * CHUNK and full.used["other"] > MIB

@@ -7,8 +7,9 @@ import pytest
 
 from dfs_core.errors import NotEnoughCopies
 from dfs_core.server.log_space import LogSpace
+from tests.support.virtual_time import advance_until
 from tests.unit.gateway.conftest import answer
-from tests.world import CHUNK, status_when
+from tests.world import CHUNK
 
 __all__ = ("answer",)
 
@@ -23,7 +24,7 @@ def store(own_world):
 
 async def use_up_the_log_room(client, monkeypatch):
     monkeypatch.setattr(LogSpace, "adjust", lambda *_: 0)
-    await status_when(client, lambda status: "no files can be added" in str(status.alarms))
+    await advance_until(client.status, lambda status: "no files can be added" in str(status.alarms))
 
 
 async def test_a_restore_is_refused(client, monkeypatch):

@@ -22,7 +22,8 @@ from dfs_core.limits import BAN_S_MAX, GIB
 from dfs_core.server.api import status as status_module
 from dfs_core.server.api.status import WATCH_INTERVAL_S_MIN, comparable
 from dfs_core.server.cluster_join import join
-from tests.world import CHUNK, recorded, status_when, until
+from tests.support.virtual_time import advance_until
+from tests.world import CHUNK, recorded
 
 GONE = PeerLost("ab", "gone")
 
@@ -50,7 +51,6 @@ async def test_a_node_describes_itself_and_counts_no_hidden_files(own_world):
     assert status.term > 0 and status.applied_index == status.commit_index > 4
 
 
-@pytest.mark.slow
 async def test_every_node_is_listed_with_its_link_and_its_last_report(own_world):
     client, vault = own_world.client, await own_world.join()
     me, other = str(own_world.node.node_id), str(vault.node_id)
@@ -61,7 +61,9 @@ async def test_every_node_is_listed_with_its_link_and_its_last_report(own_world)
     def peers(status):
         return {peer.node: peer for peer in status.peers}
 
-    near = await status_when(client, lambda status: peers(status)[other].chunks and peers(status)[other].rtt_ms >= 0)
+    near = await advance_until(
+        client.status, lambda status: peers(status)[other].chunks and peers(status)[other].rtt_ms >= 0
+    )
     own, peer = peers(near)[me], peers(near)[other]
     assert (own.liveness, own.seen_s, own.rtt_ms, own.error) == ("self", 0, 0, "")
     assert (own.voter, own.leader, own.applied, own.chunks) == (True, True, near.applied_index, 1)
@@ -70,7 +72,7 @@ async def test_every_node_is_listed_with_its_link_and_its_last_report(own_world)
     assert 0 < peer.free < GIB and 0 <= peer.seen_s < 5 and peer.up_s > 0
     assert peer.sent_bytes > CHUNK and peer.received_bytes > 0
     assert (own.addresses, peer.addresses) == ([near.listen], [vault.ready_line["listen"]])
-    far = await status_when(there, lambda now: peers(now)[me].applied >= own.applied)
+    far = await advance_until(there.status, lambda now: peers(now)[me].applied >= own.applied)
     while (far.health, far.copies_found) != (near.health, near.copies_found):  # both can still change
         await asyncio.sleep(0.05)
         near, far = await client.status(), await there.status()
@@ -101,11 +103,11 @@ async def test_folders_and_gateways_are_listed_while_their_programs_run(world):
         *(asyncio.create_task(world.client.announce_folder(folder)) for folder in folders),
         *(asyncio.create_task(world.client.announce_gateway(gateway)) for gateway in gateways),
     ]
-    await status_when(world.client, lambda status: listed(status) == (folders, gateways))
+    await advance_until(world.client.status, lambda status: listed(status) == (folders, gateways))
     for task in running:
         task.cancel()
     await asyncio.wait(running)
-    await status_when(world.client, lambda status: listed(status) == (set(), set()))
+    await advance_until(world.client.status, lambda status: listed(status) == (set(), set()))
 
 
 async def test_a_watcher_gets_the_state_what_was_recorded_before_and_every_event_since(world, monkeypatch):
@@ -129,7 +131,7 @@ async def test_a_watcher_gets_the_state_what_was_recorded_before_and_every_event
         await world.put("a")
         changed = await anext(event async for event in events if isinstance(event, KeyChanged))
         assert changed.entry.key == world.key("a")
-    await until(lambda: not world.node.events.watched)
+    await advance_until(lambda: not world.node.events.watched)
 
 
 @pytest.mark.parametrize(("interval_s", "quiet_s"), [(0.0, 0.0), (-1.0, 0.0), (0.1, 0.3)])
@@ -169,10 +171,10 @@ async def test_an_unchanged_state_is_omitted_during_quiet_s(world, monkeypatch):
 
     monkeypatch.setattr(status_module, "comparable", lambda status: (compared.append(status), comparable(status))[1])
     listening = asyncio.create_task(listen())
-    await until(lambda: len(compared) > 6)  # two at each look
+    await advance_until(lambda: len(compared) > 6)  # two at each look
     assert all(comparable(one) != comparable(next_) for one, next_ in pairwise(told))
     await world.put("a")
-    await until(lambda: told[-1].keys == told[0].keys + 1)
+    await advance_until(lambda: told[-1].keys == told[0].keys + 1)
     listening.cancel()
 
 
@@ -188,7 +190,6 @@ async def test_a_growing_age_is_a_change_of_the_state_only_if_a_peer_is_silent(w
     assert comparable(replace(status, keys=status.keys + 1)) != comparable(status)
 
 
-@pytest.mark.slow
 async def test_a_peer_is_disconnected_or_banned_for_a_time_and_allowed_again(own_world):
     client, vault, watcher = own_world.client, await own_world.join(), own_world.node.events.subscribe()
     node = str(vault.node_id)
@@ -218,14 +219,13 @@ async def test_a_peer_is_disconnected_or_banned_for_a_time_and_allowed_again(own
                 await act(who)
 
 
-@pytest.mark.slow
 async def test_no_node_separates_itself_from_a_majority(own_world):
     vault, other = await own_world.join(), await own_world.join("full")
     there, first, second = await own_world.client_of(vault), str(own_world.node.node_id), str(other.node_id)
-    await until(lambda: len(own_world.node.voters) == 2)
+    await advance_until(lambda: len(own_world.node.voters) == 2)
     with pytest.raises(Refused, match="this node would reach only 1 of 2 voters and needs 2"):
         await own_world.client.ban_peer(second)
-    await status_when(there, lambda status: [peer.liveness for peer in status.peers].count("up") == 2)
+    await advance_until(there.status, lambda status: [peer.liveness for peer in status.peers].count("up") == 2)
     with pytest.raises(Refused, match="would reach only 1 of 2"):  # it takes all full nodes as voters
         await there.ban_peer(first)
     await own_world.end(other)

@@ -20,7 +20,7 @@ from dfs_core.store.vault_reader import open_vault_reader
 from tests.support.clock import ManualClock
 from tests.support.damaged_files import away, damage
 from tests.support.odd_files import KINDS, make_odd
-from tests.world import until
+from tests.support.virtual_time import advance_until
 
 from .disks import file_of
 
@@ -234,7 +234,7 @@ async def test_a_compaction_failure_is_logged_once(tmp_path, monkeypatch, caplog
     store = await filled(tmp_path, packed_bytes=100, disk=disk)
     disk.path = str(packs_in(tmp_path)[0])
     await store.delete_many(list(CHUNKS))
-    await until(lambda: disk.refusals >= 3)
+    await advance_until(lambda: disk.refusals >= 3)
     await store.close()
     assert len([each for each in caplog.records if each.levelno >= logging.WARNING]) == 1
 

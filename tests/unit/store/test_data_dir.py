@@ -196,7 +196,6 @@ def make(path: Path, disk: RecordingDisk) -> tuple[bytes, int]:
     return redeemed
 
 
-@pytest.mark.slow
 def test_a_creation_interrupted_at_any_step_can_be_finished_with_the_same_key(tmp_path):
     """Whatever a power cut at that step leaves: so each file is synced before the next one says that it is there."""
     disk, root = RecordingDisk(), tmp_path / "disk"

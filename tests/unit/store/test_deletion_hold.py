@@ -383,7 +383,6 @@ async def test_the_vault_reader_finds_held_chunks_and_snapshot_arrivals(tmp_path
     await check()
 
 
-@pytest.mark.slow
 async def test_a_vault_where_nothing_happens_writes_rarely_and_a_kill_loses_little_of_its_time(
     vault, store, monkeypatch
 ):

@@ -264,7 +264,6 @@ STEPS = st.lists(
 
 @given(steps=STEPS)
 @settings(max_examples=40, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
-@pytest.mark.slow
 def test_after_any_sequence_exactly_the_unfinished_tasks_are_returned(steps, tmp_path_factory):
     state = NodeState(tmp_path_factory.mktemp("state") / "state.sqlite")
     queue, now = ResyncQueue(state), NOW

@@ -16,7 +16,7 @@ from dfs_core.store.object_storage_client import ServiceClient
 from dfs_core.store.object_url import CONCURRENCY, ObjectUrl
 from tests.support.object_service import serving
 from tests.support.objects import NODE, opened
-from tests.world import until
+from tests.support.virtual_time import advance_until
 
 TEA = Address.of(b"tea")
 
@@ -78,7 +78,7 @@ async def test_slow_uploads_delay_no_other_request(service, tmp_path):
     slow, goes_on = [b"slow %d" % number for number in range(CONCURRENCY)], threading.Event()
     service.rule = lambda request: goes_on.wait(30) and None if request.body in slow else None
     uploads = [asyncio.create_task(store.put(Address.of(chunk), chunk)) for chunk in slow]
-    await until(lambda: service.most >= CONCURRENCY)
+    await advance_until(lambda: service.most >= CONCURRENCY)
     assert await store.get(TEA) == b"tea"
     assert not any(upload.done() for upload in uploads)
     goes_on.set()

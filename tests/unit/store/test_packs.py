@@ -21,7 +21,7 @@ from tests.support.chunks_on_disk import chunks_on_disk
 from tests.support.crash_disk import RecordingDisk
 from tests.support.damaged_files import damage
 from tests.support.odd_files import KINDS, lengthen, make_odd
-from tests.world import until
+from tests.support.virtual_time import advance_until
 
 from .disks import FailingDisk
 
@@ -73,7 +73,6 @@ async def test_many_chunks_are_stored_and_deleted_with_one_sync_each(tmp_path):
 
 
 @pytest.mark.parametrize("with_index", [True, False])
-@pytest.mark.slow
 async def test_a_damaged_byte_loses_at_most_its_own_chunk(tmp_path, with_index):
     (tmp_path / "sound").mkdir()
     await (await filled(tmp_path / "sound")).close()
@@ -93,7 +92,6 @@ async def test_a_damaged_byte_loses_at_most_its_own_chunk(tmp_path, with_index):
         shutil.rmtree(folder)
 
 
-@pytest.mark.slow
 async def test_a_damaged_or_truncated_index_is_rebuilt(tmp_path):
     await (await filled(tmp_path)).close()
     (index,) = files_in(tmp_path, ".index")
@@ -148,7 +146,6 @@ async def test_a_list_of_deletions_with_a_corrupt_size_is_still_read_and_extende
     assert await intact(tmp_path) == {HONEY, SUGAR}
 
 
-@pytest.mark.slow
 async def test_damage_to_the_list_of_deletions_loses_no_chunk(tmp_path):
     store = await filled(tmp_path)
     await store.delete_many([TEA, MILK])
@@ -262,12 +259,11 @@ async def test_a_full_chunk_store_reclaims_the_space_of_deleted_chunks(tmp_path,
     store.set_capacity(0)
     with pytest.raises(StoreFull):
         await store.put(Address.of(bytes(size)), bytes(size))
-    await until(lambda: not garbage[0].exists())
+    await advance_until(lambda: not garbage[0].exists())
     assert await store.which(list(CHUNKS)) == [False, True, True, True]
     await store.close()
 
 
-@pytest.mark.slow
 async def test_a_few_deleted_chunks_are_reclaimed_once_space_is_low(tmp_path, monkeypatch):
     monkeypatch.setattr(packs, "PACK_BYTES", 4 * MIB)
     contents = [os.urandom(256 * KIB) for _ in range(128)]
@@ -287,7 +283,7 @@ async def test_a_few_deleted_chunks_are_reclaimed_once_space_is_low(tmp_path, mo
     store.set_capacity((await store.usage()).stored_bytes + 12 * MIB)
     monkeypatch.undo()  # from here on, compaction begins by itself
     await store.usage()  # as each heartbeat does
-    await until(lambda: on_disk() < 31 * MIB)
+    await advance_until(lambda: on_disk() < 31 * MIB)
     assert await store.which(addresses) == [at % 8 > 0 for at in range(128)]
     await store.close()
 
@@ -364,7 +360,6 @@ def small_packs(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.usefixtures("small_packs")
 @pytest.mark.parametrize("seed", range(4))
-@pytest.mark.slow
 async def test_after_any_sequence_exactly_the_undeleted_chunks_are_stored(tmp_path, seed):
     """Random changes, with clean and sudden ends of the process in between, and chunks on both sides of the limit."""
     dice = random.Random(seed)

@@ -98,7 +98,6 @@ STORIES += [cut_a_pack_off_and_delete_what_was_moved]
 
 
 @pytest.mark.parametrize("story", STORIES, ids=lambda story: story.__name__)
-@pytest.mark.slow
 async def test_a_crash_at_any_step_breaks_no_promise(tmp_path, story):
     assert await breaches(tmp_path, story, RecordingDisk(), PACKED_BYTES_MAX) == []
 

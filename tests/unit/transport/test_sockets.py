@@ -23,6 +23,8 @@ from tests.support.frames import FrameDecoder
 from .connection_pair import give, hello
 from .nodes import BEN, CERTIFICATES, until
 
+pytestmark = pytest.mark.real_time
+
 
 class Transport:
     """Writes into a list; full when it is told to be."""

@@ -40,7 +40,7 @@ from dfs_core.server.cluster_init import init
 from tests.support.chunks_on_disk import chunks_on_disk
 from tests.support.clock import ManualClock
 from tests.support.context import context
-from tests.world import until
+from tests.support.virtual_time import advance_until
 
 from ..chunk_world import node_id
 from ..conftest import record
@@ -70,7 +70,6 @@ async def content_of(node, kept):
     return target.getvalue()
 
 
-@pytest.mark.slow
 async def test_a_sealed_snapshot_round_trips_even_if_one_chunk_of_a_group_is_missing(node, tmp_path):
     for number in range(40):
         await node.store(f"a/rather/long/key/number/{number:04d}" * 20, b"x" * 4000)
@@ -114,7 +113,7 @@ async def test_a_snapshot_on_request_during_the_workers_check_causes_no_further_
     async def take_meanwhile(kept):
         if asyncio.current_task() is test:  # the node runs the same worker in the background
             await worker.take()
-            await until(lambda: node.full.recovery.newest_snapshot_on(node.node_id) == 2)
+            await advance_until(lambda: node.full.recovery.newest_snapshot_on(node.node_id) == 2)
 
     monkeypatch.setattr(worker.coverage, "check", take_meanwhile)
     await worker.step()

@@ -151,7 +151,6 @@ async def test_an_orphan_has_a_grace_period_from_its_discovery(bench, grace_ms, 
     assert bench.files.catalog.counts().condemned_bytes == 77
 
 
-@pytest.mark.slow
 async def test_a_condemned_chunk_is_not_condemned_again_before_all_have_deleted_it(bench):
     bench.strays = [(STRAY, 77)]
     await bench.collect.step()

@@ -15,7 +15,7 @@ from dfs_core.replication.workers.worker import WorkerRunner, WorkerStats
 from dfs_core.store.local_backend import FileChunkStore
 from dfs_core.store.node_state import Item, ResyncQueue
 from tests.support.context import context
-from tests.world import until
+from tests.support.virtual_time import advance_until
 
 from ..chunk_world import cancel, node_id, settle
 from .repair_world import Cluster
@@ -39,7 +39,7 @@ class Bench(Cluster):
     async def rest(self):
         """Let the worker look at its queue twice more, so that what it was going to do it has done."""
         seen = len(self.lengths)
-        await until(lambda: len(self.lengths) >= seen + 3)
+        await advance_until(lambda: len(self.lengths) >= seen + 3)
 
     async def stop(self):
         await cancel(self.running)
@@ -66,14 +66,14 @@ async def test_when_a_node_returns_the_copies_that_need_it_are_made_immediately(
     await bench.stores[source].put(TEA, b"tea")
     bench.down.add(away)
     bench.owed.add(TEA, holder)
-    await until(lambda: 1 in bench.lengths)
+    await advance_until(lambda: 1 in bench.lengths)
     await bench.rest()
     bench.owed.peer_returned(({OTHER, THIRD} - {away}).pop())
     await bench.rest()
     assert TEA not in bench.stores[holder].chunks, "somebody else is back"
     bench.down.clear()
     bench.owed.peer_returned(away)
-    await until(lambda: TEA in bench.stores[holder].chunks)
+    await advance_until(lambda: TEA in bench.stores[holder].chunks)
 
 
 @pytest.mark.parametrize("failure", [StoreFull("full"), RemoteProtocolError("nonsense"), PeerUnreachable("", "down")])
@@ -81,15 +81,15 @@ async def test_a_failed_copy_is_retried_later(bench, failure):
     await bench.stores[ME].put(TEA, b"tea")
     bench.failing[OTHER] = failure
     bench.owed.add(TEA, OTHER)
-    await until(lambda: 1 in bench.lengths)
+    await advance_until(lambda: 1 in bench.lengths)
     await bench.rest()
     bench.failing.clear()
     await bench.rest()
     assert bench.me.peers.sent == []
     assert not bench.running.done()
     bench.clock.advance(RESYNC_BACKOFF_S_MAX)
-    await until(lambda: TEA in bench.stores[OTHER].chunks)
-    await until(lambda: bench.lengths[-1] == 0)
+    await advance_until(lambda: TEA in bench.stores[OTHER].chunks)
+    await advance_until(lambda: bench.lengths[-1] == 0)
 
 
 @pytest.mark.parametrize("write", ["done", "failed", "postpone"])
@@ -115,13 +115,13 @@ async def test_tasks_that_a_full_disk_could_not_save_are_retried(bench, monkeypa
 async def test_a_damaged_own_copy_is_quarantined_and_replaced_once_another_one_is_there(bench):
     bench.stores[ME].chunks[TEA] = b"rot"
     bench.owed.add(TEA, ME)
-    await until(lambda: bench.stores[ME].quarantined == [(TEA, b"rot")])
+    await advance_until(lambda: bench.stores[ME].quarantined == [(TEA, b"rot")])
     await bench.rest()
     assert bench.lengths[-1] == 1, "it is still owed: somebody may come back with it"
     assert TEA not in bench.stores[ME].chunks
     await bench.stores[OTHER].put(TEA, b"tea")
     bench.owed.peer_returned(OTHER)
-    await until(lambda: bench.stores[ME].chunks.get(TEA) == b"tea")
+    await advance_until(lambda: bench.stores[ME].chunks.get(TEA) == b"tea")
 
 
 @pytest.mark.parametrize("state", ["removed", "draining", "out"])
@@ -131,7 +131,7 @@ async def test_a_former_holder_gets_no_copy(bench, state):
     for _ in range(3):
         bench.owed.add(TEA, OTHER)
         bench.owed.add(TEA, node_id(9))  # it was never a member
-    await until(lambda: 2 in bench.lengths and bench.lengths[-1] == 0)
+    await advance_until(lambda: 2 in bench.lengths and bench.lengths[-1] == 0)
     assert bench.me.peers.sent == []
 
 
@@ -149,7 +149,7 @@ async def owe_many(bench, holder, number, size=600):
 
 async def test_small_chunks_that_this_node_lacks_are_fetched_in_a_batch(bench):
     contents = await owe_many(bench, ME, 400)
-    await until(lambda: 400 in bench.lengths and bench.lengths[-1] == 0)
+    await advance_until(lambda: 400 in bench.lengths and bench.lengths[-1] == 0)
     assert bench.stores[ME].chunks == contents
     assert set(bench.me.restored) == set(contents)
     assert len(bench.me.peers.messages) <= 2, "one to each holder"
@@ -162,7 +162,7 @@ async def test_a_returned_node_is_queried_once_and_gets_its_missing_small_chunks
         data = b"%06d" % number * 100
         await bench.stores[OTHER].put(Address.of(data), data)
     contents = await owe_many(bench, OTHER, 200)
-    await until(lambda: 200 in bench.lengths and bench.lengths[-1] == 0)
+    await advance_until(lambda: 200 in bench.lengths and bench.lengths[-1] == 0)
     assert bench.stores[OTHER].chunks == contents
     assert sum(isinstance(request, AskChunks) for _, request in bench.asked) == 1
     assert len(bench.me.peers.messages) == messages
@@ -175,7 +175,7 @@ async def test_many_chunks_are_fetched_even_if_they_exceed_one_batch_or_one_hold
 ):
     bench.me.peers.answering = {OTHER: b"rot"} if damaged else {}
     contents = await owe_many(bench, ME, 40, size)
-    await until(lambda: 40 in bench.lengths and bench.lengths[-1] == 0)
+    await advance_until(lambda: 40 in bench.lengths and bench.lengths[-1] == 0)
     assert bench.stores[ME].chunks == contents
 
 
@@ -183,11 +183,11 @@ async def test_many_chunks_are_fetched_even_if_they_exceed_one_batch_or_one_hold
 async def test_a_full_disk_leaves_the_chunks_queued_and_they_are_not_moved_in_vain(bench, holder):
     bench.stores[holder].set_capacity(0)
     await owe_many(bench, holder, 40)
-    await until(lambda: bench.lengths.count(40) > 20)
+    await advance_until(lambda: bench.lengths.count(40) > 20)
     assert len(bench.me.peers.messages) <= 2 + 40, "together once, then each once"
     bench.stores[holder].set_capacity(GIB)
     bench.clock.advance(RESYNC_BACKOFF_S_MAX)
-    await until(lambda: bench.lengths[-1] == 0)
+    await advance_until(lambda: bench.lengths[-1] == 0)
     assert len(bench.stores[holder].chunks) == 40
 
 
@@ -209,7 +209,7 @@ async def test_transferred_bytes_are_counted_and_limited(bench):
     while len(bench.me.restored) < 6:
         bench.clock.advance(0.05)
         await asyncio.sleep(0.001)
-    await until(lambda: bench.me.resync.stats.done == 6)
+    await advance_until(lambda: bench.me.resync.stats.done == 6)
     assert bench.me.resync.stats.done_bytes == 6000
     assert bench.clock.now() >= 4.0, "the first may be a large one, the others wait for their turn"
     assert "1,000 bytes a second" in bench.me.resync.stats.detail

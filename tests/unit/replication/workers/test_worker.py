@@ -18,7 +18,7 @@ from dfs_core.replication.workers.worker import (
 )
 from tests.support.clock import ManualClock
 from tests.support.context import Heard, context
-from tests.world import until
+from tests.support.virtual_time import advance_until
 
 from ..chunk_world import KeptInMemory, cancel, settle
 
@@ -211,7 +211,7 @@ class CrewBench:
         self.running = asyncio.create_task(self.crew.run())
 
     async def until(self, name, state):
-        await until(lambda: self.crew.status(name).state == state)
+        await advance_until(lambda: self.crew.status(name).state == state)
 
 
 @pytest.fixture
@@ -233,7 +233,7 @@ async def test_changes_are_published_once_and_bursts_together(crew):
     await pass_time(crew.clock, 1.0)
     crew.events.events.clear()
     crew.first.give(*[0.0] * 50)
-    await until(lambda: crew.first.stats.done == 50)
+    await advance_until(lambda: crew.first.stats.done == 50)
     await settle()
     await pass_time(crew.clock, 1.0)
     assert [(event.worker.name, event.worker.done) for event in crew.events.events] == [("first", 50)]
