@@ -9,17 +9,16 @@ from unittest.mock import patch
 
 from dfs_core.crypto.recovery import RecoverySheet
 from dfs_core.server import Node
-from dfs_core.server.members import heartbeat
-from dfs_core.server.recovery import secret_and_snapshot_upkeep
 from dfs_core.server.recovery.restore import restore
 from tests.support.virtual_time import advance_until
 from tests.world import World
 
-OFTEN_S = 0.05  # instead of once a second, so that nodes exchange their states quickly
-
 
 class LostCluster:
-    """`async with LostCluster(folder) as cluster:` creates a cluster, stores one file and takes a snapshot."""
+    """`async with LostCluster(folder) as cluster:` creates a cluster, stores one file and takes a snapshot.
+
+    Missing copies are repaired. The other workers that add or delete chunks are paused until `resume`.
+    """
 
     full: Node
     vault: Node
@@ -30,9 +29,8 @@ class LostCluster:
         self._stack, self._restored = AsyncExitStack(), 0
 
     async def __aenter__(self) -> Self:
-        self._stack.enter_context(patch.object(heartbeat, "PING_INTERVAL_S", OFTEN_S))
-        self._stack.enter_context(patch.object(secret_and_snapshot_upkeep, "SHARE_PAUSE_S", OFTEN_S))
         self._world = await self._stack.enter_async_context(World.running(self.folder))
+        self._world.resume("resync", "rebalance")
         self.sheet = RecoverySheet.parse(self._world.founded.recovery_sheet)
         self.full, self.vault = self._world.node, await self._world.join()
         self.vault_chunks = self._world.chunks[self.vault.node_id].chunks  # a test may damage or lose some
@@ -51,12 +49,15 @@ class LostCluster:
     def full_address(self) -> str:
         return str(self.full.ready_line["listen"])
 
+    def resume(self, *names: str) -> None:
+        """Run these workers on all present and future nodes."""
+        self._world.resume(*names)
+
     async def take_snapshot(self) -> None:
         """Take a snapshot and wait until the vault has everything needed for a restore."""
         parts, chunks = self.full.full.recovery, self._world.chunks[self.full.node_id].chunks
         await parts.snapshot_worker.take()
         newest = self.full.full.catalog.snapshots()[-1].number
-        # A restored node also takes one by itself, which may follow this one.
         await advance_until(lambda: parts.newest_snapshot_on(self.vault.node_id) >= newest)
         await advance_until(lambda: chunks.keys() <= self.vault_chunks.keys())
 
