@@ -18,8 +18,9 @@ from dfs_core.replication.workers.audit import Audit, RepairNotices
 from dfs_core.store.memory import MemoryChunkStore
 from tests.support.clock import ManualClock
 from tests.support.context import context
+from tests.support.virtual_time import settle
 
-from .chunk_world import beside, node_id, settle
+from .chunk_world import beside, node_id
 
 ME = node_id(1)
 

@@ -45,12 +45,6 @@ async def cancel(*tasks: asyncio.Task[Any]) -> None:
     await asyncio.wait(tasks)
 
 
-async def settle() -> None:
-    """Let every task go as far as it can without time passing."""
-    for _ in range(20):
-        await asyncio.sleep(0)
-
-
 @asynccontextmanager
 async def beside(work: Coroutine[Any, Any, None]) -> AsyncGenerator[None]:
     """Run `work` in the background for the duration of the block."""

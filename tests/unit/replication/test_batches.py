@@ -17,7 +17,7 @@ from dfs_core.model.ids import NodeId, VersionId
 from dfs_core.replication.files.batch_reader import read_batch
 from dfs_core.replication.files.batch_writer import NewFile, UploadBatcher, write_batch
 from dfs_core.replication.files.writer import BytesSource, UploadRequest
-from tests.support.virtual_time import advance_until
+from tests.support.virtual_time import advance, advance_until
 
 from .chunk_world import World, cancel, node_id
 from .file_world import Files
@@ -277,7 +277,7 @@ async def test_cancelled_uploads_are_not_committed_later_and_do_not_disturb_the_
 
     files.world.slow = OTHERS
     storing = [asyncio.create_task(upload(key)) for key in "abcd"]  # two start immediately, and two wait
-    await asyncio.sleep(0.01)
+    await advance(0.01)
     for cancelled in (storing[0], storing[2]):
         await cancel(cancelled)
     await advance_until(lambda: len(files.log.commands) == 2)
@@ -294,7 +294,7 @@ async def test_an_upload_that_is_retried_after_a_lost_connection_succeeds(files,
     request = UploadRequest("key", VersionId(os.urandom(16)), len(data), 5, 0o600)
     file = NewFile(request, memoryview(data), lambda *_: None)
     first = asyncio.create_task(collector.store_from_memory(file))
-    await asyncio.sleep(0.01)
+    await advance(0.01)
     await cancel(first)
     files.world.going_on.set()
     assert (await collector.store_from_memory(file)).version

@@ -34,9 +34,9 @@ from dfs_core.replication.chunks.deferred_fsync import DeferredFsyncQueue
 from dfs_core.replication.chunks.gc_race_recovery import recount_copies
 from dfs_core.replication.chunks.transfer_limits import Budget
 from dfs_core.store.local_backend import FileChunkStore
-from tests.support.virtual_time import advance_until
+from tests.support.virtual_time import advance, advance_until, settle
 
-from .chunk_world import World, node_id, settle
+from .chunk_world import World, node_id
 from .conftest import PAGE
 
 TEA = b"tea" * 1000
@@ -132,17 +132,13 @@ async def test_a_chunk_is_read_from_the_nearest_holder_and_the_missing_copy_is_q
     assert [node for node, _ in elsewhere.messages] == [node_id(3), node_id(2)]
 
 
-async def test_a_distant_holder_is_read_only_if_a_near_one_is_slow_and_is_then_preferred_for_a_while(
-    elsewhere, monkeypatch
-):
+async def test_a_distant_holder_is_read_only_if_a_near_one_is_slow_and_is_then_preferred_for_a_while(elsewhere):
     elsewhere.distances = {node_id(2): HOME, node_id(3): FAR}
     elsewhere.slow = {node_id(2)}
-    monkeypatch.setattr(holders_module, "HEDGE_NEAR_S", 0.01)  # with a busy machine, if another one is near
-    asyncio.get_running_loop().call_later(0.1, elsewhere.going_on.set)
+    asyncio.get_running_loop().call_later(2 * holders_module.HEDGE_NEAR_S, elsewhere.going_on.set)
     assert await elsewhere.chunks.fetch(ADDRESS, remote_only=True) == TEA
     assert [node for node, _ in elsewhere.messages] == [node_id(2)]
     elsewhere.going_on.clear()
-    monkeypatch.setattr(holders_module, "HEDGE_NEAR_TO_FAR_S", 0.01)
     for _ in range(2):
         async with asyncio.timeout(20):
             assert await elsewhere.chunks.fetch(ADDRESS, remote_only=True) == TEA
@@ -155,8 +151,7 @@ async def spread_at_leisure(world):
     return await tea.durable
 
 
-async def test_only_the_write_quorum_is_flushed_immediately_and_a_deferred_copy_counts_once_flushed(world, monkeypatch):
-    monkeypatch.setattr(late_module, "QUIET_S", 0.001)
+async def test_only_the_write_quorum_is_flushed_immediately_and_a_deferred_copy_counts_once_flushed(world):
     placed = await spread_at_leisure(world)
     (late,) = placed.deferred
     assert not placed.fully_replicated
@@ -171,14 +166,13 @@ async def test_only_the_write_quorum_is_flushed_immediately_and_a_deferred_copy_
 
 
 @pytest.mark.parametrize("how", ["forgot it", "is down", "was not asked before the node ends"])
-async def test_a_lost_deferred_copy_is_queued_for_repair(world, monkeypatch, how):
+async def test_a_lost_deferred_copy_is_queued_for_repair(world, how):
     placed = await spread_at_leisure(world)
     (late,) = placed.deferred
     if how == "was not asked before the node ends":
         world.chunks.deferred.expect(late, ADDRESS, placed.as_of, pytest.fail)
         await world.chunks.close()
     else:
-        monkeypatch.setattr(late_module, "QUIET_S", 0.001)
         world.unsynced.clear()
         world.down = {late} if how == "is down" else set()
         world.chunks.deferred.expect(late, ADDRESS, placed.as_of, pytest.fail)
@@ -187,8 +181,7 @@ async def test_a_lost_deferred_copy_is_queued_for_repair(world, monkeypatch, how
 
 
 @pytest.mark.parametrize("fails", [True, False], ids=["fails", "is slow"])
-async def test_a_deferred_copy_is_flushed_immediately_when_a_needed_holder(world, monkeypatch, fails):
-    monkeypatch.setattr(holders_module, "FORCE_FSYNC_AFTER_S", 0.001)
+async def test_a_deferred_copy_is_flushed_immediately_when_a_needed_holder(world, fails):
     first = next(node for node in ranked(ADDRESS.digest, world.layout) if node != world.me)
     world.failing, world.slow = ({first: StoreFull("no room")}, set()) if fails else ({}, {first})
     tea = parcel()
@@ -198,11 +191,6 @@ async def test_a_deferred_copy_is_flushed_immediately_when_a_needed_holder(world
     world.going_on.set()
     await spreading
     assert await holding(world) == set(world.stores) - set(world.failing)
-
-
-@pytest.fixture(autouse=True)
-def impatient(monkeypatch):
-    monkeypatch.setattr(holders_module, "RECONNECT_POLL_S", 0.001)
 
 
 @pytest.mark.parametrize("noticed", [True, False])
@@ -215,16 +203,15 @@ async def test_an_upload_waits_for_a_holder_that_was_just_disconnected(world, no
     else:
         world.failing = dict.fromkeys(others, PeerUnreachable("peer", "Broken pipe"))
     spreading = asyncio.create_task(spread(world))
-    while not await holding(world):
-        await asyncio.sleep(0.001)
+    await advance(1)
+    assert await holding(world)
     assert not spreading.done()
     world.down, world.failing = set(), {}
     assert len((await spreading).holders) == 3
     assert world.missed == []
 
 
-async def test_a_holder_that_does_not_reconnect_in_time_is_replaced(world, monkeypatch):
-    monkeypatch.setattr(holders_module, "RECONNECT_WAIT_S", 0.01)
+async def test_a_holder_that_does_not_reconnect_in_time_is_replaced(world):
     world.down = world.lost = {node_id(2), node_id(3)}
     with pytest.raises(NotEnoughCopies):
         await spread(world)
@@ -235,8 +222,7 @@ async def test_a_reader_waits_for_a_holder_that_was_just_disconnected(elsewhere,
     elsewhere.answering = {node_id(2): b"not tea"}
     elsewhere.down = elsewhere.lost = set(map(node_id, lost))
     reading = asyncio.create_task(elsewhere.chunks.fetch(ADDRESS))
-    for _ in range(10):
-        await asyncio.sleep(0.001)
+    await advance(1)
     assert not reading.done()
     elsewhere.down = {node_id(2)}
     assert await reading == TEA
@@ -249,7 +235,7 @@ async def test_a_damaged_copy_is_never_returned_and_its_holder_is_informed(elsew
     assert all(node_id(number).short in str(caught.value) for number in (2, 3))
     del elsewhere.answering[node_id(3)]
     assert await elsewhere.chunks.fetch(ADDRESS) == TEA
-    await asyncio.sleep(0)
+    await settle()
     assert (node_id(2), ADDRESS) in elsewhere.damaged
     assert (node_id(2), ADDRESS) in elsewhere.checks
 
@@ -296,8 +282,7 @@ async def test_a_chunk_that_cannot_be_kept_is_left_to_repair(elsewhere, obstacle
     assert (ADDRESS, elsewhere.me) in elsewhere.missed
 
 
-async def test_a_stalled_transfer_does_not_block_a_reader(elsewhere, monkeypatch):
-    monkeypatch.setattr(holders_module, "HEDGE_NEAR_S", 0.01)
+async def test_a_stalled_transfer_does_not_block_a_reader(elsewhere):
     elsewhere.chunks.arrivals.accept_offer([ADDRESS], node_id(2))
     assert await elsewhere.chunks.fetch(ADDRESS) == TEA
     assert elsewhere.messages[0][0] == node_id(3)
@@ -337,8 +322,7 @@ async def test_a_holder_that_cannot_check_its_copy_causes_no_error(elsewhere, mo
     monkeypatch.setattr(elsewhere, "call", AsyncMock(side_effect=NotAllowed("who are you?")))
     with pytest.raises(ChunkCorrupt):
         await elsewhere.chunks.fetch(ADDRESS)
-    for _ in range(3):
-        await asyncio.sleep(0)
+    await settle()
     gc.collect()
     assert unhandled == []
     assert elsewhere.missed == [(ADDRESS, elsewhere.me)]
@@ -367,11 +351,10 @@ async def test_a_deferred_copy_is_acknowledged_first_and_flushed_on_request(stor
     assert await holder.put(TEA_ADDRESS, b"tea") == Stored(had=True, durable=True)
 
 
-async def test_a_deferred_copy_is_flushed_without_a_request_too(store, holder, monkeypatch):
-    monkeypatch.setattr(late_module, "UNSYNCED_S", 0.01)
+async def test_a_deferred_copy_is_flushed_without_a_request_too(store, holder):
     await holder.put(TEA_ADDRESS, b"tea")
-    while await store.which([TEA_ADDRESS]) == [False]:
-        await asyncio.sleep(0.001)
+    await advance(late_module.UNSYNCED_S + 1)
+    assert await store.which([TEA_ADDRESS]) == [True]
 
 
 async def test_a_deferred_copy_whose_sender_was_cut_off_counts_only_once_it_is_flushed(store, holder):

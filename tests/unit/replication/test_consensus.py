@@ -24,14 +24,13 @@ from dfs_core.errors import (
 from dfs_core.limits import ENTRY_BYTES_MAX, ENTRY_COMMANDS_MAX, WAN_ENTRY_BYTES
 from dfs_core.model.ids import NodeId
 from dfs_core.model.raft_types import Configuration
-from dfs_core.replication.log import consensus
 from dfs_core.replication.log import proposals as proposals_module
 from dfs_core.replication.log.consensus import demotion_for_removal
 from dfs_core.replication.log.follower_relay import QUEUED_BYTES
 from dfs_core.replication.log.proposals import COMMAND_OVERHEAD_BYTES, EXTRA_SUBMITTERS, RESUBMIT_S, Proposals
 from tests.simulation.loop import VirtualLoop
 from tests.support.clock import ManualClock
-from tests.support.virtual_time import advance_until
+from tests.support.virtual_time import advance, advance_until, settle
 
 from .chunk_world import cancel
 from .conftest import node_id, open_seats
@@ -44,12 +43,7 @@ def commit(number, key):
 
 
 async def leader_of(seats):
-    async with asyncio.timeout(10):
-        while True:
-            for seat in seats:
-                if seat.consensus.leads and seat.peers.alive():
-                    return seat
-            await asyncio.sleep(0.01)
+    return (await advance_until(lambda: [seat for seat in seats if seat.consensus.leads and seat.peers.alive()]))[0]
 
 
 async def follower_of(seats):
@@ -133,8 +127,7 @@ async def test_a_read_that_the_leader_refuses_for_now_can_be_repeated(seats):
     assert await follower.consensus.catch_up(leader_wait_s=5)
 
 
-async def test_cancelling_one_caller_does_not_cancel_another_with_the_same_command(seats, monkeypatch):
-    monkeypatch.setattr(proposals_module, "RESUBMIT_S", 0.1)
+async def test_cancelling_one_caller_does_not_cancel_another_with_the_same_command(seats):
     await leader_of(seats)
     seat = seats[0]
     seat.peers.cut = {other.peers.me for other in seats[1:]}
@@ -142,7 +135,7 @@ async def test_cancelling_one_caller_does_not_cancel_another_with_the_same_comma
     with pytest.raises(OutcomeUnknown):
         await seat.consensus.propose(commit(5, "twice"), timeout_s=0.2)
     cancelled = asyncio.create_task(seat.consensus.propose(commit(5, "twice"), timeout_s=10))
-    await asyncio.sleep(0)
+    await settle()
     await cancel(cancelled)
     seat.peers.cut = set()
     assert (await waits).version == 1
@@ -158,7 +151,6 @@ async def test_only_the_leader_accepts_proposals_and_only_valid_commands(seats):
 
 
 async def test_a_leader_with_a_full_disk_resigns_and_follows_once_it_has_space(seats, monkeypatch):
-    monkeypatch.setattr(consensus, "FULL_WAIT_S", 0.01)
     await seats[0].consensus.propose(commit(1, "before"))
     full = await leader_of(seats)
     others = [seat for seat in seats if seat is not full]
@@ -179,7 +171,6 @@ async def test_a_leader_with_a_full_disk_resigns_and_follows_once_it_has_space(s
 
 
 async def test_applying_continues_once_the_catalog_has_space(seats, monkeypatch):
-    monkeypatch.setattr(consensus, "FULL_WAIT_S", 0.01)
     await seats[0].consensus.propose(commit(1, "before"))
     seat = next(seat for seat in seats if not seat.consensus.leads)
     apply, tries = seat.applier.apply, iter((True, True))
@@ -270,7 +261,7 @@ async def test_waiting_commands_are_sent_together_and_each_caller_gets_its_outco
     waiting = [world.propose(number) for number in range(50)]
     await world.handed_over(1)
     world.apply(77)  # somebody else's
-    await asyncio.sleep(0)
+    await settle()
     assert not any(task.done() for task in waiting)
     world.apply(*range(50))
     world.apply(1)
@@ -333,8 +324,7 @@ async def test_without_a_leader_or_a_majority_nothing_is_sent(world, lacks):
 
 
 @pytest.mark.parametrize("in_log", [False, True])
-async def test_a_command_that_is_not_applied_in_time_is_sent_again_unless_the_leader_has_it(world, monkeypatch, in_log):
-    monkeypatch.setattr(proposals_module, "RESUBMIT_S", 0.02)
+async def test_a_command_that_is_not_applied_in_time_is_sent_again_unless_the_leader_has_it(world, in_log):
     world.in_log = in_log
     waiting = world.propose(1)
     await world.handed_over(1)
@@ -351,7 +341,7 @@ async def test_a_caller_waits_longer_while_other_entries_are_committed(world):
     await world.handed_over(1)
     for _ in range(3):
         world.commit_index += 1
-        await asyncio.sleep(0.08)
+        await advance(0.08)
     assert not waiting.done()
     with pytest.raises(OutcomeUnknown):  # nothing is committed any more
         await waiting
@@ -360,7 +350,7 @@ async def test_a_caller_waits_longer_while_other_entries_are_committed(world):
 async def test_a_cancelled_command_is_not_sent(world):
     world.leader = None
     gone, stays = world.propose(1), world.propose(2)
-    await asyncio.sleep(0)
+    await settle()
     await cancel(gone)
     world.leader = LEADER
     world.proposals.leader_changed()

@@ -14,6 +14,7 @@ from dfs_core.model.raft_types import AppendEntries, Envelope, LogEntry
 from dfs_core.replication.log import outbox
 from dfs_core.replication.log.follower_relay import EntryForwarder
 from dfs_core.replication.log.outbox import RaftOutbox
+from tests.support.virtual_time import advance
 
 from .chunk_world import node_id
 
@@ -94,8 +95,7 @@ async def test_a_follower_that_reads_gets_the_commit_index_immediately():
     sent.outgoing.clear()
 
 
-async def test_commit_messages_to_other_followers_are_delayed_and_dropped_if_superseded(monkeypatch):
-    monkeypatch.setattr(outbox, "COMMIT_DELAY_S", 0.001)
+async def test_commit_messages_to_other_followers_are_delayed_and_dropped_if_superseded():
     sent = Sent()
     assert sent.at_once(committed(FAR, 4), committed(FAR, 5)) == []
     async with asyncio.timeout(10):
@@ -103,5 +103,5 @@ async def test_commit_messages_to_other_followers_are_delayed_and_dropped_if_sup
     assert sent.at_once(committed(FAR, 6)) == []
     entries = Envelope(FAR, AppendEntries(1, 6, 1, 6, [LogEntry(7, 1, 0, b"")]))
     assert sent.at_once(entries) == [entries]
-    await asyncio.sleep(0.01)
+    await advance(2 * outbox.COMMIT_DELAY_S)
     assert sent.messages.empty()

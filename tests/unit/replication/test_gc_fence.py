@@ -1,6 +1,5 @@
 """Condemned chunks: deleted in log order, and never counted as copies."""
 
-import asyncio
 import logging
 from contextlib import nullcontext
 from types import SimpleNamespace
@@ -20,7 +19,7 @@ from dfs_core.store.local_backend import FileChunkStore
 from dfs_core.store.memory import MemoryChunkStore
 from dfs_core.transport.mesh import Mesh
 from tests.support.damaged_files import damage
-from tests.support.virtual_time import advance_until
+from tests.support.virtual_time import advance, advance_until
 
 from .chunk_world import KeptInMemory, beside, make_fence, node_id
 
@@ -34,12 +33,6 @@ def holder():
     store, kept = MemoryChunkStore(), KeptInMemory()
     fence, source = make_fence(store, kept)
     return SimpleNamespace(store=store, kept=kept, fence=fence, source=source)
-
-
-@pytest.fixture(autouse=True)
-def impatient(monkeypatch):
-    monkeypatch.setattr(fence_module, "FENCE_WAIT_S", 0.05)
-    monkeypatch.setattr(fence_module, "RETRY_S", 0.01)
 
 
 async def test_condemned_chunks_are_deleted_in_log_order_and_the_fence_follows(holder):
@@ -155,13 +148,13 @@ async def test_an_error_that_stops_the_fence_is_logged_once(holder, monkeypatch,
     """A vault without a majority of the voters asks again every second, for days perhaps."""
     ask = AsyncMock(side_effect=holder.source.next_record)
     monkeypatch.setattr(holder.source, "next_record", ask)
-    holder.source.poll_s = 0.0
+    holder.source.poll_s = fence_module.RETRY_S
 
     async def tried(*, fails):
         ask.reset_mock()
         while ask.call_count < 5:
             holder.source.failure = NoMajority([f"{ask.call_count}"]) if fails else None
-            await asyncio.sleep(0)
+            await advance(fence_module.RETRY_S)
 
     async with beside(holder.fence.run()):
         for outages in (1, 2):

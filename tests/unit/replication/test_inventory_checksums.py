@@ -17,10 +17,10 @@ from dfs_core.store.deletion_hold_index import HELD_NAME, DeletionHoldIndex
 from dfs_core.store.memory import MemoryChunkStore
 from dfs_core.store.open import open_store
 from dfs_core.testing.store_contract import ChunkStoreContract
-from tests.support.virtual_time import advance_until
+from tests.support.virtual_time import advance, advance_until, settle
 
 from .audit_world import ME, AuditWorld
-from .chunk_world import beside, cancel, node_id, settle
+from .chunk_world import beside, cancel, node_id
 
 CHUNKS = dict(sorted((Address.of(data), data) for data in (b"chunk %d" % number for number in range(300))))
 ALL = list(CHUNKS)
@@ -75,7 +75,6 @@ class Shelf:
 @pytest.fixture
 def shelf(monkeypatch):
     monkeypatch.setattr(inventory_checksums, "PAGE", 7)
-    monkeypatch.setattr(inventory_checksums, "RECOUNT_INTERVAL_S", 0.0)
     return Shelf()
 
 
@@ -173,12 +172,14 @@ async def test_a_partition_is_counted_again_after_a_cancelled_change_and_when_a_
         await advance_until(shelf.is_right)
 
 
-async def test_all_partitions_are_recounted_periodically(shelf, monkeypatch):
-    monkeypatch.setattr(inventory_checksums, "SWEEP_INTERVAL_S", 0.0)
+async def test_all_partitions_are_recounted_periodically(shelf):
     async with shelf.running():
         await shelf.counted()
-        shelf.bare.chunks.update(list(CHUNKS.items())[:1])
-        await advance_until(shelf.is_right)
+        address = min(CHUNKS)
+        shelf.bare.chunks[address] = CHUNKS[address]
+        per_partition_s = inventory_checksums.SWEEP_INTERVAL_S + inventory_checksums.RECOUNT_INTERVAL_S
+        await advance((address.partition or PARTITION_COUNT) * per_partition_s + 1)
+        assert shelf.is_right()
 
 
 async def test_a_report_contains_only_changed_partitions(shelf):

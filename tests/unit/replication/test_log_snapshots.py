@@ -24,7 +24,7 @@ from dfs_core.replication.log.compaction import LogCompactor
 from dfs_core.replication.log.snapshots import INCOMING_NAME, KEPT_S, PART_NAME, SnapshotSource, finish_incoming
 from tests.support.clock import ManualClock
 from tests.support.context import context
-from tests.support.virtual_time import advance_until
+from tests.support.virtual_time import advance, advance_until
 
 from .conftest import Seat, open_seats, record
 from .test_consensus import commit, follower_of, leader_of
@@ -86,7 +86,6 @@ async def test_concurrent_requests_get_the_same_snapshot_which_is_deleted_after_
 @pytest.fixture(autouse=True)
 def small_pages(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(snapshots, "SNAPSHOT_PAGE_BYTES", 4096)
-    monkeypatch.setattr(snapshots, "RETRY_S", 0.05)
 
 
 async def cut_off_behind(seats: list[Seat], away: Seat) -> None:
@@ -142,12 +141,12 @@ async def test_a_snapshot_that_does_not_fit_on_the_disk_is_downloaded_only_once(
     away.peers.cut = set()
     await advance_until(lambda: "are free: free up space" in str(away.fetcher.alarm()))
     asked = len(away.peers.pages)
-    await asyncio.sleep(3 * snapshots.RETRY_S)
+    await advance(3 * snapshots.RETRY_S)
     assert len(away.peers.pages) == asked == 1, "nobody is asked before there is space"
     free[0] = 10**9
     await advance_until(lambda: not free[0])  # it came, and its copy does not fit
     asked = len(away.peers.pages)
-    await asyncio.sleep(3 * snapshots.RETRY_S)
+    await advance(3 * snapshots.RETRY_S)
     assert len(away.peers.pages) == asked
     free[0], full[0] = 10**9, False
     await advance_until(lambda: away.catalog.counts().keys == 59)

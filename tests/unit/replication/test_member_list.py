@@ -25,6 +25,7 @@ from dfs_core.replication.log.voters import (
 )
 from tests.support.clock import ManualClock
 from tests.support.context import context
+from tests.support.virtual_time import settle
 
 from .chunk_world import cancel
 from .conftest import node_id, record
@@ -337,8 +338,7 @@ async def test_only_the_leader_changes_voters(upkeep, leader, clock):
     clock.advance(1)
     leader.progress.clear()
     leader.hears(2, at=clock.now())
-    await asyncio.sleep(0)
-    await clock.sleeping()
+    await settle()
     assert len(leader.asked) == 1
     await cancel(running)
 

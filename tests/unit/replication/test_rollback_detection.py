@@ -112,11 +112,14 @@ async def restore_with_a_stamp_that_was_copied_last(folder: Path) -> bool:
 
 
 @pytest.mark.parametrize("scenario", [restore_after_one_write, restore_of_a_stopped_node])
-@pytest.mark.parametrize("tool", TOOLS)
+@pytest.mark.parametrize(
+    "tool", [pytest.param(tool, marks=pytest.mark.needs("rsync")) if "rsync" in tool else tool for tool in TOOLS]
+)
 def test_a_restore_is_detected(tmp_path, tool, scenario):
     assert simulated(scenario, tmp_path, *TOOLS[tool])
 
 
+@pytest.mark.needs("rsync")
 @pytest.mark.parametrize(
     ("rule", "scenario"),
     [
@@ -163,6 +166,7 @@ def test_only_a_copy_counts_as_a_rollback(tmp_path, command, is_copy, has_stamp)
     assert simulated(scenario) == is_copy
 
 
+@pytest.mark.needs("rsync")
 def test_a_restore_is_detected_without_birth_times(tmp_path, monkeypatch):
     for module in (rollback_detection, stamp_file):
         monkeypatch.setattr(module, "birth_time_ns", lambda _: 0)

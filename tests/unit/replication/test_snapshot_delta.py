@@ -102,6 +102,7 @@ async def test_a_small_change_adds_little_to_a_vault_and_survives_lost_and_damag
 
 
 async def test_a_delta_keeps_its_base_after_that_snapshot_is_dropped(cluster):
+    cluster.resume("collect")
     await cluster.full.store("one more", b"line")
     roots = [await next_root(cluster) for _ in range(SNAPSHOTS_KEPT)]
     catalog, base = cluster.full.full.catalog, roots[0].base

@@ -8,16 +8,25 @@ import pytest
 
 from dfs_core.limits import MIB
 from dfs_core.model.ids import NodeId
-from dfs_core.replication.chunks.transfer_limits import BURST_S, Bandwidth, Budget, BufferPool, PeerShares, lazy_buffer
+from dfs_core.replication.chunks.transfer_limits import (
+    BURST_S,
+    POOL_IDLE_S,
+    Bandwidth,
+    Budget,
+    BufferPool,
+    PeerShares,
+    lazy_buffer,
+)
 from tests.support.clock import ManualClock
+from tests.support.virtual_time import advance, settle
 
-from .chunk_world import cancel, settle
+from .chunk_world import cancel
 
 
 async def taking(budget, count):
     """Start a task that requests `count` bytes. It is already done if they were granted immediately."""
     task = asyncio.create_task(budget.acquire(count))
-    await asyncio.sleep(0)
+    await settle()
     return task
 
 
@@ -137,8 +146,7 @@ async def test_all_peers_together_get_at_most_the_budget():
     assert shares.used == 0
 
 
-async def test_buffers_are_reused_during_a_transfer_and_released_after_it(monkeypatch):
-    monkeypatch.setattr("dfs_core.replication.chunks.transfer_limits.POOL_IDLE_S", 0.01)
+async def test_buffers_are_reused_during_a_transfer_and_released_after_it():
     buffers = BufferPool()
     with buffers.borrow(10) as one:
         with buffers.borrow(10) as other:
@@ -149,7 +157,7 @@ async def test_buffers_are_reused_during_a_transfer_and_released_after_it(monkey
             assert (len(shorter), shorter.obj) == (7, lent)
         with buffers.borrow(11) as longer:
             assert len(longer) == 11
-    await asyncio.sleep(0.05)
+    await advance(2 * POOL_IDLE_S)
     with buffers.borrow(10) as one, buffers.borrow(10) as other:
         assert one == other == bytes(10), "new ones"
 
@@ -172,8 +180,7 @@ class Bench:
         started = self.clock.now()
         task = asyncio.ensure_future(work)
         while True:
-            for _ in range(5):
-                await asyncio.sleep(0)
+            await settle()
             if task.done():
                 return self.clock.now() - started
             self.clock.advance(step_s)

@@ -32,7 +32,7 @@ from dfs_core.replication.log.witness import EntrySealer, Witness
 from dfs_core.store.node_state import NodeState
 from tests.support.clock import ManualClock
 from tests.support.context import context
-from tests.support.virtual_time import advance_until
+from tests.support.virtual_time import advance_until, settle
 
 from .chunk_world import beside
 
@@ -119,8 +119,7 @@ async def test_a_witness_with_a_full_log_accepts_no_entry_and_still_votes(tmp_pa
         assert here.witness.log.term == 2, "on disk, before it is told"
 
 
-async def test_a_witness_keeps_what_an_earlier_leader_of_0_5_0_lacks(tmp_path, monkeypatch):
-    monkeypatch.setattr(witness_module, "TRIM_S", 0.0)
+async def test_a_witness_keeps_what_an_earlier_leader_of_0_5_0_lacks(tmp_path):
     voting = LogEntry(1, 1, CONFIGURATION, Configuration.of([FULL, OTHER, VAULT]).encode())
     others = [LogEntry(2, 2, COMMAND, b""), LogEntry(3, 2, COMMAND, b"")]
     async with started(tmp_path) as here, asyncio.timeout(20):
@@ -130,10 +129,9 @@ async def test_a_witness_keeps_what_an_earlier_leader_of_0_5_0_lacks(tmp_path, m
         ):
             await here.answer(message, sender)
             here.places[NodeId(sender)] = LogPlace(0, leader_index=3)  # FULL: two entries that nobody else has got
-            while here.places:
-                here.clock.advance(witness_module.CHECK_INTERVAL_S)
-                await asyncio.sleep(0.001)
-        await advance_until(lambda: here.witness.log.first_index != 1)
+            here.clock.advance(witness_module.TRIM_S)
+            await settle()
+            assert not here.places
         assert here.witness.log.first_index == 2
 
 

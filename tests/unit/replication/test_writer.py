@@ -62,8 +62,8 @@ async def test_an_upload_that_fails_after_its_first_page_is_abandoned(files):
     class EndsAfterTheFirstPage(BytesSource):
         async def read_into(self, buffer):
             count = await super().read_into(buffer)
-            while count < len(buffer) and not files.refers():
-                await asyncio.sleep(0.001)
+            if count < len(buffer):
+                await advance_until(files.refers)
             return count
 
     source = EndsAfterTheFirstPage(os.urandom(CHUNK) * (PAGE + 2) + b"x")

@@ -12,6 +12,7 @@ from dfs_core.store.blocking_io import COOLDOWN_FACTOR, COOLDOWN_MAX_S, SLOW_S, 
 @pytest.mark.parametrize(
     ("took_s", "rest_s"), [(2 * SLOW_S, 2 * SLOW_S * COOLDOWN_FACTOR), (COOLDOWN_MAX_S, COOLDOWN_MAX_S)]
 )
+@pytest.mark.real_time  # tells threads apart
 async def test_after_a_slow_call_threads_run_the_next_ones_for_a_while(monkeypatch, took_s, rest_s):
     later = took_s + rest_s
     # Each call looks before, at its beginning and at its end; one that goes to a thread only before.

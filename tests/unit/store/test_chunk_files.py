@@ -41,6 +41,7 @@ class SlowDisk(Disk):
         super().fsync(file)
 
 
+@pytest.mark.real_time  # blocks threads
 async def test_a_slow_disk_blocks_neither_the_loop_nor_other_reads(tmp_path):
     disk = SlowDisk()
     disk.go_on.set()
@@ -56,6 +57,7 @@ async def test_a_slow_disk_blocks_neither_the_loop_nor_other_reads(tmp_path):
     await store.close()
 
 
+@pytest.mark.real_time  # blocks threads
 async def test_puts_of_different_chunks_sync_concurrently(tmp_path):
     disk = SlowDisk()
     store = await FileChunkStore.open(tmp_path, disk=disk, packed_bytes=-1)
@@ -479,6 +481,7 @@ def test_an_invalid_count_file_is_ignored_and_deleted(tmp_path, data):
     assert not (tmp_path / "chunks.count").exists()
 
 
+@pytest.mark.real_time  # blocks threads
 @pytest.mark.parametrize("fails", [False, True])
 async def test_a_caller_cancelled_repeatedly_waits_for_its_thread(caplog, fails):
     started, go_on = asyncio.Event(), threading.Event()

@@ -10,7 +10,6 @@ import pytest
 
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, StoreError
 from dfs_core.model.ids import Address, ClusterId, NodeId
-from dfs_core.store import local_backend
 from dfs_core.store.data_dir import DataDir, Marker
 from dfs_core.store.deletion_hold import DeletionHoldStore
 from dfs_core.store.deletion_hold_index import HELD_NAME, DeletionHoldIndex
@@ -228,8 +227,7 @@ async def test_a_disk_that_was_offline_has_all_its_chunks(tmp_path, monkeypatch,
     await store.close()
 
 
-async def test_a_compaction_failure_is_logged_once(tmp_path, monkeypatch, caplog):
-    monkeypatch.setattr(local_backend, "RETRY_S", 0.0)
+async def test_a_compaction_failure_is_logged_once(tmp_path, caplog):
     disk = StickyDisk(errno.ENOSPC)
     store = await filled(tmp_path, packed_bytes=100, disk=disk)
     disk.path = str(packs_in(tmp_path)[0])

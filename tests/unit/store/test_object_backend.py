@@ -122,6 +122,7 @@ async def test_chunks_on_an_unmounted_disk_are_an_error_and_not_missing(store, m
     assert await store.put(MILK, b"milk")
 
 
+@pytest.mark.real_time  # requests block threads
 async def test_a_node_starts_without_the_service_and_knows_its_chunks_later(left, tmp_path, monkeypatch):
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", "key")
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "secret")
@@ -143,6 +144,7 @@ async def test_a_node_starts_without_the_service_and_knows_its_chunks_later(left
         await away.close()
 
 
+@pytest.mark.real_time  # requests block threads
 async def test_the_start_and_a_request_give_up_on_a_hanging_service(left, tmp_path, monkeypatch):
     monkeypatch.setattr("dfs_core.store.object_url.RETRIES", 0)
     monkeypatch.setattr("dfs_core.store.object_storage_client.REQUEST_S", 0.1)
@@ -155,6 +157,7 @@ async def test_the_start_and_a_request_give_up_on_a_hanging_service(left, tmp_pa
         await hanging.close()
 
 
+@pytest.mark.real_time  # requests block threads
 async def test_a_hanging_service_delays_only_its_own_requests(left, tmp_path, monkeypatch):
     monkeypatch.setattr("dfs_core.store.object_url.RETRIES", 0)
     monkeypatch.setattr(ObjectUrl, "location", f"file://{left}")  # the index is that of the service

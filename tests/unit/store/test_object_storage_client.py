@@ -18,6 +18,8 @@ from tests.support.object_service import serving
 from tests.support.objects import NODE, opened
 from tests.support.virtual_time import advance_until
 
+pytestmark = pytest.mark.real_time  # requests block threads
+
 TEA = Address.of(b"tea")
 
 

@@ -200,9 +200,3 @@ async def linked(**more):
             yield here, there, answers, node.answers
         finally:
             await here.close()
-
-
-async def until(true):
-    """Let the loop turn until something is so; pytest's timeout bounds it."""
-    while not true():
-        await asyncio.sleep(0)

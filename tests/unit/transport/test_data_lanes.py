@@ -9,23 +9,32 @@ import pytest
 from dfs_core.encoding.peer_messages import AskLane, ChunkFollows, FetchChunk, StoreChunk, StoreChunks, Stored
 from dfs_core.errors import ChunkNotFound, NotAllowed, NotEnoughCopies, PeerTooOld, PeerUnreachable
 from dfs_core.limits import LANES_PER_LINK, MIB
-from dfs_core.transport.data_lanes import TOKEN_BYTES, Lane, LaneLost, LanePool
+from dfs_core.transport.data_lanes import TOKEN_BYTES, Lane, LaneLost, LanePool, _set_timeout
+from tests.support.virtual_time import advance_until
 
-from .nodes import ANN, BEN, content, until
+from .nodes import ANN, BEN, content
 from .test_mesh import connected, introduce, links, meshed
+
+pytestmark = pytest.mark.real_time  # lanes block in threads
 
 SIZE = 4 * MIB + 16
 
 
+@pytest.fixture(autouse=True)
+def patient(monkeypatch):
+    """A lane that is not open in time is given up, and is not tried again for a minute."""
+    monkeypatch.setattr("dfs_core.transport.data_lanes.HELLO_TIMEOUT_S", 60.0)
+
+
 async def store(node, other, address=b"a", size=SIZE):
     """The other one says `durable` when it got the very bytes."""
-    answer = await node.mesh.send_bytes(other, StoreChunk(address, size), content(size), timeout_s=10)
+    answer = await node.mesh.send_bytes(other, StoreChunk(address, size), content(size), timeout_s=60)
     assert answer == Stored(had=address == b"have it", durable=True)
 
 
 async def only_link(node, other):
     introduce([node, other], [node.member(addresses=()), other.member()])
-    await until(lambda: connected(node, other))
+    await advance_until(lambda: connected(node, other))
     return links(node, other)[0]
 
 
@@ -41,7 +50,7 @@ async def fetching(node, other):
     await laned(node, other)
     other.answers.begun.clear()
     other.answers.stopped.clear()
-    fetch = node.mesh.fetch_bytes(other.id, FetchChunk(b"later 100"), size_max=SIZE, timeout_s=10)
+    fetch = node.mesh.fetch_bytes(other.id, FetchChunk(b"later 100"), size_max=SIZE, timeout_s=60)
     asked = asyncio.create_task(fetch)
     await other.answers.begun.wait()
     return asked
@@ -51,7 +60,7 @@ async def test_a_lane_can_be_opened_before_there_is_a_request():
     async with meshed(ANN, BEN) as (ann, ben):
         link = await only_link(ann, ben)
         ann.mesh.prepare([ben.id])
-        await until(lambda: len(link.lanes) == 1)
+        await advance_until(lambda: len(link.lanes) == 1)
 
 
 async def test_closing_the_pool_closes_a_lane_that_is_being_opened():
@@ -64,7 +73,7 @@ async def test_closing_the_pool_closes_a_lane_that_is_being_opened():
         async with meshed(ANN, BEN) as (ann, ben):
             link, pool = await only_link(ann, ben), LanePool(connect)
             pool.prepare(link)
-            await until(lambda: len(link.lanes) == 1)
+            await advance_until(lambda: len(link.lanes) == 1)
             await pool.close()
             assert not link.lanes and ours.fileno() == -1
 
@@ -78,7 +87,7 @@ async def test_chunks_use_lanes_and_count_for_the_link():
         assert link.sent_bytes > counted + 8 * SIZE
         for size in (0, 1, SIZE):
             reply, data = await ann.mesh.fetch_bytes(
-                ben.id, FetchChunk(b"whole %d" % size), size_max=SIZE, timeout_s=10
+                ben.id, FetchChunk(b"whole %d" % size), size_max=SIZE, timeout_s=60
             )
             assert (reply, data) == (ChunkFollows(size), content(size))
         assert link.wire.sent_bytes + link.wire.received_bytes < before + 10_000
@@ -92,7 +101,7 @@ async def test_a_lane_returns_answers_and_errors_like_a_link_and_stays_open():
         with pytest.raises(NotEnoughCopies, match="no room"):
             await store(ann, ben.id, b"full disk")
         with pytest.raises(ChunkNotFound):
-            await ann.mesh.fetch_bytes(ben.id, FetchChunk(b"missing"), size_max=SIZE, timeout_s=10)
+            await ann.mesh.fetch_bytes(ben.id, FetchChunk(b"missing"), size_max=SIZE, timeout_s=60)
         assert link.lanes == lanes
 
 
@@ -115,11 +124,10 @@ async def test_a_chunk_interrupted_by_a_closed_lane_uses_the_link(side, monkeypa
         await store(ann, ben.id)
         assert broken
         assert "PeerUnreachable" in ben.answers.ended
-        await until(lambda: not link.lanes)
+        await advance_until(lambda: not link.lanes)
 
 
 async def test_a_chunk_on_a_stalled_lane_uses_the_link(monkeypatch):
-    monkeypatch.setattr("dfs_core.transport.data_lanes.STREAM_STALL_S", 0.1)
     deaf: list[Lane] = []
 
     async def never(lane: Lane, buffer: memoryview) -> None:
@@ -127,10 +135,11 @@ async def test_a_chunk_on_a_stalled_lane_uses_the_link(monkeypatch):
         await asyncio.Event().wait()
 
     async with meshed(ANN, BEN) as (ann, ben):
-        await laned(ann, ben)
+        (lane,) = (await laned(ann, ben)).lanes
+        _set_timeout(lane._connection, 0.1)  # only the sender gives up, so the holder always gets the request
         monkeypatch.setattr(Lane, "read_into", never)
         await store(ann, ben.id, size=16 * MIB)  # more than the system takes in for somebody who does not read
-        assert deaf
+        await advance_until(lambda: deaf)
 
 
 async def test_a_cancelled_request_ends_its_handler_and_releases_the_buffer():
@@ -147,7 +156,7 @@ async def test_a_cancelled_request_ends_its_handler_and_releases_the_buffer():
 async def test_a_lane_token_is_valid_once_and_for_one_node():
     async with meshed(ANN, BEN) as (ann, ben):
         link = await laned(ann, ben)
-        offered = await link.call(AskLane(), timeout_s=5)
+        offered = await link.call(AskLane(), timeout_s=60)
         assert len(offered.token) == TOKEN_BYTES
 
         async def dial(secret):
@@ -155,7 +164,7 @@ async def test_a_lane_token_is_valid_once_and_for_one_node():
             lane = Lane(connection, link, threads, secret, offered.token)
             try:
                 await lane.open()
-                await lane.send_request(StoreChunk(b"a", 4), b"1234", timeout_s=5)
+                await lane.send_request(StoreChunk(b"a", 4), b"1234", timeout_s=60)
             finally:
                 await lane.close()
 
@@ -172,9 +181,9 @@ async def test_the_number_of_lanes_is_limited():
     async with meshed(ANN, BEN) as (ann, ben):
         link = await laned(ann, ben)
         for _ in range(LANES_PER_LINK - 1):
-            await link.call(AskLane(), timeout_s=5)
+            await link.call(AskLane(), timeout_s=60)
         with pytest.raises(NotAllowed):
-            await link.call(AskLane(), timeout_s=5)
+            await link.call(AskLane(), timeout_s=60)
 
 
 async def test_no_lane_is_requested_from_a_peer_without_lane_support(monkeypatch):
@@ -191,7 +200,7 @@ async def test_a_lane_carries_no_request_that_the_peer_does_not_know(monkeypatch
     async with meshed(ANN, BEN) as (ann, ben):
         link = await laned(ann, ben)
         with pytest.raises(PeerTooOld):
-            await ann.mesh.send_bytes(ben.id, StoreChunks(bytes(32), [1], 1), b"x", timeout_s=5)
+            await ann.mesh.send_bytes(ben.id, StoreChunks(bytes(32), [1], 1), b"x", timeout_s=60)
         assert link.lanes and not any(lane.lost for lane in link.lanes)
 
 
@@ -203,14 +212,12 @@ async def test_a_removed_member_loses_its_lanes_with_its_links():
         assert all(lane.lost for lane in there.lanes if isinstance(lane, Lane))
         with pytest.raises(PeerUnreachable):
             await asked
-        await until(lambda: not there.lanes)
+        await advance_until(lambda: not there.lanes)
 
 
 async def test_an_unused_lane_is_closed(monkeypatch):
     monkeypatch.setattr("dfs_core.transport.data_lanes.LANE_IDLE_S", 0.05)
     async with meshed(ANN, BEN) as (ann, ben):
-        link = await only_link(ann, ben)
-        await store(ann, ben.id, size=1000)
-        await until(lambda: bool(link.lanes))
-        await until(lambda: not link.lanes)
+        link = await laned(ann, ben)
+        await advance_until(lambda: not link.lanes)
         await store(ann, ben.id)

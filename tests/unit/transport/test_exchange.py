@@ -17,8 +17,9 @@ from dfs_core.errors import (
     RemoteProtocolError,
 )
 from dfs_core.model.raft_types import TimeoutNow
+from tests.support.virtual_time import advance_until, settle
 
-from .nodes import BEN, dial, hello_of, linked, listening, until
+from .nodes import BEN, dial, hello_of, linked, listening
 
 
 @asynccontextmanager
@@ -70,7 +71,7 @@ async def test_a_lost_link_ends_each_call_that_waits_and_each_later_one(name):
         await answers.begun.wait()
         waits = name in ("read", "read_into", "reply", "interim")
         waiting = [asyncio.create_task(CALLS[name](exchange))] if waits else []
-        await asyncio.sleep(0)
+        await settle()
         there.wire.abort("pulled the plug")
         await here.wait_closed()
         for call in (*waiting, CALLS[name](exchange)):
@@ -106,7 +107,7 @@ async def test_a_transfer_may_take_any_time_but_must_not_stall(monkeypatch):
         turns += 1
         if turns <= 3:
             carries.release()
-            await until(lambda: link.received_bytes >= before + 100)
+            await advance_until(lambda: link.received_bytes >= before + 100)
         task.cancel()
         raise PeerTimeout("ann", "its stream stood still")
 

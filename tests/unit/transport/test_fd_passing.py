@@ -12,8 +12,9 @@ import pytest
 from dfs_core.errors import FileUnusable, InvalidInput
 from dfs_core.transport import fd_passing, hello
 from dfs_core.transport.fd_passing import MARK, TOKEN_BYTES, PassedFiles, pass_file
+from tests.support.virtual_time import advance_until, settle
 
-from .nodes import client, controlled, until
+from .nodes import client, controlled
 
 
 @pytest.fixture
@@ -103,6 +104,7 @@ async def test_a_closed_file_is_no_longer_used(files, link, file, tmp_path):
     assert (tmp_path / "other").read_bytes() == b""
 
 
+@pytest.mark.real_time  # starts a process
 async def test_a_client_that_is_killed_leaves_no_file_open(files, file, tmp_path):
     program = (
         "import socket, sys; file = open(sys.argv[2]); node = socket.socket(socket.AF_UNIX); node.connect(sys.argv[1]);"
@@ -115,7 +117,7 @@ async def test_a_client_that_is_killed_leaves_no_file_open(files, file, tmp_path
     assert opened(file) == 1
     client.kill()
     await client.wait()
-    await until(lambda: not opened(file))
+    await advance_until(lambda: not opened(file))
 
 
 async def test_the_number_of_waiting_files_is_limited(files, link, file, monkeypatch):
@@ -124,7 +126,7 @@ async def test_the_number_of_waiting_files_is_limited(files, link, file, monkeyp
         async with pass_file(link, mine.fileno(), file) as token:
             async with pass_file(link, mine.fileno(), file) as refused:
                 assert not refused
-            await until(lambda: opened(file) == 2)
+            await advance_until(lambda: opened(file) == 2)
             files.take(token).close()
             async with pass_file(link, mine.fileno(), file) as again:
                 assert again
@@ -166,7 +168,6 @@ async def test_a_node_that_accepts_no_files_refuses_immediately(file, tmp_path):
 
 async def test_a_client_learns_that_a_hanging_node_keeps_the_file(link, file, tmp_path, monkeypatch):
     """Nobody answers at the end, as when the node's process is stopped."""
-    monkeypatch.setattr(fd_passing, "RELEASE_TIMEOUT_S", 0.05)
     kept: list[str] = []
     with socket.socket(socket.AF_UNIX) as hanging, file.open("rb") as mine:
         hanging.bind(str(tmp_path / "hangs"))
@@ -174,7 +175,8 @@ async def test_a_client_learns_that_a_hanging_node_keeps_the_file(link, file, tm
         monkeypatch.setattr(link, "address", str(tmp_path / "hangs"))
         using = pass_file(link, mine.fileno(), file, on_not_released=lambda: kept.append("yes"))
         entering = asyncio.create_task(using.__aenter__())
-        answering, _ = await asyncio.to_thread(hanging.accept)
+        await settle()
+        answering, _ = hanging.accept()
         with answering:
             answering.sendall(bytes(TOKEN_BYTES))
             assert await entering == bytes(TOKEN_BYTES)

@@ -35,8 +35,9 @@ from dfs_core.limits import MIB, STREAM_CREDIT_BYTES
 from dfs_core.transport.exchange import Exchange
 from dfs_core.transport.hello import PROTOCOL_MAX
 from dfs_core.transport.mesh import fetch_bytes, send_bytes
+from tests.support.virtual_time import advance, advance_until, settle
 
-from .nodes import ANN, BEN, client, content, controlled, dial, linked, listening, until
+from .nodes import ANN, BEN, client, content, controlled, dial, linked, listening
 
 
 @pytest.mark.parametrize("codecs", [("msgpack",), ("compact",), ("compact", "msgpack")])
@@ -71,7 +72,7 @@ async def test_a_request_that_is_cancelled_or_times_out_is_cancelled_on_the_othe
         asking.cancel()
         with pytest.raises(PeerTimeout, match=r"no answer within 0\.05 s"):
             await here.call(AskChunks(b"a"), timeout_s=0.05)
-        await until(lambda: answers.ended == ["CancelledError"] * 2 and here.idle)
+        await advance_until(lambda: answers.ended == ["CancelledError"] * 2 and here.idle)
         assert asking.cancelled()
         assert await here.call(AskMembers(1), timeout_s=5)
 
@@ -84,8 +85,8 @@ async def test_an_answered_request_is_released_without_garbage_collection():
         try:
             for number in range(5):
                 await here.call(AskMembers(number), timeout_s=5)
-            await until(lambda: there.idle)
-            await asyncio.sleep(0)
+            await settle()
+            assert there.idle
             left = [one for one in gc.get_objects() if type(one) is Exchange and type(one.request) is AskMembers]
         finally:
             gc.enable()
@@ -108,13 +109,13 @@ async def test_two_hundred_concurrent_exchanges_in_both_directions_succeed():
 
         done = await asyncio.gather(*(exchange(rng.choice([here, there]), number) for number in range(200)))
         assert all(done)
-        await until(lambda: here.idle and there.idle)
+        await advance_until(lambda: here.idle and there.idle)
 
 
 async def test_requests_beyond_the_limit_wait():
     async with linked() as (here, _, _, answers):
         asking = [asyncio.create_task(here.call(AskChunks(b"a"), timeout_s=60)) for _ in range(1100)]
-        await until(lambda: len(answers.started) == 1024)
+        await advance_until(lambda: len(answers.started) == 1024)
         assert not here.connection.requests_free
         with pytest.raises(PeerTimeout, match="the request could not be sent within"):
             await here.open(AskMembers(1), timeout_s=0.01)
@@ -136,9 +137,8 @@ async def test_a_slow_reader_delays_its_sender_and_memory_stays_limited():
     async with linked() as (here, there, answers, _):
         exchange = await here.open(FetchChunk(b"any %d" % (20 * MIB)), timeout_s=5)
         assert await exchange.reply(timeout_s=5) == ChunkFollows(20 * MIB)
-        for _ in range(200):
-            await asyncio.sleep(0)
-            await here.call(AskMembers(1), timeout_s=5)  # the link itself is not held up
+        await advance(1)
+        await here.call(AskMembers(1), timeout_s=5)  # the link itself is not held up
         assert there.sent_bytes < STREAM_CREDIT_BYTES + 100_000
         first = await exchange.read(MIB)
         assert first == content(20 * MIB)[: len(first)]
@@ -193,14 +193,14 @@ async def test_the_handler_gets_the_reset_of_a_failing_requester():
         assert answers.ended in (["Cancelled"], ["CancelledError"])
         with pytest.raises(Cancelled, match="Ctrl-C"):
             await exchange.send(b"more")
-        await until(lambda: here.idle)
+        await advance_until(lambda: here.idle)
 
 
 async def test_leaving_an_exchange_unfinished_resets_it():
     async with linked() as (here, there, _, _):
         async with await here.open(FetchChunk(b"any %d" % (20 * MIB)), timeout_s=5) as exchange:
             await exchange.reply(timeout_s=5)
-        await until(lambda: there.idle and here.idle)
+        await advance_until(lambda: there.idle and here.idle)
 
 
 async def test_a_cancelled_send_does_not_corrupt_the_stream():
@@ -209,7 +209,7 @@ async def test_a_cancelled_send_does_not_corrupt_the_stream():
         exchange = await here.open(AskChunks(b"never reads"), timeout_s=5)
         sending = asyncio.create_task(exchange.send(bytes(5 * MIB)))
         await answers.begun.wait()
-        await until(lambda: here.sent_bytes > MIB)
+        await advance_until(lambda: here.sent_bytes > MIB)
         sending.cancel()
         with pytest.raises(asyncio.CancelledError):
             await sending
@@ -223,7 +223,7 @@ async def test_a_cancelled_read_can_be_repeated():
         exchange = await here.open(FetchChunk(b"later 1000"), timeout_s=5)
         await exchange.reply(timeout_s=5)
         reading = asyncio.create_task(exchange.read_into(bytearray(10)))
-        await asyncio.sleep(0)
+        await settle()
         reading.cancel()
         with pytest.raises(asyncio.CancelledError):
             await reading
@@ -253,7 +253,7 @@ async def test_complete_messages_received_before_a_loss_can_be_read():
     async with linked() as (here, there, _, _):
         exchange = await here.open(FetchChunk(b"any 1000"), timeout_s=5)
         await exchange.reply(timeout_s=5)
-        await until(lambda: here.idle)
+        await advance_until(lambda: here.idle)
         there.wire.abort("pulled the plug")
         await here.wait_closed()
         assert await exchange.read(5000) == content(1000)

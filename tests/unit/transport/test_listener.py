@@ -17,6 +17,7 @@ from dfs_core.transport.link import connect_local
 from dfs_core.transport.link_state_machine import Timing
 from dfs_core.transport.listener import Acceptor, ControlListener, LinkCallbacks, TlsNetwork, address_of, bind_tcp
 from dfs_core.transport.tls import client_context, joiner_context
+from tests.support.virtual_time import advance_until, settle
 
 from .nodes import (
     BEN,
@@ -30,7 +31,6 @@ from .nodes import (
     dial,
     hello_of,
     listening,
-    until,
 )
 
 QUICK = Timing(hello_s=0.05, frame_s=0.1)
@@ -77,7 +77,7 @@ async def test_a_node_that_does_not_belong_here_is_refused(caplog, identity, cla
     async with listening() as node:
         with pytest.raises(PeerUnreachable, match=told or None):
             await dial(node, identity, **claims)
-        await until(lambda: "dropped" in caplog.text)
+        await advance_until(lambda: "dropped" in caplog.text)
         assert logged in caplog.text
         assert len(caplog.records) == 1
         assert node.answers.started == []
@@ -142,7 +142,7 @@ async def test_without_a_certificate_only_redeeming_is_allowed():
 async def test_invalid_bytes_after_the_handshake_end_the_connection(noise, caplog):
     async with listening() as node:
         assert len(await answer_to(noise, as_member(node))) < 300  # a GOODBYE, or nothing
-        await until(lambda: "dropped" in caplog.text)
+        await advance_until(lambda: "dropped" in caplog.text)
         assert len(caplog.records) == 1
         assert await still_serves(node)
 
@@ -151,23 +151,22 @@ async def test_invalid_bytes_after_the_handshake_end_the_connection(noise, caplo
 async def test_a_connection_without_a_handshake_is_closed(caplog, said, timing):
     async with listening(timing=timing) as node:
         await answer_to(said, asyncio.open_connection("127.0.0.1", node.port))
-        await until(lambda: "dropped" in caplog.text)
+        await advance_until(lambda: "dropped" in caplog.text)
 
 
 async def test_a_connection_that_ends_before_its_handshake_is_logged_with_a_reason(caplog):
     async with listening() as node:
         _, writer = await asyncio.open_connection("127.0.0.1", node.port)
         writer.close()
-        await until(lambda: "dropped" in caplog.text)
+        await advance_until(lambda: "dropped" in caplog.text)
     assert "no TLS handshake: the other side closed" in caplog.text
 
 
 async def test_a_member_that_is_silent_after_the_handshake_is_disconnected(caplog):
     async with listening(timing=QUICK) as node:
-        while "no HELLO" not in caplog.text:  # a busy machine may be too slow for the handshake
-            with suppress(OSError):
-                await answer_to(b"", as_member(node))
-            await asyncio.sleep(0.01)
+        await answer_to(b"", as_member(node))
+        await settle()
+        assert "no HELLO" in caplog.text
 
 
 async def test_an_occupied_port_is_an_error_that_says_so():
@@ -203,7 +202,7 @@ async def test_a_control_socket_that_cannot_be_created_is_an_error(tmp_path):
 async def test_invalid_bytes_on_the_control_socket_end_the_connection(tmp_path, caplog):
     async with controlled(tmp_path):
         await answer_to(b"status\n" * 10, asyncio.open_unix_connection(tmp_path / "control"))
-        await until(lambda: "dropped" in caplog.text)
+        await advance_until(lambda: "dropped" in caplog.text)
 
 
 async def test_connections_beyond_the_limit_are_closed(caplog, monkeypatch):
@@ -219,7 +218,7 @@ async def test_connections_beyond_the_limit_are_closed(caplog, monkeypatch):
     sockets = await bind_tcp("127.0.0.1", 0)
     acceptor.start(sockets)
     dialled = [await asyncio.open_connection("127.0.0.1", sockets[0].getsockname()[1]) for _ in range(3)]
-    await until(lambda: "2 connections are already open" in caplog.text)
+    await advance_until(lambda: "2 connections are already open" in caplog.text)
     assert len(greeting) == 2
     await acceptor.close()
     for each in greeting:

@@ -29,29 +29,17 @@ from dfs_core.limits import DIAL_BACKOFF_S_MAX, DIAL_BACKOFF_S_MIN, DOWN_AFTER_S
 from dfs_core.model.ids import ClusterId, NodeId
 from dfs_core.model.member import Member
 from dfs_core.model.raft_types import TimeoutNow
-from dfs_core.transport import mesh
 from dfs_core.transport.hello import HelloFields
 from dfs_core.transport.link import Link
 from dfs_core.transport.link_state_machine import Timing
 from dfs_core.transport.listener import TlsNetwork
 from dfs_core.transport.mesh import Backoff, Mesh, Peer, fetch_bytes, replaces_link
 from dfs_core.transport.tls import joiner_context
+from tests.support.virtual_time import advance, advance_until
 
-from .nodes import ANN, BEN, CAT, EVE, Answers, content, dial, linked, until
+from .nodes import ANN, BEN, CAT, EVE, Answers, content, dial, linked
 
 NONCES = itertools.count(1)
-
-
-class Hurried(SystemClock):
-    """Does not wait for as long as it is told: links that are not needed go at once."""
-
-    behind_s = 0.0
-
-    def now(self) -> float:
-        return super().now() - self.behind_s
-
-    async def sleep(self, seconds: float) -> None:
-        await super().sleep(seconds / 10)
 
 
 class Meshed:
@@ -60,7 +48,7 @@ class Meshed:
     def __init__(self, identity, **more):
         nonce = next(NONCES).to_bytes(16, "big")
         self.identity, self.id = identity, identity.node_id
-        self.answers, self.clock, self.network = Answers(), Hurried(), TlsNetwork(identity)
+        self.answers, self.clock, self.network = Answers(), SystemClock(), TlsNetwork(identity)
         self.came: list[NodeId] = []
         self.went: list[tuple[NodeId, str]] = []
         self.records: list[tuple[NodeId, bytes]] = []
@@ -110,8 +98,7 @@ def links(node: Meshed, other: Meshed) -> tuple[Link, ...]:
 
 
 def dials_of(node: Meshed, monkeypatch: pytest.MonkeyPatch) -> list[str]:
-    """The addresses that it dials from now on, with short pauses."""
-    monkeypatch.setattr(mesh, "DIAL_BACKOFF_S_MIN", 0.01)
+    """The addresses that it dials from now on."""
     dialled, really_dial = list[str](), node.network.dial
 
     async def noted(address: str, *arguments: Any, **more: Any) -> Link:
@@ -138,7 +125,7 @@ async def joined(*identities):
     """Nodes that know each other and are connected."""
     async with meshed(*identities) as nodes:
         introduce(nodes)
-        await until(lambda: connected(*nodes))
+        await advance_until(lambda: connected(*nodes))
         yield nodes
 
 
@@ -151,7 +138,7 @@ async def test_all_members_connect_by_the_member_list():
             assert (status.state, status.error) == ("up", "")
             assert node.mesh.why_down(other.id) == ""
             assert node.mesh.notify(other.id, TimeoutNow(2))
-        await until(lambda: all(node.answers.notes == [TimeoutNow(2)] * 2 for node in nodes))
+        await advance_until(lambda: all(node.answers.notes == [TimeoutNow(2)] * 2 for node in nodes))
 
 
 async def test_a_member_cannot_pretend_to_be_the_owner_of_the_recovery_sheet():
@@ -173,7 +160,7 @@ async def test_simultaneous_dials_leave_one_link_without_losing_requests():
             for node, other in ((ann, ben), (ben, ann))
         ]
         assert len(await asyncio.gather(*asking)) == 100
-        await until(lambda: len(links(ann, ben)) == len(links(ben, ann)) == 1)
+        await advance_until(lambda: len(links(ann, ben)) == len(links(ben, ann)) == 1)
         assert ann.went == ben.went == []
 
 
@@ -181,21 +168,21 @@ async def test_a_second_link_is_closed_by_its_dialler_only_when_it_is_idle():
     small, large = sorted((ANN, BEN), key=lambda identity: identity.node_id)
     async with meshed(small, large) as (one, other):
         introduce([one, other], [one.member(addresses=()), other.member()])  # only the smaller id dials: its link stays
-        await until(lambda: connected(one, other))
+        await advance_until(lambda: connected(one, other))
         first = links(one, other)[0]
         other.mesh.set_addresses(one.id, [one.address])
         await other.mesh.reach(one.id)
         (second,) = (link for link in links(other, one) if link.dialled)
-        await until(lambda: len(links(one, other)) == 2)
+        await advance_until(lambda: len(links(one, other)) == 2)
         assert one.mesh.link(other.id) is first
         assert other.mesh.link(one.id) is not second
         asking = asyncio.create_task(second.call(AskChunks(b"a"), timeout_s=30))
         await one.answers.begun.wait()
-        await other.clock.sleep(2)
+        await advance(2)
         one.answers.go_on.set()
         await asking
         await second.wait_closed()
-        await until(lambda: len(links(one, other)) == 1)
+        await advance_until(lambda: len(links(one, other)) == 1)
         assert one.mesh.link(other.id) is first
         assert one.went == other.went == []
 
@@ -206,7 +193,7 @@ async def test_the_node_at_a_bootstrap_address_is_identified_by_its_key():
         assert ann.mesh.alive() == frozenset()
         assert ann.mesh.why_down(ben.id)
         ann.mesh.add_bootstrap([ben.address])
-        await until(lambda: connected(ann, ben))
+        await advance_until(lambda: connected(ann, ben))
         assert ann.mesh.status(ben.id).address == ben.address
 
 
@@ -217,7 +204,7 @@ async def test_a_bootstrap_address_of_an_unknown_node_is_reported_once(caplog, m
         introduce([eve], [eve.member(addresses=()), ann.member(addresses=())])
         tries = dials_of(ann, monkeypatch)
         ann.mesh.add_bootstrap([eve.address])
-        await until(lambda: len(tries) == 3)
+        await advance_until(lambda: len(tries) == 3)
         assert caplog.text.count(f"bootstrap {eve.address}") == 1, "each time the same"
         assert ann.came == eve.came == []
 
@@ -227,8 +214,8 @@ async def test_a_node_never_connects_to_itself(caplog):
     async with meshed(ANN, BEN) as (ann, ben):
         introduce([ann, ben])
         ann.mesh.add_bootstrap([ann.address])
-        await until(lambda: connected(ann, ben))
-        await until(lambda: "is this node itself" in caplog.text)
+        await advance_until(lambda: connected(ann, ben))
+        await advance_until(lambda: "is this node itself" in caplog.text)
         assert ann.came == [ben.id]
         with pytest.raises(PeerUnreachable, match="not a member"):
             await ann.mesh.call(ann.id, AskMembers(1), timeout_s=5)
@@ -240,11 +227,11 @@ async def test_a_suggested_address_is_used_only_if_the_key_matches():
         ann.mesh.set_addresses(ben.id, ["127.0.0.1:1"])
         cat.mesh.set_members([ann.member(), cat.member()])
         ann.mesh.suggest(ben.id, [cat.address])
-        await until(lambda: "a different node responds at that address" in ann.mesh.why_down(ben.id))
+        await advance_until(lambda: "a different node responds at that address" in ann.mesh.why_down(ben.id))
         ben.mesh.set_members([ann.member(), ben.member()])
         ben.mesh.set_addresses(ann.id, ["127.0.0.1:1"])  # only the suggestion can bring them together
         ann.mesh.suggest(ben.id, [ben.address])
-        await until(lambda: ben.id in ann.mesh.alive())
+        await advance_until(lambda: ben.id in ann.mesh.alive())
 
 
 async def test_a_removed_member_loses_its_links_immediately():
@@ -258,8 +245,8 @@ async def test_a_removed_member_loses_its_links_immediately():
         with pytest.raises(PeerUnreachable, match="no longer a member"):
             await asking
         assert ann.mesh.why_down(cat.id) == "it is not a member"
-        await until(lambda: cat.mesh.alive() == {ben.id})
-        await until(lambda: "it was removed from the cluster" in cat.mesh.why_down(ann.id))
+        await advance_until(lambda: cat.mesh.alive() == {ben.id})
+        await advance_until(lambda: "it was removed from the cluster" in cat.mesh.why_down(ann.id))
 
 
 async def test_a_new_member_is_accepted_without_a_restart():
@@ -267,19 +254,18 @@ async def test_a_new_member_is_accepted_without_a_restart():
         introduce([ben])
         ben.mesh.set_members([ann.member(), ben.member()])
         ann.mesh.set_members([ann.member()])
-        await until(lambda: "may not know this node" in ben.mesh.why_down(ann.id))
+        await advance_until(lambda: "may not know this node" in ben.mesh.why_down(ann.id))
         ann.mesh.set_members([ann.member(), ben.member()])
-        await until(lambda: connected(ann, ben))
+        await advance_until(lambda: connected(ann, ben))
 
 
 async def test_a_changed_role_applies_immediately():
     async with joined(ANN, BEN) as (ann, ben):
         before = list(links(ben, ann))
         introduce([ann, ben], [ann.member(), ben.member("vault")])
-        await until(lambda: connected(ann, ben) and [link.role for link in links(ann, ben)] == ["vault"])
-        # Ben hears of the end of the old link in his own time: until then it is the one he would speak on.
-        await until(lambda: len(links(ben, ann)) == 1 and links(ben, ann)[0] not in before)
-        await until(lambda: ben.mesh.notify(ann.id, ShareRecovery(1, b"", [])))
+        await advance_until(lambda: connected(ann, ben) and [link.role for link in links(ann, ben)] == ["vault"])
+        await advance_until(lambda: len(links(ben, ann)) == 1 and links(ben, ann)[0] not in before)
+        await advance_until(lambda: ben.mesh.notify(ann.id, ShareRecovery(1, b"", [])))
         assert await ben.mesh.call(ann.id, AskMembers(1), timeout_s=5)
         assert ann.answers.notes == []  # vaults must not say where snapshots are
 
@@ -288,7 +274,7 @@ async def test_a_node_says_goodbye_and_is_connected_again_after_its_restart():
     before = asyncio.all_tasks()
     async with joined(ANN, BEN) as (ann, ben):
         await ben.mesh.close()
-        await until(lambda: bool(ann.went))
+        await advance_until(lambda: bool(ann.went))
         ((node, reason),) = ann.went
         assert (node, reason[:15]) == (ben.id, "it said goodbye")
         assert ann.mesh.alive() == frozenset()
@@ -299,21 +285,21 @@ async def test_a_node_says_goodbye_and_is_connected_again_after_its_restart():
         await again.listen()
         introduce([again], [ann.member(), again.member()])
         ann.mesh.set_addresses(ben.id, [again.address])
-        await until(lambda: connected(ann, again))
+        await advance_until(lambda: connected(ann, again))
         assert ann.came == [ben.id, ben.id]
         await again.mesh.close()
-    await until(lambda: asyncio.all_tasks() <= before)
+    await advance_until(lambda: asyncio.all_tasks() <= before)
 
 
 async def test_the_old_link_of_a_restarted_peer_is_replaced():
     """Its old link may look alive for seconds: a power cut says no goodbye."""
     async with meshed(ANN, BEN) as (ann, ben):
-        introduce([ann, ben], [ann.member(), ben.member(addresses=())])
-        await until(lambda: connected(ann, ben))
+        introduce([ann, ben], [ann.member(addresses=()), ben.member()])  # the old process must not dial again
+        await advance_until(lambda: connected(ann, ben))
         stale = ann.mesh.link(ben.id)
         again = Meshed(BEN)
         introduce([again], [ann.member(), again.member(addresses=())])
-        await until(lambda: ann.mesh.link(ben.id) not in (None, stale))
+        await advance_until(lambda: ann.mesh.link(ben.id) not in (None, stale))
         assert ann.went == [(ben.id, "it was restarted")]
         assert ann.came == [ben.id, ben.id]
         await again.mesh.close()
@@ -323,7 +309,7 @@ async def test_addresses_may_come_before_their_node_is_a_member_and_wrong_ones_a
     async with meshed(ANN, BEN, CAT) as (ann, ben, cat):
         ann.mesh.set_addresses(ben.id, [cat.address, "nonsense", "127.0.0.1:1", ben.address])
         introduce([ann, ben, cat], [node.member(addresses=()) for node in (ann, ben, cat)])
-        await until(lambda: connected(ann, ben) or ann.mesh.alive() == {ben.id})
+        await advance_until(lambda: connected(ann, ben) or ann.mesh.alive() == {ben.id})
         assert ann.mesh.status(ben.id).address == ben.address
 
 
@@ -332,7 +318,7 @@ async def test_a_refused_node_does_not_try_the_peers_other_addresses(monkeypatch
     async with meshed(ANN) as (ann,), meshed(BEN, judge=lambda node, hello: "refused: not you") as (ben,):
         tries = dials_of(ann, monkeypatch)
         introduce([ann, ben], [ann.member(addresses=()), ben.member(addresses=(ben.address, "127.0.0.1:1"))])
-        await until(lambda: len(tries) == 3)
+        await advance_until(lambda: len(tries) == 3)
         assert tries == [ben.address] * 3
         assert "goodbye: refused: not you" in ann.mesh.why_down(ben.id)
 
@@ -341,14 +327,15 @@ async def test_the_signed_addresses_of_a_peer_are_passed_on():
     record = AddressRecord.signed(BEN, ("192.0.2.1:3000",), 5).encode()
     async with meshed(ANN) as (ann,), meshed(BEN, record=record) as (ben,):
         introduce([ann, ben])
-        await until(lambda: connected(ann, ben))
+        await advance_until(lambda: connected(ann, ben))
         assert set(ann.records) == {(ben.id, record)}
         assert ben.records == []
 
 
+@pytest.mark.real_time  # with data lanes
 async def test_bytes_can_be_sent_and_received():
     async with joined(ANN, BEN) as (ann, ben):
-        await until(lambda: len(links(ann, ben)) == len(links(ben, ann)) == 1)
+        await advance_until(lambda: len(links(ann, ben)) == len(links(ben, ann)) == 1)
         data = content(3 * MIB)
         assert await ann.mesh.send_bytes(ben.id, StoreChunk(b"a", len(data)), data, timeout_s=20) == Stored(False, True)
         _, fetched = await ann.mesh.fetch_bytes(ben.id, FetchChunk(b"any 100000"), size_max=MIB, timeout_s=20)
@@ -384,14 +371,12 @@ async def test_operators_are_served_and_disconnected_when_removed():
 async def test_when_the_network_is_back_all_peers_are_expected_to_reconnect():
     """Not only the first one: a node that slept for an hour lost them all long ago."""
     async with joined(ANN, BEN, CAT) as (ann, ben, cat):
-        ann.clock.behind_s = RECONNECT_WAIT_S
         await cat.mesh.close()
-        await until(lambda: not links(ann, cat))
-        ann.clock.behind_s = 0
+        await advance(RECONNECT_WAIT_S + 1)
         assert not ann.mesh.returning()
         ann.mesh.disconnect(ben.id, "the cable was pulled")
         assert ann.mesh.link(ben.id) is None
-        await until(lambda: ann.mesh.link(ben.id) is not None)
+        await advance_until(lambda: ann.mesh.link(ben.id) is not None)
         assert ann.mesh.returning() == {cat.id}
 
 
@@ -399,14 +384,14 @@ async def test_a_banned_peer_gets_no_link_until_it_is_allowed_again():
     async with meshed(ANN, BEN, CAT) as (ann, ben, cat):
         # Only Ann dials at first, or a handshake that began before the ban could end after it.
         introduce([ann, ben, cat], [ann.member(addresses=()), ben.member(), cat.member()])
-        await until(lambda: connected(ann, ben, cat))
+        await advance_until(lambda: connected(ann, ben, cat))
         ann.mesh.ban(ben.id, 3600.0)
-        await until(lambda: ben.id not in ann.mesh.alive() and ann.id not in ben.mesh.alive())
+        await advance_until(lambda: ben.id not in ann.mesh.alive() and ann.id not in ben.mesh.alive())
         assert 3500 < ann.mesh.status(ben.id).banned_s <= 3600
         assert "banned on this node" in ann.mesh.why_down(ben.id)
         came = ben.came.count(ann.id)
         ben.mesh.set_addresses(ann.id, [f"localhost:{ann.port}"])  # it dials at once
-        await until(
+        await advance_until(
             lambda: ben.mesh.why_down(ann.id).startswith(f"localhost:{ann.port}: it said goodbye: it is banned")
         )
         assert ben.came.count(ann.id) == came, "a link that is refused never was one"
@@ -414,7 +399,7 @@ async def test_a_banned_peer_gets_no_link_until_it_is_allowed_again():
             await ann.mesh.call(ben.id, AskMembers(1), timeout_s=5)
         assert cat.mesh.alive() == {ann.id, ben.id}
         ann.mesh.ban(ben.id, 0.0)
-        await until(lambda: connected(ann, ben, cat))
+        await advance_until(lambda: connected(ann, ben, cat))
         assert ann.mesh.status(ben.id).banned_s == 0
 
 
@@ -422,20 +407,21 @@ async def test_a_banned_peer_is_not_dialled_until_the_ban_ends(monkeypatch):
     async with meshed(ANN, BEN, CAT) as (ann, ben, cat):
         everyone = [ann.member(addresses=()), ben.member(), cat.member()]  # only the one that bans can dial
         introduce([ann, ben, cat], everyone)
-        await until(lambda: connected(ann, ben, cat))
+        await advance_until(lambda: connected(ann, ben, cat))
         dialled = dials_of(ann, monkeypatch)
         ann.mesh.ban(ben.id, 3600.0)
-        await until(lambda: ben.id not in ann.mesh.alive())
+        await advance_until(lambda: ben.id not in ann.mesh.alive())
         ann.mesh.set_addresses(ben.id, [f"localhost:{ben.port}"])  # otherwise a reason to dial at once
+        await advance(DIAL_BACKOFF_S_MAX)
         assert await ann.mesh.call(cat.id, AskMembers(1), timeout_s=5)
         assert dialled == []
         ann.mesh.ban(ben.id, 0.0)
-        await until(lambda: connected(ann, ben, cat))
+        await advance_until(lambda: connected(ann, ben, cat))
         ann.mesh.ban(ben.id, 0.2)
-        await until(
+        await advance_until(
             lambda: ann.went.count((ben.id, "it is banned on this node for a while ('dfs-core peers ban')")) == 2
         )
-        await until(lambda: connected(ann, ben, cat))
+        await advance_until(lambda: connected(ann, ben, cat))
 
 
 async def test_a_link_opened_while_its_peer_was_banned_is_closed(monkeypatch):
@@ -514,7 +500,7 @@ async def test_a_stalled_transfer_is_ended_by_the_link():
     async with linked(timing=Timing(stall_s=0.05)) as (here, there, _, answers):
         with pytest.raises(PeerTimeout, match="made no progress"):
             await fetch_bytes(here, FetchChunk(b"later 9"), size_max=MIB, timeout_s=9)
-        await until(lambda: here.idle and there.idle and answers.ended == ["CancelledError"])
+        await advance_until(lambda: here.idle and there.idle and answers.ended == ["CancelledError"])
 
 
 SMALL, LARGE = NodeId(b"\x01" * 32), NodeId(b"\x02" * 32)

@@ -16,14 +16,10 @@ from dfs_core.transport.hello import Hello, HelloFields
 from dfs_core.transport.link import connect_tls
 from dfs_core.transport.listener import TlsNetwork
 from dfs_core.transport.tls import joiner_context
+from tests.support.virtual_time import advance, advance_until
 
-from .nodes import ANN, BEN, CAT, content, until
+from .nodes import ANN, BEN, CAT, content
 from .test_mesh import introduce, links, meshed
-
-
-@pytest.fixture(autouse=True)
-def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(mesh, "RELAY_AFTER_S", 0.02)
 
 
 @asynccontextmanager
@@ -38,6 +34,7 @@ def reached(ann, ben):
     return ben.id in ann.mesh.alive() and ann.id in ben.mesh.alive()
 
 
+@pytest.mark.real_time  # with data lanes
 async def test_nodes_that_cannot_be_dialled_connect_through_a_third_one(monkeypatch):
     passed = bytearray()
     send = Exchange.send
@@ -49,34 +46,34 @@ async def test_nodes_that_cannot_be_dialled_connect_through_a_third_one(monkeypa
 
     monkeypatch.setattr(Exchange, "send", overheard)
     async with apart() as (ann, ben, cat):
-        await until(lambda: reached(ann, ben))
+        await advance_until(lambda: reached(ann, ben))
         assert ann.mesh.status(ben.id).via == cat.id
         assert ann.mesh.relayed_peers() == {ben.id: cat.id}
         assert cat.mesh.relayed_peers() == {}
-        assert await ann.mesh.call(ben.id, AskMembers(4), timeout_s=5) == MembersKnown(4, 3, [])
+        assert await ann.mesh.call(ben.id, AskMembers(4), timeout_s=60) == MembersKnown(4, 3, [])
         for size in (1000, 3 * MIB):  # over the link or a lane, whichever there is
-            stored = await ann.mesh.send_bytes(ben.id, StoreChunk(b"a", size), content(size), timeout_s=10)
+            stored = await ann.mesh.send_bytes(ben.id, StoreChunk(b"a", size), content(size), timeout_s=60)
             assert stored == Stored(had=False, durable=True)
-            _, data = await ben.mesh.fetch_bytes(ann.id, FetchChunk(b"x %d" % size), size_max=size, timeout_s=10)
+            _, data = await ben.mesh.fetch_bytes(ann.id, FetchChunk(b"x %d" % size), size_max=size, timeout_s=60)
             assert data == content(size)
         assert len(passed) > 4 * MIB
         assert content(3 * MIB)[:64] not in passed
         assert not any(isinstance(request, StoreChunk) for request in cat.answers.started)
 
 
-async def test_a_direct_link_replaces_the_relay(monkeypatch):
-    monkeypatch.setattr(mesh, "DIRECT_RETRY_S", 0.05)
+async def test_a_direct_link_replaces_the_relay():
     async with apart() as (ann, ben, _):
-        await until(lambda: reached(ann, ben))
+        await advance_until(lambda: reached(ann, ben))
         ann.mesh.set_addresses(ben.id, [ben.address])
-        await until(lambda: ann.mesh.status(ben.id).via is None and ben.mesh.status(ann.id).via is None)
-        await until(lambda: len(links(ann, ben)) == 1)
+        await advance(mesh.DIRECT_RETRY_S)
+        await advance_until(lambda: ann.mesh.status(ben.id).via is None and ben.mesh.status(ann.id).via is None)
+        await advance_until(lambda: len(links(ann, ben)) == 1)
         assert ann.went == ben.went == [], "nobody was lost meanwhile"
 
 
 async def way_to(ann, ben, cat):
     """Ann's link to Cat, who reaches Ben by now."""
-    await until(lambda: cat.id in ann.mesh.alive() and cat.id in ben.mesh.alive())
+    await advance_until(lambda: cat.id in ann.mesh.alive() and cat.id in ben.mesh.alive())
     return links(ann, cat)[0]
 
 
@@ -88,16 +85,16 @@ async def join_through(way, ann, ben, timeout_s):
 
 async def test_the_removal_of_a_member_ends_its_relays():
     async with apart() as (ann, ben, cat):
-        await until(lambda: reached(ann, ben))
+        await advance_until(lambda: reached(ann, ben))
         cat.mesh.set_members([ben.member(addresses=()), cat.member()])
-        await until(lambda: ben.id not in ann.mesh.alive() and ann.id not in ben.mesh.alive())
-        await until(lambda: ben.mesh.relayed_peers() == {})
+        await advance_until(lambda: ben.id not in ann.mesh.alive() and ann.id not in ben.mesh.alive())
+        await advance_until(lambda: ben.mesh.relayed_peers() == {})
 
 
 @pytest.mark.parametrize("limit", ["RELAYS_MAX", "RELAYS_PER_MEMBER"])
 async def test_a_relay_serves_a_limited_number_of_connections(limit, monkeypatch):
     async with apart() as (ann, ben, cat):
-        await until(lambda: reached(ann, ben))
+        await advance_until(lambda: reached(ann, ben))
         monkeypatch.setattr(relay, limit, 1)
         dialler, other = (ann, ben) if links(ann, ben)[0].dialled else (ben, ann)
         with pytest.raises(NotAllowed, match="too many relayed connections"):
@@ -114,9 +111,8 @@ async def test_a_node_that_reads_nothing_costs_its_relay_one_window(monkeypatch)
         link = await way_to(ann, ben, cat)
         way = await relay.open_tunnel(link, ben.id)
         sending = asyncio.create_task(way.send(bytes(8 * MIB)))
-        await until(lambda: link.sent_bytes >= RELAY_WINDOW_BYTES)
-        await asyncio.sleep(0.1)
-        assert link.sent_bytes < 4 * RELAY_WINDOW_BYTES
+        await advance(1)
+        assert RELAY_WINDOW_BYTES <= link.sent_bytes < 4 * RELAY_WINDOW_BYTES
         sending.cancel()
         await asyncio.gather(sending, return_exceptions=True)
         with pytest.raises(PeerUnreachable, match="no TLS handshake within"):
@@ -138,6 +134,6 @@ async def test_a_relay_uses_only_direct_links_to_nodes_that_support_relaying(mon
         link.connection.hello = replace(link.hello, protocol_max=Relay.protocol)  # only the target is too old
         with pytest.raises(PeerUnreachable, match="too old for relaying"):
             await relay.open_tunnel(link, ben.id)
-        await asyncio.sleep(0.1)
+        await advance(2 * mesh.RELAY_AFTER_S)
         assert ben.id not in ann.mesh.alive()
         assert Relay(ann.id.digest) not in ben.answers.started

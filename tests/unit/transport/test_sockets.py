@@ -19,11 +19,12 @@ from dfs_core.transport.link_state_machine import Connection, GoodbyeReceived, H
 from dfs_core.transport.sockets import Wire, open_local, open_tls, tls_reason
 from dfs_core.transport.tls import client_context
 from tests.support.frames import FrameDecoder
+from tests.support.virtual_time import advance_until
 
 from .connection_pair import give, hello
-from .nodes import BEN, CERTIFICATES, until
+from .nodes import BEN, CERTIFICATES
 
-pytestmark = pytest.mark.real_time
+pytestmark = pytest.mark.real_time  # on both of the event loops that conftest.py names
 
 
 class Transport:
@@ -223,7 +224,7 @@ async def test_reading_pauses_while_the_other_side_does_not_read():
     wired.hear(encode_frame(Kind.PING, bytes(8)))
     assert not wired.transport.reading
     wired.wire.resume_writing()
-    await until(lambda: wired.transport.reading)
+    await advance_until(lambda: wired.transport.reading)
 
 
 async def test_a_protocol_error_closes_the_connection_and_sends_the_reason():
@@ -242,7 +243,7 @@ async def test_a_protocol_error_closes_the_connection_and_sends_the_reason():
 async def test_a_stalled_frame_is_detected_without_pings():
     wired = Wired(timing=Timing(frame_s=0.02, ping_s=None))
     wired.hear(encode_frame(Kind.PING, bytes(8))[:-1])
-    await until(lambda: wired.transport.closed)
+    await advance_until(lambda: wired.transport.closed)
     assert wired.wire.reason == "the connection is too slow: a frame took longer than 0.02 s to arrive"
 
 
@@ -262,7 +263,7 @@ async def test_a_connection_that_cannot_send_its_goodbye_is_aborted(monkeypatch)
     wired = Wired()
     wired.wire.close("we stop")
     assert not wired.transport.aborted
-    await until(lambda: wired.transport.aborted)
+    await advance_until(lambda: wired.transport.aborted)
 
 
 @pytest.mark.parametrize(
@@ -289,7 +290,7 @@ async def test_a_closed_port_is_unreachable():
     with socket.socket() as unused:
         unused.bind(("127.0.0.1", 0))
         with pytest.raises(PeerUnreachable, match="ann: Connection refused"):
-            await open_tls("127.0.0.1", unused.getsockname()[1], context=CONTEXT, name="ann", timeout_s=5)
+            await open_tls("127.0.0.1", unused.getsockname()[1], context=CONTEXT, name="ann", timeout_s=60)
 
 
 async def test_a_name_that_does_not_exist_is_unreachable(monkeypatch):
@@ -298,7 +299,7 @@ async def test_a_name_that_does_not_exist_is_unreachable(monkeypatch):
 
     monkeypatch.setattr(asyncio.get_running_loop(), "getaddrinfo", unknown)
     with pytest.raises(PeerUnreachable, match="ann: Name or service not known"):
-        await open_tls("nas.example", 3000, context=CONTEXT, name="ann", timeout_s=5)
+        await open_tls("nas.example", 3000, context=CONTEXT, name="ann", timeout_s=60)
 
 
 async def test_a_port_without_a_handshake_is_given_up():
@@ -352,7 +353,7 @@ async def test_if_no_address_of_a_name_answers_each_reason_is_given(monkeypatch)
 async def test_a_file_that_is_not_a_socket_means_that_no_node_runs(tmp_path):
     for path in (tmp_path / "nothing", tmp_path, tmp_path / ("long" * 50)):
         with pytest.raises(NodeNotRunning, match="dfs-core node"):
-            await open_local(path, timeout_s=5)
+            await open_local(path, timeout_s=60)
 
 
 async def test_a_socket_of_another_user_is_distinguished_from_an_unused_one(tmp_path, monkeypatch):
@@ -362,7 +363,7 @@ async def test_a_socket_of_another_user_is_distinguished_from_an_unused_one(tmp_
     (tmp_path / "s").touch()
     monkeypatch.setattr(socket.socket, "connect", refuse)
     with pytest.raises(NotAllowed, match="only that user may control the node"):
-        await open_local(tmp_path / "s", timeout_s=5)
+        await open_local(tmp_path / "s", timeout_s=60)
 
 
 async def test_a_client_waits_while_the_backlog_of_the_socket_is_full(tmp_path):

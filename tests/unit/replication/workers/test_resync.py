@@ -15,9 +15,9 @@ from dfs_core.replication.workers.worker import WorkerRunner, WorkerStats
 from dfs_core.store.local_backend import FileChunkStore
 from dfs_core.store.node_state import Item, ResyncQueue
 from tests.support.context import context
-from tests.support.virtual_time import advance_until
+from tests.support.virtual_time import advance, advance_until, settle
 
-from ..chunk_world import cancel, node_id, settle
+from ..chunk_world import cancel, node_id
 from .repair_world import Cluster
 
 ME, OTHER, THIRD = node_id(1), node_id(2), node_id(3)
@@ -38,8 +38,7 @@ class Bench(Cluster):
 
     async def rest(self):
         """Let the worker look at its queue twice more, so that what it was going to do it has done."""
-        seen = len(self.lengths)
-        await advance_until(lambda: len(self.lengths) >= seen + 3)
+        await advance(3 * resync_module.POLL_S)
 
     async def stop(self):
         await cancel(self.running)
@@ -50,8 +49,7 @@ class Bench(Cluster):
 
 
 @pytest.fixture
-async def bench(tmp_path, monkeypatch):
-    monkeypatch.setattr(resync_module, "POLL_S", 0.005)
+async def bench(tmp_path):
     made = Bench(tmp_path)
     yield made
     await made.close()
@@ -208,7 +206,7 @@ async def test_transferred_bytes_are_counted_and_limited(bench):
         bench.owed.add(Address.of(data), ME)
     while len(bench.me.restored) < 6:
         bench.clock.advance(0.05)
-        await asyncio.sleep(0.001)
+        await advance(0.05)
     await advance_until(lambda: bench.me.resync.stats.done == 6)
     assert bench.me.resync.stats.done_bytes == 6000
     assert bench.clock.now() >= 4.0, "the first may be a large one, the others wait for their turn"

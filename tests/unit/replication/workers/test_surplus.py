@@ -14,6 +14,7 @@ from dfs_core.model.placement import holders
 from dfs_core.replication.workers import resync
 from dfs_core.replication.workers.resync import UNRESPONSIVE_S, SurplusCopies
 from dfs_core.server import peer_api
+from tests.support.virtual_time import settle
 
 from .repair_world import Cluster, nothing_happens
 
@@ -343,8 +344,7 @@ async def test_a_request_for_a_copy_being_deleted_waits_and_reports_it_missing(b
     asker = bench.holders[0]
     request = ConfirmChunks(TEA.digest, bench.cluster.layout.revision)
     answer = asyncio.create_task(bench.cluster.ask(asker.node, bench.me.node, request))
-    for _ in range(5):
-        await asyncio.sleep(0)
+    await settle()
     assert not answer.done()
     may_end.set()
     assert await released == [TEA]

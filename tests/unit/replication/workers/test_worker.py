@@ -18,9 +18,9 @@ from dfs_core.replication.workers.worker import (
 )
 from tests.support.clock import ManualClock
 from tests.support.context import Heard, context
-from tests.support.virtual_time import advance_until
+from tests.support.virtual_time import advance_until, settle
 
-from ..chunk_world import KeptInMemory, cancel, settle
+from ..chunk_world import KeptInMemory, cancel
 
 
 async def pass_time(clock, seconds):
@@ -210,14 +210,12 @@ class CrewBench:
         self.crew.add(self.second, pace=7.0)
         self.running = asyncio.create_task(self.crew.run())
 
-    async def until(self, name, state):
-        await advance_until(lambda: self.crew.status(name).state == state)
-
 
 @pytest.fixture
 async def crew():
     made = CrewBench()
-    await made.until("second", "idle")
+    await settle()
+    assert made.crew.status("second").state == "idle"
     yield made
     await cancel(made.running)
 
@@ -226,7 +224,8 @@ async def test_a_pause_applies_even_if_it_cannot_be_saved(crew, monkeypatch):
     monkeypatch.setattr(crew.state, "put", Mock(side_effect=StoreFull("no room")))
     with pytest.raises(StoreFull):
         await crew.crew.set("first", "pause")
-    await crew.until("first", "paused")
+    await settle()
+    assert crew.crew.status("first").state == "paused"
 
 
 async def test_changes_are_published_once_and_bursts_together(crew):
