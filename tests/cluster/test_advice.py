@@ -10,6 +10,7 @@ import re
 import shlex
 import shutil
 import subprocess
+import time
 from collections import Counter
 from collections.abc import AsyncGenerator, Callable
 from contextlib import asynccontextmanager, contextmanager
@@ -19,6 +20,7 @@ from typing import Any
 from unittest.mock import AsyncMock, patch
 
 import pytest
+import pytest_asyncio
 from msgspec.structs import replace
 
 from dfs_core import advice
@@ -28,7 +30,6 @@ from dfs_core.cli import mount_report
 from dfs_core.cli.commands import queue_uploads
 from dfs_core.client.sync_service.config import SyncedFolder
 from dfs_core.client.sync_service.state import FolderState
-from dfs_core.clock import SystemClock
 from dfs_core.disk import mounts
 from dfs_core.encoding.admin_messages import ClusterExamined, ExamineCluster, MemberExamined
 from dfs_core.encoding.control_messages import GetStatus, NodeStatus, VaultCover
@@ -42,7 +43,6 @@ from dfs_core.model.health import STATES
 from dfs_core.model.ids import Address
 from dfs_core.paths import record_node
 from dfs_core.rejection_mark import REJOINING_NAME, mark_rejected, why_rejected
-from dfs_core.replication.chunks import chunk_transfer
 from dfs_core.replication.log import rollback_detection
 from dfs_core.replication.log.consensus import Consensus
 from dfs_core.replication.workers import catalog_snapshots
@@ -57,24 +57,12 @@ from dfs_tui.cluster.empty_view_placeholders import lost
 from dfs_tui.gateways.view import access_empty
 from dfs_tui.widgets.cells import text_of
 from tests.support.certificates import self_signed
-from tests.support.virtual_time import advance_until
+from tests.support.virtual_time import WITHIN_S, advance, advance_until, settle
 from tests.tui.worlds import view_of
 from tests.world import CHUNK, World, back_up_running
 
 FILES = {f"file {number}": Random(number).randbytes(200_000) for number in range(3)}
 TABLE = {name: each for name, each in vars(advice).items() if isinstance(each, Advice)}
-TIMEOUT_S = 60.0
-SHORTER_INTERVALS = {
-    "cli.commands.cluster.POLL_S": 0.2,
-    "cli.commands.cluster.REPORT_DELAY_S": 1.0,
-    "replication.log.feature_level.REPORT_WAIT_S": 1.0,
-    "server.maintenance.follower_lag.STUCK_S": 2.0,
-    "server.maintenance.health.REPEAT_S": 0.6,
-    "server.maintenance.health.SHARE_S": 0.2,
-    "server.maintenance.health.SILENT_S": 2.0,
-    "server.maintenance.vault_hold.CHECK_INTERVAL_S": 0.2,
-}
-pytestmark = pytest.mark.timeout(400)  # on a busy machine, several waits may each be long
 _covered: set[Advice] = set()
 _seen: set[Advice] = set()
 
@@ -99,13 +87,11 @@ def test_every_piece_of_advice_is_covered_by_a_test():
     assert [name for name, each in TABLE.items() if each not in _covered] == []
 
 
-@pytest.fixture(autouse=True)
-def poll_often(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Make nodes poll five times as often as usual. These tests would otherwise spend most of their time waiting."""
-    sleep = SystemClock.sleep
-    monkeypatch.setattr(SystemClock, "sleep", lambda clock, seconds: sleep(clock, seconds / 5))
-    for name, seconds in SHORTER_INTERVALS.items():
-        monkeypatch.setattr(f"dfs_core.{name}", seconds)
+@pytest_asyncio.fixture(loop_scope="module")
+async def own_world(own_world: World) -> World:
+    """Advice must be safe while the nodes repair, move and delete chunks."""
+    own_world.resume("collect", "expire", "resync", "rebalance")
+    return own_world
 
 
 def copies(world: World) -> Counter[Address]:
@@ -118,19 +104,13 @@ async def loses_no_copies(world: World) -> AsyncGenerator[None]:
     """Assert that the block leaves no chunk with fewer copies, and that health returns to at least its old state."""
     before, state = copies(world), world.node.health.state
     yield
-    await until(world, lambda: STATES.index(world.node.health.state) <= STATES.index(state))
+    await advance_until(lambda: STATES.index(world.node.health.state) <= STATES.index(state))
     assert not before - copies(world), "chunks with fewer copies than before"
-
-
-async def until(world: World, reached: Callable[[], bool]) -> None:
-    async with asyncio.timeout(TIMEOUT_S):
-        while not reached():
-            await asyncio.sleep(0.05)
 
 
 async def until_all_vote(world: World) -> None:
     """Wait until the full nodes have become voters. A cluster can be healthy before that."""
-    await until(world, lambda: all(set(node.voters) == set(world.nodes) for node in world.nodes.values()))
+    await advance_until(lambda: all(set(node.voters) == set(world.nodes) for node in world.nodes.values()))
 
 
 async def until_output(world: World, pattern: str, *command: str, node: Node | None = None) -> str:
@@ -138,15 +118,12 @@ async def until_output(world: World, pattern: str, *command: str, node: Node | N
 
     Returns the matching text.
     """
-    output, pause_s = "", 0.05
-    try:
-        async with asyncio.timeout(TIMEOUT_S):
-            while not (found := re.search(pattern, output)):
-                await asyncio.sleep(pause_s)
-                pause_s = min(1.5 * pause_s, 0.5)  # back off: a command uses more CPU time than the nodes
-                _, output = await world.run(*(command or ("health",)), node=node)
-    except TimeoutError:
-        raise AssertionError(f"{command} never printed {pattern!r}; its last output was\n{output}") from None
+    deadline, pause_s = time.monotonic() + WITHIN_S, 0.5
+    await settle()
+    while not (found := re.search(pattern, output := (await world.run(*(command or ("health",)), node=node))[1])):
+        assert time.monotonic() < deadline, f"{command} never printed {pattern!r}; its last output was\n{output}"
+        await advance(pause_s)  # longer than the pauses of `advance_until`, because a command is costly
+        pause_s = min(1.5 * pause_s, 2.0)
     return found[0]
 
 
@@ -218,7 +195,6 @@ async def two_nodes_and_a_witness(world: World) -> tuple[Node, Node]:
 
 
 async def test_remove_does_not_ask_if_the_majority_would_be_lost(own_world):
-    """It takes a moment until the leader notices that the witness has stopped."""
     other, witness = await two_nodes_and_a_witness(own_world)
     await own_world.end(witness)
     await until_output(own_world, "2 of 3 voters up", "status")
@@ -242,7 +218,6 @@ async def test_two_machines_get_a_witness_which_knows_that_it_votes(own_world):
 @covers(advice.START, advice.REPLACE)
 @pytest.mark.parametrize("comes_back", [True, False])
 async def test_a_machine_that_is_off_is_started_or_replaced(own_world, comes_back):
-    """It takes a few seconds until a stopped node is marked out."""
     other, _ = await two_nodes_and_a_witness(own_world)
     assert set(copies(own_world).values()) == {2}
     async with loses_no_copies(own_world):
@@ -284,7 +259,7 @@ async def test_a_single_node_grows_as_it_is_advised(own_world):
         await join_and_start(own_world, await run_command(own_world, invite))
         (more,) = await until_advice(own_world, advice.MORE_COPIES, "doctor", copies=2)
         await run_command(own_world, more)
-        await until(own_world, lambda: set(copies(own_world).values()) == {2})
+        await advance_until(lambda: set(copies(own_world).values()) == {2})
     (invite,) = await until_advice(own_world, advice.ADD_VAULT, "status")
     async with loses_no_copies(own_world):
         await join_and_start(own_world, await run_command(own_world, invite))
@@ -307,7 +282,6 @@ async def test_a_folder_with_more_copies_than_nodes_is_named(own_world):
 @covers(advice.FREE_COPIES)
 @pytest.mark.parametrize("lowered", ["copies Films 1", "settings copies 1"])
 async def test_copies_that_stood_in_for_a_node_stay_until_the_space_is_wanted(own_world, lowered):
-    """The node is marked out twice, which takes some seconds."""
     await own_world.join("full")
     folder = own_world.folders[(await own_world.join("full")).node_id]
     for setting in ("copies 2", "out_ms 1000"):
@@ -323,7 +297,7 @@ async def test_copies_that_stood_in_for_a_node_stay_until_the_space_is_wanted(ow
         (free,) = await until_advice(own_world, advice.FREE_COPIES, "copies")
         await until_output(own_world, r"4\.00 MiB +(?!4\.00)[4-6]\.[^$]*surplus copies; they are kept until", "copies")
         await run_command(own_world, free if left == 2 else f"dfs-core {lowered}")
-        await until(own_world, lambda left=left: {copies(own_world)[chunk] for chunk in film} == {left})
+        await advance_until(lambda left=left: {copies(own_world)[chunk] for chunk in film} == {left})
     await until_output(own_world, r"2\.00 MiB +2\.00 MiB +2\.00 MiB\n", "copies")
 
 
@@ -385,8 +359,7 @@ async def test_a_node_continues_alone_if_the_other_one_is_lost(own_world):
 
 
 @covers(advice.AWAIT_REJOIN, advice.RECOVER_FILES)
-async def test_a_node_that_missed_a_forced_recovery_rejoins_and_lift_warns_of_its_files(own_world, monkeypatch):
-    monkeypatch.setattr("dfs_core.server.quorum_survey.SURVIVOR_WAIT_S", 0.0)
+async def test_a_node_that_missed_a_forced_recovery_rejoins_and_lift_warns_of_its_files(own_world):
     place, lost, laptop = own_world.place, await own_world.join("full"), await own_world.join("full")
     await run_command(own_world, f"dfs-core layout set {laptop.node_id} --away 3d")
     await until_output(own_world, "2 of 2 voters up", "status")
@@ -489,15 +462,14 @@ async def test_one_of_three_voters_that_is_often_offline_is_replaced_by_a_witnes
     (allow_offline,) = await until_advice(own_world, advice.ALLOW_OFFLINE, "doctor")
     await join_and_start(own_world, await run_command(own_world, invite))
     await run_command(own_world, allow_offline)
-    await until(own_world, lambda: others[0].node_id not in own_world.node.voters and len(own_world.node.voters) == 3)
+    await advance_until(lambda: others[0].node_id not in own_world.node.voters and len(own_world.node.voters) == 3)
     await own_world.end(others[1])
     await own_world.run("store", str(own_world.place / "n1/node.toml"), "--key", "k", "--min-copies", "1")
     assert "k" in await run_command(own_world, "dfs-core ls")
 
 
 @covers(advice.ALLOW, advice.FOLLOW_HEALTH)
-async def test_an_upload_succeeds_when_the_other_node_is_back(own_world, monkeypatch):
-    monkeypatch.setattr(chunk_transfer, "RECONNECT_WAIT_S", 0.5)
+async def test_an_upload_succeeds_when_the_other_node_is_back(own_world):
     vault = await own_world.join("vault")
     await run_command(own_world, "dfs-core settings copies 2")
     await run_command(own_world, f"dfs-core peers ban {vault.node_id.short} --for 1h")
@@ -519,7 +491,7 @@ async def test_a_joined_node_must_start_before_the_feature_level_can_rise(own_wo
     )
     await until_advice(own_world, advice.START, "invite", "--role", "witness")
     await own_world.start("n2")
-    await until(own_world, lambda: len(own_world.node.full.context.reports) == 1)
+    await advance_until(lambda: len(own_world.node.full.context.reports) == 1)
     await run_command(own_world, "dfs-core invite --role witness")
 
 
@@ -614,7 +586,7 @@ async def test_a_machine_that_is_often_offline_keeps_its_copies(own_world, monke
     async with loses_no_copies(own_world):
         (allow_offline,) = await until_advice(own_world, advice.ALLOW_OFFLINE, "doctor")
         await run_command(own_world, allow_offline)
-        await asyncio.sleep(1)
+        await advance(5)
         await until_output(own_world, "HEALTHY")
 
 
@@ -654,7 +626,7 @@ async def refused(world: World, monkeypatch: pytest.MonkeyPatch) -> Node:
     other = await world.start(folder)
     await until_output(world, "HEALTHY")
     await world.put("later", data=FILES["file 2"])
-    await asyncio.sleep(0.6)  # let the others learn where its log ends
+    await advance(3)  # let the others learn where its log ends
     await world.end(other)
     roll_back(world, folder)
     return await world.start(folder)
@@ -708,7 +680,7 @@ async def test_a_moved_voter_continues_if_the_voter_that_it_waits_for_is_lost(ow
     (force,) = await until_advice(own_world, advice.FORCE_ON, options=f"--destroyed {name} --last-voter")
     async with own_world.stopped():
         await run_command(own_world, force, folder="n1")
-    await until(own_world, lambda: own_world.node.full.consensus.leads)
+    await advance_until(lambda: own_world.node.full.consensus.leads)
     assert await own_world.node.retrieve(own_world.key("a")) == FILES["file 1"]
 
 
@@ -734,9 +706,9 @@ async def test_a_node_recovers_when_a_temporary_problem_ends(own_world, monkeypa
     with monkeypatch.context() as patch:
         patch.setattr(status, "FEATURE_LEVEL", 0)  # as if the other node ran an older dfs
         await until_output(own_world, "2 of 2 voters up", "status")
-        await until(own_world, lambda: reported_levels() == [0])
+        await advance_until(lambda: reported_levels() == [0])
         await until_advice(own_world, advice.UPGRADE, "invite", "--role", "witness")
-    await until(own_world, lambda: reported_levels() == [status.FEATURE_LEVEL])
+    await advance_until(lambda: reported_levels() == [status.FEATURE_LEVEL])
     await run_command(own_world, "dfs-core invite --role witness")
     await run_command(own_world, "dfs-core settings copies 2")
     await own_world.put("a", data=FILES["file 1"])
@@ -945,6 +917,7 @@ async def test_nodes_of_a_local_cluster_must_be_stopped_by_the_user_who_started_
     assert shlex.split(again)[1:] == list(down)
 
 
+@pytest.mark.needs("openssl")
 @covers(advice.REMOVE_PASSWORD)
 async def test_the_password_is_removed_from_a_tls_key(own_world):
     certificate, locked = self_signed(own_world.place), own_world.place / "locked.pem"

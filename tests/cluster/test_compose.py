@@ -66,6 +66,7 @@ async def killed_while_composing(cluster: SimCluster, seed: int) -> str:
     return "stored" if stored else "given up" if left else "not stored"
 
 
+@pytest.mark.model
 def test_a_version_is_composed_completely_or_not_at_all(tmp_path, monkeypatch):
     monkeypatch.setattr(version_operations, "REFER_BATCH_PAGES", 2)
 

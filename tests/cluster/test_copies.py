@@ -111,6 +111,7 @@ def test_a_surplus_copy_is_deleted_if_nothing_needs_it():
     run_race(delete_surplus_copies)
 
 
+@pytest.mark.model
 @pytest.mark.parametrize("seed", [5, 501])
 def test_uploads_keep_their_write_quorum_under_random_faults(seed):
     """Files with one copy and files with two share their contents, while nodes crash and chunks are deleted.

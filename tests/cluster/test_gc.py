@@ -1,7 +1,6 @@
 """Garbage collection races with uploads, restarts and offline nodes: log order decides, and no live chunk is lost."""
 
 import os
-import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import cache
@@ -26,17 +25,14 @@ from .gc_scenarios import (
     upload_while_deletions_are_pending,
 )
 
-SECONDS = float(os.environ.get("DFS_SIM_S", "2"))
+SEEDS = int(os.environ.get("DFS_GC_SEEDS", "2"))
 
 
-@pytest.mark.timeout(SECONDS + 180)
-def test_random_runs_delete_every_unused_chunk_and_no_used_one():
-    until = time.monotonic() + SECONDS
-    for seed in range(1, 1_000_000):
-        stats = run(seed, edits=seed % 2 > 0)  # an error names the seed in its note
-        assert stats.stored and stats.purged and stats.condemned_at
-        if time.monotonic() > until:
-            break
+@pytest.mark.model
+@pytest.mark.parametrize("seed", range(1, SEEDS + 1))
+def test_random_runs_delete_every_unused_chunk_and_no_used_one(seed):
+    stats = run(seed, edits=seed % 2 > 0)
+    assert stats.stored and stats.purged and stats.condemned_at
 
 
 def test_a_returning_node_ends_up_with_reused_chunks_and_without_condemned_ones():
@@ -56,6 +52,7 @@ def test_a_returning_node_ends_up_with_reused_chunks_and_without_condemned_ones(
     run_race(work)
 
 
+@pytest.mark.model
 def test_the_checker_notices_a_chunk_deleted_outside_the_cluster(monkeypatch):
     monkeypatch.setattr(gc_simulation, "FAULT_PHASE_S", 4.0)
     check = GcSimulation.check_copies
@@ -166,6 +163,7 @@ def loses_nothing(seed: int) -> bool:
     return bool(run(seed))
 
 
+@pytest.mark.model
 @pytest.mark.timeout(300)
 @pytest.mark.xdist_group("collecting without a safeguard")  # they share the cache of `loses_nothing`
 @pytest.mark.parametrize("name", NAMES)

@@ -236,6 +236,7 @@ def test_every_rule_has_a_seed():
     assert tuple(seeds(RAFT)) == NAMES
 
 
+@pytest.mark.model
 @pytest.mark.parametrize("rule", BY_RULE)
 def test_a_guarantee_breaks_without_the_rule(rule):
     (seed,) = seeds(RAFT)[rule]
@@ -247,6 +248,7 @@ def test_a_guarantee_breaks_without_the_rule(rule):
     )
 
 
+@pytest.mark.model
 def test_a_log_compacted_beyond_the_durable_catalog_cannot_be_replayed():
     """A node may compact its log only up to the index that the catalog has on disk."""
     run(UNSYNCED_SEED)

@@ -38,7 +38,6 @@ async def removed_with_last_copies(world: World, role: str, **options: object) -
     """Store FILES with one copy on two nodes, and remove the second one, whose chunks are on a real disk."""
     world.on_disk.add("n2")
     await world.client.change_setting("copies", 1)
-    await world.client.set_worker("snapshot", "pause")
     other = await world.join(role, name="attic", zone="roof", **options)
     for key, data in FILES.items():
         await world.client.store(key, data)
@@ -55,7 +54,6 @@ async def readable(world: World) -> bool:
 
 @pytest.mark.parametrize(("role", "in_bucket"), [("full", True), ("vault", False)])
 async def test_a_removed_node_follows_the_advice_and_its_files_are_readable_again(own_world, role, in_bucket):
-    """Takes over a second, because nodes connect and count their copies."""
     world, bucket = own_world, own_world.place / "bucket"
     bucket.mkdir()
     old = await removed_with_last_copies(world, role, chunks=f"file://{bucket}" if in_bucket else None)
@@ -106,7 +104,7 @@ class Interrupted(BaseException):
 
 
 async def test_an_interrupted_rejoin_never_starts_half_done_and_is_finished_by_another_invitation(own_world):
-    """Takes over a second: the command is interrupted before each of its renames in turn."""
+    """The command is interrupted before each of its renames in turn."""
     world, directory = own_world, own_world.place / "n2"
     old = await removed_with_last_copies(world, "full")
     (directory / "rejected").unlink()
@@ -148,7 +146,6 @@ async def test_an_interrupted_rejoin_never_starts_half_done_and_is_finished_by_a
 
 @pytest.mark.parametrize("in_bucket", [False, True], ids=["disk", "bucket"])
 async def test_import_needs_only_the_chunks_and_verifies_them(own_world, in_bucket):
-    """Takes over a second, because nodes connect and count their copies."""
     world, directory, bucket = own_world, own_world.place / "n2", own_world.place / "bucket"
     bucket.mkdir()
     await removed_with_last_copies(world, "vault", chunks=f"file://{bucket}" if in_bucket else None)
@@ -185,10 +182,8 @@ async def test_import_does_not_trust_a_health_report_from_before_a_node_stopped(
 
 
 async def test_files_that_only_a_former_catalog_lists_are_read_with_chunks_from_a_running_node(own_world, monkeypatch):
-    """Takes over a second, because nodes connect and count their copies."""
     world, directory = own_world, own_world.place / "n2"
     await world.client.change_setting("copies", 1)
-    await world.client.set_worker("snapshot", "pause")
     world.on_disk.add("n2")
     other = await world.join("full")
     await advance_until(lambda: other.full.consensus.leader is not None)
@@ -290,10 +285,7 @@ async def test_the_catalog_with_the_lost_files_is_suggested_and_not_one_from_an_
     assert re.findall("so repeat it: (.*)", output) == ["deleted"]
 
 
-async def test_a_rejoined_node_reports_lost_files_and_lift_then_needs_confirmation(own_world, monkeypatch):
-    """Takes over a second, because nodes connect and exchange reports."""
-    monkeypatch.setattr("dfs_core.server.quorum_survey.SURVIVOR_WAIT_S", 0.0)
-    monkeypatch.setattr("dfs_core.server.recovery.abandoned_files.RETRY_S", 0.1)
+async def test_a_rejoined_node_reports_lost_files_and_lift_then_needs_confirmation(own_world):
     world = own_world
     other = await world.join("full")
     await advance_until(lambda: other.full.consensus.leader is not None)
@@ -325,11 +317,9 @@ async def test_a_rejoined_node_reports_lost_files_and_lift_then_needs_confirmati
 
 
 async def test_lost_and_remove_tell_where_the_chunks_of_a_rejoining_node_are(own_world):
-    """Takes over a second, because nodes connect and count their copies."""
     world = own_world
     world.on_disk.add("n2")
     await world.client.change_setting("copies", 1)
-    await world.client.set_worker("snapshot", "pause")
     old = await world.join("vault")
     await world.client.store("large", FILES["large"])
     await world.stop(old)

@@ -75,6 +75,7 @@ def test_if_a_vault_recorded_only_the_newest_snapshot_files_would_be_lost(tmp_pa
         run_attack(1, tmp_path, steal_a_laptop)
 
 
+@pytest.mark.model
 @pytest.mark.parametrize("seed", [1, 2, 314])  # seed 314 sends an access key with an unknown permission
 def test_random_requests_delete_nothing_from_a_vault(seed):
     attack(seed)

@@ -13,27 +13,6 @@ from tests.world import World, own_world, world, world_of_file
 
 __all__ = ("own_world", "world", "world_of_file")
 
-PAUSES = (
-    "replication.workers.audit.AGAIN_S",
-    "replication.workers.audit.PULL_S",
-    "replication.workers.audit.SETTLE_S",
-    "replication.workers.gc.STEP_S",
-    "server.api.reservations.POLL_INTERVAL_S",
-    "server.api.reservations.WAIT_S",
-    "server.members.heartbeat.PING_INTERVAL_S",
-    "server.maintenance.aborted_uploads.RECOUNT_S",
-    "server.maintenance.disk_space.CHECK_INTERVAL_S",
-    "server.maintenance.health.CHECK_INTERVAL_S",
-    "server.maintenance.health.SHARE_S",
-)
-
-
-@pytest.fixture
-def hurried(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Shorten the intervals of periodic work from seconds to 0.1 s."""
-    for name in PAUSES:
-        monkeypatch.setattr(f"dfs_core.{name}", 0.1)
-
 
 @pytest.fixture
 def node(own_world: World) -> Node:

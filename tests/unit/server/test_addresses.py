@@ -256,7 +256,6 @@ async def test_a_changed_address_is_announced_again_by_mdns(monkeypatch):
     air, addresses = Air(), list[str]()
     monkeypatch.setattr(addresses_module, "Discovery", air.discovery)
     monkeypatch.setattr(addresses_module, "announced_addresses", lambda *_: tuple(addresses))
-    monkeypatch.setattr(addresses_module, "CHECK_INTERVAL_S", 0.001)
     here = context(node=ME.node_id, cluster=CLUSTER, members=MemberList(members(1, ME.node_id)))
     running = asyncio.create_task(LanDiscovery(here, "127.0.0.1:7420").run())
     await advance_until(lambda: bool(air.ears))  # it listens without a network too

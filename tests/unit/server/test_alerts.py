@@ -13,7 +13,7 @@ from dfs_core.server.maintenance import alerts
 from dfs_core.server.maintenance.alerts import Alerts, merged
 from tests.support.clock import ManualClock
 from tests.support.context import Heard, context
-from tests.support.virtual_time import advance_until
+from tests.support.virtual_time import advance_until, settle
 
 from .exchanges import ask
 
@@ -21,7 +21,6 @@ from .exchanges import ask
 async def test_a_full_node_watches_by_itself(own_world, monkeypatch):
     looked = AsyncMock()
     monkeypatch.setattr(Alerts, "send_due", looked)
-    monkeypatch.setattr(alerts, "CHECK_INTERVAL_S", 0.01)
     async with own_world.stopped():
         pass
     await advance_until(lambda: looked.called)
@@ -59,7 +58,6 @@ class Cluster:
         self.facts: dict[NodeId, Any] = {}
         self.seats: dict[NodeId, Alerts] = {}
         self.running: dict[NodeId, asyncio.Task[None]] = {}
-        self.looked = asyncio.Event()
         for node in self.up:
             self.start(node)
 
@@ -68,14 +66,7 @@ class Cluster:
                 self.sent.append((address, text))
             return self.error
 
-        async def without_thread(function, *arguments):
-            """A thread could still be saving a delivery when `let_pass` returns, which delays the next one."""
-            await asyncio.sleep(0)
-            return function(*arguments)
-
         monkeypatch.setattr(alerts, "send", send)
-        monkeypatch.setattr(alerts, "CHECK_INTERVAL_S", 10.0)
-        monkeypatch.setattr(asyncio, "to_thread", without_thread)
 
     def start(self, node):
         """Also again, after a kill."""
@@ -86,7 +77,6 @@ class Cluster:
 
         async def sleep(seconds):
             if seconds == alerts.CHECK_INTERVAL_S:
-                self.looked.set()
                 await self.turns[node].wait()
                 self.turns[node].clear()
             else:
@@ -148,9 +138,8 @@ class Cluster:
                     )
                     for other in self.alive(node)
                 }
-                self.looked.clear()
                 self.turns[node].set()
-                await self.looked.wait()
+                await settle()
 
 
 async def test_one_node_sends_and_another_one_goes_on_where_it_stopped(monkeypatch):

@@ -23,6 +23,7 @@ from dfs_core.errors import (
     InvalidInput,
     NotAllowed,
     PeerError,
+    PeerTimeout,
     PeerUnreachable,
     RemoteProtocolError,
     StoreError,
@@ -114,7 +115,13 @@ async def test_local_problems_are_found_before_the_invitation_is_used(world, tmp
 
 async def test_a_join_that_was_cut_off_is_finished_by_repeating_it(world, tmp_path, monkeypatch):
     """The node may have been admitted, so its key stays."""
-    for name, patched in {"set_up_member": Mock(side_effect=StoreError("cut off")), "REDEEM_TIMEOUT_S": 0.0}.items():
+    redeem_at = cluster_join._redeem_at
+
+    async def lose_answer(*arguments):
+        await redeem_at(*arguments)
+        raise PeerTimeout("the inviter", "no answer")
+
+    for name, patched in {"set_up_member": Mock(side_effect=StoreError("cut off")), "_redeem_at": lose_answer}.items():
         line, folder, before = await invited(world), tmp_path / name, len(await world.client.peers())
         with monkeypatch.context() as broken:
             broken.setattr(cluster_join, name, patched)
@@ -202,8 +209,7 @@ async def test_a_new_cluster_has_the_settings_given_to_init(tmp_path):
     how = {"zone": "attic", "capacity": GIB, "copies": 2, "settings": {"out_ms": 15_000}}
     founded = await asyncio.to_thread(init, tmp_path, listen="127.0.0.1:0", **how)
     async with Node(NodeConfig.load(tmp_path)) as node, Client.connect(str(node.ready_line["control"])) as client:
-        while (layout := await client.layout()).stale:  # the node has not elected itself yet
-            await asyncio.sleep(0.05)
+        layout = await advance_until(client.layout, lambda found: not found.stale)  # once the node has elected itself
         (only,) = layout.nodes
         assert (str(node.cluster), only.node) == (founded.cluster_id, founded.node_id)
         assert (only.role, only.zone, only.capacity) == ("full", "attic", GIB)

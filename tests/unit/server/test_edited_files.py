@@ -10,7 +10,7 @@ import pytest
 from dfs_core.client import Client, FileVersion, SmallFile
 from dfs_core.limits import KIB, PAGE_BASES_MAX, PAGE_CHUNKS_MAX
 from tests.support.contents import noise, text
-from tests.support.virtual_time import advance_until
+from tests.support.virtual_time import advance_until, settle
 from tests.world import CHUNK, World
 
 COPIES = 2  # one on the vault and one on either full node, so that uploads and downloads also fetch their bases
@@ -144,8 +144,10 @@ async def expire_and_collect(files, world):
     assert all(len(chunk.holders) >= COPIES for chunk in await files.chunks())
 
 
-async def lose_and_repair(files, world):
+async def lose_and_repair(files, world, vault):
     """The full nodes lose every chunk, and `verify` replaces them from the vault."""
+    # A full node has stood in for the vault in the uploads that began before the two were connected.
+    await advance_until(files.chunks, lambda chunks: all(str(vault.node_id) in chunk.holders for chunk in chunks))
     for store in world.chunks.values():
         store.chunks.clear()
     for key, versions in files.versions.items():
@@ -179,10 +181,11 @@ async def restore_from_the_vault(files, world: World, vault):
     files.clients = [client]
 
 
-@pytest.mark.timeout(300)
+@pytest.mark.model
 @pytest.mark.parametrize("seed", [1])
 async def test_every_version_and_range_comes_back(own_world, seed):
     """Runs two full nodes and a vault, and stores some fifty versions."""
+    own_world.resume("collect", "expire", "resync", "rebalance")
     world, random = own_world, Random(seed)
     await world.client.change_setting("copies", COPIES)
     world.on_disk.add("n2")
@@ -197,13 +200,12 @@ async def test_every_version_and_range_comes_back(own_world, seed):
     await files.check()
     await expire_and_collect(files, world)
     await files.check()
-    await lose_and_repair(files, world)
+    await lose_and_repair(files, world, vault)
     await files.edit(1)
     await restore_from_the_vault(files, world, vault)
     await files.check()
 
 
-@pytest.mark.timeout(300)
 async def test_a_file_of_two_pages_comes_back_although_one_has_reached_its_limit_of_bases(own_world):
     """Stores 70 MiB twice. Each new chunk is made of two old chunks that lie 100 chunks apart."""
     client, count, apart, half = own_world.client, PAGE_CHUNKS_MAX + 6, 100, CHUNK // 2
@@ -216,6 +218,7 @@ async def test_a_file_of_two_pages_comes_back_although_one_has_reached_its_limit
     await client.remove("a", purge=True)
     await client.change_setting("grace_ms", 0)
     await client.collect()
+    await settle()  # the chunks that the copy does not need are deleted
     lengths = [chunk.length for chunk in (await client.stat("b", chunk_list=True)).chunks]
     assert lengths == [CHUNK] * PAGE_CHUNKS_MAX + [0] * PAGE_BASES_MAX + [CHUNK] * 6 + [0] * 12
     assert await client.retrieve("b") == new

@@ -14,6 +14,7 @@ from dfs_core.encoding.control_messages import EventRecorded, EventsDropped, Key
 from dfs_core.limits import EVENTS_PENDING_MAX
 from dfs_core.replication.event_bus import EventBus
 from tests.support.clock import ManualClock
+from tests.support.virtual_time import settle
 
 
 def event(number: int) -> PeerConnected:
@@ -34,7 +35,7 @@ async def test_a_watcher_gets_only_events_during_its_subscription(bus):
     bus.publish(event(3))
     assert await watcher.next() == event(2)
     waiting = asyncio.create_task(watcher.next())
-    await asyncio.sleep(0)
+    await settle()
     assert not waiting.done()
     waiting.cancel()
 

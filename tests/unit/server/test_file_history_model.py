@@ -3,7 +3,6 @@
 `DFS_HISTORY_SEEDS=200` runs a longer search.
 """
 
-import asyncio
 import os
 import random
 import time
@@ -15,6 +14,7 @@ import pytest
 
 from dfs_core.errors import KeyNotFound
 from dfs_core.replication.workers.gc import ExpiryWorker
+from tests.support.virtual_time import advance
 
 KEYS = [f"{folder}/{name}" for folder in "xyz" for name in "ab"]
 KEPT = 3
@@ -166,7 +166,7 @@ class Both:
 
     async def expire(self, *, deleted=False):
         """Keep only the newest versions for a moment. With `deleted`, let all deletions and renames grow old first."""
-        await asyncio.sleep(1.05 * deleted)
+        await advance(1.05 * deleted)
         before = {setting.name: setting.value for setting in (await self.client.settings()).settings}
         short = {"history_versions": KEPT, "history_ms": 0} | ({"removed_ms": 1000} if deleted else {})
         for name, value in short.items():
@@ -202,9 +202,9 @@ class Both:
         trash = {key: file for key, file in self.files.items() if not file.content and file.is_restorable}
         gone = sorted((-file.states[-1].numbers[-1], key) for key, file in trash.items())
         assert [entry.key for entry in (await self.client.page_deleted(flat=True)).entries] == [key for _, key in gone]
-        await asyncio.sleep(0.002)  # `--at` counts in milliseconds
+        await advance(0.002)  # `--at` counts in milliseconds
         self.past.append((datetime.fromtimestamp(time.time(), UTC), self.existing()))
-        await asyncio.sleep(0.002)
+        await advance(0.002)
         at, expected = self.random.choice(self.past)
         assert {entry.key: entry.version async for entry in self.client.keys(at=at)} == expected
 
@@ -216,9 +216,9 @@ def is_kept(state, deletions_expire, undone):
     return sum(map(bool, later)) < KEPT if state.content else deletions_expire or all(later)
 
 
+@pytest.mark.model
 @pytest.mark.parametrize("seed", range(int(os.environ.get("DFS_HISTORY_SEEDS", "2"))))
 async def test_history_trash_and_past_listings_agree_with_the_model(own_world, seed):
-    """Takes over a second, which is the shortest time for which a deleted file can be kept."""
     both = Both(own_world, seed)
     weights = {both.store: 16, both.move: 8, both.move_folder: 3, both.swap: 3, both.delete: 4, both.restore: 4}
     weights |= {both.undelete: 4, both.purge: 1, both.expire: 2}

@@ -19,13 +19,12 @@ from dfs_core.replication.log.member_list import MemberList, known_members
 from dfs_core.server.maintenance.health import CHECK_INTERVAL_S, REPEAT_S, SHARE_S, SILENT_S, HealthBoard, HealthSharer
 from tests.support.clock import ManualClock
 from tests.support.context import context
-from tests.support.virtual_time import advance_until
+from tests.support.virtual_time import advance_until, settle
 from tests.world import CHUNK
 
 ME, OTHER, VAULT = (NodeId(bytes([number]) * 32) for number in (1, 2, 3))
 
 
-@pytest.mark.usefixtures("hurried")
 async def test_every_node_shows_the_leaders_count_and_lists_files_with_missing_copies(own_world):
     """Three copies are wanted and two nodes are there."""
     client, there = own_world.client, await own_world.client_of(await own_world.join("full"))
@@ -103,7 +102,7 @@ async def test_watchers_are_notified_of_changes_only(assumed, states, recorded):
         assumed = ""
         board.receive(report(3, number, state, "why"))
         clock.advance(CHECK_INTERVAL_S)
-        await asyncio.sleep(0)
+        await settle()
     running.cancel()
     events.publish(last := HealthChanged("", "", []))
     while (event := await watcher.next()) is not last:

@@ -20,7 +20,7 @@ from dfs_core.server.members.addresses import AddressBook
 from dfs_core.server.members.heartbeat import ROUTINE_RECIPIENTS, Heartbeat, PeerRecords, load_members
 from tests.support.clock import ManualClock
 from tests.support.context import context
-from tests.support.virtual_time import advance_until
+from tests.support.virtual_time import advance_until, settle
 
 from ..replication.conftest import record
 
@@ -88,7 +88,7 @@ class World:
 
     async def beat(self):
         self.clock.advance(PING_INTERVAL_S)
-        await asyncio.sleep(0)
+        await settle()
         await self.clock.sleeping()
 
 

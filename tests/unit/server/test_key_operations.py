@@ -346,9 +346,8 @@ async def test_concurrent_small_calls_are_batched(own_world, monkeypatch):
 
 
 @pytest.mark.parametrize("gathers", [False, True])
-async def test_the_content_of_a_short_file_comes_with_its_entry(own_world, gathers, monkeypatch):
+async def test_the_content_of_a_short_file_comes_with_its_entry(own_world, gathers):
     """Unless one request has so many files that their contents do not fit in one message."""
-    monkeypatch.setattr(files_api, "PREFETCH_TIMEOUT_S", 30)  # however busy this machine is
     client = own_world.client
     if gathers:
         await client.gather()
@@ -372,7 +371,6 @@ async def test_keys_are_found_although_a_content_is_slow_to_arrive(world, monkey
     """Because its holder is slow, or since others retrieve large files."""
     key, window = world.key("a"), world.node.full.reader.window
     await world.client.store(key, b"x" * 5000)
-    monkeypatch.setattr(files_api, "PREFETCH_TIMEOUT_S", 30)  # however busy this machine is
     window.overdraw(1 << 40)
     assert (await world.client.find(key, small=True))[1] == b"x" * 5000
     window.release(1 << 40)
@@ -383,7 +381,6 @@ async def test_keys_are_found_although_a_content_is_slow_to_arrive(world, monkey
         yield
 
     monkeypatch.setattr(files_api, "read_opened_batch", hang)
-    monkeypatch.setattr(files_api, "PREFETCH_TIMEOUT_S", 0.01)
     entry, content = await world.client.find(key, small=True)
     assert (entry.size, content) == (5000, b"")
 

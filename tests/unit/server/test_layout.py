@@ -16,8 +16,6 @@ from dfs_core.server.api.settings import SharedSettings
 from tests.support.virtual_time import advance_until
 from tests.world import CHUNK, World, recorded
 
-pytestmark = pytest.mark.usefixtures("hurried")
-
 
 async def test_a_change_that_was_previewed_on_another_layout_is_refused(node, client):
     await client.store("key", os.urandom(100_000))
@@ -125,6 +123,7 @@ async def chunks_of(world: World, key: str) -> set[Address]:
 
 async def test_a_folders_number_of_copies_also_applies_to_files_moved_into_it(own_world):
     """What becomes of copies that are there already: tests/cluster/test_copies.py."""
+    own_world.resume("resync", "rebalance")
     world, client = own_world, own_world.client
     for _ in range(2):
         await world.join("full")

@@ -23,7 +23,7 @@ from dfs_core.replication.log.member_list import MemberList
 from dfs_core.server.api.node_names import NameRegistry
 from dfs_core.server.members.membership import NAMED_MAX, ClusterApi, RemovalCheck
 from tests.support.context import context
-from tests.support.virtual_time import advance_until
+from tests.support.virtual_time import advance_until, settle
 from tests.world import CHUNK, recorded
 
 from .exchanges import FakeLink, ask
@@ -188,7 +188,7 @@ async def test_an_invitation_lasts_as_long_as_promised_and_running_time_is_count
     for _ in range(2):
         await clock.sleeping()
         clock.advance(UPTIME_SAVE_PERIOD_S)
-        await asyncio.sleep(0)
+        await settle()
         invitations.tick()
     await clock.sleeping()
     clock.advance(0.9)

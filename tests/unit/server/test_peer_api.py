@@ -35,9 +35,9 @@ from dfs_core.encoding.peer_messages import (
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, DfsError, FenceBehind, InvalidInput, ProtocolError, StaleLayout
 from dfs_core.limits import ASK_CHUNKS_MAX, CONFIRM_CHUNKS_MAX, OWE_CHUNKS_MAX, SEALED_BYTES_MAX
 from dfs_core.model.ids import PARTITION_COUNT, Address
-from dfs_core.replication.chunks import arrivals, gc_fence
+from dfs_core.replication.chunks import arrivals
 from dfs_core.transport.mesh import send_bytes
-from tests.support.virtual_time import advance_until
+from tests.support.virtual_time import advance, advance_until
 
 TEA, MILK = Address.of(b"tea"), Address.of(b"milk")
 BOTH = TEA.digest + MILK.digest
@@ -88,7 +88,7 @@ async def test_chunks_are_on_disk_when_the_holder_answers(world, store):
     assert (after.stored_bytes - before.stored_bytes, after.served_bytes) == (13, before.served_bytes)
 
 
-async def test_a_chunk_is_accepted_from_one_repair_at_a_time(world, store, monkeypatch):
+async def test_a_chunk_is_accepted_from_one_repair_at_a_time(world, store):
     async def offer(by):
         return list((await ask(world, OfferChunks(BOTH), by=by)).states)
 
@@ -97,9 +97,8 @@ async def test_a_chunk_is_accepted_from_one_repair_at_a_time(world, store, monke
     assert await ask(world, AskChunks(BOTH)) == ChunksHeld(b"\x00\x00")
     await ask(world, StoreChunk(TEA.digest, 3), b"tea")
     assert await offer(2) == [HELD, ARRIVING]
-    with monkeypatch.context() as patched:
-        patched.setattr(arrivals, "CLAIM_S", 0.0)  # the first sender has stalled
-        assert await offer(2) == [HELD, WANTED]
+    await advance(arrivals.CLAIM_S)  # the first sender has stalled
+    assert await offer(2) == [HELD, WANTED]
     await ask(world, StoreChunk(MILK.digest, 4), b"milk", by=2)
 
 
@@ -197,8 +196,7 @@ async def test_missing_and_misplaced_copies_are_noted_before_the_node_answers(wo
     assert (healing.pending_copies.length(1, 1), healing.surplus.length) == (before + 1, released + 1)
 
 
-async def test_inconsistent_requests_are_refused_and_nothing_is_stored(world, store, monkeypatch):
-    monkeypatch.setattr(gc_fence, "FENCE_WAIT_S", 0.01)
+async def test_inconsistent_requests_are_refused_and_nothing_is_stored(world, store):
     too_many = bytes(32) * (max(ASK_CHUNKS_MAX, OWE_CHUNKS_MAX, CONFIRM_CHUNKS_MAX) + 1)
     refused: dict[type[DfsError], list[tuple[Message, bytes | None]]] = {
         ChunkCorrupt: [(StoreChunk(TEA.digest, 3), b"rot"), (StoreChunks(BOTH, [3, 4], 7), b"rotmilk")],

@@ -4,8 +4,6 @@ import json
 import os
 from unittest.mock import patch
 
-import pytest
-
 from dfs_core.encoding.space_messages import DataSize, MeasureFolders
 from dfs_core.errors import PeerTooOld
 from dfs_core.limits import SEAL_OVERHEAD_BYTES
@@ -13,7 +11,6 @@ from dfs_core.server.api import data_size
 from tests.support.virtual_time import advance_until
 from tests.world import CHUNK
 
-pytestmark = pytest.mark.usefixtures("hurried")
 SEALED = CHUNK + SEAL_OVERHEAD_BYTES
 
 

@@ -19,7 +19,7 @@ from dfs_core.server.recovery.secret_and_snapshot_upkeep import PointerRegistry,
 from dfs_core.store.node_state import NodeState
 from tests.support.context import context
 from tests.support.lost_cluster import LostCluster
-from tests.support.virtual_time import advance_until
+from tests.support.virtual_time import advance_until, settle
 
 from .exchanges import ask
 
@@ -75,7 +75,7 @@ async def test_the_newest_pointers_survive_a_restart_and_are_reported_once_saved
     with patch.object(kept.state, "put", side_effect=StoreFull("no room")):
         running = asyncio.create_task(book.run())
         book.receive(shared(pointer(1)), own_catalog=False)
-        await asyncio.sleep(0.05)
+        await settle()
     assert kept.told == [(0, 0)]
     for number in range(2, SNAPSHOTS_KEPT + 4):
         book.receive(shared(pointer(number)), own_catalog=False)

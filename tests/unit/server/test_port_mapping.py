@@ -262,7 +262,6 @@ async def test_an_invitation_leads_through_the_router(own_world):
     assert "203.0.113.7:7420" in Invitation.parse(await own_world.node.invite("vault", 60.0)).addresses
 
 
-@pytest.mark.usefixtures("hurried")
 async def test_a_node_knows_who_reaches_it_only_through_the_router(own_world):
     await own_world.join()
 

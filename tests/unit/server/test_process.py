@@ -14,6 +14,7 @@ from dfs_core.store.durable_io import RESERVE_NAME
 from tests.support.cli import Cli
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("how", [signal.SIGTERM, signal.SIGINT])
 def test_a_node_prints_one_ready_line_and_stops_on_request(tmp_path, how):
     cli = Cli(tmp_path / "home")

@@ -2,12 +2,12 @@
 
 import asyncio
 import json
+import shlex
 from collections.abc import AsyncIterator
 from email import message_from_string, policy
 from email.header import decode_header, make_header
 
 import pytest
-import pytest_asyncio
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
@@ -15,6 +15,7 @@ from dfs_core.errors import InvalidInput, NotFound
 from dfs_core.server.maintenance import alert_delivery, alerts
 from dfs_core.server.maintenance.alert_delivery import checked_address, send, without_secrets
 from tests.support.mail_server import MailServer
+from tests.world import World
 
 TEXT = "LOST: 3 files of Jürgen\nwhy"
 SECRET = "s3cr3t"
@@ -34,7 +35,7 @@ class Inbox:
         return web.Response(status=self.status)
 
 
-@pytest_asyncio.fixture(loop_scope="module")
+@pytest.fixture
 async def inbox() -> AsyncIterator[Inbox]:
     made = Inbox()
     async with RawTestServer(made.take) as server:
@@ -42,11 +43,19 @@ async def inbox() -> AsyncIterator[Inbox]:
         yield made
 
 
+@pytest.fixture
+async def client(tmp_path):
+    async with World.running(tmp_path) as world:
+        yield world.client
+
+
+@pytest.mark.real_time  # runs a command
 async def test_each_kind_of_receiver_gets_a_message_and_no_secret_is_shown(client, inbox, tmp_path, monkeypatch):
     hook = await client.add_alert("webhook", inbox.url)
     topic = await client.add_alert("ntfy", inbox.url)
-    arguments = f"(cat /proc/$$/cmdline || ps -o args= -p $$) >{tmp_path}/arguments"
-    mail = await client.add_alert("mail", f'(echo "$DFS_ALERT"; cat) >{tmp_path}/mail; {arguments} # {SECRET}')
+    place = shlex.quote(str(tmp_path))
+    arguments = f"(cat /proc/$$/cmdline || ps -o args= -p $$) >{place}/arguments"
+    mail = await client.add_alert("mail", f'(echo "$DFS_ALERT"; cat) >{place}/mail; {arguments} # {SECRET}')
     assert hook.id == (await client.add_alert("webhook", inbox.url)).id, "it is told once"
     inbox.status = 202  # as a workflow of Teams answers
     assert [each.error for each in await client.try_alerts()] == ["", "", ""]
@@ -67,10 +76,11 @@ async def test_each_kind_of_receiver_gets_a_message_and_no_secret_is_shown(clien
         await client.try_alerts(hook.id)
 
 
+@pytest.mark.real_time  # runs a command
 async def test_the_mail_command_does_not_execute_the_text_and_need_not_read_it(tmp_path):
     """Some kinds of `mail` run what follows `~!` at the beginning of a line."""
     text = "why\n~!touch x\n~"
-    assert not await send("mail", f"cat >{tmp_path}/mail", text, is_good=True, cluster="home")
+    assert not await send("mail", f"cat >{shlex.quote(str(tmp_path))}/mail", text, is_good=True, cluster="home")
     assert (tmp_path / "mail").read_text() == "why\n ~!touch x\n ~\n"
     for _ in range(40):
         assert not await send("mail", "true", text, is_good=True, cluster="home")
@@ -97,6 +107,7 @@ def test_an_address_that_cannot_work_is_refused(kind, address):
         checked_address(kind, address)
 
 
+@pytest.mark.real_time  # smtplib blocks a thread
 async def test_an_address_gets_its_mail_through_the_mail_server_of_this_machine(monkeypatch):
     mail_server = MailServer()
     assert checked_address("mail", "you@example.com") == "you@example.com"
@@ -119,7 +130,6 @@ async def test_without_a_mail_server_delivery_fails(monkeypatch):
     assert "cannot reach a mail server" in await send("mail", "you@example.com", "x", is_good=True, cluster="home")
 
 
-@pytest.mark.asyncio(loop_scope="module")
 async def test_ntfy_gets_a_title_that_it_can_decode(inbox):
     """Its server decodes headers as Go's `mime.WordDecoder` does, and takes at most 4096 bytes. Not tried with it."""
     assert checked_address("ntfy", "my-topic") == "https://ntfy.sh/my-topic"

@@ -19,8 +19,6 @@ from dfs_core.server.cluster_join import join
 from tests.support.virtual_time import advance_until
 from tests.world import CHUNK, World
 
-pytestmark = pytest.mark.usefixtures("hurried")
-
 
 async def freeable(world: World) -> dict[str, tuple[int, int]]:
     """Number and chunks of each kind."""
@@ -28,6 +26,7 @@ async def freeable(world: World) -> dict[str, tuple[int, int]]:
 
 
 async def test_each_kind_frees_its_estimate_and_nothing_else_and_nothing_during_a_gc_pause(own_world):
+    own_world.resume("collect", "expire")
     client, held = own_world.client, own_world.chunks[own_world.node.node_id].chunks
     shared, last = os.urandom(CHUNK), os.urandom(3 * CHUNK)
     await client.store("film", os.urandom(2 * CHUNK) + shared)
@@ -92,7 +91,6 @@ async def test_one_request_deletes_all_due_chunks_and_a_vault_holds_them(own_wor
     monkeypatch.setattr(gc, "CONDEMN_BATCH_CHUNKS", 2)
     client, vault = own_world.client, await own_world.join()
     there = await own_world.client_of(vault)
-    await client.set_worker("collect", "pause")
     await client.store("a", os.urandom(COUNT * CHUNK))
     await advance_until(there.status, lambda status: status.chunks == COUNT)
     await client.remove("a", purge=True)
@@ -113,7 +111,6 @@ async def test_one_request_deletes_all_due_chunks_and_a_vault_holds_them(own_wor
 
 async def test_an_offline_node_keeps_deletions_pending_until_it_is_out(own_world):
     client, vault = own_world.client, await own_world.join()
-    await client.set_worker("collect", "pause")
     await client.store("a", os.urandom(COUNT * CHUNK))
     await own_world.end(vault)
     await client.remove("a", purge=True)

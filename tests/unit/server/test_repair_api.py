@@ -12,12 +12,10 @@ from dfs_core.limits import GIB, MIB
 from dfs_core.model.ids import Address
 from dfs_core.server.maintenance import disk_space
 from dfs_core.store.durable_io import DiskReserve
-from tests.support.virtual_time import advance_until
+from tests.support.virtual_time import advance, advance_until, settle
 from tests.world import CHUNK, recorded
 
 from ..client.conftest import Watcher
-
-pytestmark = pytest.mark.usefixtures("hurried")
 
 
 async def test_a_scrub_reads_every_chunk_on_request(own_world):
@@ -48,6 +46,7 @@ async def test_repair_hurries_every_node_and_names_those_that_are_silent(own_wor
 
 
 async def test_worker_settings_are_recorded_and_survive_a_restart(own_world):
+    own_world.resume()
     client, watcher = own_world.client, own_world.node.events.subscribe()
     assert (await client.set_worker("scrub", "pause")).paused
     await recorded(watcher, "was paused")
@@ -60,8 +59,9 @@ async def test_worker_settings_are_recorded_and_survive_a_restart(own_world):
             await client.set_worker(name, action)
     async with own_world.stopped():
         pass
-    # A node that has just started reads this in the background.
-    workers = await advance_until(client.workers, lambda workers: sum(worker.paused for worker in workers) == 2)
+    await settle()
+    workers = await client.workers()
+    assert sum(worker.paused for worker in workers) == 2
     found = {worker.name: (worker.paused, worker.pace) for worker in workers}
     assert (found["resync"], found["scrub"][0]) == ((True, 3.0), True)
     (alarm,) = (await client.status()).alarms
@@ -161,6 +161,7 @@ async def test_a_version_that_is_purged_during_the_request_is_not_reported_as_in
 
 
 async def test_a_damaged_copy_is_quarantined_reported_and_replaced(own_world):
+    own_world.resume("resync")
     client, vault = own_world.client, await own_world.join()
     here, there = own_world.chunks[own_world.node.node_id], own_world.chunks[vault.node_id]
     await client.store("a", bytes(CHUNK))
@@ -178,7 +179,6 @@ async def test_a_damaged_copy_is_quarantined_reported_and_replaced(own_world):
 
 async def test_copies_for_an_intermittent_node_are_queued_only_while_it_is_online(own_world):
     client, laptop, owed = own_world.client, await own_world.join(), own_world.node.chunk_service.pending_copies
-    await client.set_worker("resync", "pause")
 
     async def comes_and_goes(away_s: int) -> None:
         await client.change_layout([MemberChange(str(laptop.node_id), away_s=away_s)])
@@ -200,7 +200,6 @@ async def test_copies_for_an_intermittent_node_are_queued_only_while_it_is_onlin
 async def test_repair_forgets_what_is_deleted_everywhere(own_world):
     """A vault that holds such chunks would give them back."""
     client, owed = own_world.client, own_world.node.chunk_service.pending_copies
-    await client.set_worker("resync", "pause")
     await client.store("a", bytes(CHUNK))
     (address,) = own_world.chunks[own_world.node.node_id].chunks
     await owed.add_local([address], [0])
@@ -221,11 +220,9 @@ async def test_a_full_disk_is_reported_until_there_is_enough_space_again(own_wor
         return reserve[0]
 
     async def after_a_look() -> list[str]:
-        seen = len(looks)
-        await advance_until(lambda: len(looks) > seen + 1)
+        await advance(2 * disk_space.CHECK_INTERVAL_S)
         return (await client.status()).alarms
 
-    monkeypatch.setattr(disk_space, "CHECK_INTERVAL_S", 0.01)
     monkeypatch.setattr(DiskReserve, "adjust", adjust)
     watcher = own_world.node.events.subscribe()
     assert await after_a_look() == []

@@ -1,7 +1,6 @@
 """Uploads that do not fit on a nearly full node, and the chunks that cancelled or failed uploads leave behind."""
 
 import asyncio
-import itertools
 import os
 import re
 import time
@@ -23,10 +22,8 @@ from dfs_core.replication.files.writer import FileWriter
 from dfs_core.server.api import reservations, reserved_source
 from dfs_core.server.maintenance import aborted_uploads, reclaimable
 from dfs_core.transport.mesh import Mesh
-from tests.support.virtual_time import advance_until
+from tests.support.virtual_time import advance, advance_until
 from tests.world import CHUNK
-
-pytestmark = pytest.mark.usefixtures("hurried")
 
 CAPACITY = 20 * MIB
 
@@ -53,7 +50,7 @@ async def parts(size, first=b"", *, ends=False):
         yield os.urandom(CHUNK)
     while not ends:
         yield b"x"
-        await asyncio.sleep(0.02)
+        await asyncio.sleep(0.2)
 
 
 async def test_a_file_that_does_not_fit_is_refused_before_it_is_sent_or_ends_early_and_leaves_nothing(own_world):
@@ -93,8 +90,7 @@ async def test_a_file_that_is_stored_as_deltas_needs_no_space_when_it_is_stored_
     assert (await own_world.client.store("film", b"tag" + film)).new_chunks == 0
 
 
-async def test_an_upload_that_begins_like_a_stored_file_takes_no_reserved_space(own_world, monkeypatch):
-    monkeypatch.setattr(reserved_source, "FULL_CLAIM_S", 3600.0)  # so that a busy machine does not end the claim
+async def test_an_upload_that_begins_like_a_stored_file_takes_no_reserved_space(own_world):
     await fill(own_world)
     film = os.urandom(9 * MIB)
     await own_world.client.store("film", film)
@@ -110,8 +106,7 @@ async def test_an_upload_that_begins_like_a_stored_file_takes_no_reserved_space(
     await asyncio.gather(other, return_exceptions=True)
 
 
-async def test_a_slow_upload_is_named_and_then_keeps_only_what_it_can_use_soon(own_world, monkeypatch):
-    monkeypatch.setattr(reserved_source, "FULL_CLAIM_S", 3600.0)  # so that a busy machine does not end the claim
+async def test_a_slow_upload_is_named_and_then_keeps_only_what_it_can_use_soon(own_world):
     await fill(own_world)
     client, vault = own_world.client, await own_world.join("vault")
     await client.change_setting("copies", 1)
@@ -126,7 +121,7 @@ async def test_a_slow_upload_is_named_and_then_keeps_only_what_it_can_use_soon(o
     with patch.object(own_world.link.connection, "hello", older), pytest.raises(NotEnoughCopies, match=r"30\.0 MiB →"):
         await client.store("film", bytes(CAPACITY))
     assert not (await (await own_world.client_of(vault)).status()).reservations, "a vault must not learn keys"
-    monkeypatch.setattr(reserved_source, "FULL_CLAIM_S", 0.0)
+    await advance(reserved_source.FULL_CLAIM_S)
     await client.store("film", os.urandom(CAPACITY))
     assert not slow.done()
     slow.cancel()
@@ -145,7 +140,6 @@ async def with_a_small_third_node(world):
 
 
 async def test_more_copies_are_refused_if_one_node_has_no_room_for_its_share(own_world):
-    """Takes seconds, because it waits for the reports of three nodes."""
     client, small_node = own_world.client, await with_a_small_third_node(own_world)
     await client.change_setting("copies", 1)
     await client.set_copies("safe", 3)
@@ -172,15 +166,7 @@ async def test_more_copies_are_refused_if_one_node_has_no_room_for_its_share(own
 
 
 async def test_more_copies_need_room_for_missing_copies_but_not_for_existing_ones(own_world):
-    """Takes seconds, because it waits for the reports of three nodes."""
     client, _ = own_world.client, await with_a_small_third_node(own_world)
-    clients = [await own_world.client_of(node) for node in own_world.nodes.values()]
-
-    async def set_repair(action):
-        for each, worker in itertools.product(clients, ("resync", "rebalance")):
-            await each.set_worker(worker, action)
-
-    await set_repair("pause")
     for folder in ("first", "second"):
         await client.set_copies(folder, 1)
         await client.store(f"{folder}/film", os.urandom(CAPACITY * 7 // 10))
@@ -188,16 +174,16 @@ async def test_more_copies_need_room_for_missing_copies_but_not_for_existing_one
     await advance_until(client.copies, lambda found: not found.counting)
     with pytest.raises(NotEnoughCopies, match="second needs 3 copies"):
         await client.set_copies("second", 3)
-    await set_repair("resume")
+    own_world.resume("resync", "rebalance")
     await advance_until(client.status, lambda status: status.copies_found[3:] >= [14] and not status.under_chunks)
-    await set_repair("pause")
+    own_world.pause()
     for copies in (1, 3):  # the surplus copies still exist
         await client.set_copies("first", copies)
         await advance_until(client.copies, lambda found: not found.counting)
 
 
 async def test_repair_and_copies_name_the_full_node_that_they_wait_for(own_world):
-    """Takes seconds, because it waits for the reports of three nodes."""
+    own_world.resume("resync", "rebalance")
     client, small_node = own_world.client, await with_a_small_third_node(own_world)
     name = own_world.node.in_text(small_node.node_id.short)
     for size, warns in ((MIB, False), (CAPACITY + 4 * MIB, True)):
@@ -212,7 +198,7 @@ async def test_repair_and_copies_name_the_full_node_that_they_wait_for(own_world
 
 
 async def test_repair_uses_another_node_instead_of_a_full_one(own_world):
-    """Takes seconds, because it waits for the audit of four nodes."""
+    own_world.resume("resync", "rebalance")
     client = own_world.client
     await client.change_setting("copies", 2)
     full, leaving, _ = [await own_world.join("full") for _ in range(3)]
@@ -226,7 +212,7 @@ async def test_repair_uses_another_node_instead_of_a_full_one(own_world):
 
 
 async def test_a_node_without_room_is_sent_no_chunks_until_it_has_some(own_world):
-    """Takes two seconds, because repair must have had time to try."""
+    own_world.resume("resync", "rebalance")
     client, _, small_node = own_world.client, await own_world.join("vault"), await own_world.join("vault")
     await client.change_setting("chunk_bytes", MIB)
     await client.change_layout(MemberChange(str(small_node.node_id), capacity=MIB * 3 // 2))
@@ -240,7 +226,7 @@ async def test_a_node_without_room_is_sent_no_chunks_until_it_has_some(own_world
     await client.store("film", os.urandom(4 * MIB))
     await client.store("note", os.urandom(CHUNK))
     await advance_until(client.status, lambda status: status.under_chunks == 4 and "no room" in str(status.reasons))
-    await asyncio.sleep(1)
+    await advance(5)  # repair tries meanwhile
     assert peer(await client.status()).sent_bytes - before < MIB
     await client.change_layout(MemberChange(str(small_node.node_id), capacity=CAPACITY))
     await advance_until(client.status, lambda status: peer(status).chunks >= 6)
@@ -316,7 +302,8 @@ async def test_cancelled_uploads_count_as_free_only_with_the_chunks_that_arrived
 
 
 async def test_a_stream_of_the_reported_size_gets_all_copies_although_a_cancelled_upload_is_in_the_way(own_world):
-    """Takes seconds, because it waits for the reports of three nodes. The other two have room for the quorum."""
+    """The other two nodes have room for the quorum."""
+    own_world.resume("resync", "rebalance")
     client = own_world.client
     for _ in range(2):
         await own_world.join("vault")
@@ -359,6 +346,7 @@ def delay_page_until_abandoned(monkeypatch):
 async def test_an_ended_upload_frees_its_space_after_a_restart_but_a_purged_file_does_not(
     own_world, monkeypatch, upload
 ):
+    own_world.resume("collect")
     await fill(own_world)
     await own_world.client.store("purged", os.urandom(CHUNK))
     await own_world.client.remove("purged", purge=True)
@@ -401,9 +389,8 @@ async def test_free_also_ends_the_cancelled_uploads_of_other_nodes(own_world):
     await advance_until(lambda: not follower.full.aborted_uploads.left_over_bytes())
 
 
-async def test_an_upload_waits_as_long_as_space_keeps_becoming_free(own_world, monkeypatch):
-    """Takes seconds, because the deletions must outlast the usual wait several times."""
-    monkeypatch.setattr(reservations, "WAIT_S", 1.5)
+async def test_an_upload_waits_as_long_as_space_keeps_becoming_free(own_world):
+    own_world.resume("collect")
     await fill(own_world)
     await own_world.client.change_setting("grace_ms", 0)
     for number in range(18):
@@ -412,12 +399,11 @@ async def test_an_upload_waits_as_long_as_space_keeps_becoming_free(own_world, m
     storing = asyncio.create_task(own_world.client.store("film", os.urandom(18 * MIB)))
     for number in range(18):
         await own_world.client.remove(str(number), purge=True)
-        await asyncio.sleep(0.3)
+        await advance(reservations.WAIT_S / 5)
     await storing
 
 
 async def test_next_to_an_older_leader_free_names_it_and_a_cancelled_upload_frees_its_space(own_world, monkeypatch):
-    """Takes about a second, because it waits for the reports of both nodes."""
     follower = await own_world.join("full")
     client = await own_world.client_of(follower)
     await client.change_layout(MemberChange(str(follower.node_id), capacity=CAPACITY))
@@ -436,6 +422,7 @@ async def test_next_to_an_older_leader_free_names_it_and_a_cancelled_upload_free
 
 
 async def test_chunks_that_were_part_of_a_file_stay_for_the_grace_time(own_world):
+    own_world.resume("collect")
     held, data = own_world.chunks[own_world.node.node_id].chunks, os.urandom(4 * CHUNK)
     await own_world.client.store("film", data)
     await own_world.client.remove("film", purge=True)
@@ -447,6 +434,7 @@ async def test_chunks_that_were_part_of_a_file_stay_for_the_grace_time(own_world
 
 
 async def test_the_chunks_of_many_failed_uploads_are_not_remembered(own_world, monkeypatch):
+    own_world.resume("collect")
     monkeypatch.setattr(aborted_uploads, "KEPT_MAX", 1)
     held = own_world.chunks[own_world.node.node_id].chunks
     await begin(own_world, 10)

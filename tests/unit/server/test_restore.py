@@ -24,7 +24,7 @@ from dfs_core.replication.snapshot_pointers import PointerRegistry
 from dfs_core.replication.workers import snapshot_base
 from dfs_core.server.cluster_init import init
 from dfs_core.server.config import IDENTITY_NAME
-from dfs_core.server.recovery import restore_drill, secret_and_snapshot_upkeep
+from dfs_core.server.recovery import restore_drill
 from dfs_core.server.recovery.keyring import Keyring
 from dfs_core.server.recovery.restore import ClusterAlive, drill, restore, restore_secrets
 from dfs_core.server.recovery.surviving_nodes import Survivor, Survivors
@@ -38,11 +38,9 @@ from tests.support.virtual_time import advance_until
 
 
 @pytest.fixture
-async def cluster(tmp_path, monkeypatch):
-    monkeypatch.setattr(
-        secret_and_snapshot_upkeep, "CHECK_INTERVAL_S", 0.05
-    )  # the vault notices a restored node at once
+async def cluster(tmp_path):
     async with LostCluster(tmp_path) as made:
+        made.resume("snapshot", "collect")  # neither may take away what a restore needs
         yield made
 
 
@@ -390,6 +388,8 @@ async def snapshots_that_only_another_vault_stores(cluster, other):
     await snapshots_that_the_vault_cannot_store(cluster)
     newest = cluster.full.full.catalog.snapshots()[-1].number
     await advance_until(worker.step, lambda _: worker.coverage.complete_on.get(other.node_id) == newest)
+    # Nothing is dropped before every node has reported a newer snapshot.
+    await advance_until(lambda: cluster.full.full.recovery.newest_snapshot_on(other.node_id) == newest)
 
 
 async def test_the_last_snapshot_of_a_full_vault_is_kept_between_its_return_and_being_marked_in(cluster):
@@ -417,7 +417,7 @@ async def test_a_full_vault_that_has_lost_a_chunk_keeps_its_snapshot_although_an
 
 @pytest.mark.parametrize("is_delta", [False, True])
 async def test_the_snapshot_of_a_restore_is_kept_for_a_full_vault_and_restored_again(cluster, monkeypatch, is_delta):
-    """A snapshot's catalog does not list the snapshot itself. Two restores and eight snapshots take over a second."""
+    """A snapshot's catalog does not list the snapshot itself."""
     monkeypatch.setattr(snapshot_base, "WHOLE_BELOW_BYTES", 0 if is_delta else 1 << 40)
     await cluster.full.store("last", b"last")
     await cluster.take_snapshot()
@@ -478,7 +478,6 @@ async def test_a_lost_chunk_of_an_old_snapshot_is_not_reported_as_lost_data(clus
     assert (found.state != "LOST", found.report.lost_chunks) == (True, 1)
 
 
-@pytest.mark.usefixtures("hurried")
 async def test_what_is_stored_after_a_restore_to_an_earlier_snapshot_survives_the_next_loss(cluster):
     moment = int(time.time() * 1000)
     for number in range(3):  # later states, whose numbers and versions are given out again
@@ -523,7 +522,6 @@ async def test_a_full_node_that_no_vault_knows_does_not_stop_a_restore():
     assert "no vault knows it" in survivors.silent["address 9"]
 
 
-@pytest.mark.usefixtures("hurried")
 async def test_the_leader_tests_the_vaults_by_itself_and_every_node_shows_the_result(cluster, monkeypatch):
     """Nobody is told that it failed before the vaults have everything, or because of a router."""
     monkeypatch.setattr(restore_drill, "STARTUP_DELAY_S", 0.0)

@@ -17,7 +17,7 @@ from dfs_core.server.members.surplus_copy_grace import DOCUMENT, OFTEN_RETURNS, 
 from dfs_core.transport.hello import Hello
 from tests.support.clock import ManualClock
 from tests.support.context import context
-from tests.support.virtual_time import advance_until
+from tests.support.virtual_time import advance_until, settle
 
 ME, OTHER, THIRD, VAULT = (NodeId(letter * 32) for letter in (b"m", b"o", b"t", b"v"))
 NONCE = b"my own nonce 123"
@@ -169,7 +169,7 @@ async def test_a_node_refused_by_most_full_nodes_or_by_one_of_a_later_generation
     expelled = asyncio.ensure_future(bench.standing.expelled())
     refuse(bench, *nodes, reason=refusal)
     for _ in range(looks):
-        await asyncio.sleep(0)
+        await settle()
         assert not expelled.done()
         bench.standing.read_reports(bench)
     assert said in await expelled
@@ -189,7 +189,7 @@ async def test_weak_or_temporary_refusals_expel_no_node(bench):
         change()
         for _ in range(EXPELLED_CHECKS):
             bench.standing.read_reports(bench)
-    await asyncio.sleep(0)
+    await settle()
     assert not expelled.done()
     expelled.cancel()
 

@@ -14,10 +14,8 @@ from dfs_core.limits import KIB, MIB, PACKED_BYTES_MAX
 from dfs_core.model.ids import UPLOADS, Address
 from dfs_core.server.maintenance import chunk_census, reclaimable
 from dfs_core.util.format import format_size
-from tests.support.virtual_time import advance_until
+from tests.support.virtual_time import advance, advance_until
 from tests.world import CHUNK, World
-
-pytestmark = pytest.mark.usefixtures("hurried")
 
 OF_CHUNKS = ("current", "versions", "removed", "unfinished", "snapshots", "surplus", "orphans", "unlisted")
 
@@ -96,7 +94,7 @@ async def test_the_chunks_of_a_running_upload_are_not_orphans_on_any_node(own_wo
         yield os.urandom(9 * MIB)
         while not go_on.is_set():
             yield b"x"
-            await asyncio.sleep(0.02)
+            await asyncio.sleep(0.2)
 
     storing = asyncio.create_task(client.store_stream(endless(), "film"))
     await advance_until(lambda: all(len(store.chunks) > 4 for store in own_world.chunks.values()))
@@ -122,6 +120,7 @@ async def test_a_copy_is_surplus_only_while_the_intended_holder_has_its_own(own_
 
 
 async def test_older_and_unreachable_nodes_show_what_is_known_and_mark_the_rest(own_world, monkeypatch):
+    own_world.resume("resync")
     leader, follower, vault = own_world.node, await own_world.join("full"), await own_world.join()
     client = await own_world.client_of(follower)
     await advance_until(client.status, lambda status: status.copies == 3)
@@ -150,6 +149,7 @@ async def test_the_account_adds_up_to_the_directory_and_all_commands_agree(tmp_p
     """Runs a full node, a vault and a witness on real files, and waits for their reports."""
     async with World.running(tmp_path) as world:
         world.on_disk |= {"n1", "n2", "n3"}
+        world.resume("resync")
         async with world.stopped():
             pass
         client, vault, witness = await world.client_of(world.node), await world.join(), await world.join("witness")
@@ -169,7 +169,8 @@ async def test_the_account_adds_up_to_the_directory_and_all_commands_agree(tmp_p
             return [found[str(node)].used_bytes - du(tmp_path / name) for node, name in world.folders.items()]
 
         there = await world.client_of(vault)
-        await advance_until(there.status, lambda status: status.held.chunks >= 7)
+        await advance(5)  # the deletions are done and reported, which saves many of the costly comparisons below
+        assert (await there.status()).held.chunks >= 7
         await advance_until(differences, lambda found: found == [0, 0, 0])  # the log grows in between, now and then
 
         async def disagreements() -> list[tuple]:

@@ -13,8 +13,6 @@ from tests.world import CHUNK
 
 __all__ = ("answer",)
 
-pytestmark = pytest.mark.usefixtures("hurried")
-
 
 @pytest.fixture
 def store(own_world):

@@ -22,7 +22,7 @@ from dfs_core.limits import BAN_S_MAX, GIB
 from dfs_core.server.api import status as status_module
 from dfs_core.server.api.status import WATCH_INTERVAL_S_MIN, comparable
 from dfs_core.server.cluster_join import join
-from tests.support.virtual_time import advance_until
+from tests.support.virtual_time import advance, advance_until
 from tests.world import CHUNK, recorded
 
 GONE = PeerLost("ab", "gone")
@@ -73,9 +73,10 @@ async def test_every_node_is_listed_with_its_link_and_its_last_report(own_world)
     assert peer.sent_bytes > CHUNK and peer.received_bytes > 0
     assert (own.addresses, peer.addresses) == ([near.listen], [vault.ready_line["listen"]])
     far = await advance_until(there.status, lambda now: peers(now)[me].applied >= own.applied)
-    while (far.health, far.copies_found) != (near.health, near.copies_found):  # both can still change
-        await asyncio.sleep(0.05)
-        near, far = await client.status(), await there.status()
+    near, far = await advance_until(
+        lambda: asyncio.gather(client.status(), there.status()),
+        lambda both: (both[0].health, both[0].copies_found) == (both[1].health, both[1].copies_found),
+    )
     assert (far.leader, far.term, far.voters, far.keys) == ("", 0, [], 0), "a vault has no log"
     seen = peers(far)[me]
     assert (seen.name, own.name, seen.bytes) == ("attic", "attic", own.bytes)
@@ -139,7 +140,7 @@ async def test_the_state_is_reported_again_and_again_also_between_many_events(wo
     async def talk():
         while True:
             world.node.events.publish(GONE)
-            await asyncio.sleep(0.001)
+            await asyncio.sleep(0.01)
 
     talking = asyncio.create_task(talk())
     async with asyncio.timeout(30), aclosing(world.client.watch(interval_s, quiet_s)) as events:
@@ -149,11 +150,10 @@ async def test_the_state_is_reported_again_and_again_also_between_many_events(wo
 
 
 @pytest.mark.parametrize("interval_s", [float("nan"), 0.0, -5.0, float("-inf")])
-async def test_the_shortest_interval_is_limited(world, monkeypatch, interval_s):
-    monkeypatch.setattr(status_module, "WATCH_INTERVAL_S_MIN", 60.0)
+async def test_the_shortest_interval_is_limited(world, interval_s):
     async with aclosing(world.client.watch(interval_s)) as events:
         assert isinstance(await anext(events), StatusReported)
-        await asyncio.sleep(0.05)
+        await advance(status_module.WATCH_INTERVAL_S_MIN / 2)
         world.node.events.publish(GONE)
         async for event in events:  # workers report, too
             assert not isinstance(event, StatusReported)

@@ -22,6 +22,7 @@ from dfs_core.store.local_backend import FileChunkStore
 from dfs_core.store.memory import MemoryChunkStore
 from tests.support.clock import ManualClock
 from tests.support.context import context
+from tests.support.virtual_time import advance_until
 
 CAPACITY_BYTES = 20 * SNAPSHOTS_BYTES
 ME = NodeId(b"m" * 32)
@@ -135,9 +136,7 @@ async def test_a_vault_finds_all_snapshots_among_its_chunks(tmp_path, packed_byt
         alone = {"members": MemberList(MembersKnown(1, 3, [])), "peers": SimpleNamespace(alive=frozenset)}
         hold = VaultHold(context(events=EventBus(clock), clock=clock, **alone), store, facts)
         finding = asyncio.create_task(hold.run())
-        while not store.index.arrival_files.are_complete:
-            await asyncio.sleep(0.001)
-            clock.advance(1)
+        await advance_until(lambda: clock.advance(1) or store.index.arrival_files.are_complete)
         assert {root.address for root in read_roots(tmp_path / HELD_NAME)} == roots.keys()
         finding.cancel()
         await store.close()
