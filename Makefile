@@ -6,21 +6,29 @@ INSTALLED := $(VENV)/.installed
 INSTALLED_TEST := $(VENV)/.installed-test
 SETTING_UP := $(VENV)/.setting-up
 PIP_LOG := $(VENV)/pip.log
-CORES := $(shell getconf _NPROCESSORS_ONLN 2>/dev/null || echo 2)
-# Two workers per core (at most 8), since tests with real nodes wait a third of the time. Each worker needs 0.5 GB.
-PYTEST_WORKERS ?= $(shell echo $$(($(CORES) < 4 ? 2 * $(CORES) : 8)))
-PYTEST = $(BIN)/python -m pytest -n $(PYTEST_WORKERS) --dist loadgroup --max-worker-restart 0
+CORES := $(shell nproc 2>/dev/null || getconf _NPROCESSORS_ONLN 2>/dev/null || echo 2)
+# One worker per core (at most 8). Each needs up to 1 GB.
+PYTEST_WORKERS ?= $(shell echo $$(($(CORES) < 8 ? $(CORES) : 8)))
+PYTEST = $(BIN)/python -m pytest -n $(PYTEST_WORKERS) --dist loadgroup --max-worker-restart 0 -o cache_dir=$(VENV)/pytest
+# These would change pytest before tests/support/isolation.py can replace the environment.
+unexport PYTEST_ADDOPTS PYTEST_PLUGINS PYTEST_DISABLE_PLUGIN_AUTOLOAD PYTHONPATH PYTHONOPTIMIZE PYTHONWARNINGS
 # Without .pyc files, every node and command recompiles the whole program, which doubles a node's startup time.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help build packages test-packages run test slow quick check newest lowest lint docs process moving emergencies systemd simulate recoveries months dashboards space ablation mutants thrash bench screenshots wheel clean
+.PHONY: help build packages test-packages run test integration models search quick check newest lowest lint docs moving emergencies systemd simulate recoveries months dashboards space ablation mutants thrash bench screenshots wheel clean
 
 help:
 	@echo "make run          start three local nodes and open the dashboard"
-	@echo "make test         run all tests except the slow ones (five minutes on two cores)"
-	@echo "make slow         run the slow tests: random searches, long scenarios and real S3 programs (15 minutes)"
+	@echo "make test         run the tests that need only Python (a few minutes on two cores)"
+	@echo "make integration  run the tests that need real processes, other programs, root or the git history"
+	@echo "make lint         check format, lint, types and import layers"
+	@echo "make clean        remove what the other targets created (never your data)"
+	@echo
+	@echo "For work on dfs itself (DEVELOPERS.md, tests/README.md):"
 	@echo "make quick        run the tests closest to the changes since the last commit, or since BASE=main (30 s)"
-	@echo "make check        check format, lint, types and import layers, and run the fast test suites (three minutes)"
+	@echo "make check        run the linters and the tests"
+	@echo "make models       run the simulations and model tests with their fixed seeds"
+	@echo "make search       run the property tests with new random examples"
 	@echo "make newest       run a selection of tests on the newest Python; WITH=3.13 picks one, and TESTS=tests runs all"
 	@echo "make lowest       run the same tests with the oldest Python and dependencies that pyproject.toml allows"
 	@echo "make docs         regenerate the generated parts of docs/, and add test vectors for new messages"
@@ -44,7 +52,6 @@ help:
 	@echo "make test-packages  build the archive, install it outside the checkout and run nodes from it"
 	@echo "make bench        run the benchmarks; results are printed and saved in bench/results/"
 	@echo "make screenshots  take the manual's pictures of the dashboard; ALL=1 adds other views in screenshots/all/"
-	@echo "make clean        remove what the other targets created (never your data)"
 
 # While $(VENV) is being set up, $(SETTING_UP) holds the id of the process that does it. If that process is gone
 # (Ctrl-C, power failure), the incomplete $(VENV) is deleted and set up again.
@@ -107,10 +114,16 @@ run: $(INSTALLED)
 	@$(BIN)/dfs-tui
 
 test: $(INSTALLED_TEST)
-	@$(PYTEST) -m 'not slow'
+	@$(PYTEST) -m 'not integration and not model'
 
-slow: $(INSTALLED_TEST)
-	$(PYTEST) -m slow
+integration: $(INSTALLED_TEST)
+	$(PYTEST) -m 'integration and not model'
+
+models: $(INSTALLED_TEST)
+	$(PYTEST) -m model
+
+search: $(INSTALLED_TEST)
+	DFS_TEST_SEARCH=1 $(PYTEST) --timeout 600 -m hypothesis
 
 lint: $(INSTALLED_TEST)
 	$(BIN)/ruff format --check .
@@ -132,20 +145,10 @@ quick: $(INSTALLED_TEST)
 	$(BIN)/ruff check --quiet .
 	$(BIN)/python -m tests.quick $(BASE)
 
-# mypy runs concurrently with the tests, since without a cache it needs one core for a minute.
-TYPES_LOG := $(VENV)/types.log
-check: $(INSTALLED_TEST)
-	$(BIN)/ruff format --check .
-	$(BIN)/ruff check .
-	@{ $(BIN)/mypy && $(BIN)/lint-imports; } >$(TYPES_LOG) 2>&1 & types=$$!; \
-	$(PYTEST) -m 'not slow' tests/architecture tests/unit tests/contract tests/support tests/vectors tests/tui; tests=$$?; \
-	wait $$types || { cat $(TYPES_LOG); exit 1; }; exit $$tests
+check: lint test
 
 newest lowest: | $(VENV)/bin/python
 	$(BIN)/python -m tests.environments $@ --workers $(PYTEST_WORKERS) $(if $(WITH),--python $(WITH)) $(TESTS)
-
-process: $(INSTALLED_TEST)
-	$(PYTEST) tests/process
 
 moving: $(INSTALLED_TEST)
 	DFS_MOVING_SEEDS=$(if $(filter file,$(origin SEEDS)),,1-$(SEEDS)) $(BIN)/python -m pytest --timeout 600 tests/moving

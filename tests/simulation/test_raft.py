@@ -34,6 +34,7 @@ SEEDS_PER_TEST = 20
 
 
 @pytest.mark.parametrize("first", range(0, SEEDS, SEEDS_PER_TEST))
+@pytest.mark.model
 def test_no_guarantee_is_broken_by_random_faults(first):
     for seed in range(first, min(first + SEEDS_PER_TEST, SEEDS)):
         try:
@@ -42,6 +43,7 @@ def test_no_guarantee_is_broken_by_random_faults(first):
             raise AssertionError(f"seed {seed}: {error}") from error
 
 
+@pytest.mark.model
 def test_random_runs_have_faults_and_useful_work():
     outcomes = [run(seed, forwarding=True) for seed in range(12)]
     assert sum(outcome.acknowledged for outcome in outcomes) > 120
@@ -52,6 +54,7 @@ def test_random_runs_have_faults_and_useful_work():
     assert sum(outcome.forwarded for outcome in outcomes) > 10
 
 
+@pytest.mark.model
 def test_a_seed_gives_the_same_trace_in_every_process():
     program = "from tests.simulation.raft_chaos import run; print([run(seed).trace for seed in range(5)])"
     # The subprocess gets a different hash seed from this process.

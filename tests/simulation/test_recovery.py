@@ -6,5 +6,6 @@ from tests.simulation.emergencies import simulate_recovery
 
 
 @pytest.mark.parametrize("seed", [4, 80])
+@pytest.mark.model
 def test_no_recovery_procedure_makes_a_readable_file_unreadable(seed):
     simulate_recovery(seed)

@@ -24,11 +24,13 @@ FIRST_SEED = int(os.environ.get("DFS_SIM_SEED", "1"))
 
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("seed", [FIRST_SEED, FIRST_SEED + 1])  # `make simulate` runs many more
+@pytest.mark.model
 def test_no_acknowledged_file_is_lost_by_random_faults(seed):
     simulate(seed)
 
 
 @pytest.mark.timeout(120)
+@pytest.mark.model
 def test_a_seed_gives_the_same_trace_in_every_process():
     program = "from tests.simulation.simulation import simulate; print(simulate(5, fault_phase_s=1.0)[1])"
     environment = {**os.environ, "PYTHONHASHSEED": "1"}  # differs from the hash seed of this process

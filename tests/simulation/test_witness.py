@@ -13,11 +13,13 @@ SEEDS = range(40)
 VOTERS = [node_id(number) for number in (1, 2, 3)]
 
 
+@pytest.mark.model
 def test_nothing_acknowledged_is_lost_with_one_of_two_full_nodes():
     assert sum(WitnessChaos(seed).run() for seed in SEEDS[:20]) > 20 * 20, "the runs must do useful work"
 
 
 @pytest.mark.parametrize("rule", [rule for rule in RULES if rule != ONLY_COMMITTED])
+@pytest.mark.model
 def test_without_each_rule_of_the_witness_some_seed_loses_a_command_or_stops(rule):
     with pytest.raises((RaftViolation, AssertionError)):
         for seed in SEEDS:

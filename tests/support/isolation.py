@@ -11,7 +11,7 @@ from tests.support.memory_folder import scratch_directory
 # How to find programs and download packages, and the settings of the test run itself.
 _KEPT = ("PATH", "CI", "LD_LIBRARY_PATH", "PYTHONPATH", "PYTHONPYCACHEPREFIX", "DFS_DEB", "DFS_SYSTEMD_CACHE")
 _KEPT_PREFIXES = ("PYTEST_XDIST_", "DFS_TEST_", "DFS_QUICK_", "MUTANTS_")
-_KEPT_SUFFIX = "_SEEDS"
+_KEPT_SUFFIXES = ("_SEED", "_SEEDS")
 
 
 def isolate() -> Path:
@@ -19,7 +19,7 @@ def isolate() -> Path:
     place = Path(tempfile.mkdtemp(prefix="dfs-", dir=scratch_directory()))
     place.chmod(0o711)  # tests that run as root switch to other users
     for name in os.environ.keys() - set(_KEPT):
-        if not name.startswith(_KEPT_PREFIXES) and not name.endswith(_KEPT_SUFFIX):
+        if not name.startswith(_KEPT_PREFIXES) and not name.endswith(_KEPT_SUFFIXES):
             del os.environ[name]
     (place / "home").mkdir()
     os.environ.update(

@@ -11,22 +11,21 @@ import gc
 import logging
 import os
 import sys
-import tempfile
 import time
 import traceback
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from tests.simulation.seeds import SeedResult, run
+from tests.support.memory_folder import memory_folder
 from tests.sync_model.month import months
 
 _SEEDS_PER_NODE = 50  # a node with a long past is slower
-_MEMORY = Path("/dev/shm")
 
 
 def _results(seeds: Sequence[int]) -> Iterator[SeedResult]:
     for start in range(0, len(seeds), _SEEDS_PER_NODE):
-        with tempfile.TemporaryDirectory(prefix="dfs-months-", dir=_MEMORY) as place, months(Path(place)) as live:
+        with memory_folder() as place, months(place) as live:
             gc.freeze()
             for seed in seeds[start : start + _SEEDS_PER_NODE]:
                 began, error, diary = time.process_time(), "", []

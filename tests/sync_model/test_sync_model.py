@@ -3,7 +3,10 @@
 import subprocess
 import sys
 
+import pytest
 
+
+@pytest.mark.model
 def test_the_laws_of_synced_folders_hold():
     """Takes some seconds. It needs a process of its own, since the model replaces the clock and fixes the hash seed."""
     done = subprocess.run(
