@@ -23,6 +23,7 @@ ARCHIVES = {  # state → archive, and the release that wrote it
     "synced": "synced",  # 0.8.0
     "renamed": "renamed",  # 0.9.0
     "compressed": "compressed",  # 0.10.0
+    "upgraded": "compressed",
 }
 WRITTEN: Mapping[str, Any] = json.loads((HERE / "format-1.json").read_text())  # state → key → versions, oldest first
 

@@ -1,22 +1,27 @@
-"""Create compressed.tar.xz: a node of release 0.10.0 with compressed chunks and deltas, after a clean shutdown.
+"""Create compressed.tar.xz: two home directories that release 0.10.0 leaves after a clean shutdown.
 
     python -m tests.released.make_compressed
 
-It contains what feature level 9 introduced: frames, deltas against compressed and plain bases, and a base whose own
-version is gone. This script runs the current version. Never run it again once 0.10.0 is released.
+`compressed` contains what feature level 9 (catalog format 10) introduced: frames, deltas against compressed and plain
+bases, a base whose own version is gone, access keys with rules, and a version that was stored together with its lock.
+
+`upgraded` is a cluster that 0.9.0 created, so compression is off. 0.10.0 has written the content of renamed.tar.xz to
+it (catalog format 9), including a synced folder with the state of its last sync.
 """
 
 import asyncio
 import tempfile
 from pathlib import Path
 
-from dfs_core.client import Client, FileVersion
+from dfs_core.client import Client, FileVersion, KeyStatement, VersionLock
 from dfs_core.limits import CHUNK_BYTES_MIN as CHUNK
 from dfs_core.local import LocalCluster
 from tests.support.contents import inserted, noise, text
 
+from . import make_renamed
 from .make_buckets import BASE_PORT, pack
-from .make_renamed import copy
+from .make_renamed import catalog_format, copy
+from .program import NINTH_COMMIT, TENTH_COMMIT, program, run_here_or_there
 
 TEXT, NOISE, PURGED = text(2 * CHUNK + 9000), noise(40_000), text(40_000, 1)
 FILES = {  # the versions of each key, oldest first, with their numbers of bases
@@ -25,10 +30,17 @@ FILES = {  # the versions of each key, oldest first, with their numbers of bases
     "without its first version": [(inserted(PURGED, 100), 1)],
 }
 COMPOSED = ("composed", FILES["noise"][-1][0] + FILES["text"][-1][0])
+ACCESS_KEYS = {
+    "drop": {"write_only": True, "bucket": "other"},
+    "several": {"buckets": ["other", "third"]},
+    "imported": {"policies": [(KeyStatement(True, ("putobject",), ("*",)),)]},
+}
+LOCKED = "bucket/locked"
+CATALOG_FORMAT = 10
 
 
-async def make(directory: Path) -> None:
-    cluster = LocalCluster(directory / "home" / "local")
+async def make_compressed(directory: Path) -> None:
+    cluster = LocalCluster(directory / "compressed" / "local")
     await cluster.up(1, base_port=BASE_PORT)
     try:
         async with await Client.connect(cluster.node("n1").control) as client:
@@ -39,12 +51,32 @@ async def make(directory: Path) -> None:
             await client.compose(COMPOSED[0], [FileVersion(key, stored[key].version) for key in ("noise", "text")])
             await client.forget(first.key, first.version)
             await client.collect()
+            await client.compose(LOCKED, [FileVersion("noise", stored["noise"].version)], lock=VersionLock(hold=True))
+            for name, permissions in ACCESS_KEYS.items():
+                await client.create_access(name, key_id=name, secret="secret", **permissions)
     finally:
         await cluster.down()
-    copy(directory / "home", directory / "kept" / "compressed")
+    assert catalog_format(cluster) == CATALOG_FORMAT
+    copy(directory / "compressed", directory / "kept" / "compressed")
+
+
+async def make_upgraded(directory: Path) -> None:
+    old = LocalCluster(directory / "first", environment={"PYTHONPATH": str(program(NINTH_COMMIT))})
+    try:
+        await old.up(3, base_port=BASE_PORT)
+    finally:
+        await old.down()
+    await make_renamed.make(directory, "upgraded")
+    (directory / "kept/upgraded/client/synced/runner.program").unlink()  # it has the path of the checkout
+
+
+def made() -> str:
+    with tempfile.TemporaryDirectory(prefix="dfs-") as name:
+        asyncio.run(make_compressed(Path(name)))
+        asyncio.run(make_upgraded(Path(name)))
+        pack(Path(name) / "kept", Path(__file__).with_name("compressed.tar.xz"))
+    return ""
 
 
 if __name__ == "__main__":
-    with tempfile.TemporaryDirectory(prefix="dfs-") as name:
-        asyncio.run(make(Path(name)))
-        pack(Path(name) / "kept", Path(__file__).with_name("compressed.tar.xz"))
+    run_here_or_there("tests.released.make_compressed", made, TENTH_COMMIT)

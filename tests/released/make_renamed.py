@@ -29,7 +29,13 @@ def copy(source: Path, target: Path) -> None:
     shutil.copytree(source, target, ignore=lambda _, names: LEFT_OUT.intersection(names))
 
 
-async def make(directory: Path) -> None:
+def catalog_format(cluster: LocalCluster) -> int:
+    with contextlib.closing(sqlite3.connect(Path(cluster.node("n1").data_dir, "catalog.sqlite"))) as catalog:
+        return catalog.execute("PRAGMA user_version").fetchone()[0]
+
+
+async def make(directory: Path, state: str = "renamed") -> None:
+    """Create `state` in `directory`/kept. If a cluster exists in `directory`/first, its nodes are used."""
     first, home = LocalCluster(directory / "first"), directory / "home"
     await first.up(3, base_port=BASE_PORT)
     async with await Client.connect(first.node("n1").control) as client:
@@ -43,9 +49,8 @@ async def make(directory: Path) -> None:
     await cluster.up(3)
     await sync_documents(home)
     await cluster.down()
-    with contextlib.closing(sqlite3.connect(Path(cluster.node("n1").data_dir, "catalog.sqlite"))) as catalog:
-        assert catalog.execute("PRAGMA user_version").fetchone() == (CATALOG_FORMAT,)
-    copy(home, directory / "kept" / "renamed")
+    assert catalog_format(cluster) == CATALOG_FORMAT
+    copy(home, directory / "kept" / state)
 
 
 def made() -> str:

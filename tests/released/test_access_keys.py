@@ -6,19 +6,14 @@ import json
 import pytest
 from botocore.exceptions import ClientError
 
-from dfs_core.client import DfsError, InvalidInput, KeyStatement
+from dfs_core.client import DfsError, InvalidInput
 from dfs_core.local import LocalCluster
 from tests.support.cli import Cli, draw_base_port
 
 from ..process.gateways.conftest import Endpoint, start_endpoint, stop_endpoint
 from ..process.helpers import clients_of, eventually
+from .make_compressed import ACCESS_KEYS
 from .test_compression import environment_of
-
-KINDS = {
-    "drop": {"write_only": True, "bucket": "other"},
-    "several": {"buckets": ["other", "third"]},
-    "imported": {"policies": [(KeyStatement(True, ("putobject",), ("*",)),)]},
-}
 
 
 @pytest.mark.slow
@@ -32,7 +27,7 @@ async def test_older_nodes_prevent_such_keys_and_older_gateways_refuse_them(tmp_
         async with clients_of(new) as (of_old, of_new):
             await of_old.store("bucket/a", b"private")
             for client in (of_old, of_new):
-                for name, permissions in KINDS.items():
+                for name, permissions in ACCESS_KEYS.items():
                     with pytest.raises(DfsError, match=r"older|upgrade"):
                         await client.create_access(name, **permissions)
             await of_old.create_access("backup")
@@ -51,7 +46,7 @@ async def test_older_nodes_prevent_such_keys_and_older_gateways_refuse_them(tmp_
             lambda done: not done.returncode,
         )
         async with clients_of(new, "n1") as (client,):
-            for name, permissions in KINDS.items():
+            for name, permissions in ACCESS_KEYS.items():
                 await client.create_access(name, key_id=name, secret="secret", **permissions)
             await client.create_access("backup")
         await asyncio.to_thread(_use_with, Cli(tmp_path, environment_of(release)))
@@ -62,11 +57,15 @@ async def test_older_nodes_prevent_such_keys_and_older_gateways_refuse_them(tmp_
 def _use_with(cli: Cli) -> None:
     assert b"matches two" in cli.run("access", "revoke", "backup").stderr
     listed = {key["name"]: key for key in map(json.loads, cli.ok("access", "list", "--json").splitlines())}
-    assert [listed[name]["bucket"] for name in KINDS] == ["n/a (write-only: other)", "other/, third/", "n/a (policy)"]
+    assert [listed[name]["bucket"] for name in ACCESS_KEYS] == [
+        "n/a (write-only: other)",
+        "other/, third/",
+        "n/a (policy)",
+    ]
     process, url = start_endpoint(cli)
     try:
         assert Endpoint(url, "backup", "secret").client().get_object(Bucket="bucket", Key="a")["Body"].read()
-        for name in KINDS:
+        for name in ACCESS_KEYS:
             with pytest.raises(ClientError, match="too old to enforce"):
                 Endpoint(url, name, "secret").client().get_object(Bucket="bucket", Key="a")
     finally:

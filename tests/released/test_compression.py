@@ -6,7 +6,7 @@ from contextlib import closing
 
 import pytest
 
-from dfs_core.client import Client
+from dfs_core.client import Client, Refused
 from dfs_core.limits import KIB, MIB
 from dfs_core.local import LocalCluster
 from tests.support.cli import Cli, draw_base_port
@@ -16,7 +16,7 @@ from ..process.gateways.conftest import Endpoint, start_endpoint, stop_endpoint
 from ..process.helpers import clients_of, eventually
 from .archives import unpacked
 from .level_8_outcomes import outcomes
-from .make_compressed import COMPOSED, FILES
+from .make_compressed import ACCESS_KEYS, COMPOSED, FILES, LOCKED
 from .program import RELEASES, run
 from .program import program as released
 
@@ -48,7 +48,7 @@ def test_below_level_9_its_pages_and_its_setting_have_the_outcomes_of_0_9_0(tmp_
 
 
 @pytest.mark.slow
-async def test_the_frames_and_deltas_of_0_10_0_are_intact(tmp_path):
+async def test_the_frames_deltas_access_keys_and_locks_of_0_10_0_are_intact(tmp_path):
     """Starts one node."""
     cluster = LocalCluster(await asyncio.to_thread(unpacked, "compressed", tmp_path) / "local")
     try:
@@ -62,6 +62,12 @@ async def test_the_frames_and_deltas_of_0_10_0_are_intact(tmp_path):
             assert await client.retrieve(COMPOSED[0]) == COMPOSED[1]
             again = await client.store("without its first version", FILES["without its first version"][0][0])
             assert again.new_chunks == 0, "the fingerprint has changed"
+            drop, several, imported = [await client.find_access(name) for name in ACCESS_KEYS]
+            assert (drop.can, drop.bucket) == ("write-only", "other")
+            assert [scope.bucket for scope in several.buckets] == ACCESS_KEYS["several"]["buckets"]
+            assert list(imported.policies) == ACCESS_KEYS["imported"]["policies"]
+            with pytest.raises(Refused, match=r"lock|hold"):
+                await client.forget(LOCKED, (await client.stat(LOCKED)).entry.version)
     finally:
         await cluster.down()
 

@@ -200,9 +200,10 @@ async def test_folder_copies_imported_keys_and_synced_folders_of_0_8_0_are_intac
 
 
 @pytest.mark.slow
-async def test_renamed_files_skipped_numbers_and_synced_folders_of_0_9_0_are_intact(tmp_path):
+@pytest.mark.parametrize("state", ["renamed", "upgraded"], ids=["0.9.0", "0.10.0"])
+async def test_renamed_files_skipped_numbers_and_synced_folders_are_intact(tmp_path, state):
     """Starts three nodes and the sync service."""
-    home = await asyncio.to_thread(unpacked, "renamed", tmp_path)
+    home = await asyncio.to_thread(unpacked, state, tmp_path)
     cluster = LocalCluster(home / "local")
     try:
         await cluster.up(3)

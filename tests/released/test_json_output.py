@@ -21,6 +21,7 @@ def test_every_command_with_json_output_is_covered():
     elsewhere |= {"recovery drill", "recovery files", "recovery force-quorum", "recovery restore"}  # the same
     elsewhere |= {"recovery import", "recovery rejoin"}  # the same
     elsewhere |= {"held", "lost", "queue"}  # tests/unit/cli; they print nothing on a healthy cluster
+    elsewhere |= {"access import"}  # tests/unit/cli; it needs an export of MinIO
     elsewhere |= {"folder add", "folder list"}  # test_data.py; both print the same fields
     commands = json.loads(Path(__file__).with_name("names.json").read_text())["dfs-core"]["verbs"]
     with_json = {

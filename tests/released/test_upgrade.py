@@ -1,6 +1,7 @@
 """A cluster is upgraded node by node while old and new clients use it through old and new nodes.
 
-The old nodes and clients run version 0.1.0. One node runs the latest release.
+The old nodes and clients run version 0.1.0. One node runs 0.9.0, the last release without compression. A cluster of
+the latest release, which compresses, has its own test.
 """
 
 import asyncio
@@ -11,18 +12,21 @@ from typing import Any
 
 import pytest
 
+from dfs_core import __version__
 from dfs_core.client import Client, FileVersion, MemberChange, Refused, VersionChanged
 from dfs_core.errors import NodeFailed
 from dfs_core.limits import CHUNK_BYTES_MIN
 from dfs_core.local import LocalCluster
 from dfs_core.model.layout import LEVEL_PERMISSIONS
 from tests.support.cli import Cli, draw_base_port
+from tests.support.contents import inserted, text
 
-from ..process.helpers import eventually
+from ..process.helpers import clients_of, eventually
 from .archives import node_running
 from .client_workload import act
-from .program import EIGHTH_COMMIT, LAST_COMMIT, run
+from .program import EIGHTH_COMMIT, LAST_COMMIT, NINTH_COMMIT, RELEASES, run
 from .program import program as released
+from .test_compression import chunks_of
 from .user_files import save, tree
 
 
@@ -39,11 +43,11 @@ def query_catalogs(cluster: LocalCluster, query: str) -> set[tuple[Any, ...]]:
 @pytest.mark.slow
 async def test_nodes_and_clients_of_both_versions_work_in_one_cluster(program, tmp_path):
     old = LocalCluster(tmp_path / "local", environment={"PYTHONPATH": str(program)})
-    last = LocalCluster(tmp_path / "local", environment={"PYTHONPATH": str(released(LAST_COMMIT))})
+    ninth = LocalCluster(tmp_path / "local", environment={"PYTHONPATH": str(released(NINTH_COMMIT))})
     new = LocalCluster(tmp_path / "local")
     running = contextlib.ExitStack()
     # The first start of a program blocks the event loop while it is compiled, which would time out a handshake.
-    for source in (program, released(LAST_COMMIT)):
+    for source in (program, released(NINTH_COMMIT)):
         run("dfs_core", source, "--version")
 
     async def run_both_clients(*names: str) -> None:
@@ -102,7 +106,7 @@ async def test_nodes_and_clients_of_both_versions_work_in_one_cluster(program, t
         await run_both_clients("n1", "n2")
         await change(new, "n1")
         await asyncio.to_thread(trees)
-        await last.add()
+        await ninth.add()
         await join_vault(tmp_path / "vault")
         await run_both_clients("n1", "n4")
         await change(new, "n2")
@@ -119,6 +123,47 @@ async def test_nodes_and_clients_of_both_versions_work_in_one_cluster(program, t
         await run_both_clients("n1", "n2")
     finally:
         await asyncio.to_thread(running.close)
+        await new.down()
+
+
+@pytest.mark.needs("history")
+async def test_a_node_of_the_latest_release_is_upgraded_and_downgraded_next_to_another(tmp_path):
+    """Starts two nodes. At each stage, each node edits a file of the other, so both write and read deltas."""
+    source, release = released(LAST_COMMIT), next(reversed(RELEASES))
+    last = LocalCluster(tmp_path / "local", environment={"PYTHONPATH": str(source)})
+    new = LocalCluster(tmp_path / "local")
+    contents: dict[str, bytes] = {}
+
+    async def work(stage: str, *versions: str) -> None:
+        controls = [node.control for node in new.nodes()]
+        await asyncio.to_thread(run, "tests.released.client_workload", source, f"{stage}/old client", *controls)
+        await act(f"{stage}/new client", *controls)
+        async with clients_of(new) as clients:
+            assert tuple([(await client.status()).version for client in clients]) == versions
+            for writer, reader in (clients, clients[::-1]):
+                key, first = f"edited/{len(contents)}", text(40_000, len(contents))
+                contents[key] = inserted(first, 100)
+                await reader.store(key, first)
+                assert await writer.retrieve(key) == first  # an upload looks for bases without catching up first
+                await writer.store(key, contents[key])
+                assert (await chunks_of(reader, key))[1], "the version has no base"
+                assert {each: await reader.retrieve(each) for each in contents} == contents
+
+    async def change(program: LocalCluster, name: str) -> None:
+        await program.restart(name)
+        await program.wait_ready()
+
+    try:
+        await last.up(2, base_port=draw_base_port())
+        async with clients_of(last, "n1") as (client,):
+            await client.change_setting("chunk_bytes", CHUNK_BYTES_MIN)
+            await client.change_setting("compress", 1)
+        await change(new, "n1")
+        await work("upgraded", __version__, release)
+        await change(new, "n2")
+        await change(last, "n1")
+        await work("downgraded", release, __version__)
+    finally:
         await new.down()
 
 
