@@ -6,12 +6,16 @@ import os
 import pwd
 from contextlib import suppress
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from dfs_core.cli.terminal import say
 from dfs_core.errors import ConfigError, NotAllowed
 from dfs_core.paths import MARKER_NAME, default_node, home, missing_node, node_data_dir, recorded_node
 from dfs_core.system_node import is_administrator, system_node_in
 from dfs_core.util.format import shell_word
+
+if TYPE_CHECKING:
+    from dfs_core.local import LocalCluster
 
 
 def new_data_dir(given: Path | None) -> Path:
@@ -51,9 +55,16 @@ def enter_data_dir(given: Path | None) -> Path:
         raise NotAllowed(f"{directory} belongs to the system node: run the same command with sudo")
     if given is None and not os.environ.get("DFS_DATA_DIR") and (system or recorded_node(system=False)):
         check_present(directory)
-    if os.geteuid() == 0:
-        _become_owner(directory / MARKER_NAME, *([directory] if system else []))
+    _become_owner(directory / MARKER_NAME, *([directory] if system else []))
     return directory
+
+
+def enter_local_cluster(cluster: LocalCluster) -> None:
+    """Continue as the owner of the cluster's nodes if this is root. Call this before a command starts any of them.
+
+    A node continues as the owner of its data directory, and then accepts only that user on its control socket.
+    """
+    _become_owner(*(Path(node.data_dir, MARKER_NAME) for node in cluster.nodes()))
 
 
 def check_present(directory: Path) -> None:
@@ -63,7 +74,9 @@ def check_present(directory: Path) -> None:
 
 
 def _become_owner(*candidates: Path) -> None:
-    """Permanently change this process's user to the owner of the first of `candidates` that exists."""
+    """If this is root, permanently change its user to the owner of the first of `candidates` that exists."""
+    if os.geteuid() != 0:
+        return
     found = next((path.stat() for path in candidates if path.exists()), None)
     if found is None or found.st_uid == 0:
         return

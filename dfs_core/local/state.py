@@ -172,6 +172,10 @@ def save(root: Path, record: ClusterRecord) -> None:
     """Replace cluster.json atomically, so that a crash of this process leaves either the old or the new file."""
     temporary = root / f".{STATE_NAME}.new"
     temporary.write_bytes(msgspec.json.format(msgspec.json.encode(record)) + b"\n")
+    if os.geteuid() == 0:  # root may stop the nodes of a user, who must still be able to read the file
+        owner = root.stat()
+        with contextlib.suppress(PermissionError):  # root without capabilities, as in a sandbox
+            os.chown(temporary, owner.st_uid, owner.st_gid, follow_symlinks=False)
     if any(node.folder for node in record.nodes):  # if a power cut damaged the file, `load` would miss these nodes
         fsync_path(temporary)
     temporary.replace(root / STATE_NAME)

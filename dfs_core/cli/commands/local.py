@@ -7,6 +7,7 @@ from pathlib import Path
 import click
 from click.core import ParameterSource
 
+from dfs_core.cli.data_dir_access import enter_local_cluster
 from dfs_core.cli.options import CAPACITY, NODE, PATH, PLACE, WholeNumber, json_option
 from dfs_core.cli.output import out_json, out_table
 from dfs_core.cli.run import run_async
@@ -55,17 +56,15 @@ def up(nodes: int, base_port: int | None, root: Path | None, as_json: bool) -> i
     """
 
     is_given = click.get_current_context().get_parameter_source("nodes") is not ParameterSource.DEFAULT
-
-    async def start() -> LocalCluster:
-        cluster = LocalCluster(root)
-        await cluster.up(nodes if is_given else None, lambda name, step: say(f"{name}: {step}"), base_port=base_port)
-        return cluster
-
-    fresh = not presence.exists(LocalCluster(root).root / SHEET_NAME)
+    cluster = LocalCluster(root)
+    enter_local_cluster(cluster)
+    fresh = not presence.exists(cluster.root / SHEET_NAME)
     try:
-        cluster = run_async(start())
+        run_async(
+            cluster.up(nodes if is_given else None, lambda name, step: say(f"{name}: {step}"), base_port=base_port)
+        )
     except KeyboardInterrupt:
-        running = [node.name for node in LocalCluster(root).nodes() if node.pid is not None]
+        running = [node.name for node in cluster.nodes() if node.pid is not None]
         if running:
             root_flag = f" --root {shell_word(str(root))}" if root else ""
             say(f"these nodes keep running: {', '.join(running)}; 'dfs-core local down{root_flag}' stops them")
@@ -112,6 +111,7 @@ def add(
     invitation = read_invitation() if line == "-" else line or ""
     if line is not None and not invitation:
         raise InvalidInput("no invitation was given; print one with 'dfs-core invite' on a node of the cluster")
+    enter_local_cluster(cluster)
     request = NodeWish(name, folder, port or 0, capacity or 0, invitation)
     added = run_async(cluster.add(lambda node, step: say(f"{node}: {step}"), request))
     if as_json:
