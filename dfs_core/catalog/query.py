@@ -667,24 +667,19 @@ class CatalogReader:
         with self._borrowed() as connection:
             return self._chunk_copies(connection, "BETWEEN ? AND ?", (first, last))
 
-    def copies_of(self, addresses: Iterable[bytes], *, setting: int = 0) -> dict[bytes, int]:
-        """Return the target number of copies, by address, for these chunks. Omits chunks that use the cluster setting.
-
-        `setting` is a value to assume for that setting, or 0 for its current value.
-        """
+    def copies_of(self, addresses: Iterable[bytes]) -> dict[bytes, int]:
+        """Return the target number of copies of these chunks by address. Omits chunks that use the cluster setting."""
         found: dict[bytes, int] = {}
         with self._borrowed() as connection:
             for among, batch in batched_in_clauses(addresses):
-                found |= self._chunk_copies(connection, among, batch, setting)
+                found |= self._chunk_copies(connection, among, batch)
         return found
 
-    def _chunk_copies(
-        self, connection: Connection, where: str, values: Iterable[bytes], setting: int = 0
-    ) -> dict[bytes, int]:
+    def _chunk_copies(self, connection: Connection, where: str, values: Iterable[bytes]) -> dict[bytes, int]:
         if not counter(connection, "chunk_copies"):
             return {}
         row = connection.execute("SELECT value FROM setting WHERE name = 'copies'").fetchone()
-        return dict(copies.target_copies(connection, setting or (row[0] if row else COPIES_DEFAULT), where, values))
+        return dict(copies.target_copies(connection, row[0] if row else COPIES_DEFAULT, where, values))
 
     def copies_for(self, keys: Iterable[str]) -> list[int]:
         """Return for each key the number of copies set for it or its nearest folder, or 0 for the cluster setting."""

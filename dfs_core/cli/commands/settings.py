@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 import click
 
 from dfs_core.advice import ADD_OR_FEWER, UPGRADE, with_advice
-from dfs_core.cli.options import json_option, with_node, yes_option
+from dfs_core.cli.options import json_option, label_of, with_node, yes_option
 from dfs_core.cli.output import out_json, out_table
 from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.terminal import confirmed, out, say
@@ -55,7 +55,7 @@ async def settings(client: Client, name: str | None, value: str | None, yes: boo
     VALUE is a whole number, a duration (7d, 12h) for names ending in _ms, or a size (4M) for names ending in _bytes or
     _bytes_s. For 'compress' it is on or off.
 
-    Changing 'copies' first shows how much data will move. Raising it is refused if the copies do not fit. Lowering it
+    Changing 'copies' first shows how much data will move, and warns if a node is too small for it. Lowering it
     needs confirmation. So does lowering history_ms, history_versions, removed_ms or grace_ms, if that could delete
     anything, and turning 'compress' on, which rules out a downgrade. Without a terminal, confirm with --yes.
     """
@@ -131,6 +131,14 @@ async def _print_effect_of_copies(client: Client, copies: int) -> bool:
             f"copies, {format_size(found.moved_bytes)}; usable capacity {format_size(found.usable_after)} "
             f"(before: {format_size(found.usable_before)})"
         )
+    if found.copies_after > found.copies_before:
+        growing = {each.node: each.after for each in found.nodes if each.after > each.before}
+        for node in (await client.layout()).nodes:
+            if (lacking := growing.get(node.node, 0) - node.capacity) > 0:
+                say(
+                    f"warning: the copies do not fit: they need {format_size(lacking)} more on {label_of(node)}, so"
+                    " some files will have fewer copies until you add space"
+                )
     if found.copies_after < copies:
         few = f"{few_nodes(found.copies_after)}, so files get {found.copies_after} of {copies} copies"
         say(with_advice(few, ADD_OR_FEWER(copies=found.copies_after)))

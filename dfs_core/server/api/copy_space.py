@@ -1,4 +1,4 @@
-"""Refuse a higher number of copies if a node has no room for its share of them (`model/copy_shortage.py`).
+"""Refuse more copies of a folder or file if a node has no room for its share of them (`model/copy_shortage.py`).
 
 The check looks at a sample of the chunks, and is exact for a small folder. Like a reservation, it is advisory: if space
 runs out later, `health` names the node that the missing copies wait for.
@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from dataclasses import replace
 
 from dfs_core.advice import with_advice
 from dfs_core.catalog.query import CatalogReader
@@ -58,14 +57,6 @@ class CopySpace:
                 return
         await self._check(await asyncio.to_thread(self._added_for, versions), current, path)
 
-    async def check_setting(self, copies: int) -> None:
-        """Check a new value of the setting `copies`."""
-        layout = self._chunks.layout()
-        if layout.target_copies(copies) > layout.target_copies():
-            current = await asyncio.to_thread(self._placed, layout)
-            added = await asyncio.to_thread(self._added_by_setting, current, replace(layout, copies=copies))
-            await self._check(added, current, "each file")
-
     async def _check(self, added: Sequence[NeededCopies], current: Sequence[NeededCopies], subject: str) -> None:
         """Check that the `added` copies fit besides those of `current` that are still missing."""
         added_bytes = missing_bytes(added, {})
@@ -107,17 +98,6 @@ class CopySpace:
         scale = self._catalog.counts().chunk_bytes / max(1, sum(size for _, size in sample))
         numbers = self._catalog.copies_of(address for address, _ in sample)
         return [_needed(address, scale * size, layout, numbers.get(address, 0)) for address, size in sample]
-
-    def _added_by_setting(self, current: Sequence[NeededCopies], after: Layout) -> list[NeededCopies]:
-        """Return the copies that the layout `after` adds to those of `current`. Does blocking I/O."""
-        numbers = self._catalog.copies_of((each.address.digest for each in current), setting=after.copies)
-        raised = (
-            _added(
-                before, _needed(before.address.digest, before.size_bytes, after, numbers.get(before.address.digest, 0))
-            )
-            for before in current
-        )
-        return [each for each in raised if each.nodes]
 
     def _added_for(self, versions: Raised) -> list[NeededCopies]:
         """Return the copies that `versions` gain, for a sample of their chunks. Does blocking I/O."""

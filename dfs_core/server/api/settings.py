@@ -28,16 +28,11 @@ class SettingsApi:
         context: FullContext,
         writer: FileWriter,
         reload: Callable[[], Awaitable[None]],
-        check_copies: Callable[[int], Awaitable[None]],
         levels: FeatureLevels,
     ) -> None:
-        """`reload()` refreshes this node's cached settings, so that a change is in effect here before the response.
-
-        `check_copies` is `CopySpace.check_setting`.
-        """
+        """`reload()` refreshes this node's cached settings, so that a change is in effect before the response."""
         self._consensus, self._catalog, self._events = context.consensus, context.catalog, context.events
-        self._writer, self._reload, self._check_copies = writer, reload, check_copies
-        self._levels = levels
+        self._writer, self._reload, self._levels = writer, reload, levels
 
     @answers(GetSettings)
     async def _get(self, exchange: Exchange, _: GetSettings) -> None:
@@ -61,8 +56,6 @@ class SettingsApi:
     async def _change(self, exchange: Exchange, request: ChangeSetting) -> None:
         if why := user_refusal(request.name, request.value):
             raise InvalidInput(why)
-        if request.name == "copies":
-            await self._check_copies(request.value)
         if level := SETTINGS[request.name].level:
             await self._consensus.catch_up()
             cluster = await asyncio.to_thread(self._catalog.cluster)

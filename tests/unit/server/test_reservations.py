@@ -158,7 +158,6 @@ async def test_more_copies_are_refused_if_one_node_has_no_room_for_its_share(own
     for command in (
         "copies films 3 --yes",
         "copies other 3 --yes",  # only an old version is too large
-        "settings copies 3",
         "mv films/film safe/film",
         "cp films/film safe/film",
         "mv -r other safe/other",
@@ -168,8 +167,12 @@ async def test_more_copies_are_refused_if_one_node_has_no_room_for_its_share(own
             shown
         )
     assert [each.copies for each in (await client.copies()).folders] == [1, 1, 3]
+    code, shown = await own_world.run("settings", "copies", "3")
+    assert not code and re.search(r"warning: the copies do not fit: they need [\d.]+ MiB more on", shown), shown
+    await client.change_setting("copies", 1)
     await client.remove("other/edited", purge=True)
-    await client.change_setting("copies", 3)  # the folder with its own number needs no space
+    code, shown = await own_world.run("settings", "copies", "3")
+    assert not code and "do not fit" not in shown, "the folder with its own number needs no space"
 
 
 @pytest.mark.slow
