@@ -76,8 +76,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
     return _run(options)
 
 
-class _StoreOnce(argparse.Action):
-    """Stores an option's value. Unlike argparse's default action, it refuses a second, different value."""
+class _StoreLast(argparse.Action):
+    """Stores an option's value. Unlike argparse's default action, it reports a second, different value."""
 
     _given = False
 
@@ -85,7 +85,10 @@ class _StoreOnce(argparse.Action):
         self, parser: argparse.ArgumentParser, options: argparse.Namespace, value: object, name: str | None = None
     ) -> None:
         if self._given and getattr(options, self.dest) != value:
-            parser.error(f"{name} was given twice with different values, but takes only one")
+            from dfs_core.util.repeated_values import check_override
+
+            warning = check_override(parser.prog, self.option_strings[0], getattr(options, self.dest), value)
+            print(f"{parser.prog}: {warning}", file=sys.stderr)
         self._given = True
         setattr(options, self.dest, value)
 
@@ -98,7 +101,7 @@ def options_of(arguments: Sequence[str] | None) -> argparse.Namespace:
         epilog=EPILOG,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
-    parser.register("action", None, _StoreOnce)  # for every option that names no action
+    parser.register("action", None, _StoreLast)  # for every option that names no action
     where = parser.add_argument_group(
         "which cluster", "options can be repeated; press w in the dashboard to list the clusters"
     )

@@ -17,7 +17,7 @@ import click
 import dfs_core
 from dfs_core.cli.command_hints import TYPED_WORDS
 from dfs_core.cli.keys_in_mounts import refuse_paths_in_mounts
-from dfs_core.cli.repeated_options import refuse_repeated_options
+from dfs_core.cli.repeated_options import check_repeated_options
 from dfs_core.cli.run import QUEUED_ARGUMENTS, RETRYABLE_CODES, run_command
 
 if TYPE_CHECKING:
@@ -127,7 +127,7 @@ class LazyCommandGroup(click.Group):
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         if not ctx.resilient_parsing:  # Tab completion accepts any line
-            refuse_repeated_options(ctx, args)
+            check_repeated_options(ctx, args)
         return super().parse_args(ctx, args)
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem[str]]:

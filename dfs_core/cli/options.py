@@ -104,11 +104,24 @@ def not_empty(ctx: click.Context, param: click.Parameter, value: str | tuple[str
 
     Such a value is usually an unset shell variable. It must not lift a restriction, or send data to a default place.
     """
-    is_given = ctx.get_parameter_source(param.name or "") is click.core.ParameterSource.COMMANDLINE
-    if is_given and "" in (value if isinstance(value, tuple) else (value,)):
-        name = param.opts[0] if isinstance(param, click.Option) else param.human_readable_name.strip("[]")
+    if name := _name_if_empty(ctx, param, value):
         raise click.UsageError(f"{name} is empty: give it a value, or leave it out", ctx)
     return value
+
+
+def warn_if_empty(ctx: click.Context, param: click.Parameter, value: str | None) -> str | None:
+    """Warn about an empty value. This is the callback of options whose default neither exposes nor deletes data."""
+    if (name := _name_if_empty(ctx, param, value)) and not ctx.resilient_parsing:
+        say(f"warning: {name} is empty, so it is ignored")
+    return value
+
+
+def _name_if_empty(ctx: click.Context, param: click.Parameter, value: object) -> str:
+    """Return the name of `param` if the command line gives it an empty value, or else an empty string."""
+    is_given = ctx.get_parameter_source(param.name or "") is click.core.ParameterSource.COMMANDLINE
+    if not (is_given and "" in (value if isinstance(value, tuple) else (value,))):
+        return ""
+    return param.opts[0] if isinstance(param, click.Option) else param.human_readable_name.strip("[]")
 
 
 def _capacity(text: str) -> int:

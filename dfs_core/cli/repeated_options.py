@@ -1,6 +1,6 @@
-"""Refuse an option that is given twice with different values, for all commands at once.
+"""Find the options that are given twice with different values, for all commands at once.
 
-click silently keeps the last value, so `--bucket a --bucket b` would act on `b` alone.
+click silently keeps the last value. `util/repeated_values.py` decides between a warning and a refusal.
 """
 
 from __future__ import annotations
@@ -11,26 +11,43 @@ from typing import Any
 
 import click
 
+from dfs_core.cli.terminal import say
+from dfs_core.errors import InvalidInput
+from dfs_core.util.repeated_values import check_override
 
-def refuse_repeated_options(ctx: click.Context, words: Sequence[str]) -> None:
-    """Raise UsageError if `words`, the arguments of `ctx.command`, give two values to an option that takes one.
 
-    The options of a group and of its subcommand count as one if they have the same name. Every other mistake is left
-    to click, and no callback runs.
+def check_repeated_options(ctx: click.Context, words: Sequence[str]) -> None:
+    """Warn if `words`, the arguments of `ctx.command`, give two values to an option that takes one.
+
+    Raises UsageError if the last value must not win. The options of a group and of its subcommand count as one if they
+    have the same name. Every other mistake is left to click, and no callback runs.
     """
-    earlier: dict[str, Any] = {}
+    given: dict[str, tuple[click.Option, list[Any]]] = {}  # by the name that the user sees
+    path: list[str] = []
     while True:
-        given, rest = _parse(ctx, words)
-        for option, values in given:
-            for value in values:
-                first = earlier.setdefault(option.name or "", value)
-                if not _is_same(ctx, option, first, value):
-                    raise click.UsageError(_message(ctx, option), ctx)
+        found, rest = _parse(ctx, words)
+        for option, values in found:
+            name = "/".join(max(names, key=len) for names in (option.opts, option.secondary_opts) if names)
+            given[name] = option, [*(given[name][1] if name in given else ()), *values]
         group = ctx.command
         command = group.get_command(ctx, rest[0]) if rest and isinstance(group, click.Group) else None
         if command is None:
-            return
+            break
+        path.append(command.name or "")  # not the typed word, which may be an alias
         ctx, words = click.Context(command, ctx, rest[0], **command.context_settings), rest[1:]
+
+    warnings: list[str] = []
+    for name, (option, values) in given.items():
+        different = [value for value in values if value != values[-1]]
+        if not different or (last := _meaning(ctx, option, values[-1])) is None:
+            continue
+        ignored = [each for value in different if (each := _meaning(ctx, option, value)) != last]
+        try:
+            warnings += {check_override(" ".join(path), name, each, last, given) for each in ignored}
+        except InvalidInput as error:
+            raise click.UsageError(str(error), ctx) from None
+    for warning in warnings:
+        say(warning)
 
 
 def _parse(ctx: click.Context, words: Sequence[str]) -> tuple[list[tuple[click.Option, list[Any]]], list[str]]:
@@ -46,17 +63,11 @@ def _parse(ctx: click.Context, words: Sequence[str]) -> tuple[list[tuple[click.O
     return [(option, values[option.name]) for option in single if option.name in values], rest
 
 
-def _is_same(ctx: click.Context, option: click.Option, first: Any, second: Any) -> bool:
-    """Return whether two values mean the same, like `60s` and `1m`. Raises BadParameter if one is invalid."""
-    if first == second or not (isinstance(first, str) and isinstance(second, str)):
-        return bool(first == second)
-    return bool(option.type(first, option, ctx) == option.type(second, option, ctx))
-
-
-def _message(ctx: click.Context, option: click.Option) -> str:
-    """Describe the conflict. The values are not quoted, since they may be secrets."""
-    if not option.is_flag:
-        return f"{max(option.opts, key=len)} was given twice with different values, but takes only one"
-    related = [param for param in ctx.command.params if param.name == option.name]
-    flags = [max(names, key=len) for param in related for names in (param.opts, param.secondary_opts) if names]
-    return f"{' and '.join(flags)} cannot be used together"
+def _meaning(ctx: click.Context, option: click.Option, value: Any) -> Any:
+    """Return the parsed value, which is the same for `60s` and `1m`. Returns None if the value is invalid."""
+    if not isinstance(value, str) or isinstance(option.type, click.File):  # parsing would open the file
+        return value
+    try:
+        return option.type(value, option, ctx)
+    except click.BadParameter:
+        return None

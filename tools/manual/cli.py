@@ -269,10 +269,31 @@ def _in_words(text: str) -> str:
     return " ".join([text, *(f"{note}." for note in notes.removesuffix("]").split("; ") if note)])
 
 
+REPEATED_OPTIONS = """
+## Options
+
+If you give an option twice with different values, dfs uses the last one and prints a warning on standard error, unless
+the option is repeatable. You can therefore override an option that an alias sets. The command fails with exit code 2
+only if ignoring the earlier value would expose or delete data:
+
+| Option | Refused if the last value |
+|---|---|
+| `--prefix` of `access create` | does not begin with the earlier one |
+| `--can` and `--role` of `invite` | grants more permissions |
+| `--expires` of `invite`, `--for` of `share` | is longer |
+| `--links` of `store`, `sync` and `folder add` | is `follow` |
+| `--if-exists` of `retrieve` | is `replace` |
+| `--max-delete` of `sync` | is higher |
+| `--at` of `restore`, with `--delete` | is different |
+| `--at` of `recovery restore` | is earlier |
+| `--arrived-after` and `--deleted-after` of `held`, with `--release` | is earlier |
+"""
+
+
 def _options() -> Iterator[str]:
     commands = [(name, command, _rows(command)) for name, command in _commands(dfs_core_command) if name not in ALIASES]
     usual = {row for row, count in Counter(row for *_, rows in commands for row in rows).items() if count >= USUAL}
-    yield "\n## Options\n\nGiving an option twice with different values is an error, unless the option is repeatable."
+    yield REPEATED_OPTIONS
     yield "\nMost commands accept these options:\n\n| Option | Meaning |\n|---|---|\n"
     yield from (f"| `{_cell(option)}` | {_cell(text)} |\n" for option, text in sorted(usual))
     for name, command, rows in commands:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, BinaryIO
 import click
 
 from dfs_core.cli.key_lookup import is_folder
-from dfs_core.cli.options import json_option, node_options, not_empty, with_node, yes_option
+from dfs_core.cli.options import json_option, node_options, not_empty, warn_if_empty, with_node, yes_option
 from dfs_core.cli.output import out_fields, out_json, out_table
 from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.run import NodeSelector, with_client
@@ -114,7 +114,7 @@ def access() -> None:
     " 'laptop' also covers 'laptop-old/'.",
 )
 @click.option(
-    "--key-id", default="", callback=not_empty, help="Import the access key with this id from another S3 service."
+    "--key-id", default="", callback=warn_if_empty, help="Import the access key with this id from another S3 service."
 )
 @click.option("--secret-file", type=click.File("rb"), help="File with the secret of --key-id; '-' for standard input.")
 @json_option

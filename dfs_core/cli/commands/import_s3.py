@@ -10,7 +10,7 @@ from urllib.parse import urlencode
 
 import click
 
-from dfs_core.cli.options import KEY, node_options, not_empty, yes_option
+from dfs_core.cli.options import KEY, node_options, not_empty, warn_if_empty, yes_option
 from dfs_core.cli.run import OK, PARTIAL, NodeSelector, with_client
 from dfs_core.cli.terminal import StatusLine, confirmed, out, printable, say
 from dfs_core.errors import DfsError, InvalidInput
@@ -24,7 +24,7 @@ _PROGRESS_S = 0.2  # minimum interval between progress updates
 
 @click.command()
 @click.argument("source", metavar="s3://[BUCKET[/PREFIX]]")
-@click.argument("folder", type=KEY, required=False, metavar="[FOLDER]", callback=not_empty)
+@click.argument("folder", type=KEY, required=False, metavar="[FOLDER]", callback=warn_if_empty)
 @click.option(
     "--endpoint",
     metavar="URL",

@@ -11,7 +11,7 @@ from pathlib import Path
 import click
 
 from dfs_core.cli.data_dir_access import enter_data_dir
-from dfs_core.cli.options import CAPACITY, DURATION, PATH, json_option, not_empty
+from dfs_core.cli.options import CAPACITY, DURATION, PATH, json_option, warn_if_empty
 from dfs_core.cli.terminal import confirmed, out, say
 from dfs_core.disk import presence
 from dfs_core.errors import ConfigError, DfsError, Expelled, InvalidInput
@@ -56,7 +56,7 @@ capacity_option = click.option(
 chunks_option = click.option(
     "--chunks",
     metavar="ADDRESS",
-    callback=not_empty,
+    callback=warn_if_empty,
     help="Keep the chunks in object storage: s3://BUCKET/PREFIX, az://CONTAINER/PREFIX?account=NAME or file:///DIR."
     " Needs --capacity.",
 )

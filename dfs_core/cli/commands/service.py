@@ -19,7 +19,7 @@ from dfs_core.cli.commands.node import data_dir_option, node
 from dfs_core.cli.commands.node_option_hint import PassesNodeOptions
 from dfs_core.cli.options import PATH, Command, json_option
 from dfs_core.cli.output import out_fields, out_json
-from dfs_core.cli.repeated_options import refuse_repeated_options
+from dfs_core.cli.repeated_options import check_repeated_options
 from dfs_core.cli.service_report import NOT_RUNNING, state_text, wait_for_node
 from dfs_core.cli.terminal import confirmed, out, say
 from dfs_core.errors import ConfigError, InvalidInput
@@ -128,7 +128,7 @@ def install(
     )
     # A misspelt or repeated option is reported now, not in the log.
     context = node.make_context("dfs-core node", list(plan.options))
-    refuse_repeated_options(context, ["--data-dir", str(plan.data_dir), *plan.options])
+    check_repeated_options(context, ["--data-dir", str(plan.data_dir), *plan.options])
     service_setup.check_settings(directory, context.params)
     if not (system or service_setup.has_node(directory)):
         raise InvalidInput(
