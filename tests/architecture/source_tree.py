@@ -1,14 +1,16 @@
-"""Helpers for the architecture tests: the project's Python modules and the files that git tracks."""
+"""Helpers for the architecture tests: the project's Python modules and its other files."""
 
 import ast
 import re
-import subprocess
 from dataclasses import dataclass
 from functools import cache, cached_property
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
 PACKAGES = ("dfs_core", "dfs_tui")
+_DIRECTORIES = (*PACKAGES, ".ci", "bench", "docs", "screenshots", "tests", "tools")
+_TOP_FILES = (".*ignore*", "*.md", "*.toml", "*.yaml", "Containerfile", "LICENSE", "Makefile")
+_IGNORED = re.compile(r"/\.|/__pycache__/|~$|^bench/results/|^screenshots/all/")
 
 
 @dataclass(frozen=True)
@@ -44,14 +46,14 @@ def sources_with(pattern: str) -> list[Source]:
 
 @cache
 def tracked_files() -> tuple[str, ...]:
-    """Return the files that git tracks, or, in an unpacked archive, all files that are not hidden or built."""
-    listed = subprocess.run(["git", "ls-files", "-z"], cwd=ROOT, capture_output=True, check=False)
-    if listed.returncode == 0 and listed.stdout:
-        return tuple(sorted(name for name in listed.stdout.decode().split("\0") if name and (ROOT / name).is_file()))
-    paths = (path.relative_to(ROOT) for path in ROOT.rglob("*") if path.is_file())
-    built = ("__pycache__", "dist", "build")
-    names = (path.as_posix() for path in paths if not any(part.startswith(".") or part in built for part in path.parts))
-    return tuple(sorted(names))
+    """Return the project's files, without asking git, so that an archive has the same ones as a clone.
+
+    Logs and other files that a user has left beside the README do not count.
+    """
+    paths = [path for pattern in _TOP_FILES for path in ROOT.glob(pattern)]
+    paths += [path for name in _DIRECTORIES for path in (ROOT / name).rglob("*")]
+    names = (path.relative_to(ROOT).as_posix() for path in paths if path.is_file())
+    return tuple(sorted(name for name in names if not _IGNORED.search(name)))
 
 
 @cache

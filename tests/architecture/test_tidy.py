@@ -2,11 +2,12 @@
 
 import ast
 import re
+import subprocess
 from functools import cache
 
 import pytest
 
-from .source_tree import Source, sources, sources_with, text_of, tracked_files
+from .source_tree import ROOT, Source, sources, sources_with, text_of, tracked_files
 
 pytestmark = pytest.mark.xdist_group("source tree")  # one worker parses it, once
 
@@ -28,18 +29,15 @@ def test_no_file_has_a_todo_marker():
 
 MAY_SKIP = {
     "tests/architecture/test_tidy.py",
-    "tests/moving/test_documents.py",  # if the other S3 servers are not installed
-    "tests/process/test_service.py",  # one test needs root
     "tests/quick.py",  # only when time runs out
-    "tests/unit/server/test_receivers.py",  # if the mail programs are not installed
-    "tests/unit/test_node_record.py",  # one test needs root
+    "tests/support/programs.py",  # `require`, and never in CI
 }
 
 
 def test_no_test_is_skipped_or_expected_to_fail():
-    marks = re.compile(r"pytest\.(mark\.)?(skip|xfail|importorskip)|mark\.skipif")
+    marks = re.compile(r"pytest\.(mark\.)?(skip|xfail|importorskip)|mark\.skipif|collect_ignore")
     wrong = {name for name in tracked_files() if name.startswith("tests/") and marks.search(text_of(name) or "")}
-    assert wrong <= MAY_SKIP
+    assert not wrong - MAY_SKIP, "use the mark `needs`"
 
 
 def swallows(handler: ast.ExceptHandler) -> bool:
@@ -114,10 +112,23 @@ def test_no_file_contains_a_local_path_or_package_host(what):
     assert not lines_with(FORBIDDEN_TEXT[what])
 
 
+@cache
+def files_in_git() -> set[str]:
+    command = ["git", "-c", f"safe.directory={ROOT}", "ls-files", "-z"]
+    listed = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True).stdout
+    return {name for name in listed.split("\0") if (ROOT / name).is_file()}
+
+
+@pytest.mark.needs("history")
+def test_these_checks_see_every_file_in_git():
+    assert not files_in_git().difference(tracked_files()), "add them to the lists in source_tree.py"
+
+
+@pytest.mark.needs("history")
 def test_no_lock_file_is_tracked():
     """A lock file names the host that its author's packages came from."""
     locks = {"poetry.lock", "uv.lock", "Pipfile.lock", "pdm.lock", "requirements.lock"}
-    assert not [name for name in tracked_files() if name.rpartition("/")[2] in locks]
+    assert not [name for name in files_in_git() if name.rpartition("/")[2] in locks]
 
 
 MAY_USE_PRIVATE_NAMES = {
