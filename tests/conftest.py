@@ -34,7 +34,7 @@ GROUP_SIZE = (
     30  # tests of one file per xdist group: they share fixtures, and each group costs messages between processes
 )
 # The tests of these directories start real processes, and wait for them two thirds of the time.
-WITH_PROCESSES = ("process", "released", "browser", "thrash", "moving", "emergencies", "packages", "systemd")
+WITH_PROCESSES = ("process", "released", "browser", "moving", "emergencies", "packages", "systemd")
 LONG = ("test_survival", "test_readme", "test_guides", "test_terminal_dashboard", "test_space")
 _HAS_FAILED = pytest.StashKey[bool]()
 

@@ -3,7 +3,6 @@
 import asyncio
 import base64
 import os
-import shutil
 import signal
 import tempfile
 from collections.abc import AsyncIterator
@@ -13,19 +12,14 @@ from typing import Any
 
 import aiohttp
 
-NAMES = ("chromium", "chromium-browser", "google-chrome", "google-chrome-stable", "chrome")
-TIMEOUT_S = 90.0
+from tests.support.programs import found
+from tests.support.waiting import DEADLINE_S
+
 FLAGS = (
     "--headless=new", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--no-first-run",
     "--disable-background-networking", "--disable-component-update", "--disable-sync", "--disable-extensions",
     "--window-size=1280,800", "--remote-debugging-port=0",
 )  # fmt: skip
-
-
-def binary() -> str | None:
-    """Return the browser to use: DFS_CHROMIUM, or else the first one found on PATH. Returns None if there is none."""
-    given = os.environ.get("DFS_CHROMIUM")
-    return given or next((found for name in NAMES if (found := shutil.which(name))), None)
 
 
 class Browser:
@@ -42,7 +36,7 @@ class Browser:
         if self._page:
             request["sessionId"] = self._page
         await self._socket.send_json(request)
-        async with asyncio.timeout(TIMEOUT_S):
+        async with asyncio.timeout(DEADLINE_S):
             while True:
                 answer = await self._socket.receive_json()
                 if answer.get("id") == self._serial:
@@ -76,12 +70,12 @@ class Browser:
         await self.call("Page.navigate", url=url)
 
     async def value(self, expression: str) -> Any:
-        found = await self.call("Runtime.evaluate", expression=expression, awaitPromise=True)
-        assert "exceptionDetails" not in found, found
-        return found["result"].get("value")
+        reply = await self.call("Runtime.evaluate", expression=expression, awaitPromise=True)
+        assert "exceptionDetails" not in reply, reply
+        return reply["result"].get("value")
 
     async def until(self, expression: str) -> None:
-        async with asyncio.timeout(TIMEOUT_S):
+        async with asyncio.timeout(DEADLINE_S):
             while not await self.value(expression):
                 await asyncio.sleep(0.1)
 
@@ -97,11 +91,9 @@ class Browser:
 @asynccontextmanager
 async def chromium() -> AsyncIterator[Browser]:
     """Run a browser with an empty temporary profile for the duration of the block."""
-    program = binary()
-    assert program is not None
     with tempfile.TemporaryDirectory(prefix="dfs-chromium-", ignore_cleanup_errors=True) as profile:
         process = await asyncio.create_subprocess_exec(
-            program,
+            found("chromium"),
             *FLAGS,
             f"--user-data-dir={profile}",
             env=os.environ | {"TMPDIR": profile},  # it leaves sockets there when terminated
@@ -111,7 +103,7 @@ async def chromium() -> AsyncIterator[Browser]:
         )
         try:
             port = Path(profile) / "DevToolsActivePort"
-            async with asyncio.timeout(TIMEOUT_S):
+            async with asyncio.timeout(DEADLINE_S):
                 while not port.is_file() or len(port.read_text().split()) < 2:
                     assert process.returncode is None, "the browser did not start"
                     await asyncio.sleep(0.1)

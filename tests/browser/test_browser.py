@@ -7,6 +7,7 @@ import pytest
 
 from dfs_tui.app.saved_state_format import SavedState, state_to_json
 from dfs_tui.web.access import ListenAddress
+from tests.support.waiting import DEADLINE_S
 from tests.tui.web.test_server import serve
 
 from .chromium import Browser, chromium
@@ -16,12 +17,11 @@ pytestmark = pytest.mark.needs("chromium")
 PNG = b"\x89PNG\r\n\x1a\n"
 DRAWN = "document.body !== null && document.body.classList.contains('-first-byte')"
 FOCUSED = "document.activeElement.className === 'xterm-helper-textarea'"
-TIMEOUT_S = 90.0
 
 
 async def full_screenshot(browser: Browser) -> bytes:
     """Wait for a screenshot of more than 20 kB, which means that the screen is full of text, and return it."""
-    async with asyncio.timeout(TIMEOUT_S):
+    async with asyncio.timeout(DEADLINE_S):
         while len(picture := await browser.picture()) <= 20_000:
             await asyncio.sleep(0.3)
     return picture
@@ -58,7 +58,7 @@ async def test_the_link_opens_the_dashboard_for_its_own_page_and_a_retrieved_fil
 
         await check_foreign_page(browser, own_url)
 
-        async with asyncio.timeout(TIMEOUT_S):
+        async with asyncio.timeout(DEADLINE_S):
             while not any(saved.iterdir()):  # each further download would delay the first one
                 await browser.type("r")  # the first time, the keys may not be listed yet
                 await asyncio.sleep(1.0)
@@ -66,7 +66,7 @@ async def test_the_link_opens_the_dashboard_for_its_own_page_and_a_retrieved_fil
                 await asyncio.sleep(0.1)
         assert found[0].read_bytes()
 
-        async with asyncio.timeout(TIMEOUT_S):
+        async with asyncio.timeout(DEADLINE_S):
             while not await browser.value("document.body.classList.contains('-closed')"):
                 await browser.type("q")  # the second press may confirm a dialog, which ignores keys at first
                 await asyncio.sleep(0.5)

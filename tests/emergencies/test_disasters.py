@@ -6,7 +6,8 @@ import time
 
 from dfs_core.client.operator_connection import Operator
 from dfs_core.server.maintenance.catalog_check import COMPARE_INTERVAL_S
-from tests.support.emergencies import FILM, advised, await_connected, content, eventually, follows, invitation_in
+from tests.support.emergencies import FILM, advised, await_connected, content, follows, invitation_in
+from tests.support.waiting import eventually_sync
 
 FORCE = "Most voters are lost, and at least one is left"
 ALL_THAT_IS_LEFT = "If the rejected directory is all that is left of the cluster"
@@ -27,7 +28,7 @@ def test_every_full_node_is_lost(site):
     new = site.machine("new")
     assert "Type 'yes'" in new.follow_block("Every full node is lost", VAULT=vault.address)
     new.start()
-    eventually(new.reads)
+    eventually_sync(new.reads)
     await_connected(vault, new)
     laptop.follow("status --connect", VAULT=vault.address)
     assert new.address in Operator.load(laptop.home / "operator").addresses()
@@ -50,7 +51,7 @@ def test_a_rejected_node_rejoins_with_the_last_copies_of_a_file(site):
     shed.run("cp -a node backup")
     for _ in range(2):
         shed.start()
-        eventually(desk.reads)
+        eventually_sync(desk.reads)
         shed.stop()
     shed.run("rm -r node && mv backup node")
     for _ in range(2):
@@ -78,7 +79,7 @@ def test_files_that_only_a_node_named_as_destroyed_knows_are_recovered(site):
     desk.await_output("dfs-core status", "no majority of the voters can be reached")
     assert desk.reads()
     assert "every file can be read" in desk.follow_block(FORCE)
-    eventually(shed.reads)
+    eventually_sync(shed.reads)
     shed.await_leader()
     attic.run("dfs-core node", code=15)
     for is_rejoined in (False, True):
@@ -149,7 +150,7 @@ def test_two_histories_are_merged(site):
     disk_image(desk.data_dir, desk.home / "image")
     process.resume()
     desk.store("first")
-    eventually(lambda: shed.reads("first"))
+    eventually_sync(lambda: shed.reads("first"))
     for machine in (desk, attic, shed):
         machine.crash()
     desk.run("rm -r node && mv image node")
@@ -178,4 +179,4 @@ def test_two_histories_are_merged(site):
     desk.await_health()
     for machine in site.machines:
         assert all(machine.reads(key) for key in (FILM, "common", "first", "second"))
-        eventually(lambda machine=machine: "rolled back" not in machine.attempt("dfs-core status")[1])
+        eventually_sync(lambda machine=machine: "rolled back" not in machine.attempt("dfs-core status")[1])

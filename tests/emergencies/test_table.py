@@ -3,7 +3,8 @@
 import re
 import shutil
 
-from tests.support.emergencies import FILM, await_connected, eventually, follows, invitation_in
+from tests.support.emergencies import FILM, await_connected, follows, invitation_in
+from tests.support.waiting import eventually_sync
 
 
 @follows("A machine is unreachable")
@@ -37,7 +38,7 @@ def test_a_dead_machine_is_replaced(site):
     (new := site.machine("new")).join(invitation_in(desk.follow("invite")))
     await_connected(desk, cellar, shed, new)
     desk.follow("remove", NAME="attic")
-    eventually(lambda: "attic" not in desk.await_health())  # the last report may be from before the removal
+    eventually_sync(lambda: "attic" not in desk.await_health())  # the last report may be from before the removal
     assert new.reads() and "attic" not in desk.run("dfs-core peers")
 
 
@@ -99,7 +100,7 @@ def test_a_node_that_lacks_a_secret_fetches_it(site):
     shed.run("cp -a node/secrets old-secrets")
     desk.run("dfs-core rotate")
     desk.store("newer")
-    eventually(lambda: shed.reads("newer"))
+    eventually_sync(lambda: shed.reads("newer"))
     desk.await_copies(files=2)
     for machine in (shed, desk, attic, cellar):
         machine.stop()
@@ -108,5 +109,5 @@ def test_a_node_that_lacks_a_secret_fetches_it(site):
     assert "secret" in shed.attempt("dfs-core cat newer > download")[1]
     for machine in (desk, attic, cellar):
         machine.start()
-    eventually(lambda: desk.reads("newer"))
-    eventually(lambda: shed.reads("newer"))
+    eventually_sync(lambda: desk.reads("newer"))
+    eventually_sync(lambda: shed.reads("newer"))

@@ -3,7 +3,8 @@
 import json
 import time
 
-from tests.support.emergencies import eventually, follows
+from tests.support.emergencies import follows
+from tests.support.waiting import eventually_sync
 
 THEFT = "If a machine is stolen or taken over"
 
@@ -20,7 +21,7 @@ def purge_after_a_snapshot(owner, thief, vault) -> str:
         thief.run("dfs-core collect")
         return json.loads(vault.run("dfs-core held --json"))["chunks"] >= 40
 
-    eventually(is_collected)
+    eventually_sync(is_collected)
     owner.run("dfs-core recovery snapshot")
     assert not owner.reads()
     return before
@@ -58,4 +59,4 @@ def test_a_cluster_whose_full_nodes_were_taken_over_is_restored(site):
     new = site.machine("new")
     new.follow_block("What else", VAULT=vault.address, BEFORE=before)
     new.start()
-    eventually(new.reads)
+    eventually_sync(new.reads)

@@ -12,7 +12,7 @@ import urllib3
 
 from tests.support.buckets import objects, settings
 from tests.support.other_stores import Store
-from tests.support.programs import PROGRAMS, ended_well, found
+from tests.support.programs import ended_well, found, needing
 
 from .conftest import Here, client
 
@@ -36,10 +36,8 @@ def run(here: Here, folder: Path, name: str, *replaced: tuple[str, str]) -> str:
     return ended_well(["sh", "-ec", script], {**here.cli.environment, "HOME": str(folder), "PATH": path}, folder)
 
 
-@pytest.mark.parametrize("name", EXAMPLES)
+@pytest.mark.parametrize("name", [*map(needing, EXAMPLES)])
 def test_the_documented_migration_to_dfs_works(name, here, tmp_path, request):
-    if not found(name):
-        pytest.skip(f"{name} is missing: {PROGRAMS[name]}")
     store: Store = request.getfixturevalue(name)
     there = client(store.url, store)
     there.create_bucket(Bucket="photos")
@@ -73,9 +71,8 @@ def test_the_documented_permissions_in_garage_are_enough(garage, here):
     assert code == 0 and "1 copied" in output, output
 
 
+@pytest.mark.needs("mc")
 def test_the_documented_migration_to_another_service_works(minio, here, tmp_path):
-    if not Path(found("minio")).with_name("mc").exists():
-        pytest.skip("the client of MinIO is missing: micromamba create -c conda-forge minio-client")
     given = Store("", "program", "a secret of dfs")
     own, other = here.take_key(given), client(minio.url, minio)
     own.create_bucket(Bucket="photos")

@@ -226,6 +226,7 @@ def test_data_in_the_object_that_is_named_like_the_prefix_is_reported(minio, her
         assert code == 0 and ("import the whole bucket" in output) == (prefix == "full"), output
 
 
+@pytest.mark.needs("minio")
 def test_an_encrypted_bucket_with_folder_markers_is_imported_once(here, tmp_path):
     with other_stores.minio(
         programs.found("minio"), tmp_path / "minio", MINIO_KMS_SECRET_KEY=f"test:{'A' * 43}="
@@ -282,7 +283,7 @@ def test_buckets_of_seaweedfs_are_the_same_after_the_move(weed, here):
     move_twice(weed, here, there, now, "photos")
 
 
-@pytest.mark.parametrize("server", ["minio", "weed"])
+@pytest.mark.parametrize("server", [*map(programs.needing, ("minio", "weed"))])
 def test_a_version_from_before_versioning_arrives_with_its_own_tags(server, here, request):
     store = request.getfixturevalue(server)
     there, now = client(store.url, store), here.take_key(store)

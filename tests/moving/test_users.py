@@ -4,7 +4,6 @@ import json
 import os
 import subprocess
 from datetime import UTC, datetime, timedelta
-from pathlib import Path
 
 import pytest
 from botocore.exceptions import ClientError, ConnectionClosedError
@@ -167,7 +166,7 @@ def allowed(url, name, versions, *, is_minio=False):
 
 @pytest.fixture
 def mc(minio, tmp_path):
-    program = Path(found("minio")).with_name("mc")
+    program = found("mc")
     host = minio.url.replace("://", f"://{minio.key}:{minio.secret}@")
     variables = {**os.environ, "MC_HOST_old": host, "MC_CONFIG_DIR": str(tmp_path / "mc")}
     return lambda *words: subprocess.run([program, "admin", *words], env=variables, cwd=tmp_path, check=True)

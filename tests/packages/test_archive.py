@@ -147,6 +147,7 @@ def test_programs_of_the_user_get_the_users_environment(user, tmp_path):
     assert {name: value for name, value in inherited.items() if name not in ("PWD", "SHLVL", "_")} == user
 
 
+@pytest.mark.needs("openssl")
 def test_https_trusts_the_certificates_of_the_system_or_those_that_the_user_names(user, tmp_path):
     paths = run(user, "dfs-python", "-c", "import ssl; print(*ssl.get_default_verify_paths()[3::2])")
     assert paths.split() == ["/etc/ssl/cert.pem", "/etc/ssl/certs"]

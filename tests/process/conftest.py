@@ -19,6 +19,7 @@ from dfs_core.local import LocalCluster
 from tests.support.cli import Cli, draw_base_port
 from tests.support.emergencies import site
 from tests.support.fork_server import forked_clusters
+from tests.support.waiting import TEST_TIMEOUT_S
 
 __all__ = ["site"]
 
@@ -31,6 +32,11 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     for item in items:
         if "cluster" in item.fixturenames and HERE in item.path.parents and not item.get_closest_marker("xdist_group"):
             item.add_marker(pytest.mark.xdist_group(item.path.stem))
+
+
+def pytest_itemcollected(item: pytest.Item) -> None:
+    if not item.get_closest_marker("timeout"):
+        item.add_marker(pytest.mark.timeout(TEST_TIMEOUT_S))
 
 
 @pytest.fixture(scope="session", autouse=True)

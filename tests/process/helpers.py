@@ -1,10 +1,5 @@
-"""Helpers for process tests: wait for a condition, pause nodes, and find and compare their data.
+"""Helpers for process tests: pause nodes, and find and compare their data."""
 
-Tests do not sleep for a fixed time. They use `eventually`, which polls until the result is right and reports the last
-result if it times out.
-"""
-
-import asyncio
 import contextlib
 import os
 import random
@@ -12,39 +7,16 @@ import signal
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 
-from dfs_core.client import Client, DfsError
+from dfs_core.client import Client
 from dfs_core.local import LocalCluster
 from tests.support.chunks_on_disk import PackedChunk, chunks_on_disk
+from tests.support.waiting import eventually
 
 NAMES = ("n1", "n2", "n3")
-POLL_S, POLL_S_MAX = 0.05, 0.25  # back off, because nodes and tests share two CPUs
-DEADLINE_S = 60.0  # generous: these tests check what happens, not how fast
 
 
 def content(seed: object, size: int) -> bytes:
     return random.Random(f"{seed}").randbytes(size)
-
-
-async def eventually(ask, right=bool, *, timeout_s=DEADLINE_S):
-    """Call `ask` until its result satisfies `right`, and return that result.
-
-    A DfsError counts as a wrong result. Raises AssertionError after `timeout_s`.
-    """
-    last: object = "no result"
-    pause_s = POLL_S
-    try:
-        async with asyncio.timeout(timeout_s):
-            while True:
-                try:
-                    last = answer = await ask()
-                    if right(answer):
-                        return answer
-                except DfsError as error:
-                    last = error
-                await asyncio.sleep(pause_s)
-                pause_s = min(1.2 * pause_s, POLL_S_MAX)
-    except TimeoutError:
-        raise AssertionError(f"timed out after {timeout_s:g} s; the last result was {last!r}") from None
 
 
 async def client_of(cluster: LocalCluster, name: str) -> Client:

@@ -2,7 +2,6 @@
 
 import asyncio
 import os
-import shutil
 import signal
 import subprocess
 from contextlib import closing
@@ -12,9 +11,11 @@ import pytest
 
 from dfs_core.client import Client, WatchedFolder
 from tests.support.cli import Cli
+from tests.support.programs import needing
 from tests.support.shim import shim
+from tests.support.waiting import eventually
 
-from .helpers import client_of, eventually
+from .helpers import client_of
 
 pytestmark = pytest.mark.usefixtures("cluster")
 
@@ -100,7 +101,7 @@ printf '<%s>' "$@"
 """
 
 
-@pytest.mark.parametrize("name", [*filter(shutil.which, SHELLS)])  # those that are installed
+@pytest.mark.parametrize("name", ["bash", *map(needing, ("zsh", "fish"))])
 def test_tab_completes_commands_keys_by_folder_and_names_of_nodes(cli, tmp_path, name):
     for key in ("letters/2024/may", "letters/first one.txt", "list"):
         cli.ok("store", "-", "--key", key, given=b"x")

@@ -15,14 +15,13 @@ from dfs_tui.cluster.node_processes import Supervisor
 from dfs_tui.cluster.state import reduce
 from dfs_tui.widgets.cells import text_of
 from tests.support.cli import Cli, draw_base_port
-from tests.support.virtual_time import advance_until
+from tests.support.waiting import eventually, eventually_sync
 from tests.tui.worlds import picture_of, view_of
-
-from .helpers import eventually
 
 FIELDS = {"name", "node_id", "pid", "state", "listen", "control", "data_dir", "rejection"}
 
 
+@pytest.mark.smoke
 def test_nodes_outlive_the_command_and_start_again_with_their_files(make_cluster, tmp_path):
     own = Cli(tmp_path)
 
@@ -36,7 +35,7 @@ def test_nodes_outlive_the_command_and_start_again_with_their_files(make_cluster
     own.ok("store", "-", "--key", "file", given=b"tea" * 1000)
 
     os.kill(first.pid, signal.SIGTERM)  # not through 'local down'
-    asyncio.run(eventually(lambda: asyncio.to_thread(status), lambda nodes: nodes[0]["state"] == "crashed"))
+    eventually_sync(status, lambda nodes: nodes[0]["state"] == "crashed")
     racing = [own.start("local", "up", "--nodes", "2", "--base-port", f"{draw_base_port()}") for _ in range(2)]
     for running in racing:
         _, err = running.communicate(timeout=90)
@@ -89,7 +88,7 @@ async def test_a_removed_node_is_shown_neither_as_crashed_nor_as_ready(make_clus
     if not is_running:
         await cluster.kill("n3")
     await asyncio.to_thread(cli.ok, "remove", "n3", "--yes")
-    await advance_until(lambda: cluster.node("n3").pid is None)
+    await eventually(lambda: asyncio.to_thread(cluster.node, "n3"), lambda node: node.pid is None)
     await eventually(  # a crashed node is not shown as removed while the member list is stale
         lambda: asyncio.to_thread(cli.ok, "local", "status"),
         lambda shown: shown.splitlines()[-1].split()[:2] == [b"n3", b"removed"],

@@ -15,6 +15,7 @@ from dfs_core.errors import DfsError
 from dfs_core.limits import MIB
 from dfs_core.local import LocalCluster
 from dfs_core.model.ids import Address
+from tests.support.waiting import eventually
 
 from .helpers import (
     NAMES,
@@ -25,7 +26,6 @@ from .helpers import (
     clients_of,
     content,
     copies_are,
-    eventually,
     everywhere,
     keys_of,
     running,

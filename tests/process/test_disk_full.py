@@ -18,8 +18,9 @@ from dfs_core.server.cluster_join import join
 from dfs_core.store.local_backend import FileChunkStore
 from tests.support.chunks_on_disk import chunks_on_disk
 from tests.support.virtual_time import advance_until
+from tests.support.waiting import eventually
 
-from .helpers import addresses_of, content, eventually
+from .helpers import addresses_of, content
 from .test_space import mount, run
 
 __all__ = ("mount",)

@@ -5,11 +5,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.emergencies import FOLLOWED, PROCEDURES, advised, eventually, follows
+from tests.support.emergencies import FOLLOWED, PROCEDURES, advised, follows
+from tests.support.waiting import eventually_sync
 
 NO_PROCEDURES = ("What happened?", "What happened", "Disasters", "What cannot be saved")
 
 
+@pytest.mark.smoke
 def test_every_procedure_and_console_block_of_the_page_has_a_test():
     for path in (Path(__file__).parents[1] / "emergencies").glob("test_*.py"):
         import_module(f"tests.emergencies.{path.stem}")
@@ -37,7 +39,7 @@ def test_most_voters_are_lost_and_an_offline_survivor_knows_a_newer_file(site):
     assert "no reachable copy: photos/film" in output and "Type 'yes'" in output
     desk.await_ready()
     shed.start()
-    eventually(desk.reads)
+    eventually_sync(desk.reads)
     assert not desk.reads("newer")
     desk.await_output("dfs-core status", "shed knows 1 file")
     status = shed.await_output("dfs-core status", "shed knows 1 file")
@@ -49,9 +51,9 @@ def test_most_voters_are_lost_and_an_offline_survivor_knows_a_newer_file(site):
     assert "knows 1 file" in desk.follow("recovery lift")
     desk.follow("access list")
     assert "shed" in desk.follow("peers")
-    eventually(lambda: not any("knows" in alarm for each in (desk, shed) for alarm in each.status()["alarms"]))
+    eventually_sync(lambda: not any("knows" in alarm for each in (desk, shed) for alarm in each.status()["alarms"]))
     desk.stop()
     desk.follow("service install")
-    eventually(desk.status)
+    eventually_sync(desk.status)
     desk.follow("service remove")
     assert not desk.status()

@@ -10,8 +10,9 @@ from botocore.config import Config
 from dfs_tui.cluster.connect import connected
 from dfs_tui.cluster.events import NodeReported
 from dfs_tui.cluster.source import SystemClock
-from tests.process.helpers import client_of, content, eventually
+from tests.process.helpers import client_of, content
 from tests.support.cli import Cli
+from tests.support.waiting import eventually
 
 
 async def test_clients_fail_over_when_their_node_is_killed(make_cluster, tmp_path, monkeypatch):

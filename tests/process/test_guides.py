@@ -6,13 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.emergencies import Machine, await_connected, eventually, invitation_in
+from tests.support.emergencies import Machine, await_connected, invitation_in
 from tests.support.manual import blocks_under, choose_free_ports, commands, connect, run, shell_environment
 from tests.support.programs import place_of
 from tests.support.systemd import install_systemd
-
-pytestmark = pytest.mark.timeout(360)  # some scripts start and stop nodes for minutes on a busy machine
-
+from tests.support.waiting import eventually_sync
 
 linux = place_of("linux")  # on macOS, the documented commands would install real services
 
@@ -100,7 +98,7 @@ def test_a_dead_machine_and_a_working_one_are_replaced(linux, site):
     desk.start()
     for machine in (attic, cellar):
         machine.join(invitation_in(desk.run("dfs-core invite")))
-    eventually(lambda: len(desk.status()["voters"]) == 3)
+    eventually_sync(lambda: len(desk.status()["voters"]) == 3)
     desk.store("Pictures/one.jpg")
     desk.await_health()
 
@@ -111,7 +109,7 @@ def test_a_dead_machine_and_a_working_one_are_replaced(linux, site):
     follow(desk, remove + health, OLD="attic")
     try:
         follow(shed, folders, USER="me")
-        eventually((shed.home / "Pictures/one.jpg").exists)
+        eventually_sync((shed.home / "Pictures/one.jpg").exists)
     finally:
         stop_sync_service(shed)
     assert shed.has("Pictures/one.jpg", "Pictures/one.jpg")

@@ -4,10 +4,11 @@ import os
 import shutil
 import signal
 import subprocess
-import time
 from pathlib import Path
 
 import pytest
+
+from tests.support.waiting import eventually_sync
 
 ROOT = Path(__file__).parents[2]
 
@@ -36,16 +37,11 @@ def checkout(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def environment_without_make() -> dict[str, str]:
-    """Return the environment without make's variables, which under `make test` would affect the inner make."""
-    return {name: value for name, value in os.environ.items() if not name.startswith(("MAKE", "MFLAGS", "GNUMAKE"))}
-
-
 def begin(checkout: Path, target: str, pip: str = "") -> subprocess.Popen[str]:
     return subprocess.Popen(
         ["make", target, "PYTHON=./python"],
         cwd=checkout,
-        env={**environment_without_make(), "PIP": pip},
+        env={**os.environ, "PIP": pip},
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         text=True,
@@ -89,9 +85,7 @@ def test_a_32_bit_system_is_refused_before_anything_is_installed(checkout):
 
 def test_an_interrupted_setup_is_repeated(checkout):
     with begin(checkout, "run", "hangs") as running:
-        while not (checkout / "hangs").exists():
-            assert running.poll() is None
-            time.sleep(0.01)
+        eventually_sync((checkout / "hangs").exists)
         (checkout / ".venv" / "half a package").touch()
         assert "Another make is setting up" in "".join(make(checkout, "run"))
         os.killpg(running.pid, signal.SIGINT)  # as Ctrl-C does

@@ -26,6 +26,7 @@ from dfs_core.encoding.control_messages import RetrieveFile, Watch
 from tests.process.helpers import content
 from tests.support.mounts import described, mounts
 from tests.support.programs import ended_well, place_of
+from tests.support.waiting import eventually_sync
 from tests.world import World
 
 __all__ = ["mounts"]
@@ -73,13 +74,6 @@ def node(tmp_path_factory) -> Iterator[Node]:
     made = Node(tmp_path_factory.mktemp("node"))
     yield made
     made.close()
-
-
-def wait_until(reached):
-    give_up_at = time.monotonic() + 30
-    while not reached():
-        assert time.monotonic() < give_up_at
-        time.sleep(0.02)
 
 
 def error_of(call, *arguments):
@@ -139,7 +133,9 @@ def test_changes_appear_and_an_open_file_keeps_its_version(node, mounts):
         node.store("live/added/file")
         node.run(node.client.remove("live/gone/deep/file"))
         node.run(node.client.remove("live/purged", purge=True))
-        wait_until(lambda: sorted(os.listdir(mounted)) == ["added", "file"] and (mounted / "file").read_bytes() == new)
+        eventually_sync(
+            lambda: sorted(os.listdir(mounted)) == ["added", "file"] and (mounted / "file").read_bytes() == new
+        )
         assert os.fstat(opened.fileno()).st_size == len(old) and opened.read() == old[10:]
         assert mapped[:] == old  # only after the read above: a page fault would block the node's thread
         mapped.close()
@@ -151,7 +147,7 @@ def test_changes_whose_events_are_lost_appear(node, mounts, monkeypatch, gap):
     node.store(f"{gap}/first")
     mounted = mounts.start(gap, *node.option)
     events = node.world.node.full.context.events
-    wait_until(lambda: events.watched)
+    eventually_sync(lambda: events.watched)
     assert os.listdir(mounted) == ["first"]
     link, publish = node.world.link, events.publish
     monkeypatch.setattr(events, "publish", lambda event: None)
@@ -161,7 +157,7 @@ def test_changes_whose_events_are_lost_appear(node, mounts, monkeypatch, gap):
         link.drop("dropped by the test") if gap == "reconnect" else publish(EventsDropped(1))
 
     node.run(end_the_gap())
-    wait_until(lambda: os.listdir(mounted) == ["first", "second"])
+    eventually_sync(lambda: os.listdir(mounted) == ["first", "second"])
 
 
 def test_history_shows_points_in_time_and_versions(node, mounts):
@@ -213,7 +209,7 @@ def test_the_cache_is_private_survives_a_kill_and_is_verified(node, mounts):
 
     mounted = mounts.start("cached", *node.option)
     assert fetched_to_read(mounted) == 256 * KIB
-    wait_until(blocks)
+    eventually_sync(blocks)
     assert stat.S_IMODE(mounts.cache.stat().st_mode) == 0o700
     mounts.kill(mounted)
     assert fetched_to_read(mounts.start("cached", *node.option)) == 0
@@ -320,7 +316,7 @@ def test_reads_at_random_offsets_agree_with_a_model_while_files_change(node, mou
         for _, file in opened:
             os.close(file)
     for place in places:
-        wait_until(lambda: all((place / name).read_bytes() == versions[one][1] for name, one in current.items()))  # noqa: B023
+        eventually_sync(lambda: all((place / name).read_bytes() == versions[one][1] for name, one in current.items()))  # noqa: B023
         mounts.stop(place)
     assert 0 < sum(path.stat().st_size for path in mounts.cache.iterdir()) <= 2 * MIB
 
@@ -380,6 +376,6 @@ def test_a_stored_history_folder_takes_the_place_of_the_hidden_one(node, mounts)
     mounted = mounts.start("editor", *node.option)
     assert "versions" in os.listdir(mounted / ".history")
     node.store("editor/.history/draft")
-    wait_until(lambda: os.listdir(mounted / ".history") == ["draft"])
+    eventually_sync(lambda: os.listdir(mounted / ".history") == ["draft"])
     node.run(node.client.remove("editor/.history/draft"))
-    wait_until(lambda: "versions" in os.listdir(mounted / ".history"))
+    eventually_sync(lambda: "versions" in os.listdir(mounted / ".history"))

@@ -100,6 +100,7 @@ test -z "$(git -C mounted/repository status --porcelain)"
 """
 
 
+@pytest.mark.needs("git", "setpriv")
 def test_an_ordinary_user_copies_and_checks_files_as_a_read_only_operator(make_cluster, fusermount3, rsync, tmp_path):
     make_cluster(1)
     cli = Cli(tmp_path)
@@ -119,6 +120,7 @@ def test_an_ordinary_user_copies_and_checks_files_as_a_read_only_operator(make_c
         assert [described(home / copy) for copy in ("retrieved", "cp", "rsync", "tar")] == [described(tree)] * 4
 
 
+@pytest.mark.needs("history")
 def test_a_node_of_the_last_release_can_be_mounted(mounts, tmp_path):
     released = Cli(tmp_path, {"PYTHONPATH": str(program(LAST_COMMIT))})
     try:

@@ -1,6 +1,5 @@
 """The object storage backend satisfies the chunk store contract on a real SeaweedFS, and serves a vault."""
 
-import os
 import subprocess
 from collections.abc import Iterator
 from urllib.request import urlopen
@@ -9,11 +8,12 @@ from uuid import uuid4
 import pytest
 
 from dfs_core.testing.store_contract import ChunkStoreContract
-from tests.support.emergencies import eventually, invitation_in
+from tests.support.emergencies import invitation_in
 from tests.support.manual import blocks_under
 from tests.support.objects import opened
 from tests.support.programs import found, place_of
 from tests.support.seaweed import KEY, SECRET, Seaweed
+from tests.support.waiting import eventually_sync
 
 pytestmark = pytest.mark.xdist_group("object storage")
 
@@ -33,8 +33,6 @@ def seaweed(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Seaweed]:
 class TestSeaweed(ChunkStoreContract):
     @pytest.fixture
     async def store(self, weed, seaweed, monkeypatch, tmp_path):
-        for name in [name for name in os.environ if name.startswith("AWS_")]:
-            monkeypatch.delenv(name)
         monkeypatch.setenv("AWS_ACCESS_KEY_ID", KEY)
         monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", SECRET)
         made = await opened(f"s3://vaults/{uuid4().hex}?endpoint={seaweed.url}", tmp_path)
@@ -46,7 +44,6 @@ def test_the_commands_for_a_vault_in_a_bucket_work(weed, seaweed, site):
     ((export, join, node),) = blocks_under("vaults.md", "A vault in a bucket")
     export = export.replace("…", KEY, 1).replace("…", SECRET, 1)
     desk, vault = site.machine("desk"), site.machine("vault")
-    vault.environment["AWS_EC2_METADATA_DISABLED"] = "true"
     desk.run("dfs-core init > /dev/null")
     desk.start()
     join = join.replace("dfs1-…", invitation_in(desk.run("dfs-core invite --role vault")))
@@ -54,7 +51,7 @@ def test_the_commands_for_a_vault_in_a_bucket_work(weed, seaweed, site):
     with subprocess.Popen(["sh", "-c", f"{export}; exec {node}"], env=vault.environment) as running:
         try:
             desk.store("photo.jpg")
-            eventually(lambda: vault.status().get("chunks"))
+            eventually_sync(lambda: vault.status().get("chunks"))
         finally:
             running.terminate()
     with urlopen(f"{seaweed.filer_url}/buckets/vaults/vault1/") as listing:

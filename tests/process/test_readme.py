@@ -18,8 +18,6 @@ from tests.support.manual import choose_free_ports, commands, connect, run, shel
 from tests.support.programs import place_of
 from tests.support.systemd import install_systemd
 
-pytestmark = pytest.mark.timeout(360)  # some scripts start and stop nodes for minutes on a busy machine
-
 NODES = 1  # for the Python examples; the shell commands create separate clusters
 
 linux = place_of("linux")  # on macOS, the documented commands would install real services
@@ -52,6 +50,7 @@ def comparable(output: str) -> list[str]:
 
 
 @pytest.mark.parametrize("page", [README, QUICK_START], ids=["README", "quick start"])
+@pytest.mark.smoke
 def test_the_first_commands_print_what_the_page_shows(page, shell, tmp_path):
     steps = re.findall(r"^\$ (.*)\n((?:[^$].*\n)*)", "".join(RUNNABLE.findall(page)), re.MULTILINE)
     assert steps[-1][0] == "dfs-core local down"
@@ -94,6 +93,7 @@ until cmp machine-0/Pictures/two.jpg ~/Pictures/two.jpg; do sleep 0.3; done
     assert "Traceback" not in done.stderr
 
 
+@pytest.mark.smoke
 def test_the_other_commands_are_make_targets_or_are_run_on_machines_with_systemd():
     on_machines = {command for block in ON_MACHINES.findall(QUICK_START) for command in commands(block)}
     rest = commands(RUNNABLE.sub("", README + QUICK_START))

@@ -1,11 +1,10 @@
-"""Running a node as a systemd service. `conftest.py` excludes this module if systemd is not installed."""
+"""Running a node as a systemd service."""
 
 import json
 import os
 import socket
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 import pytest
@@ -15,8 +14,9 @@ from dfs_core.cli.service_report import is_running
 from dfs_core.client.sync_service.config import SyncedFolder, daemon_pid, edit_folders
 from tests.support.cli import Cli
 from tests.support.systemd import install_systemd
+from tests.support.waiting import eventually_sync
 
-pytestmark = pytest.mark.needs("systemd-analyze")
+pytestmark = pytest.mark.needs("linux")
 
 
 @pytest.fixture
@@ -39,9 +39,7 @@ def test_a_service_runs_the_node_and_syncs_folders_until_it_is_removed(systemd, 
 
     def store(name: str) -> None:
         (folder / name).write_text(name)
-        give_up_at = time.monotonic() + 60
-        while systemd.run("stat", f"letters/{name}").returncode:
-            assert time.monotonic() < give_up_at, systemd.run("folder", "list")
+        eventually_sync(lambda: systemd.run("stat", f"letters/{name}"), lambda done: not done.returncode)
 
     try:
         assert b"journalctl --user -u dfs" in output
@@ -91,6 +89,7 @@ def test_a_sync_without_a_service_is_reported_and_restarted_after_an_upgrade(sys
         systemd.ok("folder", "remove", "letters")
 
 
+@pytest.mark.needs("systemd-analyze")
 def test_systemd_finds_nothing_wrong_with_the_units(systemd, tmp_path):
     folder = tmp_path / "a folder with 100% of $HOME"
     systemd.ok("init", "--data-dir", folder, "--listen", "127.0.0.1:0", "--capacity", "1G")
@@ -102,7 +101,7 @@ def test_systemd_finds_nothing_wrong_with_the_units(systemd, tmp_path):
         assert (found.returncode, [line for line in found.stderr.splitlines() if unit.name in line]) == (0, [])
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="a system service needs root")
+@pytest.mark.needs("root")
 def test_a_prepared_system_service_starts_when_its_node_is_created(systemd, tmp_path):
     """The service runs as root here, because tests create no users. tests/systemd has the user dfs."""
     assert b"sudo dfs-core init" in systemd.ok(

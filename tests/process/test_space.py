@@ -20,6 +20,7 @@ from dfs_core.server.cluster_init import init
 from dfs_core.server.cluster_join import join
 from tests.process.gateways.conftest import Endpoint
 from tests.support.cli import Cli
+from tests.support.waiting import eventually
 
 Mount = Callable[[int], Path]
 
@@ -46,11 +47,7 @@ async def run(running: AsyncExitStack, folder: Path) -> Node:
 
 async def free_space_of(client: Client) -> int:
     """Wait until all nodes have reported their free space, and return the cluster's."""
-    found = await client.status()
-    async with asyncio.timeout(60):
-        while not all(peer.free > 0 for peer in found.peers):
-            await asyncio.sleep(0.05)
-            found = await client.status()
+    found = await eventually(client.status, lambda status: all(peer.free > 0 for peer in status.peers))
     return found.room.free_bytes
 
 

@@ -11,21 +11,11 @@ from dfs_core.client import DfsError
 from dfs_core.errors import NodeFailed
 from dfs_core.limits import MIB
 from dfs_core.local import LocalCluster
+from tests.support.waiting import eventually
 from tests.thrash.nodes import may_read_proc
 from tests.thrash.storm import FILLED, REQUIRED_EVENTS, Thrash
 
-from .helpers import (
-    NAMES,
-    client_of,
-    clients_of,
-    content,
-    copies_are,
-    eventually,
-    everywhere,
-    keys_of,
-    leader_of,
-    pid_of,
-)
+from .helpers import NAMES, client_of, clients_of, content, copies_are, everywhere, keys_of, leader_of, pid_of
 
 pytestmark = pytest.mark.xdist_group("survival")
 
@@ -57,6 +47,7 @@ async def test_with_two_of_three_nodes_down_reads_go_on_and_are_marked_stale(clu
     assert any("'dfs-core recovery force-quorum'" in reason for reason in status.reasons)
 
 
+@pytest.mark.smoke
 async def test_acknowledged_uploads_survive_a_power_cut_of_all_nodes(cluster):
     acknowledged: dict[str, bytes] = {}
 
@@ -112,6 +103,7 @@ SEED = 1
 
 
 @pytest.mark.timeout(720)
+@pytest.mark.model
 def test_five_nodes_with_random_faults_lose_nothing_and_recover_by_themselves(tmp_path):
     assert may_read_proc(), "the proxies need Linux's /proc to find the process that opened a connection"
     lacking = set(REQUIRED_EVENTS)

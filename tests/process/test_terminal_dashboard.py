@@ -13,9 +13,10 @@ from pathlib import Path
 import pytest
 
 from dfs_core.local import LocalCluster
-from dfs_core.local.process import start_mark, wait_until
+from dfs_core.local.process import start_mark
 from tests.support.cli import draw_base_port
 from tests.support.terminal import Terminal
+from tests.support.waiting import eventually_sync
 
 
 @pytest.fixture
@@ -36,7 +37,7 @@ def states(home: Path) -> dict[str, str]:
     return {node.name: node.state for node in LocalCluster(home / "local").nodes()}
 
 
-@pytest.mark.timeout(300)
+@pytest.mark.smoke
 def test_a_session_stores_and_retrieves_a_file_kills_a_node_and_leaves_a_cluster_for_the_next_one(home, tmp_path):
     dropped = tmp_path / "my holiday kill.raw"
     dropped.write_bytes(random.Random(5).randbytes(3_000_000))
@@ -105,7 +106,6 @@ def test_a_session_stores_and_retrieves_a_file_kills_a_node_and_leaves_a_cluster
     assert re.search(hint, second.raw), "the dashboard reports that they keep running"
 
 
-@pytest.mark.timeout(200)
 @pytest.mark.parametrize("end", ["q", "closed terminal"])
 def test_quitting_while_nodes_start_leaves_none_running(home, end):
     terminal = Terminal(["--base-port", str(draw_base_port()), "--nodes", "2"], {"DFS_HOME": str(home)})
@@ -121,7 +121,6 @@ def test_quitting_while_nodes_start_leaves_none_running(home, end):
     assert set(states(home).values()) == {"stopped"}
 
 
-@pytest.mark.timeout(200)
 def test_no_color_is_respected(tmp_path):
     terminal = Terminal([], {"DFS_HOME": str(tmp_path), "NO_COLOR": "1"}, module="tests.tui.generated")
     terminal.sees("HEALTHY")
@@ -144,7 +143,6 @@ sys.exit(__main__.main(["--demo"]))
 """
 
 
-@pytest.mark.timeout(200)
 @pytest.mark.xdist_group("demo")  # two at the same moment would try the same ports
 @pytest.mark.parametrize("killed", [False, True])
 def test_the_demo_has_real_nodes_and_leaves_nothing_behind(killed, tmp_path):
@@ -161,7 +159,7 @@ def test_the_demo_has_real_nodes_and_leaves_nothing_behind(killed, tmp_path):
         if killed:
             terminal.child.kill(signal.SIGKILL)
             terminal.leaves()
-            asyncio.run(asyncio.wait_for(wait_until(lambda: not root.exists()), 60))
+            eventually_sync(lambda: not root.exists())
         else:
             terminal.press("q")
             assert terminal.leaves() == 0, "the demo exits without a question"

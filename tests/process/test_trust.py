@@ -18,8 +18,7 @@ from dfs_core.server import Node, NodeConfig
 from dfs_core.server.cluster_init import init
 from dfs_core.server.cluster_join import join
 from tests.support.virtual_time import advance_until
-
-from .helpers import eventually
+from tests.support.waiting import eventually
 
 NODES = 2
 
@@ -103,6 +102,7 @@ CANARY = b"the quick brown canary sings where nobody should hear it; "
 SECRET_KEY_NAME = "a-very-telling-name/of-a-canary.txt"
 
 
+@pytest.mark.smoke
 async def test_plain_content_appears_in_no_data_directory_and_on_no_connection(tmp_path):
     """Two nodes reach each other only through proxies, which record all bytes."""
     large = b"".join(CANARY + os.urandom(4096) for _ in range(800))  # compression would hide the canary too

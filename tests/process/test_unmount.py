@@ -4,7 +4,6 @@ import json
 import os
 import re
 import shlex
-import shutil
 import signal
 import socket
 import subprocess
@@ -16,10 +15,10 @@ import pytest
 
 from dfs_core.disk.mounts import mount_table
 from tests.support.cli import Cli
-from tests.support.emergencies import eventually
 from tests.support.mounts import Mounts
 from tests.support.programs import place_of
 from tests.support.systemd import install_systemd
+from tests.support.waiting import eventually_sync
 
 NODES = 1
 
@@ -95,20 +94,20 @@ def test_another_file_system_is_never_unmounted(user, mount):
         subprocess.run(["umount", directory], check=True)
 
 
+@pytest.mark.needs("systemd-analyze")
 def test_a_mount_comes_back_at_login_also_without_its_node_until_it_is_forgotten(user, tmp_path):
     (block,) = re.findall(r"<!-- run with systemd -->\n```console\n(.*?)```", MANUAL, re.DOTALL)
     at_login, unmount, forget = (line.split()[2:] for line in block.splitlines())
     notes = tmp_path / "cluster/work/notes.txt"
     user.start(name="cluster")  # the service takes over
     assert b"--forget" in user.cli.ok(*at_login)
-    eventually(notes.exists)
+    eventually_sync(notes.exists)
     assert notes.read_text() == "milk" and states(user.cli) == [("mounted", True)]
     (unit,) = (tmp_path / "systemd/user").glob("dfs-mount-*")
-    if shutil.which("systemd-analyze"):
-        assert unit.name.encode() not in subprocess.run(["systemd-analyze", "verify", unit], capture_output=True).stderr
+    assert unit.name.encode() not in subprocess.run(["systemd-analyze", "verify", unit], capture_output=True).stderr
 
     assert b"it comes back" in user.cli.ok(*unmount) and not user.mounted()
-    eventually(lambda: states(user.cli) == [("unmounted", True)])
+    eventually_sync(lambda: states(user.cli) == [("unmounted", True)])
     user.cli.ok("local", "down")
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
         manager.bind(f"\0dfs-test-{os.getpid()}")
@@ -118,7 +117,7 @@ def test_a_mount_comes_back_at_login_also_without_its_node_until_it_is_forgotten
         assert manager.recv(1000).startswith(b"READY=1") and notes.read_text() == "milk"
     user.cli.ok("local", "up")
     user.cli.ok("store", "-", "--key", "work/later.txt", given=b"tea")
-    eventually(lambda: os.path.exists(notes.with_name("later.txt")))  # noqa: PTH110 - it fails until it has reconnected
+    eventually_sync(lambda: os.path.exists(notes.with_name("later.txt")))  # noqa: PTH110 - it fails until it has reconnected
 
     user.cli.ok(*forget)
     assert not user.mounted() and not unit.exists() and states(user.cli) == []

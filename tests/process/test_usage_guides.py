@@ -11,8 +11,6 @@ from tests.support.manual import choose_free_ports, commands, run, shell_environ
 from tests.support.programs import place_of
 from tests.support.systemd import install_systemd
 
-pytestmark = pytest.mark.timeout(360)
-
 linux = place_of("linux")  # on macOS, `folder add` would install a real service
 restic = place_of("restic")
 
@@ -135,6 +133,7 @@ diff -r photos $(find restored -name photos)
     succeed(on_this_machine(script.replace("\nrestic ", f"\n{restic} ")), shell)
 
 
+@pytest.mark.needs("openssl")
 def test_restic_backs_up_over_https_with_a_self_signed_certificate(restic, shell):
     script = f"""{documented("gateways.md", "run to create a certificate")}
 {gateway("HTTPS")}

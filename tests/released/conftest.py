@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from dfs_core.local import LocalCluster
+from tests.support.waiting import TEST_TIMEOUT_S
 
 from ..process.conftest import nodes_start_quickly
 from .archives import running, unpacked
@@ -14,6 +15,27 @@ from .program import program as released
 __all__ = ["nodes_start_quickly"]
 
 HERE = Path(__file__).parent
+# The beginnings of test IDs. Tests that run a release extract it from the git history.
+RUN_A_RELEASE = (
+    "test_access_keys.py",
+    "test_compression.py::test_a_new_cluster_",
+    "test_compression.py::test_below_level_9_",
+    "test_compression.py::test_compression_waits_",
+    "test_databases.py::test_a_data_directory_survives_downgrades_",
+    "test_upgrade.py",
+)
+START_NO_PROCESS = ("test_databases.py", "test_messages.py", "test_names.py")
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_itemcollected(item: pytest.Item) -> None:
+    """Mark the tests that need the git history, and keep those that need nothing in `make test`."""
+    if f"{item.path.name}::{item.name}".startswith(RUN_A_RELEASE) or {"program", "release"} & set(item.fixturenames):
+        item.add_marker(pytest.mark.needs("history"))
+    elif item.path.name in START_NO_PROCESS:
+        item.add_marker(pytest.mark.smoke)
+    if not item.get_closest_marker("timeout"):
+        item.add_marker(pytest.mark.timeout(TEST_TIMEOUT_S))
 
 
 @pytest.hookimpl(tryfirst=True)

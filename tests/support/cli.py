@@ -17,6 +17,7 @@ from pathlib import Path
 import dfs_core
 from dfs_core.local.state import is_free
 from tests.support.fork_server import forked
+from tests.support.waiting import DEADLINE_S
 
 _SOURCE = Path(dfs_core.__file__).parents[1]
 
@@ -38,7 +39,7 @@ class Cli:
             words[1:1] = ["--data-dir", str(self.home / "local" / node / "data")]
         return [sys.executable, "-m", "dfs_core", *words]
 
-    def run(self, *arguments, node="", given=b"", cwd=None, timeout_s=60):
+    def run(self, *arguments, node="", given=b"", cwd=None, timeout_s=DEADLINE_S):
         """Run a command to completion and return its output and exit code, without checking them."""
         with forked():
             return subprocess.run(

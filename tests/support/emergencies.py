@@ -24,10 +24,10 @@ from tests.support.cli import BLOCK, Cli, draw_base_port
 from tests.support.keyboard import answering_yes
 from tests.support.shim import shim
 from tests.support.systemd import install_systemd
+from tests.support.waiting import DEADLINE_S, eventually_sync
 
 PAGE = Path(__file__).parents[2] / "docs/emergencies.md"
 FILM = "photos/film"  # the key of the file that every cluster has
-WAIT_S = 60
 
 
 @dataclass(frozen=True)
@@ -74,15 +74,6 @@ def follows(title: str, *, blocks: int = 0) -> Callable[[Any], Any]:
     return decorate
 
 
-def eventually(condition: Callable[[], Any]) -> Any:
-    """Call `condition` until its result is true, and return that result."""
-    give_up_at = time.monotonic() + WAIT_S
-    while not (result := condition()):
-        assert time.monotonic() < give_up_at, "timed out; the output shows the last commands"
-        time.sleep(0.4)
-    return result
-
-
 def content(key: str) -> bytes:
     """Return the content that the tests store under `key`. It has 40 chunks, so no node of four has all of them."""
     return Random(key).randbytes(40 * CHUNK_BYTES_MIN)
@@ -111,7 +102,7 @@ class Machine:
                 stdout=subprocess.PIPE,
                 stderr=subprocess.STDOUT,
                 text=True,
-                timeout=2 * WAIT_S,
+                timeout=DEADLINE_S,
                 check=False,
             )
         print(f"{time.strftime('%X')} {self.name}$ {command}\n{done.stdout[: 0 if '--json' in command else None]}")
@@ -143,7 +134,7 @@ class Machine:
 
     def await_output(self, command: str, pattern: str) -> str:
         """Repeat `command` until its output contains the regular expression `pattern`, and return that output."""
-        return eventually(lambda: re.search(pattern, output := self.attempt(command)[1]) and output)
+        return eventually_sync(lambda: re.search(pattern, output := self.attempt(command)[1]) and output)
 
     def await_health(self, state: str = "HEALTHY") -> str:
         self.site.executed.add("dfs-core health")
@@ -155,7 +146,7 @@ class Machine:
 
     def await_leader(self) -> None:
         """Wait until the node reaches a leader, as the error of a command during an election advises."""
-        eventually(lambda: self.status().get("leader") in self.reached())
+        eventually_sync(lambda: self.status().get("leader") in self.reached())
 
     def reached(self) -> set[str]:
         """Return the ids of this node and of those that it reaches."""
@@ -166,7 +157,7 @@ class Machine:
         self.await_ready()
 
     def await_ready(self) -> None:
-        eventually((self.home / "ready.dfs.service").read_text)
+        eventually_sync((self.home / "ready.dfs.service").read_text)
 
     def stop(self) -> None:
         self.run("sudo systemctl stop dfs")
@@ -177,7 +168,7 @@ class Machine:
     def crash(self) -> None:
         process = self.process()
         process.kill()
-        eventually(lambda: not process.is_running())
+        eventually_sync(lambda: not process.is_running())
         (self.home / "pid.dfs.service").unlink()
 
     def join(self, invitation: str) -> None:
@@ -186,7 +177,7 @@ class Machine:
 
     def store(self, key: str) -> None:
         (self.home / "upload").write_bytes(content(key))
-        eventually(lambda: self.attempt(f"dfs-core store upload --key {key}")[0] == 0)
+        eventually_sync(lambda: self.attempt(f"dfs-core store upload --key {key}")[0] == 0)
 
     def reads(self, key: str = FILM) -> bool:
         return self.attempt(f"dfs-core cat {key} > download")[0] == 0 and self.has("download", key)
@@ -197,9 +188,9 @@ class Machine:
 
 def await_connected(*machines: Machine) -> None:
     """Wait until the nodes of these machines reach each other, which the page tells users to check with `peers`."""
-    nodes = {eventually(machine.status)["node"] for machine in machines}
+    nodes = {eventually_sync(machine.status)["node"] for machine in machines}
     for machine in machines:
-        eventually(lambda machine=machine: nodes <= machine.reached())
+        eventually_sync(lambda machine=machine: nodes <= machine.reached())
 
 
 class Site:
@@ -234,7 +225,7 @@ class Site:
         self._sheet = (desk.home / "sheet.txt").read_text()
         for name in ("attic", "cellar"):
             self.machine(name).join(desk.run("dfs-core invite 2> /dev/null"))
-        eventually(lambda: len(desk.status()["voters"]) == 3)
+        eventually_sync(lambda: len(desk.status()["voters"]) == 3)
         self.machine("shed").join(desk.run(f"dfs-core invite --role {fourth} 2> /dev/null"))
         await_connected(*self.machines)
         desk.store(FILM)

@@ -19,7 +19,7 @@ end() {
 case $1 in
 restart)
     end $2
-    $(sed -n 's/^ExecStart=//p' $units/$2) > ready.$2 2> log.$2 < /dev/null &
+    eval "exec $(sed -n 's/^ExecStart=//p' $units/$2)" > ready.$2 2> log.$2 < /dev/null &
     echo $! > pid.$2 ;;
 start)  # as if `service install` had been run with no options
     : > ready.$2.service  # now, or a test could read the line of the last start

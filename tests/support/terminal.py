@@ -8,8 +8,9 @@ from collections.abc import Callable
 import pexpect
 import pyte
 
+from tests.support.waiting import DEADLINE_S
+
 COLUMNS, ROWS = 120, 36
-TIMEOUT_S = 90.0
 KEYS_IGNORED_S = 0.6  # twice the time for which a dialog ignores keys
 RECHECK_S = 0.3  # recheck a condition even without new output: it may not depend on the screen
 # These variables may describe another terminal; only the size of this one counts.
@@ -29,7 +30,7 @@ class Terminal:
             arguments if program else ["-m", module, *arguments],
             env={**os.environ, **TERMINAL_VARIABLES, **environment},
             dimensions=(ROWS, COLUMNS),
-            timeout=TIMEOUT_S,
+            timeout=DEADLINE_S,
         )
         self.child.delaybeforesend = None  # pexpect would wait before each key
         self.raw = bytearray()
@@ -56,7 +57,7 @@ class Terminal:
 
     def until(self, condition: Callable[[], bool], what: str) -> None:
         """Read output until `condition` is true. On timeout or exit, fail and show the screen."""
-        end = time.monotonic() + TIMEOUT_S
+        end = time.monotonic() + DEADLINE_S
         while not condition():
             before, pause_end = len(self.raw), time.monotonic() + RECHECK_S
             while len(self.raw) == before and time.monotonic() < pause_end:  # checking is slower than reading
@@ -79,7 +80,7 @@ class Terminal:
         time.sleep(KEYS_IGNORED_S)
         for _ in range(9):
             self.press(key)
-            end = time.monotonic() + TIMEOUT_S / 9
+            end = time.monotonic() + DEADLINE_S / 9
             while question in self.text and time.monotonic() < end:
                 self.read()
             if question not in self.text:
@@ -90,7 +91,7 @@ class Terminal:
         self.child.send(f"{PASTE_BEGIN}{text}{PASTE_END}")
 
     def leaves(self) -> int:
-        end = time.monotonic() + TIMEOUT_S
+        end = time.monotonic() + DEADLINE_S
         while self.read(0.2):
             assert time.monotonic() < end, f"the program did not exit; screen:\n{self.text}"
         self.child.close()

@@ -18,6 +18,8 @@ from tests.thrash.nodes import Proxies
 from tests.thrash.storm import Key, ThrashClient, Timing
 
 
+@pytest.mark.needs("linux")
+@pytest.mark.real_time
 async def test_bytes_of_a_cut_direction_arrive_after_it_is_healed():
     received = bytearray()
 

@@ -10,6 +10,7 @@ from dfs_core.client import Client, NoMajority
 from dfs_core.gateway.buckets import Buckets
 from dfs_core.gateway.lifecycle import Lifecycle, LifecycleCounts
 from dfs_core.gateway.listing import Listings
+from tests.support.waiting import eventually_sync
 
 from .conftest import start_endpoint, stop_endpoint
 
@@ -88,8 +89,7 @@ def test_a_webhook_receives_an_event_for_each_change_to_an_object(webhook, endpo
         s3.delete_object(Bucket="hooked", Key="copy.jpg")
         s3.put_bucket_versioning(Bucket="hooked", VersioningConfiguration={"Status": "Enabled"})
         id_ = s3.delete_object(Bucket="hooked", Key="parts.jpg")["VersionId"]
-        while b"DeleteMarkerCreated" not in received[-1]:
-            sleep(0.05)
+        eventually_sync(lambda: b"DeleteMarkerCreated" in received[-1])
     finally:
         stop_endpoint(process)
     records = [each["Records"][0] for each in map(json.loads, received) if each["Key"] != "hooked/first.jpg"]

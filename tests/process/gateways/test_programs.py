@@ -4,6 +4,7 @@ import getpass
 import json
 import os
 import re
+import shlex
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
@@ -251,9 +252,9 @@ def test_traefik_forwards_requests_if_it_does_not_sanitize_paths(endpoint, traef
 
 def test_the_documented_python_for_boto3_works(endpoint, here):
     (here / "example.py").write_text(documented("boto3", endpoint))
-    assert "2024/a.jpg" in shell(endpoint, here, f"{sys.executable} example.py")
+    assert "2024/a.jpg" in shell(endpoint, here, shlex.join([sys.executable, "example.py"]))
 
 
 def test_the_documented_python_for_s3fs_works(endpoint, s3fs, here):
     (here / "example.py").write_text(documented("s3fs", endpoint))
-    assert "photos/b.jpg" in shell(endpoint, here, f"{s3fs} example.py")
+    assert "photos/b.jpg" in shell(endpoint, here, shlex.join([s3fs, "example.py"]))

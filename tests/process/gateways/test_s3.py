@@ -24,6 +24,7 @@ from .conftest import Endpoint, got, refusal, signed, start_endpoint, stop_endpo
 NODES = 1  # clients see no difference
 
 
+@pytest.mark.smoke
 def test_a_large_file_is_the_same_for_boto3_and_the_cli(s3, bucket, cli, tmp_path):
     source = tmp_path / "big.bin"
     source.write_bytes(os.urandom(21 << 20))
@@ -40,6 +41,7 @@ def test_a_large_file_is_the_same_for_boto3_and_the_cli(s3, bucket, cli, tmp_pat
     assert not s3.list_multipart_uploads(Bucket=bucket).get("Uploads")
 
 
+@pytest.mark.smoke
 def test_a_file_stored_by_the_cli_is_an_object(s3, cli, tmp_path):
     folder = tmp_path / "holiday"
     (folder / "empty").mkdir(parents=True)

@@ -4,7 +4,6 @@ import asyncio
 import os
 import signal
 import socket
-import time
 import urllib.request
 from functools import partial
 
@@ -14,8 +13,9 @@ from dfs_core.client import Client
 from dfs_core.server.config import NodeConfig
 from dfs_core.server.s3_process import s3_gateway
 from tests.support.cli import Cli, draw_base_port
+from tests.support.waiting import eventually, eventually_sync
 
-from ..helpers import eventually, paused
+from ..helpers import paused
 from .conftest import Endpoint, create_access, got, start_endpoint, stop_endpoint
 
 
@@ -28,6 +28,7 @@ async def answers(port: int) -> bool:
         return False
 
 
+@pytest.mark.smoke
 async def test_the_s3_gateway_of_a_node_exits_with_the_node(make_cluster, webhook):
     """Also checks that the node serves metrics and that its gateway sends event notifications."""
     port = draw_base_port()
@@ -69,14 +70,11 @@ def test_a_gateway_fails_over_and_reports_whether_the_cluster_is_writable(make_c
             s3.put_object(**k, Body=b"yy")
         asyncio.run(cluster.stop("n1"))
         assert s3.get_object(**k)["Body"].read() == b"yy"
-        while got(endpoint, health)[0] != 200:  # the check waits only half a second for a majority
-            time.sleep(0.1)
+        eventually_sync(lambda: got(endpoint, health)[0] == 200)  # it waits only half a second for a majority
         asyncio.run(cluster.stop("n2"))
-        while got(endpoint, health)[0] != 503:
-            time.sleep(0.1)
+        eventually_sync(lambda: got(endpoint, health)[0] == 503)
         asyncio.run(cluster.start("n2"))
-        while got(endpoint, health)[0] != 200:
-            time.sleep(0.1)
+        eventually_sync(lambda: got(endpoint, health)[0] == 200)
     finally:
         stderr = stop_endpoint(process)
     assert "Traceback" not in stderr

@@ -10,13 +10,13 @@ from dfs_core.client import Client
 from dfs_core.encoding.space_messages import FreeableFound
 from dfs_core.limits import KIB
 from dfs_core.model.space_account import CURRENT, DEAD, DELETED, HELD, ORPHANS, SURPLUS, UNLISTED, SpaceAccount
-from tests.process.helpers import addresses_of, eventually, keys_of
+from tests.process.helpers import addresses_of, keys_of
 from tests.process.space.small_cluster import SmallCluster, SmallNode
 from tests.support.chunks_on_disk import chunks_on_disk
+from tests.support.waiting import eventually
 
 TOLERANCE_BYTES = 64 * KIB  # the log keeps growing while the disks are measured
 SMALL_BYTES, SMALL_AT_ONCE = 128 * KIB, 64  # the limits of `Client.find_files`
-TIMEOUT_S = 120.0
 
 
 def du(folder: Path) -> int:
@@ -69,7 +69,7 @@ async def matching_accounts(
             await asyncio.sleep(0.5)  # a survey is too expensive for fast polling
         return texts
 
-    await eventually(faults, lambda texts: not texts, timeout_s=TIMEOUT_S)
+    await eventually(faults, lambda texts: not texts)
     return found
 
 

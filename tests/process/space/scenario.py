@@ -25,10 +25,11 @@ from dfs_core.gateway.run import serve
 from dfs_core.limits import INLINE_BYTES_MAX, KIB, MIB
 from dfs_core.model.space_account import COPIES, DELETED, KINDS, REMOVED, UNFINISHED, VERSIONS
 from tests.process.gateways.conftest import Endpoint
-from tests.process.helpers import eventually, keys_of
-from tests.process.space.checks import TIMEOUT_S, ChunkAddresses, check_files, matching_accounts, not_freed
+from tests.process.helpers import keys_of
+from tests.process.space.checks import ChunkAddresses, check_files, matching_accounts, not_freed
 from tests.process.space.small_cluster import SmallCluster, SmallNode
 from tests.process.test_disk_full import fill_with_other_data
+from tests.support.waiting import eventually
 
 BUCKET = "bucket"
 FOLDERS = {"films": 1, "music": 2, "photos": 0}  # with their first numbers of copies; 0 is the default
@@ -397,7 +398,7 @@ class Scenario:
             await asyncio.sleep(2.0)  # nodes report once a second
             return abs(await self.free_bytes() - before)
 
-        await eventually(change, lambda size: size < 256 * KIB, timeout_s=TIMEOUT_S)
+        await eventually(change, lambda size: size < 256 * KIB)
 
     # -- crashes
 

@@ -27,6 +27,7 @@ ROLES = (("full",) * 4, ("full",) * 3, ("full", "full", "full", "vault"))
 
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("seed", range(int(FIRST), int(LAST or FIRST) + 1))
+@pytest.mark.model
 async def test_the_account_matches_the_disks_and_free_space_can_be_used(seed, mount, tmp_path):
     """Takes a minute or two, because each step waits for repair and for the nodes' reports."""
     random, roles = Random(seed), ROLES[seed % len(ROLES)]
