@@ -88,7 +88,10 @@ class FolderEvents:
                 if self._inotify is not None:
                     self._record(self._inotify.add_watch(path, _MASK | flags.DONT_FOLLOW), path)
             except OSError as error:
-                if error.errno not in (errno.ENOENT, errno.ENOTDIR, errno.EACCES):  # the comparison reports EACCES
+                # The comparison reports an unreadable directory, and its parent's watch tells when that changes.
+                # The top directory has no watched parent, so it must be polled.
+                is_left_to_parent = error.errno == errno.EACCES and path != self._folder
+                if error.errno not in (errno.ENOENT, errno.ENOTDIR) and not is_left_to_parent:
                     self._watch_errors[path] = _reason(error)
 
     def read(self, *, everywhere: bool) -> ChangedPaths:
@@ -113,6 +116,8 @@ class FolderEvents:
         if mask & flags.IGNORED:
             self._forget(wd)
         elif not name:
+            if path == self._folder and mask & flags.ATTRIB:  # its subdirectories may have become accessible
+                self.watch(path)
             return ChangedPaths(frozenset((path,)), ended=path == self._folder and bool(mask & _END))
         elif mask & flags.ISDIR:
             if mask & flags.MOVED_FROM:

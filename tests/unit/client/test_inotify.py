@@ -16,10 +16,11 @@ from .conftest import refusing
 
 
 def inside(folder):
+    """Like `folders_in`, this yields a directory that cannot be read, and raises no error for it."""
     yield folder
-    for path in folder.iterdir():
-        if path.is_dir() and path.name != "excluded":
-            yield from inside(path)
+    for name in next(os.walk(folder), ("", []))[1]:
+        if name != "excluded":
+            yield from inside(folder / name)
 
 
 @pytest.fixture
@@ -78,15 +79,22 @@ def test_the_work_for_a_moved_directory_does_not_grow_with_the_tree(tmp_path):
     assert calls_per_move(100) < 2 * calls_per_move(10)
 
 
-def test_a_folder_that_may_be_read_again_is_watched(folder, monkeypatch):
+@pytest.fixture
+def as_owner(folder, monkeypatch):
+    """Make inotify refuse to root what it refuses to the owner of the directories."""
     add = INotify.add_watch
 
     def refused(self: INotify, path: Path, mask: int) -> int:
-        if not Path(path).stat().st_mode & 0o400:  # also for root
+        above = [each for each in path.parents if each.is_relative_to(folder)]
+        if not path.stat().st_mode & 0o400 or not all(each.stat().st_mode & 0o100 for each in above):
             raise PermissionError(errno.EACCES, "Permission denied")
         return add(self, path, mask)
 
     monkeypatch.setattr(INotify, "add_watch", refused)
+
+
+@pytest.mark.usefixtures("as_owner")
+def test_a_folder_that_may_be_read_again_is_watched(folder):
     (folder / "old").chmod(0)
     events = FolderEvents(folder, inside)
     assert events.unwatched == {}, "a comparison reports it"
@@ -94,6 +102,19 @@ def test_a_folder_that_may_be_read_again_is_watched(folder, monkeypatch):
     assert changed(events, folder) == {"old"}
     (folder / "old/a").write_text("a")
     assert changed(events, folder) == {"old/a"}
+    events.close()
+
+
+@pytest.mark.usefixtures("as_owner")
+@pytest.mark.parametrize("mode", [0, 0o100, 0o400], ids=["closed", "unreadable", "not searchable"])
+def test_a_top_folder_that_may_be_read_again_is_watched(folder, mode):
+    folder.chmod(mode)
+    events = FolderEvents(folder, inside)
+    folder.chmod(0o755)
+    assert events.read(everywhere=True).paths == {folder}
+    assert events.unwatched == {}
+    (folder / "old/deep/a").write_text("a")
+    assert changed(events, folder) == {"old/deep/a"}
     events.close()
 
 
