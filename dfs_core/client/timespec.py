@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import time
 from datetime import datetime, timedelta
 
 from dfs_core.errors import InvalidInput
@@ -20,7 +21,7 @@ def parse_moment(text: str) -> datetime:
     versions, means the end of that second, so that it selects the version with that name. Raises InvalidInput if the
     text has none of these forms, or if the time is in the future.
     """
-    now = datetime.now().astimezone()
+    now = datetime.fromtimestamp(time.time()).astimezone()  # the clock that the rest of the client reads
     dotted = _DOTTED.fullmatch(text.strip())
     try:
         parsed = datetime.fromisoformat(dotted.expand(r"\1:\2:\3") if dotted else text.strip()).astimezone()
