@@ -116,14 +116,13 @@ async def test_signed_chunks_match_the_documented_example():
         await read(Body(Content(sent.replace(b"aaa", b"aab", 1)), EXAMPLE_HEADERS, claim, EXAMPLE_SECRET))
 
 
-async def test_a_sender_that_is_too_slow_is_disconnected(monkeypatch):
+async def test_a_sender_that_is_too_slow_is_disconnected():
 
     class Slow:
         async def readany(self) -> bytes:
-            await asyncio.sleep(0.01)
+            await asyncio.sleep(bodies.STALL_TIMEOUT_S / 10)
             return b"x"
 
-    monkeypatch.setattr(bodies, "STALL_TIMEOUT_S", 0.1)
     with pytest.raises(S3Error) as refused:
         await read(Body(Slow(), {"content-length": "1000000"}))
     assert refused.value.code == "RequestTimeout"

@@ -5,13 +5,12 @@ import asyncio
 import pytest
 
 from dfs_core.gateway.buckets import Buckets
-from tests.support.virtual_time import advance_until
+from tests.support.virtual_time import settle
 
 
 @pytest.fixture
 def slow(store, monkeypatch):
     """One event for each question for a bucket; the answer, found before, is sent when it is set."""
-    monkeypatch.setattr("dfs_core.gateway.buckets.CACHE_TTL_S", 3600.0)  # a further question would get no answer
     questions: list[asyncio.Event] = []
     stat = store.stat
 
@@ -29,8 +28,7 @@ async def test_concurrent_requests_share_one_lookup(store, slow):
     await store.store("box/‛folder", b"", attributes={"dfs-created": "0"})
     buckets = Buckets(store)
     asking = [asyncio.create_task(buckets.get("box")) for _ in range(5)]
-    await asyncio.sleep(0)
-    await advance_until(lambda: bool(slow))
+    await settle()
     slow[0].set()
     assert len({id(found) for found in await asyncio.gather(*asking)}) == 1
     assert (await buckets.get("box")).name == "box"
@@ -40,18 +38,14 @@ async def test_concurrent_requests_share_one_lookup(store, slow):
 async def test_a_lookup_from_before_a_change_is_not_cached(store, slow):
     await store.store("box/‛folder", b"", attributes={"dfs-created": "0"})
     buckets = Buckets(store)
-
-    async def turn(number: int) -> None:
-        await advance_until(lambda: len(slow) > number)
-
     early = asyncio.create_task(buckets.get("box"))
-    await turn(0)
+    await settle()
     change = asyncio.create_task(buckets.change("box", status="Enabled"))
-    await turn(1)
+    await settle()
     slow[1].set()
     await change
     late = asyncio.create_task(buckets.get("box"))  # begins after the change, while the first answer is on its way
-    await turn(2)
+    await settle()
     slow[0].set()
     assert (await early).status == ""
     slow[2].set()

@@ -1,4 +1,4 @@
-"""Downloads over slow connections, in virtual time."""
+"""Downloads over slow connections."""
 
 import asyncio
 
@@ -8,7 +8,6 @@ from aiohttp import web
 from dfs_core.gateway.dispatch import S3Dispatcher
 from dfs_core.gateway.request import S3Response
 from dfs_core.gateway.server import S3Gateway, connection_to
-from tests.simulation.loop import VirtualLoop
 
 KIB = 1024
 SIZE = 4 * KIB * KIB
@@ -73,33 +72,29 @@ async def blocks():
         yield memoryview(bytes(SIZE // 4))
 
 
-def download(rate: int, most: int, *, encrypted: bool) -> tuple[int, bool]:
+async def download(rate: int, most: int, *, encrypted: bool) -> tuple[int, bool]:
     """How many bytes the client got in 1000 s, and whether it was cut off."""
 
-    async def run() -> tuple[int, bool]:
-        endpoint = S3Gateway(None)
-        protocol = connection_to(web.Server(endpoint.handle))
-        line = Line(protocol, rate, most, encrypted=encrypted)
-        protocol.connection_made(line)
-        flowing = asyncio.create_task(line.flow())
-        protocol.data_received(b"GET /b/k HTTP/1.1\r\nHost: localhost\r\n\r\n")
-        await asyncio.sleep(1000)
-        found = line.taken, line.ended
-        line.ended = True
-        await flowing
-        return found
-
-    with asyncio.Runner(loop_factory=VirtualLoop) as runner:
-        return runner.run(run())
+    endpoint = S3Gateway(None)
+    protocol = connection_to(web.Server(endpoint.handle))
+    line = Line(protocol, rate, most, encrypted=encrypted)
+    protocol.connection_made(line)
+    flowing = asyncio.create_task(line.flow())
+    protocol.data_received(b"GET /b/k HTTP/1.1\r\nHost: localhost\r\n\r\n")
+    await asyncio.sleep(1000)
+    found = line.taken, line.ended
+    line.ended = True
+    await flowing
+    return found
 
 
 @pytest.mark.parametrize("encrypted", [False, True])
-def test_a_slow_client_gets_everything_and_a_stalled_one_is_disconnected(encrypted, monkeypatch):
+async def test_a_slow_client_gets_everything_and_a_stalled_one_is_disconnected(encrypted, monkeypatch):
     async def answer(*_):
         return S3Response(stream=blocks(), size=SIZE)
 
     monkeypatch.setattr(S3Dispatcher, "execute", answer)
-    taken, _ = download(8 * KIB, 2 * SIZE, encrypted=encrypted)
+    taken, _ = await download(8 * KIB, 2 * SIZE, encrypted=encrypted)
     assert taken > SIZE  # with the headers
-    taken, ended = download(8 * KIB, 600 * KIB, encrypted=encrypted)
+    taken, ended = await download(8 * KIB, 600 * KIB, encrypted=encrypted)
     assert (taken, ended) == (600 * KIB, True)

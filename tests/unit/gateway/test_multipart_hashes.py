@@ -9,7 +9,7 @@ from blake3 import blake3
 
 from dfs_core.gateway import multipart_hashes
 from dfs_core.gateway.multipart_hashes import RunningHashes
-from tests.support.virtual_time import advance_until
+from tests.support.virtual_time import advance
 
 FOLDER = "‛uploads/bucket~1"
 
@@ -76,15 +76,18 @@ async def test_memory_is_bounded(hashes, monkeypatch):
     assert hashes.hash_of("other", [1]) == blake3(b"fits").hexdigest()
 
 
-async def test_an_idle_upload_is_no_longer_tracked(hashes, monkeypatch):
+async def test_an_idle_upload_is_no_longer_tracked(hashes):
     await send(hashes, 2, 12, b"waits for the first part")
-    monkeypatch.setattr(multipart_hashes, "IDLE_TIMEOUT_S", 0.01)
+    await advance(multipart_hashes.IDLE_TIMEOUT_S - 1)
     with hashes.arriving(FOLDER) as part:
         part.add_block(b"restarts the timer")
+    await advance(multipart_hashes.IDLE_TIMEOUT_S - 1)
     assert hashes.buffered > 0
-    await advance_until(lambda: not hashes.buffered)
+    await advance(2)
+    assert not hashes.buffered
 
 
+@pytest.mark.real_time
 async def test_a_client_that_leaves_while_its_part_is_hashed_spoils_no_hash(hashes):
     content = os.urandom(1 << 20) * 32
 
@@ -94,7 +97,8 @@ async def test_a_client_that_leaves_while_its_part_is_hashed_spoils_no_hash(hash
             await part.stored(1, 10)
 
     task = asyncio.create_task(send_whole())
-    await advance_until(lambda: bool(hashes.buffered))
+    await asyncio.sleep(0)  # the task now waits for the thread that hashes
+    assert hashes.buffered
     task.cancel()
     await asyncio.gather(task, return_exceptions=True)
     assert task.cancelled()

@@ -80,7 +80,6 @@ async def test_an_older_content_that_is_current_again_is_reported_as_a_new_objec
 
 
 async def test_all_changes_are_delivered_in_order_despite_outages(world, monkeypatch, caplog):
-    monkeypatch.setattr(notifications, "RETRY_DELAYS_S", (0.01, 0.01))
     client, received = world.client, list[dict[str, Any]]()
 
     async def take(request: web.BaseRequest) -> web.Response:
@@ -99,7 +98,7 @@ async def test_all_changes_are_delivered_in_order_despite_outages(world, monkeyp
 
         async def tell(until_):
             telling = asyncio.create_task(EventNotifier(client, str(webhook.make_url("/"))).run())
-            await advance_until(until_)
+            await advance_until(until_, within_s=2 * sum(notifications.RETRY_DELAYS_S))
             telling.cancel()
             await asyncio.gather(telling, return_exceptions=True)
 

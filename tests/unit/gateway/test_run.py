@@ -9,10 +9,10 @@ from cryptography.hazmat.primitives import serialization
 from dfs_core.client import ConfigError
 from dfs_core.gateway import run
 from tests.support.certificates import self_signed
+from tests.support.virtual_time import advance, settle
 
 
-async def test_a_renewed_certificate_is_used_without_a_restart(tmp_path, monkeypatch, caplog):
-    monkeypatch.setattr(run, "CERTIFICATE_POLL_S", 0.01)
+async def test_a_renewed_certificate_is_used_without_a_restart(tmp_path, caplog):
     file = self_signed(tmp_path)
     first = file.read_text()
     context = run.tls_context(file, None)
@@ -28,14 +28,14 @@ async def test_a_renewed_certificate_is_used_without_a_restart(tmp_path, monkeyp
 
     keeping = asyncio.create_task(run.watch_certificate(context, file, None))
     try:
-        async with asyncio.timeout(30):
-            while "stays in use" not in caplog.text:
-                file.write_text("half of a file")
-                await asyncio.sleep(0.01)
-            assert first.startswith(await shown())
-            renewed = self_signed(tmp_path).read_text()
-            while not renewed.startswith(await shown()):
-                await asyncio.sleep(0.01)
+        await settle()
+        file.write_text("half of a file")
+        await advance(run.CERTIFICATE_POLL_S + 1)
+        assert "stays in use" in caplog.text
+        assert first.startswith(await shown())
+        renewed = self_signed(tmp_path).read_text()
+        await advance(run.CERTIFICATE_POLL_S)
+        assert renewed.startswith(await shown())
     finally:
         keeping.cancel()
         server.close()

@@ -61,12 +61,11 @@ async def test_a_web_page_can_read_every_response(store, ask, monkeypatch):
         at, when = int(request.query["at"]), request.query["when"]
         if when == "now":
             return await outcome(at, 0)
-        return S3Response(later=outcome(at, 0 if when == "soon" else 0.02))
+        return S3Response(later=outcome(at, 0 if when == "soon" else server.KEEPALIVE_INTERVAL_S + 1))
 
     monkeypatch.setattr(S3Dispatcher, "execute", operation)
     async with RawTestServer(endpoint.handle) as listening, aiohttp.ClientSession() as page:
         for when in ("now", "soon", "late"):
-            monkeypatch.setattr(server, "KEEPALIVE_INTERVAL_S", 0.01 if when == "late" else 3600.0)
             for at, status in enumerate((200, 400, 503)):
                 url = listening.make_url(f"/box/k?at={at}&when={when}")
                 async with page.post(url, headers={"origin": "https://app.example"}) as answer:

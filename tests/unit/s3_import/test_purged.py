@@ -11,6 +11,7 @@ from dfs_core.s3_import import ledger
 from dfs_core.s3_import.provenance import records_prefix
 from dfs_core.s3_import.source import SourceBucket
 from dfs_core.s3_import.spool import Spool
+from tests.support.virtual_time import advance_until
 
 LEDGER = f"{records_prefix('new')}ledger/"
 SKIPPED = "new/versions: was deleted permanently in the cluster after an earlier import, so it is skipped"
@@ -75,9 +76,7 @@ async def test_a_running_import_records_exactly_what_it_has_copied(moving, monke
 
     monkeypatch.setattr(SourceBucket, "content", hang)
     first = asyncio.create_task(moving.move(versions=False))
-    async with asyncio.timeout(30):
-        while not (await client.page_keys(LEDGER)).entries:
-            await asyncio.sleep(0.02)
+    await advance_until(lambda: client.page_keys(LEDGER), lambda page: page.entries)
     monkeypatch.setattr(SourceBucket, "content", content)
     await client.remove("new/versions", purge=True)
     await moving.move(versions=False)

@@ -13,7 +13,6 @@ from aiohttp.test_utils import RawTestServer
 from dfs_core.client import KeyNotFound
 from dfs_core.gateway.metadata import CONTENT_HEADERS
 from dfs_core.gateway.tags import tags_of
-from dfs_core.s3_import import source_connection
 from dfs_core.s3_import.bucket import BucketImport
 from dfs_core.s3_import.source import Credentials, SourceBucket, SourceService
 
@@ -92,9 +91,8 @@ def said() -> list[str]:
 
 
 @pytest_asyncio.fixture(loop_scope="module")
-async def copy(service, said, monkeypatch):
+async def copy(service, said):
     """Return a function that imports the service's objects through the given client."""
-    monkeypatch.setattr(source_connection, "RETRY_DELAYS_S", (0.01,))
     async with RawTestServer(service.answer) as server, aiohttp.ClientSession() as http:
         foreign_service = SourceService(http, str(server.make_url("")).rstrip("/"), Credentials("key", "secret"))
         there = SourceBucket(foreign_service, "bucket")

@@ -24,8 +24,7 @@ PAGE = "<!DOCTYPE html><html><body>Please log in</body></html>"
 
 
 @pytest.fixture(autouse=True)
-def _quick_and_isolated(monkeypatch, tmp_path):
-    monkeypatch.setattr(source_connection, "RETRY_DELAYS_S", (0.0,) * 8)
+def _isolated(monkeypatch, tmp_path):
     monkeypatch.setenv("HOME", str(tmp_path))
     for name in ("AWS_CA_BUNDLE", "AWS_CONFIG_FILE", "AWS_SHARED_CREDENTIALS_FILE", "AWS_PROFILE"):
         monkeypatch.delenv(name, raising=False)
