@@ -119,7 +119,7 @@ def test_a_damaged_record_is_reported_and_replaced_by_no_other_node(tmp_path):
     assert meant_node(data_dir).folder == data_dir
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can change its user")
+@pytest.mark.needs("root")
 def test_root_continues_as_the_owner_of_a_data_directory(tmp_path):
     os.chown(make_node(tmp_path / "node") / MARKER_NAME, STRANGER, STRANGER)
     script = (

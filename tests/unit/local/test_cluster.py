@@ -86,9 +86,7 @@ async def test_an_interrupted_init_continues_with_its_recovery_sheet(tmp_path, s
     assert stand_ins.commands == []
 
 
-async def test_down_stops_the_nodes_although_another_process_holds_the_lock(tmp_path, stand_ins, monkeypatch):
-    monkeypatch.setattr(cluster_module, "LOCAL_DOWN_TIMEOUT_S", 0.05)
-    monkeypatch.setattr(cluster_module, "LOCAL_RETRY_TIMEOUT_S", 0.05)
+async def test_down_stops_the_nodes_although_another_process_holds_the_lock(tmp_path, stand_ins):
     told: list[str] = []
     await LocalCluster(tmp_path / "root").up(3)
     async with state.locked(tmp_path / "root", timeout_s=1):

@@ -16,6 +16,9 @@ from dfs_core.errors import NodeFailed
 from dfs_core.local import nodes, process, state
 from dfs_core.local.nodes import NodeProcesses
 from dfs_core.local.state import ClusterRecord, NodeRecord
+from tests.support.virtual_time import advance_until
+
+pytestmark = pytest.mark.real_time
 
 READY = (
     "import json, os, signal, sys, time\n"
@@ -189,8 +192,7 @@ async def test_a_cancelled_stop_is_not_shown_as_a_crash(processes, stand_in, tmp
     with pytest.raises(asyncio.CancelledError):
         await stopping
     may_end.touch()
-    async with asyncio.timeout(10):
-        await process.wait_until(lambda: not process.is_running(running.pid, running.mark))
+    await advance_until(lambda: not process.is_running(running.pid, running.mark))
     assert processes.inspect(record(tmp_path)).state == "stopped"
     await processes.start(record(tmp_path), MagicMock())
     await processes.kill(record(tmp_path))

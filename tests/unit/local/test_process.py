@@ -18,6 +18,8 @@ from dfs_core.local import process
 from dfs_core.local.process import LOG_NAME, READY_NAME, NodePlan, Ready, environment, freeze, log_tail, read_ready, run
 from tests.support.virtual_time import advance_until
 
+pytestmark = pytest.mark.real_time
+
 
 def test_an_ended_process_is_gone_before_it_is_reaped(child):
     mark = process.start_mark(child.pid)
@@ -122,7 +124,7 @@ async def test_a_frozen_process_resumes_when_the_caller_ends_or_the_guard_is_ter
         else:
             guard.stdin.close()  # as the kernel does for a killed process
         await advance_until(lambda: not frozen(child))
-        assert number or await asyncio.to_thread(guard.wait, 10) == 0
+        assert number or await asyncio.to_thread(guard.wait) == 0
         guard.kill()
 
 

@@ -3,6 +3,8 @@
 import asyncio
 import os
 import pwd
+import re
+import shlex
 import shutil
 from pathlib import Path
 
@@ -35,7 +37,7 @@ from dfs_core.system_node import system_node
 def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """A machine without lingering and with a stopped node. Its systemctl prints the file `state`."""
     (tmp_path / "state").write_text("ActiveState=failed\nUnitFileState=enabled\n")
-    for name, script in (("systemctl", f"cat {tmp_path}/state"), ("loginctl", "exit 1")):
+    for name, script in (("systemctl", f"cat '{tmp_path}/state'"), ("loginctl", "exit 1")):
         (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
         (tmp_path / name).chmod(0o755)
     monkeypatch.setenv("PATH", f"{tmp_path}:/bin:/usr/bin")
@@ -96,7 +98,8 @@ def test_the_unit_of_a_package_gets_a_drop_in_and_no_copy(machine):
     lines = drop_in.read_text().splitlines()
     assert {"ExecStart=", "ReadWritePaths=", r"WantedBy=mnt-a\x2db.mount"} <= set(lines)
     assert {r"BindsTo=mnt-a\x2db.mount", r"Wants=dfs-disk@mnt-a\x2db.service"} <= set(lines)
-    assert f"ExecStart={' '.join(program())} node --data-dir /mnt/a-b/dfs --metrics 1" in lines
+    commands = [shlex.split(line.removeprefix("ExecStart=")) for line in lines if line.startswith("ExecStart=")]
+    assert commands == [[], [*program(), "node", "--data-dir", "/mnt/a-b/dfs", "--metrics", "1"]]
     assert not any(line.startswith(("Protect", "Type=", "User=")) for line in lines)
     assert (found.path, found.installed_plan()) == (packaged, plan)
     assert found.remove() and not drop_in.exists() and not holder.exists() and packaged.exists()
@@ -210,7 +213,7 @@ def test_doctor_reports_a_sync_service_whose_program_is_gone(machine, monkeypatc
     monkeypatch.setattr("dfs_core.local.service.has_service_manager", lambda: True)
     unit = folder_service()
     unit.install(FoldersPlan(machine))
-    unit.path.write_text(unit.path.read_text().replace("ExecStart=/", "ExecStart=/moved/"))
+    unit.path.write_text(re.sub(r'ExecStart="?/', r"\g<0>moved/", unit.path.read_text()))
     with edit_folders() as folders:
         folders.append(SyncedFolder("1", str(machine / "letters"), "letters"))
     assert "the sync service cannot start" in run("doctor").output
@@ -258,7 +261,8 @@ async def test_an_outdated_copy_of_the_node_does_not_replace_its_service(own_wor
 
 @pytest.mark.parametrize(("had", "wants"), [("user", "user"), ("system", "system"), ("system", "user")])
 def test_no_other_directory_takes_the_place_of_a_missing_one_by_accident(machine, monkeypatch, had, wants):
-    monkeypatch.setattr(os, "geteuid", lambda: 0)
+    for name in ("geteuid", "setgroups", "setegid", "seteuid"):  # pretend to be root
+        monkeypatch.setattr(os, name, lambda *_: 0)
     for check in ("check_can_run", "check_can_use_node"):
         monkeypatch.setattr(f"dfs_core.local.system_account.{check}", lambda *_: None)
     options = {"user": (), "system": ("--system", "--user", str(os.getuid()))}
@@ -493,6 +497,6 @@ def test_a_mount_service_that_fails_is_reported_and_a_new_one_is_not_kept(machin
 
 async def test_a_system_node_invites_with_the_command_for_a_system_node(world, machine):
     assert "run 'dfs-core join INVITATION'" in (await world.run("invite"))[1]
-    give_system_service(Path((await world.client.status()).data_dir), "dfs")
+    give_system_service(Path((await world.client.status()).data_dir), str(os.getuid()))
     assert "run 'sudo dfs-core join INVITATION --system'" in (await world.run("invite"))[1]
     assert "run 'dfs-core join INVITATION'" in (await world.run("invite", "--role", "operator"))[1]
