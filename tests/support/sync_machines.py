@@ -2,28 +2,15 @@
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 from typing import Any
-from unittest.mock import patch
 
-from dfs_core.client.folders import sync_loop
-from dfs_core.client.sync_service import daemon, worker
 from dfs_core.client.sync_service.config import NodeTarget, SyncedFolder, edit_folders, load_folders, with_request
 from dfs_core.client.sync_service.daemon import SyncDaemon
 from dfs_core.client.sync_service.state import FolderState, question_digests, read_state
+from tests.support.virtual_time import advance_until
 from tests.world import World
-
-
-@contextlib.contextmanager
-def soon() -> Iterator[None]:
-    """Shorten the sync service's retry delays and the interval at which it writes its state."""
-    with (
-        patch.multiple(worker, UNAVAILABLE_RETRY_S=(0.05,), ERROR_RETRY_S=(0.05,)),
-        patch.multiple(sync_loop, FILE_RETRY_S=(0.05,), QUESTION_RECHECK_S=0.1),
-        patch.object(daemon, "STATE_WRITE_INTERVAL_S", 0.01),
-    ):
-        yield
 
 
 class Machine:
@@ -60,14 +47,12 @@ class Machine:
         self._daemon = SyncDaemon(self.place, self.log.append)
         task = asyncio.create_task(self._daemon.run())
         try:
-            yield await self.until(reached) if reached else None
+            yield await advance_until(self.state, reached) if reached else None
         finally:
             task.cancel()
             await asyncio.gather(task, return_exceptions=True)
             self._daemon = None
 
-    async def until(self, reached: Callable[[FolderState], object], folder: int = 0) -> FolderState:
-        async with asyncio.timeout(30):
-            while not reached(state := read_state(load_folders(self.place)[folder], self.place)):
-                await asyncio.sleep(0.01)
-        return state
+    def state(self, folder: int = 0) -> FolderState:
+        """Return the state that the daemon last wrote for the folder with this index."""
+        return read_state(load_folders(self.place)[folder], self.place)

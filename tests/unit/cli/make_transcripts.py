@@ -20,6 +20,7 @@ from pathlib import Path
 from unittest.mock import patch
 
 from dfs_core.local import folder_service
+from tests.support.virtual_time import advance_until
 from tests.world import World
 
 from .command import session
@@ -53,8 +54,7 @@ async def surroundings(place):
     ):
         async with World.running(place) as world:
             await world.client.rename_node(str(world.node.node_id), "home")
-            while (await world.client.health()).state != "HEALTHY":  # until the first report
-                await asyncio.sleep(0.01)
+            await advance_until(world.client.health, lambda health: health.state == "HEALTHY")  # the first report
             yield world
 
 

@@ -4,7 +4,6 @@ import pytest
 from msgspec.structs import replace
 
 from dfs_core.cli import run as run_module
-from dfs_core.cli.commands import cluster
 from dfs_core.cli.commands.cluster import DrainRate
 from dfs_core.encoding.admin_messages import ChangeLayout, GetLayout
 from dfs_core.encoding.control_messages import GetStatus, ListPeers, OperatorStatus, RemoveMember
@@ -68,7 +67,6 @@ async def test_invite_waits_for_a_starting_node(at, world, tmp_path, monkeypatch
     monkeypatch.setattr(run_module, "connected", connected)
     ended = await at("invite", "--control", str(later))
     assert (ended.code, ended.err.count("waiting for the node to start")) == (0, 1)
-    monkeypatch.setattr(cluster, "START_S", 0.0)
     assert (await at("invite", "--control", str(tmp_path / "never.sock"))).code == 13
 
 
@@ -80,7 +78,7 @@ async def test_invite_waits_for_a_starting_node(at, world, tmp_path, monkeypatch
         ([3], ["3"], {"copies": 2, "most_copies": 3}),  # only a folder has three
     ],
 )
-async def test_drain_reports_each_progress_once_until_the_node_is_empty(at, world, monkeypatch, left, said, copies):
+async def test_drain_reports_each_progress_once_until_the_node_is_empty(at, world, left, said, copies):
     world.answers = answers = await well(world)
     before = replace(answers[GetLayout], **copies)
 
@@ -91,8 +89,6 @@ async def test_drain_reports_each_progress_once_until_the_node_is_empty(at, worl
         return replace(before, nodes=[before.nodes[0], draining, before.nodes[2]])
 
     answers[GetLayout] = layout
-    monkeypatch.setattr(cluster, "POLL_S", 0.0)
-    monkeypatch.setattr(cluster, "REPORT_DELAY_S", 0.0)
     ended = await at("drain", "attic", "--yes")
     assert (ended.code, "attic is empty and can be removed" in ended.out) == (0, True)
     told = [line.split(" chunk")[0].removeprefix("dfs-core: ") for line in ended.err.splitlines()]

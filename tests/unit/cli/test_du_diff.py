@@ -1,18 +1,10 @@
 """Whole folders: differences between two points in time, restoring an earlier one, and totals."""
 
-import asyncio
 import json
-from datetime import datetime
 
 from blake3 import blake3
 
-
-async def now() -> str:
-    """Return a timestamp that is after all earlier uploads and before all later ones."""
-    await asyncio.sleep(0.002)
-    moment = datetime.now().astimezone().isoformat()
-    await asyncio.sleep(0.002)
-    return moment
+from .moments import now
 
 
 def make(folder, **files):
@@ -32,12 +24,12 @@ async def test_what_changed_in_a_folder_is_listed_retrieved_and_undone(at, world
     make(site, index="one", page="page", old="moves", gone="removed later", deep__same="same")
     (site / "empty").mkdir(mode=0o700)
     await ok("store", "-r", site)
-    before = await now()
+    before = (await now()).isoformat()
     make(site, index="a longer one", new="new")
     await ok("store", "-r", site)
     await ok("mv", "site/old", "site/moved")
     await ok("rm", "site/gone")
-    after = await now()
+    after = (await now()).isoformat()
     await ok("store", "--key", "site/latest", site / "new")
 
     period = ("--from", before, "--to", after)
@@ -82,7 +74,7 @@ async def test_restoring_a_folder_moves_renamed_files_back_with_their_history(at
     for name in names:
         for content in (b"1", b"2"):
             await client.store(world.key(name), content)
-    before = await now()
+    before = (await now()).isoformat()
     for name in names:
         await client.move(world.key(name), world.key(f"new {name}"))
     await client.store(world.key("new edited"), b"3")

@@ -3,7 +3,6 @@
 import asyncio
 import json
 import shutil
-from datetime import datetime
 from random import Random
 from unittest.mock import patch
 
@@ -23,6 +22,8 @@ from tests.tui.worlds import HandClock, RealSource, notes
 from tests.unit.client.conftest import write
 from tests.unit.client.test_folder_sync import synchronise_key
 from tests.world import CHUNK
+
+from .moments import now
 
 
 async def numbers(world):
@@ -110,9 +111,7 @@ async def test_a_running_move_is_listed_as_running_and_an_interrupted_one_is_fin
 
 async def test_finishing_a_move_overwrites_only_files_from_before_it_began(at, world):
     await world.put("a/1", "a/2", "a/3", "b/1")
-    await asyncio.sleep(0.002)
-    began = datetime.now().astimezone().isoformat()
-    await asyncio.sleep(0.002)
+    began = (await now()).isoformat()
     a, b = world.key("a"), world.key("b")
     await world.client.prepare_folder_copy(a, b, move=True, record=True)
     await world.client.store(f"{b}/2", b"newer")
@@ -233,8 +232,7 @@ async def test_a_copy_into_a_folder_with_more_copies_is_as_durable_as_an_upload_
     for node in world.nodes.values():
         await client.change_layout(MemberChange(str(node.node_id), capacity=2 * MIB))
     await advance_until(client.status, lambda status: status.room.free_bytes < MIB)
-    with patch.multiple("dfs_core.server.api.reservations", WAIT_S=0, POLL_INTERVAL_S=0):
-        ended = await own_at("cp", "-r", "one", "three")
+    ended = await own_at("cp", "-r", "one", "three")
     assert ended.code and "three/ needs 3 copies, and the additional" in ended.err
     assert not (await client.page_keys("three/")).entries
 
@@ -245,20 +243,13 @@ async def test_a_copy_into_a_folder_with_more_copies_is_as_durable_as_an_upload_
     await client.move("one/c", "one/d")  # a rename within the folder needs no other node
 
 
-async def now():
-    await asyncio.sleep(0.003)
-    found = datetime.now().astimezone().isoformat()
-    await asyncio.sleep(0.003)
-    return found
-
-
 async def test_restoring_an_earlier_time_moves_numbers_back_and_names_those_that_it_lowers(at, world):
     await world.put("wed/a", "wed/sub/b", "plain/c", "safe/d")
     chosen = {"wed": 3, "wed/sub": 4, "safe": 5}
     await world.client.set_copies(world.folder, 1)
     for name, copies in chosen.items():
         await world.client.set_copies(world.key(name), copies)
-    command = ("restore", "-r", world.folder, "--at", await now(), "--delete")
+    command = ("restore", "-r", world.folder, "--at", (await now()).isoformat(), "--delete")
     await at("mv", "-r", world.key("wed"), world.key("wedding"))
     await at("mv", world.key("plain/c"), world.key("safe/c"))
     await world.put("new")

@@ -10,6 +10,7 @@ import os
 import re
 import shlex
 import shutil
+import subprocess
 import sys
 import tempfile
 from pathlib import Path
@@ -284,8 +285,8 @@ async def run_line(line):
     assert program == "dfs-core"
     ended = await asyncio.to_thread(run_program, words, terminal=not reader)
     if reader not in ("", "cat"):
-        process = await asyncio.create_subprocess_shell(reader, stdin=-1, stdout=-1)
-        ended = ended._replace(out=(await process.communicate(ended.out.encode()))[0].decode())
+        read = await asyncio.to_thread(subprocess.check_output, reader, shell=True, input=ended.out.encode())
+        ended = ended._replace(out=read.decode())
     return ended
 
 

@@ -102,6 +102,7 @@ async def test_the_summary_is_escaped_on_a_terminal(at):
     assert "0 copied" in ended.out and "\u202e" not in ended.out
 
 
+@pytest.mark.real_time
 async def test_an_object_may_take_longer_than_a_chunk(import_from, world, monkeypatch):
     monkeypatch.setattr(object_url, "UPLOAD_S", 0.05)
 

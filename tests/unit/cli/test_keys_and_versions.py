@@ -1,6 +1,5 @@
 """`ls`, `find`, `history`, `mv` and `restore` beyond the transcripts: terminals, paging, --at and older nodes."""
 
-import asyncio
 import json
 import re
 import shlex
@@ -14,6 +13,7 @@ from dfs_core.clock import SystemClock
 from dfs_core.encoding.control_messages import FindKeys, GetHistory, KeyEntry, KeyPage, ListKeys, VersionPage
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.files.state import KeyIndex, PastListing
+from tests.support.virtual_time import advance
 from tests.tui.app_driver import dashboard
 from tests.tui.worlds import HandClock, RealSource
 
@@ -159,7 +159,7 @@ async def test_restoring_a_folder_leaves_out_the_journals_and_lock_files_of_exis
 async def test_a_journal_is_restored_only_with_the_version_of_its_database_that_it_belongs_to(at, world):
     await world.put("closed", "closed-wal", "open-wal", "open", "closed")
     await world.client.remove(world.key("closed-wal"))
-    await asyncio.sleep(0.002)  # removals in the same millisecond count as one
+    await advance(0.002)  # removals in the same millisecond count as one
     await world.client.remove(world.folder, prefix=True)
     await at("restore", "-r", world.key())
     assert await world.names() == ["closed", "open", "open-wal"]

@@ -131,6 +131,7 @@ def test_without_a_home_directory_each_command_gives_advice_in_one_line(run, wor
         monkeypatch.delenv(name, raising=False)
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(sys, "stdin", io.StringIO())
+    monkeypatch.setattr("dfs_core.local.service.has_service_manager", lambda: True)  # its absence is reported first
     needed = [each for each in COMMANDS[words].params if each.required]
     given = [[each.opts[0], "abc"][isinstance(each, click.Argument) :] for each in needed]
     ended = run(*words, *chain(*given))

@@ -61,6 +61,7 @@ async def test_one_worker_or_all_can_be_paused_and_slowed(own_at, own_world):
     async def told(*words: str) -> list[dict[str, object]]:
         return [json.loads(line) for line in (await own_at("workers", *words, "--json")).out.splitlines()]
 
+    own_world.resume()
     (slowed,) = await told("pace", "resync", "2.5")
     assert (slowed["name"], slowed["pace"], slowed["paused"]) == ("resync", 2.5, False)
     assert own_world.asked(SetWorker) == [SetWorker("resync", "pace", 2.5)]

@@ -5,7 +5,7 @@ import json
 
 import pytest
 
-from dfs_core.client import Client, NotAdmitted, operator_connection
+from dfs_core.client import Client, NotAdmitted
 from dfs_core.client.operator_connection import IDENTITY_PATH, Operator
 from dfs_core.client.sync_service.config import NodeTarget, default_config_dir, load_folders
 from dfs_core.client.sync_service.connections import connect
@@ -16,7 +16,7 @@ from dfs_core.server.cluster_init import init
 from dfs_core.server.cluster_join import join
 from dfs_tui.__main__ import clusters_of, options_of
 from dfs_tui.cluster.connect import dial
-from tests.support.sync_machines import Machine, soon
+from tests.support.sync_machines import Machine
 from tests.support.virtual_time import advance_until
 
 from .command import run
@@ -41,8 +41,7 @@ def address(node):
     return str(node.ready_line["listen"])
 
 
-async def test_a_synced_folder_uses_nodes_that_joined_later_also_after_a_restart(own_world, tmp_path, monkeypatch):
-    monkeypatch.setattr(operator_connection, "MEMBERS_REFRESH_S", 0.1)
+async def test_a_synced_folder_uses_nodes_that_joined_later_also_after_a_restart(own_world, tmp_path):
     world, folder = own_world, tmp_path / "letters"
     folder.mkdir()
     await become_operator(world)
@@ -51,20 +50,19 @@ async def test_a_synced_folder_uses_nodes_that_joined_later_also_after_a_restart
 
     async def arrives(name):
         (folder / name).write_text(name)
-        await machine.until(lambda state: any(each.name == name for each in state.recent))
+        await advance_until(machine.state, lambda state: any(each.name == name for each in state.recent))
         assert await other.retrieve(f"letters/{name}") == name.encode()
 
-    with soon():
-        async with machine.running(lambda state: state.state == "same"):
-            await world.join("vault")
-            other = await world.client_of(await world.join("full"))
-            last = await world.join("full")
-            await advance_until(other.status, lambda status: len(status.voters) == 3)
-            await advance_until(lambda: address(last) in Operator.load(operator_dir()).addresses())
-            await world.stop(world.node)
-            await arrives("while running")
-        async with machine.running():
-            await arrives("after a restart")
+    async with machine.running(lambda state: state.state == "same"):
+        await world.join("vault")
+        other = await world.client_of(await world.join("full"))
+        last = await world.join("full")
+        await advance_until(other.status, lambda status: len(status.voters) == 3)
+        await advance_until(lambda: address(last) in Operator.load(operator_dir()).addresses())
+        await world.stop(world.node)
+        await arrives("while running")
+    async with machine.running():
+        await arrives("after a restart")
 
 
 async def test_a_client_learns_of_new_nodes_from_a_vault_and_does_not_stay_with_it(own_world):

@@ -30,6 +30,7 @@ from dfs_core.encoding.admin_messages import ChangeLayout, PreviewLayout
 from dfs_core.encoding.control_messages import ChangeSetting, CollectNow, CopyKey, GetStatus, RemoveKeys
 from dfs_core.util.format import escaped
 from dfs_core.util.rate_estimator import Rate, work
+from tests.support.virtual_time import advance
 
 
 class Tagged(msgspec.Struct, tag="a_tag"):
@@ -52,11 +53,10 @@ class Terminal(io.StringIO):
 async def test_no_progress_is_shown_in_a_pipe_or_while_data_goes_to_the_terminal(monkeypatch):
     said = io.StringIO()
     monkeypatch.setattr(sys, "stderr", said)
-    monkeypatch.setattr(progress, "APPEARS_AFTER_S", 0.0)
     with ProgressBar("storing", 100) as bar:
         assert not bar.visible
         bar.moved(50)
-        await asyncio.sleep(0.01)
+        await advance(2 * progress.APPEARS_AFTER_S)
         bar.set_position(100)
     assert said.getvalue() == ""
     monkeypatch.setattr(sys, "stderr", Terminal())
@@ -65,6 +65,7 @@ async def test_no_progress_is_shown_in_a_pipe_or_while_data_goes_to_the_terminal
         assert not bar.visible
 
 
+@pytest.mark.real_time
 async def test_a_long_run_on_a_terminal_shows_its_progress(monkeypatch):
     said = Terminal()
     monkeypatch.setattr(sys, "stderr", said)
@@ -109,6 +110,7 @@ def test_the_remaining_time_counts_files_as_well_as_bytes():
     assert format_progress(size, files, work(100 << 20, 6001), 4.0) == "2.44 KiB/s  500 files/s  11 s left"
 
 
+@pytest.mark.real_time
 async def test_a_printed_line_replaces_the_progress_bar(monkeypatch):
     """In a real terminal, while the thread of the progress bar draws."""
     master, slave = os.openpty()
@@ -172,8 +174,6 @@ def without_majority(status):
 )
 async def test_waiting_for_a_majority_names_missing_nodes_and_the_outcome(at, world, monkeypatch, kind, words):
     await world.client.store("a", b"x")
-    monkeypatch.setattr(progress, "NOTICE_AFTER_S", 60.0)
-    monkeypatch.setattr(progress, "STATUS_TIMEOUT_S", 60.0)
     assert (await at("ls", watched=True)).err == ""
     status, say = await world.client.status(), progress.say
     decided, loop = asyncio.Event(), asyncio.get_running_loop()
@@ -185,7 +185,6 @@ async def test_waiting_for_a_majority_names_missing_nodes_and_the_outcome(at, wo
     world.held[kind] = decided
     world.answers[GetStatus] = without_majority(status)
     monkeypatch.setattr(progress, "say", say_and_go_on)
-    monkeypatch.setattr(progress, "NOTICE_AFTER_S", 0.0)
     ended = await at(*words.replace("OWN", status.node).split(), watched=True)
     waits = f"dfs-core: waiting for a majority of the 3 voters: attic, {THIRD[:12]} are not running\n"
     assert ended.err.startswith(waits)
@@ -194,11 +193,9 @@ async def test_waiting_for_a_majority_names_missing_nodes_and_the_outcome(at, wo
 async def test_waiting_for_a_majority_prints_nothing_in_a_script(monkeypatch):
 
     async def work() -> str:
-        for _ in range(10):
-            await asyncio.sleep(0)
+        await asyncio.sleep(2 * progress.NOTICE_AFTER_S)
         return "done"
 
-    monkeypatch.setattr(progress, "NOTICE_AFTER_S", 0.0)
     client = AsyncMock()
     client.status.side_effect = ZeroDivisionError
     assert await progress.with_wait_notice(client, work()) == "done"

@@ -280,6 +280,7 @@ async def test_a_job_is_not_sent_to_a_cluster_that_replaced_its_own(started, tmp
     assert not await stored(world)
 
 
+@pytest.mark.real_time
 async def test_send_does_not_return_while_another_process_has_unfinished_commands(started, tmp_path, world, capsys):
     assert await do(["store", "tea.txt", "--queue"]) == QUEUED
     runs(world, tmp_path / "home/node")

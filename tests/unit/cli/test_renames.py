@@ -1,9 +1,7 @@
 """The commands that show and restore earlier states follow a file across renames."""
 
-import asyncio
 import json
 import shlex
-from datetime import UTC, datetime
 
 import pytest
 
@@ -11,15 +9,9 @@ from dfs_core.client import KeyNotFound
 from dfs_core.client.trash_fallback import list_deleted
 from dfs_core.model.ids import FOLDER_PART
 
+from .moments import now
+
 pytestmark = pytest.mark.asyncio(loop_scope="module")
-
-
-async def now():
-    """Return a time that lies between the changes before and after it."""
-    await asyncio.sleep(0.003)
-    found = datetime.now(UTC)
-    await asyncio.sleep(0.003)
-    return found
 
 
 async def test_versions_from_before_a_rename_are_shown_and_read_by_the_new_name(world):

@@ -32,6 +32,7 @@ async def remove(world, *names):
     await world.client.remove([world.key(name) for name in names])
 
 
+@pytest.mark.needs("git")
 async def test_a_git_branch_stays_where_it_was_after_gc(at, world, tmp_path, set_clock):
     """This runs git, and syncs its repository twice."""
     repo, back = tmp_path / "repo", tmp_path / "back"

@@ -9,7 +9,7 @@ import pytest
 import pytest_asyncio
 
 from dfs_core.client import Client
-from dfs_core.client.folders import batch_listing_and_hashing, ignore_file_saves
+from dfs_core.client.folders import ignore_file_saves
 from dfs_core.client.tree import STAT_CACHE_NAME, STATE_DIR
 from dfs_core.encoding.control_messages import FileFollows, SmallFile
 from dfs_core.transport.fd_passing import PassedFiles
@@ -101,12 +101,6 @@ def refusing(code: int) -> MagicMock:
 def on_disk(folder):
     """Each file below `folder`, with its content."""
     return {str(path.relative_to(folder)): path.read_bytes() for path in folder.rglob("*") if path.is_file()}
-
-
-@pytest.fixture(autouse=True)
-def short_wait(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Shorten the wait for a new leader, for tests in which none is elected."""
-    monkeypatch.setattr(batch_listing_and_hashing, "LEADER_WAIT_S", 0.5)
 
 
 both_ways = pytest.mark.parametrize("client", [True, False], ids=["lent", "sent"], indirect=True)

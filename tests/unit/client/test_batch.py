@@ -5,41 +5,28 @@ import os
 
 import pytest
 
-from dfs_core.client import FileStored, batch, upload
+from dfs_core.client import FileStored
 from dfs_core.encoding.control_messages import FilesStored, RetrieveFiles, SmallFile, StoreFiles
 from dfs_core.errors import NotEnoughCopies, PeerTimeout
+from dfs_core.limits import REQUEST_TIMEOUT_S, SETTLE_TIMEOUT_S
 from dfs_core.transport.link import Link
 from tests.support.virtual_time import advance_until
 
 FILES = [SmallFile(key, os.urandom(16), 5, 0o600, key.encode()) for key in ("t/1", "t/2")]
+SLOW_S = REQUEST_TIMEOUT_S + SETTLE_TIMEOUT_S + 1  # longer than the deadlines of other requests
 
 
-@pytest.fixture
-def hasty(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Make the deadlines much shorter than the time that the node takes to reply."""
-    monkeypatch.setattr(batch, "REQUEST_TIMEOUT_S", 0.05)
-    for module in (upload, batch):
-        monkeypatch.setattr(module, "SETTLE_TIMEOUT_S", 0.3, raising=False)
-
-
-@pytest.mark.usefixtures("hasty")
 async def test_a_slow_batch_is_stored_with_one_request(client, world):
-    asyncio.get_running_loop().call_later(0.5, world.hold(StoreFiles).set)
+    asyncio.get_running_loop().call_later(SLOW_S, world.hold(StoreFiles).set)
     assert all(isinstance(one, FileStored) for one in await client.store_files(FILES))
     assert len(world.asked(StoreFiles)) == 1
 
 
-@pytest.mark.usefixtures("hasty")
-async def test_after_a_lost_link_only_dialling_has_a_deadline(client, world, monkeypatch):
-    async def connect_first(*arguments):
-        await client.peers()  # a busy machine cannot dial within the shortened deadline
-        return await upload.retry_until_reply(*arguments)
-
-    monkeypatch.setattr(batch, "retry_until_reply", connect_first)
+async def test_after_a_lost_link_only_dialling_has_a_deadline(client, world):
     world.answers[StoreFiles] = world.lose_link
     storing_all = asyncio.create_task(client.store_files(FILES))
     await advance_until(lambda: not world.answers)
-    asyncio.get_running_loop().call_later(0.6, world.hold(StoreFiles).set)
+    asyncio.get_running_loop().call_later(SLOW_S, world.hold(StoreFiles).set)
     assert all(isinstance(one, FileStored) for one in await storing_all)
     assert len(world.asked(StoreFiles)) == 2
 
@@ -80,8 +67,7 @@ async def test_a_silent_link_counts_as_a_lost_one(client, monkeypatch):
     assert errors == []
 
 
-@pytest.mark.usefixtures("hasty")
 async def test_a_slow_batch_is_retrieved_with_one_request(client, world, put):
     entry = await put("t/1", b"tea")
-    asyncio.get_running_loop().call_later(0.2, world.hold(RetrieveFiles).set)
+    asyncio.get_running_loop().call_later(SLOW_S, world.hold(RetrieveFiles).set)
     assert [one.content for one in await client.retrieve_files([entry])] == [b"tea"]

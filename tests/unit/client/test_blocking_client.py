@@ -76,6 +76,7 @@ def test_an_open_file_is_read_in_blocks_and_not_in_lines(control):
         assert client.retrieve("a") == b"1\n" * 5
 
 
+@pytest.mark.real_time
 async def test_the_blocking_client_works_inside_a_running_loop(control):
     with SyncClient.connect(control) as client:
         assert client.retrieve("photos/1") == b"one"

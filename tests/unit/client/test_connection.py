@@ -1,26 +1,24 @@
 """Retrying calls after a lost connection."""
 
 import asyncio
-from types import SimpleNamespace
 
 import pytest
 
 from dfs_core.client import PeerUnreachable, connection
 from dfs_core.client.connection import RETRY_RESET_S, THE_NODE, with_reconnect
 from dfs_core.encoding.control_messages import GetStatus
-from tests.support.virtual_time import advance_until
+from tests.support.virtual_time import advance, settle
 
 
 @pytest.mark.parametrize(("lasted_s", "tries"), [(1.0, 3), (RETRY_RESET_S + 1, 8)])
 async def test_a_long_transfer_may_lose_its_link_more_often(monkeypatch, lasted_s, tries):
-    now, tried = 0.0, 0
+    tried = 0
     monkeypatch.setattr(connection, "RECONNECT_DELAYS_S", (0.0, 0.0))
-    monkeypatch.setattr(connection, "time", SimpleNamespace(monotonic=lambda: now))
 
     async def lose_link() -> None:
-        nonlocal now, tried
+        nonlocal tried
         tried += 1
-        now += lasted_s if tried < 7 else 1.0  # at last, the node is gone
+        await advance(lasted_s if tried < 7 else 1.0)  # at last, the node is gone
         raise PeerUnreachable(THE_NODE, "gone")
 
     with pytest.raises(PeerUnreachable):
@@ -31,7 +29,8 @@ async def test_a_long_transfer_may_lose_its_link_more_often(monkeypatch, lasted_
 async def test_a_client_reports_in_plain_words_that_its_node_is_stopping(own_world):
     own_world.hold(GetStatus)
     request = asyncio.create_task(own_world.client.status())
-    await advance_until(lambda: bool(own_world.asked(GetStatus)))
+    await settle()
+    assert own_world.asked(GetStatus)
     await own_world.stop(own_world.node)
     with pytest.raises(PeerUnreachable, match=r"^the node: it is stopping$"):
         await request

@@ -20,6 +20,7 @@ from dfs_core.client.local_writer import partial_name
 from dfs_core.encoding.control_messages import RetrieveFile
 from dfs_core.limits import CLIENT_BLOCK_BYTES, MIB
 from dfs_core.transport.exchange import Exchange
+from tests.support.virtual_time import settle
 
 from .conftest import at_second, both_ways, damage
 
@@ -73,7 +74,7 @@ async def test_a_view_stays_as_it_is_until_the_next_one_is_requested(client, put
     await put("k", data)
     async with client.retrieve_stream("k", start=start) as file:
         async for view in file.views():
-            await asyncio.sleep(0.01)  # meanwhile, more arrives
+            await settle()  # meanwhile, more arrives
             found += view
     assert found == data[start:]
 
@@ -159,6 +160,7 @@ async def test_a_folder_as_target_and_a_missing_folder_are_clear_errors(client, 
             await client.retrieve_path("k", target)
 
 
+@pytest.mark.real_time
 @both_ways
 async def test_a_full_disk_is_a_clear_error_and_leaves_nothing(client, put, tmp_path, monkeypatch):
     await put("k", os.urandom(3 * MIB))
@@ -219,6 +221,7 @@ async def test_the_hash_covers_what_arrived_before_and_after_a_lost_link(client,
     assert len(got) == 5 * MIB
 
 
+@pytest.mark.real_time
 async def test_a_fifo_gets_the_rest_after_a_lost_link_and_nothing_twice(client, world, put, tmp_path, monkeypatch):
     """It is written to and never replaced."""
     monkeypatch.setattr(connection, "RECONNECT_DELAYS_S", (0.0, 0.0))
@@ -243,6 +246,7 @@ async def test_a_fifo_gets_the_rest_after_a_lost_link_and_nothing_twice(client, 
     assert (tmp_path / "fifo").is_fifo()
 
 
+@pytest.mark.real_time
 async def test_a_closed_client_does_not_continue(client, world, put):
     await put("k", os.urandom(5 * MIB))
     loop = asyncio.get_running_loop()

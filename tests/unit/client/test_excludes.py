@@ -114,6 +114,7 @@ PATTERNS = st.builds(
 )
 
 
+@pytest.mark.needs("git")
 @settings(max_examples=80, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(st.lists(PATTERNS, min_size=1, max_size=4))
 def test_patterns_select_the_same_files_as_git(tmp_path, patterns):

@@ -781,7 +781,7 @@ async def test_a_file_that_another_computer_edits_while_its_key_is_removed_stays
 
 async def test_nothing_is_decided_without_a_leader(world, folder, monkeypatch):
     """Keys that were changed wait for it only once, however many they are."""
-    monkeypatch.setattr(batch_listing_and_hashing, "LEADER_WAIT_S", 0.0)
+    monkeypatch.setattr(batch_listing_and_hashing, "LEADER_WAIT_S", 0.0)  # so that each wait is a single request
     await put(world, "a", b"a")
     await put(world, "c", b"replaced in the meantime")
     write(folder / "b", "b")
@@ -1107,6 +1107,7 @@ def two_folders(cluster, step_ns):
             yield there
 
 
+@pytest.mark.model
 @pytest.mark.timeout(900)
 def test_what_nobody_deleted_is_still_there_and_both_sides_become_the_same():
     """Also if the cluster is lost in each night from the second on, and restored to the state after the first day."""

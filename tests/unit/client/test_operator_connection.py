@@ -15,6 +15,7 @@ from dfs_core.model.ids import NodeId
 from dfs_core.server import Node, NodeConfig
 from dfs_core.server.cluster_init import init
 from dfs_core.server.cluster_join import join
+from tests.support.virtual_time import advance_until
 
 
 @pytest_asyncio.fixture(loop_scope="module")
@@ -65,9 +66,7 @@ async def test_a_removed_operator_is_refused(folder, address, world):
         me = Identity.from_pem((folder / IDENTITY_PATH).read_bytes())
         await world.node.full.admission.remove(me.node_id)
         with pytest.raises(PeerUnreachable):
-            while True:
-                await client.status()
-                await asyncio.sleep(0.01)
+            await advance_until(client.status, lambda _: False)
     with pytest.raises(NotAdmitted, match="the node rejected this operator: it was removed from the cluster"):
         await Client.connect_tls(folder, address)
     with pytest.raises(PeerUnreachable, match="refused") as away:

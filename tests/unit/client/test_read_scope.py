@@ -1,6 +1,7 @@
 """Callers can see that a read is stale, and can demand a confirmed one. Nothing is changed on a stale answer."""
 
 import asyncio
+import time
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -9,7 +10,7 @@ import pytest
 from dfs_core.client import Client, IfExists, NoMajority, NotFound, SyncClient, confirmed_reads, track_reads
 from dfs_core.filesystem import DfsFileSystem, StaleReadWarning
 from dfs_core.paths import SelectedNode
-from tests.support.virtual_time import advance_until
+from tests.support.virtual_time import advance, advance_until
 
 
 async def listed(items):
@@ -32,7 +33,7 @@ async def test_every_read_is_tracked_and_can_be_confirmed(world, tmp_path):
             lambda: client.find_files(missing),
             lambda: listed(client.keys(world.key())),
             lambda: listed(client.history(key)),
-            lambda: client.version_at(key, datetime.now(UTC)),
+            lambda: client.version_at(key, datetime.fromtimestamp(time.time(), UTC)),
             lambda: client.verify(key),
             client.list_access,
             lambda: client.find_access(access.access_key_id),
@@ -82,6 +83,7 @@ async def test_a_confirmed_read_moves_to_a_node_that_has_a_leader(own_world, mon
             assert (await client.status()).node == str(other.node_id)
 
 
+@pytest.mark.real_time
 async def test_the_blocking_client_and_fsspec_follow_the_flag(world):
     await world.put("d/a")
     folder, control = world.key("d"), str(world.control)
@@ -111,16 +113,13 @@ async def test_the_blocking_client_and_fsspec_follow_the_flag(world):
 
 
 async def test_commands_warn_or_refuse(world, tmp_path):
-    """In this world a write would succeed, as it does when the leader returns between the read and the write.
-
-    Takes a second, so that there is a point in time after the uploads.
-    """
+    """In this world a write would succeed, as it does when the leader returns between the read and the write."""
     await world.put("d/a", "d/gone")
     folder = world.key("d")
     await world.client.remove(f"{folder}/gone")
     (tmp_path / "a").write_bytes(b"newer")
-    await asyncio.sleep(1.0)
-    now, path = f"{datetime.now():%Y-%m-%d %H:%M:%S}", str(tmp_path / "a")
+    await advance(1)  # `--at` below has whole seconds
+    now, path = f"{datetime.fromtimestamp(time.time()):%Y-%m-%d %H:%M:%S}", str(tmp_path / "a")
     with world.without_leader():
         for command in (
             ("access", "list"),

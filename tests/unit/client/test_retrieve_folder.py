@@ -91,7 +91,9 @@ async def test_a_retrieved_folder_never_has_wider_permissions_than_stored(client
     assert not watcher.problems
     assert len(watcher.came) == 2 + 1000 * (pages - 1), "folders are no files"
     assert seen == {mode & 0o1777 | 0o700}
-    assert (mode_of(out), mode_of(out / "in"), mode_of(out / "in" / "empty")) == (0o700, mode, mode)
+    assert (mode_of(out), mode_of(out / "in")) == (0o700, mode)
+    (out / "in").chmod(0o700)  # only root could look inside otherwise
+    assert mode_of(out / "in" / "empty") == mode
     assert mode_of(out / "in" / "deeper") == 0o755
     assert len(tree(out)) == len(watcher.came)
 
@@ -425,13 +427,12 @@ async def test_a_download_continues_after_a_lost_connection(client, world, put, 
     assert watcher.bytes == len(data)
 
 
-async def test_a_node_that_does_not_return_ends_the_run(client, world, put, tmp_path, monkeypatch):
-    monkeypatch.setattr(lost_links, "RECONNECT_DELAYS_S", (0.0, 0.0))
+async def test_a_node_that_does_not_return_ends_the_run(client, world, put, tmp_path):
     await put("t/a", bytes(MIB))
     world.answers[RetrieveFile] = lambda _: world.link.drop("the node is gone")
     with pytest.raises(PeerUnreachable, match=r"^the node: "):
         await bring(client, tmp_path)
-    assert len(world.asked(RetrieveFile)) == 3
+    assert len(world.asked(RetrieveFile)) == 1 + len(lost_links.RECONNECT_DELAYS_S)
     assert len(world.asked(ListKeys)) == 1
 
 

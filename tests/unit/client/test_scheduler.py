@@ -8,28 +8,20 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
-from dfs_core.client.folders import batch_listing_and_hashing, watch
+from dfs_core.client.folders import watch
 from dfs_core.client.folders.changing_files import ChangingFiles
 from dfs_core.client.folders.scheduler import PASS_BYTES
-from dfs_core.client.sync_service import worker
+from dfs_core.client.folders.sync_loop import FILE_RETRY_S
 from dfs_core.client.sync_service.status_text import details, summary
 from dfs_core.encoding.control_messages import RetrieveFile, StoreFileWith
 from dfs_core.errors import InvalidInput, NoMajority
 from dfs_core.limits import KIB, MIB
-from tests.support.sync_machines import Machine, soon
-from tests.support.virtual_time import advance_until
+from tests.support.sync_machines import Machine
+from tests.support.virtual_time import advance, advance_until
 
 from .conftest import on_disk, write
 
 FILM = bytes(PASS_BYTES + 1)
-
-
-@pytest.fixture(autouse=True)
-def impatient(monkeypatch):
-    monkeypatch.setattr(watch, "DEBOUNCE_S", 0.02)
-    monkeypatch.setattr(batch_listing_and_hashing, "LEADER_WAIT_S", 0.0)
-    with soon():
-        yield
 
 
 @pytest.fixture
@@ -89,10 +81,12 @@ async def test_a_file_that_is_being_written_waits_while_others_are_synced(machin
         with (folder / "one").open("ab", buffering=0) as file:
             file.write(b"more")
             (folder / "two").rename(folder / "renamed")
-            state = await machine.until(lambda state: has_done("rename", "renamed")(state) and state.pending_files == 1)
+            state = await advance_until(
+                machine.state, lambda state: has_done("rename", "renamed")(state) and state.pending_files == 1
+            )
             assert (state.state, [one.name for one in state.pending]) == ("working", ["one"])
             assert len((await world.client.page_history(world.key("k/one"))).entries) == 1
-        await machine.until(is_same)
+        await advance_until(machine.state, is_same)
     assert await world.client.retrieve(world.key("k/one")) == (folder / "one").read_bytes()
 
 
@@ -129,11 +123,11 @@ async def test_small_changes_do_not_wait_for_a_large_transfer(machine, world, fo
         await world.put("k/answer")
         machine.wish("run")
         for done in (("store", "letter"), ("remove", "one"), ("retrieve", "answer")):
-            await machine.until(has_done(*done))
-        state = await machine.until(lambda state: state.wish_ms and state.pending_files == 1)
+            await advance_until(machine.state, has_done(*done))
+        state = await advance_until(machine.state, lambda state: state.wish_ms and state.pending_files == 1)
         assert (state.state, state.pending[0].name, state.pending_bytes) == ("working", "d/film", len(FILM))
         stall.over.set()
-        state = await machine.until(is_same)
+        state = await advance_until(machine.state, is_same)
     assert [one.act for one in state.recent if "film" in one.name] == [act]
     assert await world.names() == [f"k/{name}" for name in sorted(on_disk(folder))]
     assert state.files == 5 and (folder / "d/film").read_bytes() == FILM
@@ -159,9 +153,9 @@ async def test_a_change_of_a_file_that_is_being_uploaded_is_not_lost(machine, wo
             await world.put("k/d/film", data=b"theirs")
             expected = {"film": b"theirs", "film.conflict": FILM}
         write(folder / "letter")
-        await machine.until(has_done("store", "letter") if expected else lambda state: is_same(state))
+        await advance_until(machine.state, has_done("store", "letter") if expected else lambda state: is_same(state))
         stall.over.set()
-        state = await machine.until(is_same)
+        state = await advance_until(machine.state, is_same)
     stored = {name[4:17]: await world.client.retrieve(world.key(name)) for name in await world.names("k/d/")}
     assert stored == expected
     assert has_done("rename", "d/movie")(state) == (change == "renamed")
@@ -172,16 +166,18 @@ async def test_a_file_that_is_purged_after_its_large_upload_does_not_return(mach
     os.utime(folder / "film", (0, 0))  # it is at rest
     async with machine.running(lambda state: is_same(state) and has_done("store", "film")(state)):
         await world.client.remove([world.key("k/film")], purge=True)
-        await machine.until(lambda state: is_same(state) and sum(one.name == "film" for one in state.recent) == 2)
+        await advance_until(
+            machine.state, lambda state: is_same(state) and sum(one.name == "film" for one in state.recent) == 2
+        )
     assert "k/film" not in await world.names() and not (folder / "film").exists()
 
 
 async def test_a_download_of_a_removed_file_is_cancelled_and_leaves_nothing(machine, world, folder):
     async with machine.running(is_same):
         stall = await start_film(world, folder, "retrieve")
-        await machine.until(lambda state: state.pending_files)
+        await advance_until(machine.state, lambda state: state.pending_files)
         await world.client.remove([world.key("k/d/film")])
-        await machine.until(is_same)
+        await advance_until(machine.state, is_same)
         stall.over.set()
     assert sorted(path.name for path in folder.iterdir()) == ["one", "three", "two"]
     assert not (await world.client.page_keys(world.key("k/d"), folders=True)).entries
@@ -194,7 +190,7 @@ async def test_a_file_that_was_renamed_and_changed_is_removed_only_after_its_upl
         stall = await start_film(world, folder, "store")
         assert "k/old" in await world.names()
         stall.over.set()
-        await machine.until(lambda state: is_same(state) and has_done("remove", "old")(state))
+        await advance_until(machine.state, lambda state: is_same(state) and has_done("remove", "old")(state))
 
 
 @pytest.mark.parametrize("act", ["store", "retrieve"])
@@ -214,9 +210,9 @@ async def test_an_interrupted_transfer_is_made_again(machine, world, folder, act
         else:
             world.refuse(StoreFileWith if act == "store" else RetrieveFile, NoMajority([]))
             stall.over.set()
-            await machine.until(lambda state: "majority" in state.problem)
+            await advance_until(machine.state, lambda state: "majority" in state.problem)
             world.answers.clear()
-        await machine.until(lambda state: is_same(state) and has_done(act, "d/film")(state))
+        await advance_until(machine.state, lambda state: is_same(state) and has_done(act, "d/film")(state))
     assert await world.client.retrieve(world.key("k/d/film")) == (folder / "d/film").read_bytes() == FILM
 
 
@@ -241,7 +237,7 @@ async def test_a_download_only_folder_undoes_local_changes(world, tmp_path, fold
     async with machine.running(is_same):
         (folder / "deleted").unlink()
         write(folder / "changed", "damaged")
-        state = await machine.until(lambda state: is_same(state) and state.conflicts)
+        state = await advance_until(machine.state, lambda state: is_same(state) and state.conflicts)
     assert sorted(on_disk(folder).values()) == [b"damaged", b"x", b"x", b"x"] and state.files == 3
     assert "delete or rename the conflict copy" in list(details(added, state))[-1]
 
@@ -251,19 +247,19 @@ async def test_a_folder_with_a_failed_file_is_not_in_sync(machine, world, folder
     async with machine.running(is_same):
         world.refuse(StoreFileWith, InvalidInput("refused"))
         (folder / "new").write_bytes(content)
-        state = await machine.until(lambda state: state.problems and state.state != "working")
+        state = await advance_until(machine.state, lambda state: state.problems and state.state != "working")
         assert (state.state, summary(state)) == ("trouble", "1 file not synced; will retry")
         world.answers.clear()
-        await machine.until(is_same)
+        await advance(FILE_RETRY_S[0])
+        await advance_until(machine.state, is_same)
         await advance_until(world.names, lambda names: "k/new" in names)
 
 
-async def test_an_idle_folder_is_not_in_sync_while_its_node_has_no_leader(machine, world, monkeypatch):
-    monkeypatch.setattr(worker, "LEADER_CHECK_S", 0.05)
+async def test_an_idle_folder_is_not_in_sync_while_its_node_has_no_leader(machine, world):
     async with machine.running(is_same):
         with world.without_leader():
-            await machine.until(lambda state: "majority" in state.problem)
-        await machine.until(is_same)
+            await advance_until(machine.state, lambda state: "majority" in state.problem)
+        await advance_until(machine.state, is_same)
 
 
 def test_a_file_that_is_closed_after_each_write_soon_waits_until_it_rests():
@@ -279,10 +275,12 @@ async def test_an_upload_only_folder_undoes_changes_in_the_cluster_but_not_in_a_
     async with machine.running(is_same):
         await world.client.remove([world.key("k/removed")])
         await world.put("k/replaced", data=b"theirs")
-        await machine.until(lambda state: is_same(state) and len(state.recent) == 5)
+        await advance_until(machine.state, lambda state: is_same(state) and len(state.recent) == 5)
         assert [await world.client.retrieve(world.key(f"k/{name}")) for name in on_disk(folder)] == [b"mine"] * 3
         await world.put("k/replaced", data=b"theirs")
-        await machine.until(lambda state: summary(state) == "in sync at the last check")
+        await advance_until(machine.state, lambda state: summary(state) == "in sync at the last check")
         assert await world.client.retrieve(world.key("k/replaced")) == b"theirs"
         machine.wish("run")
-        await machine.until(lambda state: summary(state) == "both sides are the same" and len(state.recent) == 6)
+        await advance_until(
+            machine.state, lambda state: summary(state) == "both sides are the same" and len(state.recent) == 6
+        )

@@ -27,7 +27,7 @@ from dfs_core.client.folders.restore import removed_below, restore_all
 from dfs_core.encoding.control_messages import GetHistory, ListKeys, StoreFile, StoreFiles, VersionPage
 from dfs_core.errors import FileUnusable, InvalidInput, NoMajority, NotEnoughCopies, NotFound
 from dfs_core.limits import FILES_IN_FLIGHT, MIB
-from tests.support.virtual_time import advance_until
+from tests.support.virtual_time import advance
 
 from .conftest import Watcher, fill, names, put_all, write
 
@@ -57,8 +57,7 @@ async def test_a_folder_tree_is_stored_under_its_names_with_few_files_at_once(cl
     may_end = world.hold(kind)
     watcher = Watcher()
     running = asyncio.create_task(store_roots(client, [Root(str(tmp_path / "tree"), "t", True)], watcher))
-    await advance_until(lambda: len(world.asked(kind)) >= most)
-    assert await client.peers(), "a round trip later there still are no more"
+    await advance(1)
     assert len(world.asked(kind)) == most
     may_end.set()
     await running
@@ -153,8 +152,7 @@ async def test_a_folder_that_is_moved_away_during_the_upload_is_an_error(client,
     assert [problem.name for problem in watcher.problems] == [str(tree)]
 
 
-async def test_an_error_that_concerns_all_files_ends_the_run(client, world, each_version, tmp_path, monkeypatch):
-    monkeypatch.setattr(many, "PEER_WAIT_S", 0.001)
+async def test_an_error_that_concerns_all_files_ends_the_run(client, world, each_version, tmp_path):
     make_tree(tmp_path / "tree", 300)
     for kind in (StoreFile, StoreFiles):
         world.refuse(kind, NoMajority(["ab" * 32]))
@@ -168,13 +166,16 @@ async def test_an_error_that_concerns_all_files_ends_the_run(client, world, each
 
 async def test_a_second_run_sends_only_missing_files(client, world, tmp_path):
     files = make_tree(tmp_path / "tree", 1000)
-    first, second = Watcher(), Watcher()
+
+    class Interrupting(Watcher):
+        def stored(self, found, outcome):
+            super().stored(found, outcome)
+            if len(self.done) == 100:
+                running.cancel()
+
+    first, second = Interrupting(), Watcher()
     root = Root(str(tmp_path / "tree"), "t", True)
     running = asyncio.create_task(store_roots(client, [root], first))
-    async with asyncio.timeout(10):
-        while len(first.done) < 100:
-            await asyncio.sleep(0)
-    running.cancel()
     with pytest.raises(asyncio.CancelledError):
         await running
     stored = set(await names(client))
@@ -324,9 +325,8 @@ async def test_links_are_not_sent_to_an_older_node(client, tmp_path, monkeypatch
         await store_roots(client, [Root(str(tmp_path), "t", True)], Watcher(), keep_links=True)
 
 
-async def test_an_upload_is_retried_if_an_older_node_lost_its_peers(client, world, each_version, tmp_path, monkeypatch):
+async def test_an_upload_is_retried_if_an_older_node_lost_its_peers(client, world, each_version, tmp_path):
     """It was stopped for a minute, say. A newer one has waited for them itself."""
-    monkeypatch.setattr(many, "PEER_WAIT_S", 0.001)
     (tmp_path / "a").write_bytes(b"x" * 100_000)
 
     def short_at_first(_):

@@ -10,7 +10,6 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from dfs_core.client.folders import batch_listing_and_hashing, watch
 from dfs_core.client.sync_service import daemon, worker
 from dfs_core.client.sync_service.add import add, examine, new_synced_folder
 from dfs_core.client.sync_service.config import NodeTarget, find, load_folders
@@ -18,21 +17,13 @@ from dfs_core.client.sync_service.state import write_state
 from dfs_core.client.sync_service.status_text import details, summary
 from dfs_core.encoding.control_messages import FileStored, GetStatus, StoreFileWith
 from dfs_core.errors import InvalidInput, NoMajority, NotFound, OutcomeUnknown
-from tests.support.sync_machines import Machine, soon
-from tests.support.virtual_time import advance_until
+from tests.support.sync_machines import Machine
+from tests.support.virtual_time import advance, advance_until
 
 from .conftest import on_disk, refusing, write
 
 ANSWERS = ("delete", "bring-back")
 MACHINE = platform.node().partition(".")[0]
-
-
-@pytest.fixture(autouse=True)
-def impatient(monkeypatch):
-    monkeypatch.setattr(watch, "DEBOUNCE_S", 0.02)
-    monkeypatch.setattr(batch_listing_and_hashing, "LEADER_WAIT_S", 0.0)
-    with soon():
-        yield
 
 
 @pytest.fixture
@@ -56,10 +47,10 @@ async def test_a_listed_folder_stays_in_sync_through_restarts_and_a_lost_node(ma
     async with machine.running(lambda state: is_same(state) and state.recent[0].act == "remove"):
         assert await world.names() == ["k/c"]
         async with world.stopped():
-            state = await machine.until(lambda state: state.state == "trouble")
+            state = await advance_until(machine.state, lambda state: state.state == "trouble")
             assert "node" in state.problem
             (folder / "d").write_text("d")
-        await machine.until(lambda state: is_same(state) and state.recent[0].name == "d")
+        await advance_until(machine.state, lambda state: is_same(state) and state.recent[0].name == "d")
     assert await world.names() == ["k/c", "k/d"]
     assert f"{folder} is not being synced: {state.problem}" in caplog.messages
 
@@ -73,17 +64,17 @@ async def test_what_looks_like_a_missing_disk_waits_for_an_answer_while_all_else
             gone = on_disk(folder)
             for name in gone:
                 (folder / name).unlink()
-            state = await machine.until(lambda state: state.state == "waits")
+            state = await advance_until(machine.state, lambda state: state.state == "waits")
             assert [(one.count, one.wish[:6]) for one in state.questions] == [(len(gone), "remove")]
             said = " ".join(details(load_folders(machine.place)[0], state))
             assert "--yes" not in said
             assert all(f"'dfs-core folder resume '{machine.world.key('k')}' --{answer}'" in said for answer in ANSWERS)
             await advance_until(world.client.status, lambda status: MACHINE in {one.waits_on for one in status.folders})
             (folder / new).write_text(new)
-            await machine.until(lambda state, new=new: state.recent[0].name == new)
+            await advance_until(machine.state, lambda state, new=new: state.recent[0].name == new)
             assert len(await world.names()) == len(gone) + 1
             machine.wish(act)
-            await machine.until(is_same)
+            await advance_until(machine.state, is_same)
             assert "".join(sorted(on_disk(folder))) == left
             assert await world.names() == [f"k/{name}" for name in left]
 
@@ -93,15 +84,15 @@ async def test_a_folder_that_is_gone_is_neither_made_nor_emptied_and_may_come_ba
     (folder / "a").write_text("a")
     async with machine.running(is_same):
         folder.rename(tmp_path / "away")
-        state = await machine.until(lambda state: state.state == "waits")
+        state = await advance_until(machine.state, lambda state: state.state == "waits")
         assert "is missing" in state.questions[0].text
         assert not folder.exists() and await world.names() == ["k/a"]
         (tmp_path / "away").rename(folder)
-        await machine.until(is_same)
+        await advance_until(machine.state, is_same)
         shutil.rmtree(folder)
-        await machine.until(lambda state: state.state == "waits")
+        await advance_until(machine.state, lambda state: state.state == "waits")
         machine.wish("keep")
-        await machine.until(is_same)
+        await advance_until(machine.state, is_same)
     assert on_disk(folder) == {"a": b"a"}
 
 
@@ -117,7 +108,7 @@ async def test_only_deletions_made_while_a_folder_was_listed_are_propagated(mach
 
     await add_again()
     async with machine.running():
-        await machine.until(is_same)
+        await advance_until(machine.state, is_same)
     assert "k/theirs" in await world.names() and (folder / "own").exists()
     for name in "abc":
         (folder / name).write_text("x")
@@ -148,16 +139,16 @@ async def test_an_answer_is_given_once_whatever_happens_to_the_state_and_the_clo
         for name, at_ms in (("b", 2_000), ("c", 1_000)):
             monkeypatch.setattr("dfs_core.client.sync_service.config.now_ms", lambda at_ms=at_ms: at_ms)
             empty(folder)
-            await machine.until(lambda state: state.state == "waits")
+            await advance_until(machine.state, lambda state: state.state == "waits")
             machine.wish("remove")
-            await machine.until(is_same)
+            await advance_until(machine.state, is_same)
             assert await world.names() == []
             fill_three(folder, name)
-            await machine.until(lambda state: state.files == 3)
+            await advance_until(machine.state, lambda state: state.files == 3)
     empty(folder)
     (machine.place / "tree.state").write_text("")
     async with machine.running():
-        await machine.until(lambda state: state.state == "waits")
+        await advance_until(machine.state, lambda state: state.state == "waits")
     assert await world.names() == ["k/c0", "k/c1", "k/c2"]
 
 
@@ -166,9 +157,9 @@ async def test_requesting_a_comparison_confirms_no_deletion(machine, world, fold
     fill_three(folder, "a")
     async with machine.running(is_same):
         empty(folder)
-        before = await machine.until(lambda state: state.state == "waits")
+        before = await advance_until(machine.state, lambda state: state.state == "waits")
         machine.wish("run")
-        await machine.until(lambda state: state.wish_ms > before.wish_ms and state.state != "working")
+        await advance_until(machine.state, lambda state: state.wish_ms > before.wish_ms and state.state != "working")
         assert await world.names() == ["k/a0", "k/a1", "k/a2"]
 
 
@@ -184,28 +175,27 @@ async def test_an_answer_that_waits_for_the_cluster_is_for_the_shown_files_only(
             (folder / name).unlink(missing_ok=True)
 
     async with machine.running():
-        await machine.until(is_same)
+        await advance_until(machine.state, is_same)
     unmount(19)
     async with machine.running(lambda state: state.questions and state.questions[0].count == 19):
         with world.without_leader():
             machine.wish(act)
-            await machine.until(lambda state: state.state == "trouble")
+            await advance_until(machine.state, lambda state: state.state == "trouble")
             unmount(20)
-        state = await machine.until(lambda state: state.state != "trouble" and state.wish_ms)
+        state = await advance_until(machine.state, lambda state: state.state != "trouble" and state.wish_ms)
         if act == "remove":
             assert [one.count for one in state.questions] == [20] and len(await world.names()) == 20
             machine.wish(act)
-        await machine.until(is_same)
+        await advance_until(machine.state, is_same)
     assert len(on_disk(folder)) == len(await world.names()) == (0 if act == "remove" else 20)
 
 
-async def test_a_folder_is_not_reported_in_sync_while_changes_are_debounced(machine, folder, monkeypatch):
+async def test_a_folder_is_not_reported_in_sync_while_changes_are_debounced(machine, folder):
     machine.add(folder, direction="up")
     write(folder / "old")  # an empty directory would get a folder entry, which causes an event
-    monkeypatch.setattr(watch, "DEBOUNCE_S", 3600.0)
     async with machine.running(is_same):
         (folder / "a").write_text("a")
-        state = await machine.until(lambda state: state.state == "working")
+        state = await advance_until(machine.state, lambda state: state.state == "working")
         assert (state.pending_files, summary(state)) == (0, "comparing")
 
 
@@ -213,13 +203,13 @@ async def test_a_download_only_folder_waits_for_files_and_can_be_recreated(machi
     machine.add(folder, direction="down")
     async with machine.running(is_same):
         await world.put("k/a")
-        await machine.until(lambda state: state.files == 1)
+        await advance_until(machine.state, lambda state: state.files == 1)
     shutil.rmtree(folder)
     async with machine.running(lambda state: state.state == "waits") as state:
         said = " ".join(details(load_folders(machine.place)[0], state))
         assert "--bring-back" in said and "restore" not in said
         machine.wish("keep")
-        await machine.until(is_same)
+        await advance_until(machine.state, is_same)
     assert on_disk(folder) == {"a": b"x"}
 
 
@@ -234,14 +224,14 @@ async def test_a_folder_resumes_soon_after_the_cluster_has_a_leader_again(machin
     async with machine.running(is_same):
         with world.without_leader():
             (folder / "a").write_text("a")
-            await machine.until(lambda state: state.state == "trouble")
-        await machine.until(lambda state: is_same(state) and state.files == 1)
-        monkeypatch.setattr(worker, "ERROR_RETRY_S", (0.05, 3600.0))
+            await advance_until(machine.state, lambda state: state.state == "trouble")
+        await advance_until(machine.state, lambda state: is_same(state) and state.files == 1)
+        monkeypatch.setattr(worker, "ERROR_RETRY_S", (1.0, 3600.0))
         async with world.stopped():
-            await machine.until(lambda state: state.state == "trouble")
-            await asyncio.sleep(0.3)  # it tries again and again
+            await advance_until(machine.state, lambda state: state.state == "trouble")
+            await advance(10)  # it tries again and again
             world.answers[GetStatus] = fail_once
-        await machine.until(is_same)
+        await advance_until(machine.state, is_same)
 
 
 @pytest.mark.parametrize("next_", ["is stored", "is refused at first", "comes from others"])
@@ -250,7 +240,7 @@ async def test_an_upload_whose_response_was_lost_causes_no_conflict_later(machin
     machine.add(folder)
     is_refused = next_ == "is refused at first"
     # Only the next process tries it again.
-    monkeypatch.setattr(worker, "UNAVAILABLE_RETRY_S", (0.05, 3600.0) if is_refused else (3600.0,))
+    monkeypatch.setattr(worker, "UNAVAILABLE_RETRY_S", (1.0, 3600.0) if is_refused else (3600.0,))
     (folder / "a").write_text("first")
 
     def lose_answer(stored):
@@ -263,12 +253,16 @@ async def test_an_upload_whose_response_was_lost_causes_no_conflict_later(machin
     async with machine.running(is_same):
         world.changes[FileStored] = lose_answer
         (folder / "a").write_text("sent")
-        await machine.until(lambda state: state.state == "trouble" and (not is_refused or "majority" in state.problem))
+        await advance_until(
+            machine.state, lambda state: state.state == "trouble" and (not is_refused or "majority" in state.problem)
+        )
         world.answers.clear()
     if others:
         await world.put("k/a", data=b"theirs")
     async with machine.running():
-        await machine.until(lambda state: is_same(state) and state.recent[0].act in ("store", "retrieve"))
+        await advance_until(
+            machine.state, lambda state: is_same(state) and state.recent[0].act in ("store", "retrieve")
+        )
     assert on_disk(folder) == {"a": b"theirs" if others else b"changed at once"}
     assert await world.client.retrieve(world.key("k/a")) == (folder / "a").read_bytes()
 
@@ -277,12 +271,12 @@ async def test_an_unrecorded_download_does_not_conflict_with_the_next_version(ma
     machine.add(folder)
     (folder / "a").write_text("first")
     async with machine.running():
-        await machine.until(is_same)
+        await advance_until(machine.state, is_same)
     for content in (b"second", b"the third"):
         await world.put("k/a", data=content)
     (folder / "a").write_text("second")  # as after a power cut, or with a full disk
     async with machine.running():
-        await machine.until(lambda state: is_same(state) and state.recent[0].act == "retrieve")
+        await advance_until(machine.state, lambda state: is_same(state) and state.recent[0].act == "retrieve")
     assert on_disk(folder) == {"a": b"the third"}
 
 
@@ -291,17 +285,18 @@ async def test_a_pause_and_a_change_of_the_list_take_effect_immediately(machine,
     async with machine.running(is_same):
         machine.change(lambda folders: folders.__setitem__(0, msgspec.structs.replace(made, paused=True)))
         other = machine.add(tmp_path / "other", "o")
-        await machine.until(is_same, 1)  # the daemon has read the list
+        await advance_until(lambda: machine.state(1), is_same)  # the daemon has read the list
         (folder / "a").write_text("a")
         (tmp_path / "other/b").write_text("b")
-        await machine.until(lambda state: state.files == 1, 1)
+        await advance_until(lambda: machine.state(1), lambda state: state.files == 1)
         assert await world.names() == ["o/b"]
         machine.change(lambda folders: folders.__setitem__(slice(None), [made]))
-        await machine.until(lambda state: state.files == 1)
+        await advance_until(machine.state, lambda state: state.files == 1)
         assert await world.names() == ["k/a", "o/b"]
         await advance_until(lambda: not (machine.place / f"{other.id}.state").exists())
 
 
+@pytest.mark.real_time
 async def test_a_slow_write_does_not_replace_the_last_state_of_a_stopped_daemon(machine, folder, monkeypatch):
     began, may_end, written = threading.Event(), threading.Event(), []
 
@@ -327,7 +322,7 @@ async def test_unwatchable_directories_are_reported_with_the_remedy(machine, tmp
     monkeypatch.setattr(INotify, "add_watch", refusing(errno.ENOSPC))
     machine.add(tmp_path / "tree")
     async with machine.running():
-        state = await machine.until(lambda state: is_same(state) and state.notes)
+        state = await advance_until(machine.state, lambda state: is_same(state) and state.notes)
     assert "sudo sysctl fs.inotify.max_user_watches" in " ".join(details(load_folders(machine.place)[0], state))
 
 
@@ -340,7 +335,7 @@ async def test_a_conflict_is_listed_until_somebody_has_chosen(machine, world, fo
         assert Path(copy).read_text() == "mine" and (folder / "letter.txt").read_text() == "theirs"
         assert sum("conflicts with the stored version" in line for line in machine.log) == 1
         Path(copy).replace(folder / "letter.txt")
-        await machine.until(lambda state: not state.conflicts)
+        await advance_until(machine.state, lambda state: not state.conflicts)
         await advance_until(world.names, lambda names: names == ["k/letter.txt"])
 
 

@@ -20,6 +20,7 @@ from dfs_core.client.sync_service.status_text import database_advice
 from dfs_core.client.sync_service.worker import existing_conflict_copies
 from dfs_core.errors import FileUnusable, Unconfirmed
 from tests.support.sync_machines import Machine
+from tests.support.virtual_time import advance_until
 
 from .conftest import Watcher, fill, on_disk, write
 
@@ -172,9 +173,8 @@ async def test_a_database_that_is_opened_during_the_sync_stays(sync, start, a, b
     assert (await sync(a, on_plan=lambda steps: start(a))).acts == []
 
 
-async def test_the_sync_service_continues_when_a_reader_closes_the_database(world, sync, start, a, b, monkeypatch):
+async def test_the_sync_service_continues_when_a_reader_closes_the_database(world, sync, start, a, b):
     """Closing a file that was only read causes no event."""
-    monkeypatch.setattr("dfs_core.client.folders.scheduler.POLL_S", 0.05)
     start(a).add(1).close()
     await sync(a, b)
     start(b).add("b").close()
@@ -187,7 +187,7 @@ async def test_the_sync_service_continues_when_a_reader_closes_the_database(worl
         async with machine.running(lambda state: state.problems) as state:
             assert "open in cat" in state.problems[0]
             reader.communicate()
-            await machine.until(lambda state: state.recent and not state.problems)
+            await advance_until(machine.state, lambda state: state.recent and not state.problems)
     assert databases(a) == ["1b"]
 
 

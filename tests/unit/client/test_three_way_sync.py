@@ -31,7 +31,8 @@ from dfs_core.encoding.sync_checkpoint_messages import GetSyncCheckpoint
 from dfs_core.errors import OutcomeUnknown, Unconfirmed
 from dfs_core.limits import CLIENT_BLOCK_BYTES
 from dfs_core.replication.log.number_skip import NumberSkip
-from tests.support.sync_machines import Machine, soon
+from tests.support.sync_machines import Machine
+from tests.support.virtual_time import advance_until
 
 from .conftest import Watcher, damage, fill, on_disk, refusing, write
 from .test_folder_sync import BOTH, DOWN, UP, in_store, put, sent, store_all, sync_options, synchronise, synchronise_key
@@ -304,16 +305,16 @@ async def test_the_sync_service_brings_back_the_newer_files_of_a_restored_folder
         write(folder / name, "older", when_ns=10**18)
     machine = Machine(world, tmp_path / "machine")
     added = machine.add(folder)
-    with soon():
-        async with machine.running():
-            lines = list(details(added, await machine.until(lambda state: state.questions)))
-            assert [line.split(" versions")[0] for line in lines[1:]] == ["to store the older", "to get the newer"]
-            machine.wish("keep")
-            await machine.until(lambda state: state.state == "same")
+    async with machine.running():
+        lines = list(details(added, await advance_until(machine.state, lambda state: state.questions)))
+        assert [line.split(" versions")[0] for line in lines[1:]] == ["to store the older", "to get the newer"]
+        machine.wish("keep")
+        await advance_until(machine.state, lambda state: state.state == "same")
     assert [(folder / name).read_text() for name in "abc"] == ["a", "b", "c"]
     assert list(on_disk(folder).values()).count(b"older") == 3, "content that the cluster never had is kept"
 
 
+@pytest.mark.needs("git")
 async def test_a_restored_git_branch_waits_for_an_answer_but_git_commands_do_not(world, folder, other):
     def git(*words):
         command = ["git", "-c", "user.name=a", "-c", "user.email=a@example.org", *words]

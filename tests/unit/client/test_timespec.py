@@ -10,8 +10,8 @@ from dfs_core.client import InvalidInput, parse_moment
 
 @pytest.fixture(autouse=True)
 def berlin(monkeypatch):
-    """A time zone with summer time."""
-    monkeypatch.setenv("TZ", "Europe/Berlin")
+    """A time zone with summer time, spelled out because a system may lack the database of zones."""
+    monkeypatch.setenv("TZ", "CET-1CEST,M3.5.0,M10.5.0/3")
     time.tzset()
     yield
     monkeypatch.undo()

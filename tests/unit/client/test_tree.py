@@ -2,7 +2,6 @@
 # ruff: noqa: PTH101, PTH102, PTH115, PTH116, PTH211 (names are bytes here)
 
 import os
-import shutil
 import socket
 import stat
 import subprocess
@@ -27,6 +26,7 @@ from dfs_core.errors import FileUnusable, InvalidInput
 from dfs_core.local.state import ClusterRecord, save
 from dfs_core.model.ids import ClusterId, NodeId, check_key
 from dfs_core.store.data_dir import DataDir, Marker
+from tests.support import isolation
 
 from .conftest import Watcher
 
@@ -231,20 +231,21 @@ _trees = st.recursive(
 )
 
 
-def make(path: bytes, tree: object) -> None:
+def make(path: bytes, tree: object, granted: int) -> None:
+    """Create `tree`. Folders also get the permissions `granted`, and files get the read permissions among them."""
     if isinstance(tree, Thing):
         if tree.kind == "link":
             os.symlink(tree.content, path)
             return
         Path(os.fsdecode(path)).write_bytes(tree.content)
-        os.chmod(path, tree.mode)
+        os.chmod(path, tree.mode | granted & 0o444)
         os.utime(path, ns=(0, tree.mtime_ns))
         return
     folder, inside = tree
     os.mkdir(path)
     for name, thing in inside.items():
-        make(path + b"/" + name, thing)
-    os.chmod(path, folder.mode)
+        make(path + b"/" + name, thing, granted)
+    os.chmod(path, folder.mode | granted)
 
 
 def look(root: bytes) -> dict[bytes, Thing]:
@@ -265,13 +266,14 @@ def look(root: bytes) -> dict[bytes, Thing]:
     return found
 
 
+@pytest.mark.parametrize("granted", [0o500, pytest.param(0, marks=pytest.mark.needs("root"))], ids=["readable", "any"])
 @given(tree=_trees)
 @settings(max_examples=25, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
-async def test_any_folder_tree_round_trips(client, world, tree):
+async def test_any_folder_tree_round_trips(client, world, granted, tree):
     home = tempfile.mkdtemp()
     await world.empty()
     try:
-        make(os.fsencode(f"{home}/t"), tree)
+        make(os.fsencode(f"{home}/t"), tree, granted)
         wanted = look(os.fsencode(f"{home}/t"))
         watcher = Watcher()
         await store_roots(client, [root_of(f"{home}/t", recursive=True)], watcher, keep_links=True)
@@ -282,4 +284,4 @@ async def test_any_folder_tree_round_trips(client, world, tree):
             assert all(found.skipped and not found.differs for found in watcher.came) or not again
             watcher.came.clear()
     finally:
-        shutil.rmtree(home)
+        isolation.remove(Path(home))

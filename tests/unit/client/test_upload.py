@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from dfs_core.client import FileChanged, FileStored, FileUnusable, KeyDetail, NotEnoughCopies, SmallFile, upload
+from dfs_core.client import FileChanged, FileStored, FileUnusable, KeyDetail, NotEnoughCopies, SmallFile
 from dfs_core.client.tree import Walked, stat_path
 from dfs_core.client.upload import new_upload_id, open_file, open_found
 from dfs_core.encoding.control_messages import FilesStored, SettleStore, StatKey, StoreFile, StoreFiles
@@ -88,8 +88,7 @@ async def test_settling_is_repeated_without_a_majority_and_while_the_node_repair
     assert len(world.asked(SettleStore)) == 3
 
 
-async def test_a_node_that_does_not_return_leaves_the_outcome_unknown(client, world, monkeypatch):
-    monkeypatch.setattr(upload, "SETTLE_TIMEOUT_S", 0.2)
+async def test_a_node_that_does_not_return_leaves_the_outcome_unknown(client, world):
     world.changes[FileStored] = world.lose_link
     world.refuse(SettleStore, NoMajority([]))
     with pytest.raises(OutcomeUnknown) as caught:
@@ -142,6 +141,7 @@ async def test_a_small_file_is_checked_and_closed_when_it_is_opened(tmp_path):
     assert [block async for block in source.blocks()] == [b"tea"]
 
 
+@pytest.mark.real_time
 async def test_closing_during_a_read_is_safe(tmp_path):
     (tmp_path / "file").write_bytes(bytes(8 * CLIENT_BLOCK_BYTES))
     for _ in range(20):

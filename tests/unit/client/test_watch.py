@@ -21,7 +21,6 @@ from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.folders.watch import PendingChanges, sync_continuously
 from dfs_core.client.tree import Root
 from dfs_core.disk import mounts
-from tests.simulation.loop import VirtualLoop
 from tests.support.virtual_time import advance_until
 
 from .conftest import Watcher, fill, refusing, write
@@ -30,7 +29,6 @@ from .test_folder_sync import sync_options
 
 async def test_changes_are_debounced_and_too_many_cause_a_full_comparison():
     changes = PendingChanges()
-    changes.debounce_s = 0.01
     assert await changes.next(0) == set(), "after the time without a change, everything is compared"
     changes.add("k/a")
     changes.add("k/b")
@@ -79,18 +77,17 @@ class Waiting(Watcher):
 
 @contextlib.asynccontextmanager
 async def watching(world, folder, direction, key="k", **options):
-    """Changes are compared soon, and everything again soon after an error."""
+    """Run `sync --watch` within the block, and yield its watcher."""
     watcher = Waiting()
     sync = Synchroniser(world.client, folder, world.key(key), sync_options(direction, delete=True, **options), watcher)
     watcher.sync = sync
-    with patch.multiple(watching_module, DEBOUNCE_S=0.02, RETRY_S=(0.05,)):
-        task = asyncio.create_task(sync_continuously(sync, lambda: None))
-        try:
-            yield watcher
-        finally:
-            task.cancel()
-            with contextlib.suppress(asyncio.CancelledError):
-                await task
+    task = asyncio.create_task(sync_continuously(sync, lambda: None))
+    try:
+        yield watcher
+    finally:
+        task.cancel()
+        with contextlib.suppress(asyncio.CancelledError):
+            await task
 
 
 async def test_changes_on_disk_are_stored_while_the_node_restarts(world, folder):
@@ -129,7 +126,7 @@ async def test_changes_are_stored_under_the_prefix_as_the_cluster_spells_it(worl
     assert await world.names() == [f"{above}{stored}/a"]
 
 
-def test_comparisons_that_take_long_leave_the_machine_half_of_its_time(monkeypatch):
+async def test_comparisons_that_take_long_leave_the_machine_half_of_its_time(monkeypatch):
     """One saved file may need a comparison of everything. Only the first one must read what no event has named."""
     changes, runs = PendingChanges(), []
 
@@ -143,16 +140,12 @@ def test_comparisons_that_take_long_leave_the_machine_half_of_its_time(monkeypat
             runs.append((only, changed))
             await asyncio.sleep(20)
 
-    async def save_each_second() -> None:
-        monkeypatch.setattr(watching_module, "watch_changes", lambda _: contextlib.nullcontext(changes))
-        task = asyncio.create_task(sync_continuously(SlowFolder(), lambda: None))
-        for _ in range(1000):
-            await asyncio.sleep(1)
-            changes.add("k/a")
-        task.cancel()
-
-    with asyncio.Runner(loop_factory=VirtualLoop) as runner:
-        runner.run(save_each_second())
+    monkeypatch.setattr(watching_module, "watch_changes", lambda _: contextlib.nullcontext(changes))
+    task = asyncio.create_task(sync_continuously(SlowFolder(), lambda: None))
+    for _ in range(1000):
+        await asyncio.sleep(1)
+        changes.add("k/a")
+    task.cancel()
     first, *others = runs
     assert first == (set(), None)
     assert others == [({"k/a"}, {"k/a"})] * len(others)
@@ -169,7 +162,6 @@ async def test_folders_that_cannot_be_watched_are_named_once_and_compared_often(
     from inotify_simple import INotify
 
     monkeypatch.setattr(INotify, "add_watch", refusing(errno.ENOSPC))
-    monkeypatch.setattr(watching_module, "POLL_UNWATCHED_S", 0.05)
     write(folder / "a")
     async with watching(world, folder, Direction.BOTH) as watcher:
         await watcher.until("store k/a")
@@ -188,6 +180,7 @@ def fsevents(monkeypatch):
     return fsevents
 
 
+@pytest.mark.real_time
 async def test_watchfiles_follows_a_folder_that_the_disk_spells_differently(world, folder, fsevents, monkeypatch):
     """A symlink provides the second spelling."""
     spelled = folder.with_name("Spelled")
@@ -216,14 +209,13 @@ async def test_a_change_that_watchfiles_does_not_name_is_found(world, folder, fs
             raise ExceptionGroup("", [RuntimeError("error in underlying watcher")])
         while True:
             yield {(1, "/elsewhere/b")} if fault == "foreign path" else set()
-            await (written.wait() if fault == "foreign path" else asyncio.sleep(0.05))
+            await (written.wait() if fault == "foreign path" else asyncio.sleep(1))
 
     monkeypatch.setattr(fsevents, "awatch", awatch)
     if fault == "share":
         share = SimpleNamespace(mountpoint=str(folder.parent), device="//nas/home", fstype="smbfs", opts="rw")
         monkeypatch.setattr(mounts, "TABLE", folder / "missing")
         monkeypatch.setattr(psutil, "disk_partitions", lambda **_: [share])
-        monkeypatch.setattr(watching_module, "POLL_UNWATCHED_S", 0.05)
     write(folder / "a")
     async with watching(world, folder, Direction.UP) as watcher:
         await watcher.until("store k/a")
@@ -234,6 +226,7 @@ async def test_a_change_that_watchfiles_does_not_name_is_found(world, folder, fs
     assert all(text in note for text, note in zip(expected, watcher.notes, strict=True))
 
 
+@pytest.mark.real_time
 async def test_watchfiles_follows_a_folder_that_is_replaced(world, folder, fsevents, monkeypatch):
     monkeypatch.setattr(watching_module, "POLL_UNWATCHED_S", 0.05)
     write(folder / "a")
