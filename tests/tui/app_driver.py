@@ -1,7 +1,7 @@
 """Drive the real dashboard in tests, without a terminal.
 
-`dashboard` starts the app on a generated cluster with a manual clock. Its `Drive` sends keys, clicks and drops,
-advances the clock, and reads the screen as text.
+`dashboard` starts the app on a generated cluster. Its `Drive` sends keys, clicks and drops, lets time pass, and reads
+the screen as text. Keys and frames take no time.
 """
 
 import asyncio
@@ -17,16 +17,17 @@ from textual.pilot import Pilot
 from textual.widgets import Input
 
 import dfs_tui.app.dashboard as app_module
-import dfs_tui.cluster.controller_base as controller_module
 from dfs_tui.app.dashboard import DfsApp
 from dfs_tui.app.event_bridge import Bridge
+from dfs_tui.cluster.live_source import LiveSource
+from dfs_tui.cluster.source import Clock
 from dfs_tui.widgets.cells import UNICODE
+from tests.support.virtual_time import WITHIN_S
 from tests.tui.generated.cluster import GeneratedCluster
 from tests.tui.generated.source import GeneratedSource
-from tests.tui.worlds import HandClock
+from tests.tui.worlds import HandClock, PinnedClock
 
-PATIENCE_S = 40.0
-STEP_MAX_S = 0.5  # the largest step by which `Drive.until` advances the manual clock
+STEP_MAX_S = 0.5  # the largest step by which `Drive.until` advances the clock
 NEVER_S = 86400.0
 KEY_NAMES = {" ": "space", "/": "slash", ".": "full_stop", "-": "minus", "~": "tilde", "_": "underscore"}
 KEY_NAMES |= {":": "colon", "\r": "enter"}
@@ -38,29 +39,13 @@ def screen_lines(app):
         return [line.rstrip() for line in App.export_screenshot(app).splitlines()]
 
 
-class ClockOnTheWall(HandClock):
-    """A clock with the interface of `HandClock` that follows real time, for tests with real nodes."""
-
-    def now(self):
-        return time.monotonic()
-
-    def wall(self):
-        return time.time()
-
-    async def sleep(self, seconds):
-        await asyncio.sleep(seconds)
-
-    async def advance(self, seconds):
-        await asyncio.sleep(seconds)
-
-
 @dataclass
 class Drive:
     """A running dashboard, with methods that act as its user and read its screen."""
 
     app: DfsApp
     pilot: Pilot[None]
-    clock: HandClock
+    clock: Clock
     cluster: GeneratedCluster
 
     async def press(self, *keys):
@@ -68,9 +53,7 @@ class Drive:
         for key in keys:
             await self.pilot.press(key)
             self.app.call_later(self.app.drops.flush_keys)
-            await self.pilot.pause()
-            self.app.pump()
-            await self.pilot.pause()  # the first pause mounts what the key opened; this one paints it
+            await self.look()
 
     async def home(self):
         """Close dialogs, clear filters and marks, and go to the first row of the first view."""
@@ -124,7 +107,7 @@ class Drive:
 
     async def pass_time(self, seconds):
         """Advance the clock by `seconds`, and update the screen."""
-        await self.clock.advance(seconds)
+        await (self.clock.advance if isinstance(self.clock, HandClock) else asyncio.sleep)(seconds)
         await self.look()
 
     async def look(self):
@@ -166,13 +149,13 @@ class Drive:
 
     async def until(self, condition, *, seconds=0.1, what="the condition"):
         """Advance the clock until `condition` is true. Raises AssertionError with the screen's text after a timeout."""
-        try:
-            async with asyncio.timeout(PATIENCE_S):
-                while not condition():
-                    await self.pass_time(seconds)
-                    seconds = min(seconds * 1.2, STEP_MAX_S)
-        except TimeoutError:
-            raise AssertionError(f"timed out waiting for {what}; the screen:\n{self.text}") from None
+        end = self.clock.now() + WITHIN_S
+        while not condition():
+            assert self.clock.now() < end, f"timed out waiting for {what}; the screen:\n{self.text}"
+            await self.pass_time(seconds)
+            seconds = min(seconds * 1.5, STEP_MAX_S)
+        if (reaction_s := self.app.ignore_keys_until - time.monotonic()) > 0:  # a dialog has opened by itself
+            await asyncio.sleep(reaction_s)
 
     async def sees(self, text):
         """Wait until `text` is on screen."""
@@ -193,11 +176,8 @@ def unpainted():
 
 
 def keys_of(text):
-    """Return the key events for `text`, all with the current time, as in a burst."""
-    keys = [events.Key(KEY_NAMES.get(char, char), char) for char in text]
-    for key in keys:
-        key.time = keys[-1].time  # a busy machine may pause between two of them, which would split the burst
-    return keys
+    """Return the key events for `text`, as in a burst."""
+    return [events.Key(KEY_NAMES.get(char, char), char) for char in text]
 
 
 @asynccontextmanager
@@ -220,7 +200,7 @@ async def dashboard(
 
     The app processes cluster events only when the test drives it, never on its own timer.
     """
-    clock = clock or HandClock()
+    clock = clock or PinnedClock()
     cluster = GeneratedCluster(seed=7, nodes_wanted=nodes, keys_wanted=keys, busy=False, wall_s=clock.wall())
     app = DfsApp(Bridge(source or GeneratedSource(cluster, clock), clock), glyphs)
     app.bridge.folders.flat = not folders
@@ -228,17 +208,14 @@ async def dashboard(
         app.preferences.load(state)
     no_timer = mock.patch.multiple(app_module, PUMP_S=NEVER_S)
     no_refresh = mock.patch.object(DfsApp, "refresh_now", lambda _: None)  # no redraws that the test did not trigger
-    no_reaction_time = mock.patch.object(
-        controller_module, "REACTION_S", 0.0
-    )  # tests answer a dialog as soon as it opens
-    with no_timer, no_refresh, no_reaction_time, nullcontext() if paints else unpainted():
+    with no_timer, no_refresh, nullcontext() if paints else unpainted():
         async with app.run_test(size=size) as pilot:
             drive = Drive(app, pilot, clock, cluster)
-            if isinstance(clock, ClockOnTheWall):  # a real node may list its keys first, and uploads need its report
+            await pilot.pause()
+            if isinstance(source, LiveSource):  # a real node may list its keys first, and uploads need its report
                 await drive.until(lambda: app.bridge.view.freshest, seconds=0.01, what="the first report")
             else:
                 await drive.pass_time(1.0)
-            await drive.look()
             yield drive
 
 

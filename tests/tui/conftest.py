@@ -1,78 +1,47 @@
 """Fixtures for the dashboard's tests, and patches that make Textual faster under test.
 
-Tests wait for a condition, never for the CPU to become idle, which may not happen on a busy machine. Stylesheets are
-parsed and matched once per process instead of once per app.
+Tests wait until the event loop has nothing left to do, not for the CPU to become idle. Stylesheets are parsed and
+matched once per process instead of once per app.
 """
 
-import asyncio
 import re
-import time
 from collections import defaultdict
 
 import pytest
 import pytest_asyncio
 import textual.app
-import textual.pilot
 from textual.css import stylesheet
 from textual.css.stylesheet import Stylesheet
-from textual.pilot import Pilot, WaitForScreenTimeout
+from textual.pilot import Pilot
 from textual.widget import Widget
 
+from tests.support.virtual_time import advance, settle
 from tests.world import own_world, world, world_of_file
 
 __all__ = ("own_world", "world", "world_of_file")
 
-TURNS = 40  # event loop iterations: enough for a key to pass from the driver to the app to a widget, and for the redraw
-PAUSE_S = 0.002
 VARIABLE = re.compile(r"\$([\w-]+)")
 
 
-async def _run_briefly(min_sleep=0.0, max_sleep=0.0):
-    """Let the app run briefly. Replaces Textual's `wait_for_idle`, which waits for an idle process."""
-    for _ in range(TURNS):
-        await asyncio.sleep(0)
-    await asyncio.sleep(PAUSE_S)
+async def _settle(*_):
+    await settle()
 
 
-def _is_idle(pump):
-    """Return whether a Textual message pump has stopped, or has processed all its messages and waits for the next."""
-    ready = pump._message_queue.ready_event
-    return not pump.is_running or bool(ready._waiters and not ready.is_set())
-
-
-def _all_idle(app):
-    return all(map(_is_idle, (app, *app.screen.walk_children(with_self=True))))
-
-
-async def _processed(pilot, timeout=30.0):
-    """Wait until no widget has messages left to process. Returns False if the app has failed.
-
-    This replaces `Pilot._wait_for_screen`, which sends an extra message to every widget and so makes these tests a
-    third slower. It uses private attributes because Textual has no public way to check whether a widget is busy.
-    """
-    app, end, turns = pilot.app, time.monotonic() + timeout, 0
-    while not _all_idle(app):
-        if app.return_code:  # the app has crashed
-            return False
-        if time.monotonic() > end:
-            raise WaitForScreenTimeout("widgets still have messages to process")
-        turns += 1
-        await asyncio.sleep(0 if turns < TURNS else PAUSE_S)
-    return True
-
-
-_pause = Pilot.pause
-
-
-async def _pause_until_laid_out(pilot, delay=None):
-    """Pause like `Pilot.pause`, but do not return between a change of a widget and the layout that follows it.
-
-    A node's reply can arrive at the very end of a pause. A test would then read the new text at the old size of its
-    widget, cut off.
-    """
-    await _pause(pilot, delay)
-    while not _all_idle(pilot.app) and await _processed(pilot):
+async def _pause(pilot):
+    """Run the app until it has nothing left to do. Frames are drawn at once instead of 60 times a second."""
+    await settle()
+    while pilot.app.screen_stack and pilot.app.screen._update_timer._active.is_set():
         pilot.app.screen._on_timer_update()
+        await settle()
+
+
+_resize = Pilot.resize_terminal
+
+
+async def _resize_and_wait(pilot, width, height):
+    await _resize(pilot, width, height)
+    await advance(1 / 60)  # Textual collects resize events for half a frame
+    await pilot.pause()
 
 
 _parse, _parsed = stylesheet.parse, {}
@@ -120,11 +89,12 @@ def _apply_once(sheet, node, *, animate=False, cache=None):
 
 
 @pytest.fixture(autouse=True)
-def _quick_dashboards(monkeypatch):
-    monkeypatch.setattr(textual.app, "wait_for_idle", _run_briefly)
-    monkeypatch.setattr(textual.pilot, "wait_for_idle", _run_briefly)
-    monkeypatch.setattr(Pilot, "_wait_for_screen", _processed)
-    monkeypatch.setattr(Pilot, "pause", _pause_until_laid_out)
+def _quick_dashboards(request, monkeypatch):
+    if not request.node.get_closest_marker("real_time"):
+        monkeypatch.setattr(textual.app, "wait_for_idle", _settle)
+        monkeypatch.setattr(Pilot, "_wait_for_screen", _settle)
+        monkeypatch.setattr(Pilot, "pause", _pause)
+        monkeypatch.setattr(Pilot, "resize_terminal", _resize_and_wait)
     monkeypatch.setattr(stylesheet, "parse", _parse_once)
     monkeypatch.setattr(Stylesheet, "apply", _apply_once)
 

@@ -1,10 +1,10 @@
 """Show one dialog in an otherwise empty app, and record its result."""
 
-import asyncio
 from contextlib import asynccontextmanager
 
 from textual.app import App
 
+from tests.support.virtual_time import advance_until
 from tests.tui.app_driver import KEY_NAMES, unpainted
 from tests.tui.widget_host import STYLES, Hosted
 
@@ -27,18 +27,13 @@ class DialogHost(App[None]):
 class Shown(Hosted):
     """A dialog under test, with methods to type into it and to wait for text on screen."""
 
-    async def press(self, *keys):
-        await super().press(*keys)
-        await self.pilot.pause()
-
     async def sees(self, text):
         """Wait until `text` is on screen."""
-        try:
-            async with asyncio.timeout(10):
-                while text not in self.text:
-                    await self.pilot.pause(0.02)
-        except TimeoutError:
-            raise AssertionError(f"{text!r} never appeared; the screen:\n{self.text}") from None
+        await advance_until(self._drawn_text, lambda drawn: text in drawn)
+
+    async def _drawn_text(self):
+        await self.pilot.pause()
+        return self.text
 
     async def write(self, text):
         await self.press(*(KEY_NAMES.get(char, char) for char in text))

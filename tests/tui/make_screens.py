@@ -18,22 +18,20 @@ from unittest import mock
 from dfs_core.client import KeyDetail
 from dfs_core.client.folders.sync_pass_state import SyncOutcome
 from dfs_tui.app import cluster_switcher as clusters_module
-from dfs_tui.app import dashboard as app_module
 from dfs_tui.cluster import events
 from dfs_tui.cluster.shared_value_types import Level, LocalNode, NewNode, ProcessState
 from dfs_tui.local_pane import tasks
 from dfs_tui.local_pane.state import CompareResult, Comparison
 from dfs_tui.transfers import open_with
-from dfs_tui.transfers.retrieve_dialog import RetrieveDialog
+from tests.support.virtual_time import advance_until, virtual_time
 from tests.tui.app_driver import dashboard, make_tree
 from tests.tui.states import states
 from tests.tui.values import entry_of, replace
-from tests.tui.worlds import WALL_S, peers, report
+from tests.tui.worlds import WALL_S, HandClock, peers, report
 
 FOLDER = Path(__file__).parent / "screens"
 LARGE = (200, 60)
 SIZES = ((120, 36), (80, 24), LARGE)
-NEVER_S = 86400.0
 HOSTILE = (
     "\x1b[31mred\x1b]0;title\x07.txt",
     "[bold]markup[/bold] [link=x]y.txt",
@@ -52,23 +50,24 @@ LONG = (
 
 @contextmanager
 def fixed_environment():
-    """Use a temporary home directory and UTC, and turn off the app's redraw timer. Yield a sample directory in the
-    home.
-    """
+    """Use a temporary home directory and UTC. Yield a sample directory in the home."""
     with tempfile.TemporaryDirectory() as folder:
         changed = {"HOME": folder, "TZ": "UTC"}
         still_arrows = mock.patch("dfs_tui.home.node_map.FRAME_S", float("inf"))  # they move with each redraw
-        with mock.patch.dict(os.environ, changed), mock.patch.object(app_module, "PUMP_S", NEVER_S), still_arrows:
+        with mock.patch.dict(os.environ, changed), still_arrows:
             time.tzset()
             yield make_tree(Path(folder))
     time.tzset()
 
 
 async def _settle(drive, condition):
-    """Update the screen until `condition` is true, without advancing the clock."""
-    async with asyncio.timeout(40):
-        while not condition():
-            await drive.look()
+    """Update the screen until `condition` is true, without advancing the dashboard's clock."""
+
+    async def look():
+        await drive.look()
+        return condition()
+
+    await advance_until(look)
     await drive.look()
 
 
@@ -93,25 +92,23 @@ async def screens(size):
         app = drive.app
         if app.view_name == "keys" and app.keys.pane.table.cursor_id in app.bridge.listed.entries:
             await _inspected(drive)
-        if isinstance(app.screen, RetrieveDialog):  # it looks up its destination in a thread
-            await _settle(drive, lambda: all(worker.group != "destination" for worker in app.workers))
         found[name] = "\n".join(line.rstrip() for line in drive.text.splitlines()) + "\n"
 
     with fixed_environment() as tree:
         if size == LARGE:
-            async with dashboard(size=size) as drive:
+            async with dashboard(clock=HandClock(), size=size) as drive:
                 await _large(drive, keep)
             await _local_pane(size, tree, keep)
             return found
-        async with dashboard(size=size) as drive:
+        async with dashboard(clock=HandClock(), size=size) as drive:
             await _views(drive, keep)
             await _clusters(drive, keep)
             await _dialogs(drive, tree, keep)
             await _repair(drive, keep)
             await _lost(drive, keep)
-        async with dashboard(size=size) as drive:
+        async with dashboard(clock=HandClock(), size=size) as drive:
             await _space(drive, keep)
-        async with dashboard(size=size, keys=0) as drive:
+        async with dashboard(clock=HandClock(), size=size, keys=0) as drive:
             for key, name in (("1", "empty-cluster"), ("4", "empty-keys"), ("5", "empty-transfers")):
                 await drive.press(key)
                 await keep(name, drive)
@@ -125,7 +122,7 @@ async def screens(size):
             await drive.press("ctrl+d")
             await keep("dialog-delete-hostile", drive)
         await _local_pane(size, tree, keep)
-        async with dashboard(size=(50, 12)) as drive:
+        async with dashboard(clock=HandClock(), size=(50, 12)) as drive:
             await keep("too-small", drive)
         await states(size, keep)
     return found
@@ -148,7 +145,7 @@ def _announce(drive, entry):
 
 async def _local_pane(size, tree, keep):
     """Capture the local pane next to the cluster's folder of the same name, their comparison, and the sync dialog."""
-    async with dashboard(size=size, keys=0, folders=True) as drive:
+    async with dashboard(clock=HandClock(), size=size, keys=0, folders=True) as drive:
         for name in ("a b.raw", "sub/c.raw", "sub/d.raw", "theirs.txt"):
             _announce(drive, entry_of(f"pics/{name}", 1, 3000, WALL_S, 3))
         drive.app.preferences.change(machine=str(tree))
@@ -371,7 +368,8 @@ def path_of(name, size):
 
 def main():
     """Write all screens to tests/tui/screens, and delete the files of screens that no longer exist."""
-    drawn = {path_of(name, size): text for size in SIZES for name, text in asyncio.run(screens(size)).items()}
+    with virtual_time():
+        drawn = {path_of(name, size): text for size in SIZES for name, text in asyncio.run(screens(size)).items()}
     for old in set(FOLDER.glob("*.txt")) - set(drawn):
         old.unlink()
     for path, text in drawn.items():

@@ -11,7 +11,7 @@ from dfs_tui.cluster.source import Source
 from dfs_tui.keymap import VIEW_NAMES
 from tests.tui.app_driver import dashboard
 from tests.tui.values import entry_of, replace, transfer_of
-from tests.tui.worlds import HEALTHY, IDS, WALL_S, local, report
+from tests.tui.worlds import HEALTHY, IDS, WALL_S, HandClock, local, report
 
 WHY = "no node could be started: port 3000 is taken by another program; free it, or choose others with --base-port"
 NAS = "nas.lan:3000"
@@ -33,7 +33,7 @@ class SilentSource(Source):
 
 @asynccontextmanager
 async def _dashboard_after(size, *happened, read_only=False):
-    async with dashboard(size=size, source=SilentSource()) as drive:
+    async with dashboard(clock=HandClock(), size=size, source=SilentSource()) as drive:
         drive.app.read_only = read_only
         for event in happened:
             drive.app.bridge.receive(event)
@@ -103,7 +103,7 @@ async def states(size, keep, *, read_only=False):
         await _keep_views(drive, keep, "nothing-there", ("cluster",))
     if read_only:
         return
-    async with dashboard(size=size) as drive:
+    async with dashboard(clock=HandClock(), size=size) as drive:
         drive.app.read_only = True
         for view, key in (("cluster", "s"), ("nodes", "K"), ("keys", "ctrl+d"), ("transfers", "s"), ("repair", "R")):
             drive.app.enter(view)

@@ -10,9 +10,8 @@ import pytest
 from dfs_core import __version__
 from dfs_tui import __main__ as command
 from dfs_tui.cluster.connect import LazySource, dial
-from dfs_tui.cluster.source import SourceError
+from dfs_tui.cluster.source import SourceError, SystemClock
 from dfs_tui.keymap import ACTIONS, shown_keys
-from tests.tui.worlds import HandClock
 
 
 def test_version_and_help_do_not_load_the_dashboard(capsys):
@@ -74,7 +73,7 @@ def test_the_splash_screen_names_the_first_cluster_and_nothing_is_started_for_it
     options = command.options_of(arguments.split())
     first = command.clusters_of(options)[0]
     assert command.first_label(options) == first.label
-    assert isinstance(first.make(HandClock()), LazySource)
+    assert isinstance(first.make(SystemClock()), LazySource)
 
 
 @pytest.mark.parametrize(
@@ -132,7 +131,7 @@ async def test_an_unreadable_location_does_not_keep_the_dashboard_from_starting(
     (cluster,) = command.others_of(command.options_of([]), {"nas": "/srv/dfs"})
     monkeypatch.setattr(Path, "is_dir", mock.Mock(side_effect=PermissionError(13, "Permission denied")))
     with pytest.raises(SourceError, match="/srv/dfs: Permission denied"):
-        await cluster.make(HandClock()).watch(lambda _: None)
+        await cluster.make(SystemClock()).watch(lambda _: None)
     with pytest.raises(SourceError, match="Permission denied"):
         await dial("/srv/dfs")
 

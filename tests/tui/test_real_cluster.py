@@ -20,6 +20,7 @@ from dfs_core.local import LocalCluster
 from dfs_tui.cluster import key_feed
 from dfs_tui.cluster.events import NodeReported
 from dfs_tui.cluster.live_source import LiveSource
+from dfs_tui.cluster.source import SystemClock
 from dfs_tui.files import copy_counter, key_backlog, state
 from dfs_tui.files.folder_listing import PARENT
 from dfs_tui.repair.render import SHOWN_MAX
@@ -30,7 +31,8 @@ from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import UNICODE, text_of
 from tests.support.cli import Cli, draw_base_port
 from tests.support.fork_server import forked_clusters
-from tests.tui.app_driver import ClockOnTheWall, dashboard, screen_lines
+from tests.support.virtual_time import advance_until
+from tests.tui.app_driver import dashboard, screen_lines
 from tests.tui.cluster.watched import hearing
 
 FIRST, _, LAST = os.environ.get("DFS_DASHBOARD_SEEDS", "1-1").partition("-")
@@ -38,6 +40,8 @@ LIMITS = (state.TOMBSTONES_MAX, state.LOCATIONS_MAX, key_backlog.KEYS_MIN, key_f
 FILES = max(LIMITS) + 100
 PATIENCE_S = 120.0
 COPIES = 3
+
+pytestmark = pytest.mark.real_time
 
 
 def dots(copies):
@@ -212,13 +216,14 @@ async def check_nothing_stays_green(drive):
     assert dots(COPIES) not in drive.text
 
 
+@pytest.mark.model
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("seed", range(int(FIRST), int(LAST) + 1))
 async def test_rows_and_totals_agree_with_the_command_line_after_every_step(seed, tmp_path, monkeypatch):
     """Takes about a minute, because it stores more files than any limit of the dashboard and waits for repairs."""
     monkeypatch.setenv("DFS_HOME", str(tmp_path))
     monkeypatch.setenv("DFS_MDNS", "off")
-    scenario, clock = Scenario(seed, tmp_path), ClockOnTheWall()
+    scenario, clock = Scenario(seed, tmp_path), SystemClock()
     monkeypatch.setattr(Client, "watch", scenario.lossy(Client.watch))
     with forked_clusters():
         try:
@@ -238,6 +243,7 @@ async def test_rows_and_totals_agree_with_the_command_line_after_every_step(seed
             await scenario.cluster.down()
 
 
+@pytest.mark.integration
 async def test_transfers_survive_the_death_of_the_leader_that_they_go_through(tmp_path, monkeypatch):
     """Takes several seconds, because it starts three nodes and waits for an election."""
     monkeypatch.setenv("DFS_HOME", str(tmp_path))
@@ -255,9 +261,9 @@ async def test_transfers_survive_the_death_of_the_leader_that_they_go_through(tm
     with forked_clusters():
         try:
             await cluster.up(COPIES, base_port=draw_base_port())
-            source = LiveSource(ClockOnTheWall(), "local", cluster=cluster, start=False)
+            source = LiveSource(SystemClock(), "local", cluster=cluster, start=False)
             async with hearing(source.watch) as heard:
-                await heard.until(lambda: len({one.link for one in heard.of(NodeReported) if one.report.leader}) == 3)
+                await advance_until(lambda: len({one.link for one in heard.of(NodeReported) if one.report.leader}) == 3)
                 assert (await source.call(lambda client: client.status(), wait_s=None)).name == "n1"
                 tracker = UploadTracker(files, (), lambda *_: None, kill_first, {})
                 await source.call(tracker.run, wait_s=None)

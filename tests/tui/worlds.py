@@ -1,8 +1,9 @@
-"""Small test data for the dashboard: status reports and views of a three-node cluster, and a manual clock."""
+"""Small test data for the dashboard: status reports and views of a three-node cluster, and clocks."""
 
 import asyncio
 import contextlib
 import heapq
+import time
 from dataclasses import dataclass, field
 from typing import TypeVar
 
@@ -10,7 +11,7 @@ from dfs_core.client import DfsError
 from dfs_tui.app.view_model import ViewModel
 from dfs_tui.cluster import events
 from dfs_tui.cluster.shared_value_types import LocalNode, ProcessState
-from dfs_tui.cluster.source import Source, to_source_error
+from dfs_tui.cluster.source import Source, SystemClock, to_source_error
 from dfs_tui.cluster.state import ClusterView, reduce
 from dfs_tui.files.state import KeyIndex
 from dfs_tui.logs.state import EventLog
@@ -136,9 +137,19 @@ def picture_of(view, keys=None, log=None, *, now=0.0, glyphs=ASCII, samples=(), 
     return ViewModel(now=now, wall_s=WALL_S + now, glyphs=glyphs, **known)
 
 
+class PinnedClock(SystemClock):
+    """The event loop's clock, starting at a fixed date."""
+
+    def __init__(self):
+        self._wall_ahead_s = WALL_S + 1000.0 - self.now()
+
+    def wall(self):
+        return self.now() + self._wall_ahead_s
+
+
 @dataclass
 class HandClock:
-    """A manual clock: time stands still until `advance` is called."""
+    """A clock that stands still until it is set or advanced, for screens and recordings with exact times."""
 
     time: float = 1000.0
     _waiting: list[tuple[float, int, asyncio.Future[None]]] = field(default_factory=list)
@@ -169,6 +180,12 @@ class HandClock:
             for _ in range(5):
                 await asyncio.sleep(0)
         self.time = end
+
+
+def hang_until(answers):
+    """Block a thread as a hanging disk does, until the event `answers` is set. `Event.wait` would stop the clock."""
+    while not answers.is_set():
+        time.sleep(0.1)
 
 
 async def store(source, *files, folders=(), compare=True):

@@ -13,7 +13,7 @@ from dfs_tui.cluster.source import SourceError
 from dfs_tui.cluster.state import Connection
 from tests.tui.app_driver import dashboard, screen_lines
 from tests.tui.generated.source import GeneratedClient
-from tests.tui.worlds import HandClock
+from tests.tui.worlds import PinnedClock
 
 
 async def test_w_switches_to_the_other_cluster(drive):
@@ -156,7 +156,7 @@ async def test_read_only_mode_disables_all_changes(tmp_path, drive):
 @asynccontextmanager
 async def looking(place):
     """Run a dashboard that is attached to this control socket."""
-    clock = HandClock()
+    clock = PinnedClock()
     source = attached(clock, control=str(place))
     async with dashboard(source=source, clock=clock) as drive:
         drive.app.clusters.known = {str(place): lambda: attached(clock, control=str(place))}
@@ -224,7 +224,7 @@ async def test_a_new_address_replaces_the_old_one_once_it_answers(tmp_path, worl
 
 
 async def test_a_cluster_never_reached_can_be_tried_again(tmp_path, world):
-    clock = HandClock()
+    clock = PinnedClock()
     nothing = mock.Mock(side_effect=SourceError("no such file or directory: /srv/node7"))
     async with dashboard(source=LazySource(nothing), clock=clock) as drive:
         drive.app.clusters.known = {"node": lambda: attached(clock, data_dir=str(tmp_path))}
@@ -248,7 +248,7 @@ async def test_a_local_cluster_offers_to_start_and_no_other_address():
 
 
 async def test_reconnecting_is_possible_in_read_only_mode(tmp_path):
-    clock = HandClock()
+    clock = PinnedClock()
     source = ReadOnlySource(attached(clock, control=str(tmp_path / "s")))
     async with dashboard(source=source, clock=clock) as drive:
         drive.app.read_only = True

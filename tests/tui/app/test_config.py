@@ -147,6 +147,7 @@ async def test_settings_change_the_view_the_columns_and_the_keys(tmp_path):
         assert "echo {answer} {key}" in drive.text
 
 
+@pytest.mark.real_time
 async def test_a_user_command_asks_and_runs_with_the_selected_key(tmp_path):
     async with dashboard(size=(200, 40)) as drive:
         await _with(drive, tmp_path / "dashboard.toml")
@@ -169,6 +170,7 @@ async def test_a_user_command_asks_and_runs_with_the_selected_key(tmp_path):
         assert "Missing is disabled by --read-only" in drive.message
 
 
+@pytest.mark.real_time
 async def test_a_user_command_finds_dfs_core_wherever_the_dashboard_was_installed(tmp_path, monkeypatch):
     monkeypatch.setenv("PATH", "/usr/bin:/bin")
     command = '[[commands]]\nname = "V"\nkey = "&"\nrun = "dfs-core --version"'
@@ -178,6 +180,7 @@ async def test_a_user_command_finds_dfs_core_wherever_the_dashboard_was_installe
         await drive.sees("V: dfs-core")
 
 
+@pytest.mark.real_time
 async def test_the_output_of_a_user_command_is_shown_even_if_keys_were_pressed_while_it_ran(tmp_path, drive):
     ends = tmp_path / "ends"
     run = f"sh -c 'until [ -e {ends} ]; do sleep 0.02; done; echo first; echo last'"

@@ -7,9 +7,9 @@ import pytest
 from msgspec.structs import replace
 from textual.widgets import Static
 
-import dfs_tui.app.dashboard as app_module
+from dfs_tui.app import frame_pacer
 from dfs_tui.app.command_parser import NODE_ACTIONS
-from dfs_tui.app.dashboard import QUIET_S, DfsApp
+from dfs_tui.app.dashboard import PUMP_S, QUIET_S, DfsApp
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster import events
 from dfs_tui.cluster.events import LinkLost, LinkOpened
@@ -17,10 +17,11 @@ from dfs_tui.keymap import ACTIONS, VIEWS
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import ASCII, UNICODE
 from dfs_tui.widgets.table import VirtualTable
-from tests.tui.app_driver import NEVER_S, PATIENCE_S, Drive, dashboard, screen_lines
+from tests.support.virtual_time import advance
+from tests.tui.app_driver import Drive, dashboard, screen_lines
 from tests.tui.generated.cluster import GeneratedCluster
 from tests.tui.generated.source import GeneratedSource
-from tests.tui.worlds import HandClock
+from tests.tui.worlds import PinnedClock
 
 
 async def test_every_action_of_the_key_table_and_on_a_node_can_be_carried_out(drive):
@@ -82,7 +83,7 @@ async def test_the_action_that_is_chosen_in_the_help_is_done(drive):
 async def test_only_an_unbound_letter_shows_a_hint(drive):
     await drive.press("Q")
     assert "Q does nothing here; ? lists all shortcuts." in drive.message
-    drive.clock.time += 60.0
+    await drive.pass_time(60.0)
     await drive.press("j", "G", "f", "f", "slash", "d", "u", "enter", "escape")
     assert "does nothing" not in drive.message
 
@@ -95,38 +96,32 @@ async def test_a_click_on_a_tab_or_a_hint_equals_its_key(drive):
 
 
 async def test_the_first_report_and_a_killed_node_are_shown_immediately():
-    clock = HandClock()
+    clock = PinnedClock()
     cluster = GeneratedCluster(seed=7, keys_wanted=5, busy=False)
     app = DfsApp(Bridge(GeneratedSource(cluster, clock), clock), UNICODE)
-    with mock.patch.multiple(app_module, PUMP_S=NEVER_S):
-        async with app.run_test(size=(80, 24)) as pilot:
-            while "n1 ★" not in "\n".join(screen_lines(app)):
-                await pilot.pause()
-            cluster.kill("n2")
-            app.bridge.receive(cluster.local_nodes())
-            while "✖ killed" not in "\n".join(screen_lines(app)):
-                await pilot.pause()
+    async with app.run_test(size=(80, 24)) as pilot:
+        await pilot.pause()
+        assert "n1 ★" in "\n".join(screen_lines(app))
+        cluster.kill("n2")
+        app.bridge.receive(cluster.local_nodes())
+        await pilot.pause()
+        assert "✖ killed" in "\n".join(screen_lines(app))
 
 
-async def test_after_a_quiet_time_the_clock_advances_and_a_change_is_shown_immediately():
-    clock = HandClock()
+async def test_after_a_quiet_time_the_clock_advances_and_a_change_is_shown_immediately(monkeypatch):
+    monkeypatch.setattr(frame_pacer, "CPU_SHARE", float("inf"))  # CPU time is real, but the clock is not
+    clock = PinnedClock()
     app = DfsApp(Bridge(GeneratedSource(GeneratedCluster(seed=7, keys_wanted=5, busy=False), clock), clock), UNICODE)
-    unpaced = mock.patch("dfs_tui.app.frame_pacer.CPU_SHARE", float("inf"))  # real CPU time, but a manual clock
-    with mock.patch.multiple(app_module, PUMP_S=0.005), unpaced:
-        async with app.run_test(size=(120, 36)) as pilot:
-
-            async def sees(text: str) -> None:
-                async with asyncio.timeout(PATIENCE_S):
-                    while text not in screen_lines(app)[0]:
-                        await pilot.pause(0.005)
-
-            await sees("HEALTHY")
-            for _ in range(3 * QUIET_S):
-                await clock.advance(0.5)
-                await sees(fmt.clock(clock.wall()))
-            newest = app.bridge.view.freshest
-            app.bridge.receive(events.NodeReported("n1", replace(newest.report, health="DEGRADED")))
-            await sees("DEGRADED")
+    async with app.run_test(size=(120, 36)):
+        await advance(0.5)
+        assert "HEALTHY" in screen_lines(app)[0]
+        for _ in range(QUIET_S * 3 // 2):
+            await advance(1.0)
+            assert fmt.clock(clock.wall()) in screen_lines(app)[0]
+        newest = app.bridge.view.freshest
+        app.bridge.receive(events.NodeReported("n1", replace(newest.report, health="DEGRADED")))
+        await advance(PUMP_S + 0.05)
+        assert "DEGRADED" in screen_lines(app)[0]
 
 
 async def test_the_screen_is_dimmed_while_no_node_answers(drive):

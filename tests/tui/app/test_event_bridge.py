@@ -13,6 +13,7 @@ from dfs_tui.transfers.state import UploadRequest
 from dfs_tui.transfers.tasks import FAILURES_LOGGED_MAX, LARGE_CONCURRENCY, SMALL_BYTES, SMALL_CONCURRENCY
 from dfs_tui.transfers.upload_plan import Scan, ScannedFile, plan
 from dfs_tui.widgets.cells import ASCII
+from tests.support.virtual_time import settle
 from tests.tui.generated.cluster import GeneratedCluster
 from tests.tui.generated.source import GeneratedSource
 from tests.tui.worlds import HandClock, notes
@@ -123,7 +124,7 @@ async def test_an_error_that_concerns_every_file_ends_the_upload(bridge, source)
 async def test_a_cancelled_upload_reports_the_stored_files(bridge, source):
     source.goes_on.clear()
     task = asyncio.create_task(bridge.own_transfers.store(request(3)))
-    await asyncio.sleep(0.01)
+    await settle()
     name = transfer(bridge).id
     assert bridge.own_transfers.cancel(name)
     await asyncio.gather(task, return_exceptions=True)

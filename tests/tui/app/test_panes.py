@@ -1,7 +1,5 @@
 """The pane of each view."""
 
-import asyncio
-
 import pytest
 from msgspec.structs import replace
 
@@ -11,7 +9,7 @@ from dfs_tui.cluster import events
 from dfs_tui.cluster.shared_value_types import Direction
 from dfs_tui.cluster.state import reduce
 from dfs_tui.nodes.view import NodesPane
-from tests.tui.app_driver import PATIENCE_S, dashboard
+from tests.tui.app_driver import dashboard
 from tests.tui.widget_host import hosted
 from tests.tui.worlds import IDS, healthy, peers, picture_of, report, transfers_of
 
@@ -47,9 +45,7 @@ async def test_every_terminal_shows_what_is_at_its_limit(pane_type, size, kind):
 async def test_a_resize_redraws_the_whole_layout_without_waiting_for_a_frame():
     async with dashboard(size=(80, 24), keys=3) as drive:
         await drive.pilot.resize_terminal(120, 36)
-        async with asyncio.timeout(PATIENCE_S):
-            while "Storage" not in drive.text:
-                await drive.pilot.pause()
+        assert "Storage" in drive.text
 
 
 async def test_home_and_peers_count_the_same_connections(drive):

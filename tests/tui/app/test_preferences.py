@@ -20,7 +20,7 @@ from dfs_tui.widgets.cells import UNICODE
 from tests.tui.app_driver import Drive, dashboard
 from tests.tui.generated.cluster import GeneratedCluster
 from tests.tui.generated.source import GeneratedSource
-from tests.tui.worlds import HandClock
+from tests.tui.worlds import PinnedClock
 
 
 async def test_view_order_theme_and_sizes_are_restored(tmp_path):
@@ -39,6 +39,7 @@ async def test_view_order_theme_and_sizes_are_restored(tmp_path):
         assert theme != "dfs-dark"
 
 
+@pytest.mark.real_time
 async def test_a_slow_write_does_not_replace_a_newer_one(tmp_path, monkeypatch):
     path, write = tmp_path / "state.json", preference_files.write
     begun: list[str] = []
@@ -47,7 +48,7 @@ async def test_a_slow_write_does_not_replace_a_newer_one(tmp_path, monkeypatch):
 
     def slow_at_first(path, text):
         begun.append(text)
-        assert len(begun) > 1 or may_end.wait(30)
+        assert len(begun) > 1 or may_end.wait(60)
         write(path, text)
         ended.append(text)
 
@@ -64,21 +65,19 @@ async def test_a_slow_write_does_not_replace_a_newer_one(tmp_path, monkeypatch):
 async def test_a_view_requested_during_the_start_overrides_the_saved_one(tmp_path):
     path = tmp_path / "state.json"
     path.write_text(state_to_json(SavedState(view="keys")))
-    clock = HandClock()
+    clock = PinnedClock()
     app = DfsApp(Bridge(GeneratedSource(GeneratedCluster(seed=7, keys_wanted=5, busy=False), clock), clock), UNICODE)
     app.preferences.load(path)
     app.call_later(app.enter, "logs")  # a key that waited in the terminal
     async with app.run_test(size=(80, 24)) as pilot:
-        while app.view_name != app.views.wanted:
-            await pilot.pause()
         await pilot.pause()
-        assert app.view_name == "logs"
+        assert app.view_name == app.views.wanted == "logs"
 
 
 async def test_a_key_pressed_during_the_start_acts_on_the_saved_view(tmp_path):
     path = tmp_path / "state.json"
     path.write_text(state_to_json(SavedState(view="keys", flat=False)))
-    clock = HandClock()
+    clock = PinnedClock()
     app = DfsApp(Bridge(GeneratedSource(GeneratedCluster(seed=7, keys_wanted=5, busy=False), clock), clock), UNICODE)
     app.preferences.load(path)
     finish_start, app.preferences.apply = app.preferences.apply, lambda: None  # as if the first frame were slow

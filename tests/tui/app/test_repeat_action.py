@@ -8,6 +8,7 @@ from dfs_core.client import IfExists
 from dfs_core.client.excludes import Excluded
 from dfs_tui.app.command_parser import parse_command
 from dfs_tui.app.event_bridge import Bridge
+from dfs_tui.cluster.source import SystemClock
 from dfs_tui.gateways.actions import create_access
 from dfs_tui.gateways.state import NewAccessKey, Permission
 from dfs_tui.logs.action_history import CannotRepeat, repeating_command
@@ -21,7 +22,7 @@ from dfs_tui.transfers.tasks import retrieve_again, store_again
 from dfs_tui.transfers.upload_plan import Scan, ScannedFile, plan
 from tests.tui.generated.cluster import GeneratedCluster
 from tests.tui.generated.source import GeneratedSource
-from tests.tui.worlds import HandClock, healthy
+from tests.tui.worlds import healthy
 
 KEY = "my key"
 (LINK, *_) = peer_links(healthy())
@@ -32,7 +33,7 @@ async def again(act):
     cluster = GeneratedCluster(seed=1, keys_wanted=3, busy=False)
     for key in (KEY, "other", "d/x"):
         cluster.hold(key, 1, "")
-    bridge = Bridge(GeneratedSource(cluster, HandClock()), HandClock())
+    bridge = Bridge(GeneratedSource(cluster, SystemClock()), SystemClock())
     await act(bridge)
     bridge.pump()
     return parse_command(repeating_command(bridge.activity.entries[bridge.activity.ids[0]]))

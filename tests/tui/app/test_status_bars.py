@@ -43,6 +43,6 @@ async def test_a_long_message_keeps_its_advice_at_80_columns():
             assert drive.app.pane.size.height < height
             await drive.look()
             assert "It failed: why" in drive.message and drive.message.endswith("run 'dfs-core folder resume'")
-        drive.clock.time += NOTICE_MAX_S
+        await drive.pass_time(NOTICE_MAX_S)
         await drive.look()
         assert drive.app.pane.size.height == height

@@ -8,9 +8,9 @@ import pytest
 from dfs_tui.cluster import connect
 from dfs_tui.cluster.connect import check_reachable
 from dfs_tui.cluster.recording import Recorder
-from dfs_tui.cluster.source import SourceError
+from dfs_tui.cluster.source import SourceError, SystemClock
 from dfs_tui.transfers.upload_plan import PlannedFile
-from tests.tui.worlds import HandClock, store
+from tests.tui.worlds import store
 
 
 @pytest.mark.parametrize(
@@ -25,7 +25,7 @@ def test_the_dashboard_is_on_screen_before_dialogs_and_the_client_are_imported(s
 
 
 async def test_a_deferred_source_refuses_requests_before_it_is_watched():
-    source = connect.local(HandClock(), nodes=3)
+    source = connect.local(SystemClock(), nodes=3)
     assert source.started_here == ()
     await source.close(stop_nodes=True)
     with pytest.raises(SourceError, match="not connected yet"):
@@ -36,7 +36,7 @@ async def test_a_data_directory_a_socket_and_a_recording_can_be_reached(tmp_path
     (tmp_path / "control.sock").symlink_to(world.control)
     for place in (str(tmp_path), str(tmp_path / "control.sock"), "demo"):
         await check_reachable(place)
-    Recorder(tmp_path / "session", HandClock()).close()
+    Recorder(tmp_path / "session", SystemClock()).close()
     await check_reachable(str(tmp_path / "session"))
 
 

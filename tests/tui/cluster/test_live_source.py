@@ -25,11 +25,12 @@ from dfs_tui.cluster import events
 from dfs_tui.cluster.events import DrainsReported, NodeReported, Noted
 from dfs_tui.cluster.live_source import DRAIN_POLL_S, DrainMonitor, LiveSource
 from dfs_tui.cluster.shared_value_types import DrainReport
-from dfs_tui.cluster.source import SourceError
+from dfs_tui.cluster.source import SourceError, SystemClock
 from dfs_tui.transfers.upload_plan import PlannedFile
+from tests.support.virtual_time import advance, advance_until, settle
 from tests.tui.cluster.watched import hearing
 from tests.tui.values import replace
-from tests.tui.worlds import N1, N2, HandClock, notes, report, store
+from tests.tui.worlds import N1, N2, notes, report, store
 
 
 def source_of(clock, control):
@@ -38,7 +39,7 @@ def source_of(clock, control):
 
 @asynccontextmanager
 async def watched(world):
-    clock = HandClock()
+    clock = SystemClock()
     source = source_of(clock, world.control)
     async with hearing(source.watch) as heard:
         await heard.has(events.KeysListed)
@@ -54,7 +55,7 @@ async def test_all_keys_are_listed_when_the_link_comes_up(world):
     for some in (wanted[:500], wanted[500:1000], wanted[1000:]):
         await world.client.store_files([SmallFile(key, os.urandom(16), 0, 0, b"x") for key in some])
     async with watched(world) as (_, heard, _):
-        await heard.until(lambda: any(isinstance(e, events.KeysListed) and e.complete for e in heard))
+        await advance_until(lambda: any(isinstance(e, events.KeysListed) and e.complete for e in heard))
         found = [entry.key for event in heard.of(events.KeysListed) for entry in event.entries]
         assert [key for key in found if key.startswith(world.key())] == wanted
         assert heard[0] == events.SourceOpened(str(world.control), can_run_nodes=False, attached=str(world.control))
@@ -62,17 +63,15 @@ async def test_all_keys_are_listed_when_the_link_comes_up(world):
 
 async def test_the_keys_are_listed_again_after_lost_events(world):
     async with watched(world) as (_, heard, _):
-        await heard.until(lambda: heard.of(events.KeysListed)[-1].complete and heard.of(events.NodeReported))
+        await advance_until(lambda: heard.of(events.KeysListed)[-1].complete and heard.of(events.NodeReported))
         world.node.events.publish(EventsDropped(3))
         await heard.has(events.KeysRestarted, 2)
 
 
 async def test_folders_with_their_own_number_of_copies_are_reported(world):
     await world.client.set_copies(world.key("films"), 2)
-    async with watched(world) as (_, heard, clock):
-        while events.CopiesChosen({world.key("films"): 2}) not in heard:
-            await clock.advance(0.5)
-            await asyncio.sleep(0.01)
+    async with watched(world) as (_, heard, _):
+        await advance_until(lambda: events.CopiesChosen({world.key("films"): 2}) in heard)
     await world.client.set_copies(world.key("films"), 0)
 
 
@@ -167,7 +166,7 @@ async def test_errors_of_the_cluster_end_an_upload_and_those_of_a_file_do_not(tm
 
 
 async def test_without_any_node_every_request_fails_immediately(tmp_path, world):
-    source = source_of(HandClock(), tmp_path / "none")
+    source = source_of(SystemClock(), tmp_path / "none")
     assert source.started_here == ()
     with pytest.raises(SourceError, match="does not manage the nodes"):
         await source.manage(lambda nodes: nodes.kill("n1"))
@@ -201,14 +200,15 @@ async def test_a_request_goes_to_the_node_of_its_link_and_its_errors_are_transla
 
 async def test_a_refresh_lists_everything_again_and_reconnects_lost_nodes(world):
     async with watched(world) as (source, heard, _):
-        await heard.until(lambda: any(isinstance(e, events.KeysListed) and e.complete for e in heard))
+        await advance_until(lambda: any(isinstance(e, events.KeysListed) and e.complete for e in heard))
         source.refresh()
         await heard.has(events.KeysRestarted, 2)
         world.link.drop("the node was stopped")
         await heard.has(events.LinkLost)
         opened = len(heard.of(events.LinkOpened))
-        source.refresh()  # the clock stands still: without the refresh, no reconnect would be due
-        await heard.has(events.LinkOpened, opened + 1)
+        source.refresh()
+        await settle()  # no time passes, so only the refresh can reconnect
+        assert len(heard.of(events.LinkOpened)) == opened + 1
 
 
 class Layout:
@@ -232,42 +232,42 @@ class Layout:
 
 @asynccontextmanager
 async def watching():
-    layout, clock = Layout(), HandClock()
-    watch = DrainMonitor(layout.ask, clock, lambda text: text.replace(N2[:12], "n2"))
+    layout = Layout()
+    watch = DrainMonitor(layout.ask, SystemClock(), lambda text: text.replace(N2[:12], "n2"))
     async with hearing(watch.run) as heard:
-        yield watch, layout, heard, clock
+        yield watch, layout, heard
 
 
 async def test_the_progress_of_draining_is_followed_and_its_end_reported_once():
-    async with watching() as (watch, layout, heard, clock):
+    async with watching() as (watch, layout, heard):
         watch.observe(NodeReported("n1", report("n1")))
         assert not layout.looks, "no node is draining"
         layout.empty("draining")
         peers = tuple(replace(peer, member_state="draining") for peer in report("n1").peers[1:])
         watch.observe(NodeReported("n1", replace(report("n1"), peers=peers)))
-        await heard.until(lambda: heard == [DrainsReported((DrainReport(N2, 9, blocked=True),))])
+        await advance_until(lambda: heard == [DrainsReported((DrainReport(N2, 9, blocked=True),))])
         for held in (4, 0, 0):
             layout.empty("draining", held)
-            await clock.advance(DRAIN_POLL_S)
+            await advance(DRAIN_POLL_S)
             told = DrainsReported((DrainReport(N2, held, blocked=True),))
-            await heard.until(lambda told=told: heard.of(DrainsReported)[-1] == told)
+            await advance_until(lambda told=told: heard.of(DrainsReported)[-1] == told)
         layout.empty("joined")
-        await clock.advance(DRAIN_POLL_S)
-        await heard.until(lambda: heard.of(DrainsReported)[-1] == DrainsReported(()))
+        await advance(DRAIN_POLL_S)
+        await advance_until(lambda: heard.of(DrainsReported)[-1] == DrainsReported(()))
         assert [event.text for event in heard.of(Noted)] == ["n2 is empty: safe to remove"]
         looks = layout.looks
-        await clock.advance(60.0)
+        await advance(60.0)
         assert layout.looks == looks
 
 
 async def test_the_progress_of_draining_is_requested_again_if_no_node_answers():
-    async with watching() as (watch, layout, heard, clock):
+    async with watching() as (watch, layout, heard):
         layout.empty("draining", 3)
         layout.failure = SourceError("no node answers")
         watch.poll_now()
-        await heard.until(lambda: layout.looks == 1)
+        await advance_until(lambda: layout.looks == 1)
         layout.failure = None
-        await clock.advance(DRAIN_POLL_S)
+        await advance(DRAIN_POLL_S)
         await heard.has(DrainsReported)
 
 

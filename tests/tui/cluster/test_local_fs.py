@@ -16,7 +16,9 @@ from dfs_tui.cluster import local_fs
 from dfs_tui.cluster.local_fs import with_deadline
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.transfers import open_with, scan
+from tests.support.virtual_time import advance_until
 from tests.tui.app_driver import make_tree
+from tests.tui.worlds import hang_until
 
 
 async def test_a_scan_gives_the_future_names_of_files(tmp_path):
@@ -111,8 +113,9 @@ async def test_folders_files_and_missing_paths_are_distinguished(tmp_path):
 async def test_a_disk_that_hangs_is_reported_without_waiting(tmp_path, monkeypatch):
     (tmp_path / "file").touch()
     answers, with_deadline = threading.Event(), local_fs.with_deadline
-    monkeypatch.setattr(local_fs, "DISK_TIMEOUT_S", 0.0)
-    monkeypatch.setattr(local_fs, "with_deadline", lambda timeout_s, work: with_deadline(timeout_s, answers.wait))
+    monkeypatch.setattr(
+        local_fs, "with_deadline", lambda timeout_s, _: with_deadline(timeout_s, lambda: hang_until(answers))
+    )
     try:
         assert await local_fs.list_directory(str(tmp_path)) == ()
         with pytest.raises(SourceError, match="did not answer"):
@@ -143,6 +146,7 @@ async def test_empty_folders_and_unusual_modes_are_found(tmp_path):
     assert [folder.name for folder in found.folders] == [folder_key("a/empty"), folder_key("a/private")]
 
 
+@pytest.mark.real_time
 async def test_the_number_of_hanging_file_tasks_is_limited(monkeypatch):
     monkeypatch.setattr(local_fs, "THREADS_MAX", 20)  # threads of the tests before may still be ending
     goes_on, before, said = threading.Event(), threading.enumerate(), []
@@ -189,6 +193,7 @@ def say(folder, script):
     path.chmod(0o755)
 
 
+@pytest.mark.real_time
 async def test_the_opener_gets_the_exact_path_without_shell_or_terminal(desktop, tmp_path, monkeypatch):
     asked: list[dict[str, object]] = []
     begin = subprocess.Popen
@@ -217,6 +222,7 @@ async def test_the_opener_gets_the_exact_path_without_shell_or_terminal(desktop,
         ("exit 9", "exit code 9"),
     ],
 )
+@pytest.mark.real_time
 async def test_the_error_of_an_opener_is_quoted_in_one_line(desktop, tmp_path, script, said):
     say(desktop, script)
     with pytest.raises(SourceError) as raised:
@@ -224,6 +230,7 @@ async def test_the_error_of_an_opener_is_quoted_in_one_line(desktop, tmp_path, s
     assert str(raised.value) == f"{open_with.program()}: {said}"
 
 
+@pytest.mark.real_time
 async def test_an_opener_that_keeps_running_is_not_waited_for(desktop, tmp_path, monkeypatch):
     monkeypatch.setattr(open_with, "WAIT_S", 0.02)
     os.mkfifo(tmp_path / "until")
@@ -231,9 +238,7 @@ async def test_an_opener_that_keeps_running_is_not_waited_for(desktop, tmp_path,
     await open_with.open_file(str(tmp_path / "f"))
     assert not (tmp_path / "ended").exists()
     await asyncio.to_thread((tmp_path / "until").write_text, "now\n")
-    async with asyncio.timeout(60):
-        while not (tmp_path / "ended").exists():
-            await asyncio.sleep(0.01)
+    await advance_until((tmp_path / "ended").exists)
 
 
 async def test_without_file_opener_or_desktop_the_reason_is_reported(desktop, tmp_path, monkeypatch):

@@ -15,8 +15,9 @@ from dfs_tui.cluster import events
 from dfs_tui.cluster import node_link as link_module
 from dfs_tui.cluster.node_link import NodeLink
 from dfs_tui.cluster.shared_value_types import Level
+from dfs_tui.cluster.source import SystemClock
+from tests.support.virtual_time import advance, advance_until
 from tests.tui.cluster.watched import Heard, hearing
-from tests.tui.worlds import HandClock
 
 
 def key(name, version, *, removed=False):
@@ -26,7 +27,7 @@ def key(name, version, *, removed=False):
 @asynccontextmanager
 async def linked(control, dial=None):
     """A link, what it tells, its clock, and how often it says that keys or nodes have moved."""
-    heard, clock, moves = Heard(), HandClock(), Counter[str]()
+    heard, clock, moves = Heard(), SystemClock(), Counter[str]()
     link = NodeLink(
         "n1",
         str(control),
@@ -68,7 +69,7 @@ async def test_a_node_is_connected_and_its_events_are_reported(world):
         say(told.EventsDropped(3))
         say(told.PeerLost("x", "gone"))
         await heard.has(events.Noted)
-        await heard.until(lambda: moves["nodes"] == 2)
+        await advance_until(lambda: moves["nodes"] == 2)
         assert heard[0] == events.LinkOpened("n1")
         stored, *folder_entries = heard.of(events.KeyStored)
         assert len(folder_entries) == 2, "the list of files needs them for its empty folders"
@@ -82,11 +83,11 @@ async def test_a_node_is_connected_and_its_events_are_reported(world):
 
 
 async def test_a_transfer_whose_end_was_dropped_does_not_run_forever(world):
-    async with linked(world.control) as (_, heard, clock, _):
+    async with linked(world.control) as (_, heard, _, _):
         await heard.has(events.NodeReported)
         world.node.events.publish(told.TransferReported(Transfer("t", "store", "a", "active", 1, 2, 0.0, 0.0)))
         await heard.has(events.TransferReported)
-        await clock.advance(link_module.UNREPORTED_S)
+        await advance(link_module.UNREPORTED_S)
         world.node.events.publish(told.StatusReported(await world.client.status()))
         await heard.has(events.TransferReported, 2)
         assert "missed its result" in heard.of(events.TransferReported)[-1].transfer.error
@@ -97,9 +98,9 @@ async def test_a_lost_node_is_reported_with_the_next_attempt_and_reconnected(tmp
         await heard.has(events.LinkLost)
         (lost,) = heard.of(events.LinkLost)
         assert "no node is running" in lost.reason
-        assert lost.retry_at == clock.now() + link_module.BACKOFF_FIRST_S
+        assert lost.retry_at == pytest.approx(clock.now() + link_module.BACKOFF_FIRST_S, abs=0.01)
         (tmp_path / "s").symlink_to(world.control)
-        await clock.advance(link_module.BACKOFF_FIRST_S)
+        await advance(link_module.BACKOFF_FIRST_S)
         await heard.has(events.NodeReported)
         world.link.drop("the node was stopped")
         await heard.has(events.LinkLost, 2)
@@ -115,14 +116,13 @@ async def test_the_pauses_between_attempts_grow_up_to_a_limit(tmp_path):
         for count in range(1, 9):
             await heard.has(events.LinkLost, count)
             lost = heard.of(events.LinkLost)[-1]
-            pauses.append(lost.retry_at - clock.now())
-            await clock.advance(pauses[-1])
+            pauses.append(round(lost.retry_at - clock.now(), 2))
+            await advance(pauses[-1])
         assert pauses[:3] == [0.5, 1.0, 2.0]
         assert max(pauses) == pauses[-1] == link_module.BACKOFF_MAX_S
 
 
-async def test_a_silent_node_is_treated_like_a_disconnected_one(world, monkeypatch):
-    monkeypatch.setattr(link_module, "SILENCE_S", 0.2)
+async def test_a_silent_node_is_treated_like_a_disconnected_one(world):
     world.hold(told.Watch)
     async with linked(world.control) as (_, heard, _, _):
         await heard.has(events.LinkLost)
@@ -130,20 +130,20 @@ async def test_a_silent_node_is_treated_like_a_disconnected_one(world, monkeypat
 
 
 async def test_an_abandoned_node_is_dialled_only_on_request(tmp_path, world):
-    async with linked(tmp_path / "s") as (link, heard, clock, _):
+    async with linked(tmp_path / "s") as (link, heard, _, _):
         await heard.has(events.LinkLost)
         link.stop_retrying()
         await heard.has(events.LinkLost, 2)
         assert heard.of(events.LinkLost)[-1].retry_at < 0
         (tmp_path / "s").symlink_to(world.control)
-        await clock.advance(1000.0)
+        await advance(2 * link_module.BACKOFF_MAX_S)
         assert world.requests == []
         link.retry_now()
         await heard.has(events.NodeReported)
         link.stop_retrying()  # has no effect on an open connection
         world.link.drop("the node was stopped")
         await heard.has(events.LinkLost, 3)
-        await clock.advance(link_module.BACKOFF_FIRST_S)
+        await advance(link_module.BACKOFF_FIRST_S)
         await heard.has(events.NodeReported, 2)
 
 

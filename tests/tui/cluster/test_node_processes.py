@@ -9,14 +9,12 @@ import pytest
 from dfs_core.client import NotEnoughCopies
 from dfs_core.errors import NodeFailed
 from dfs_core.local import LocalNode, NodeWish
-from dfs_tui.cluster import live_source
 from dfs_tui.cluster.events import LocalNodesListed
 from dfs_tui.cluster.live_source import LiveSource
 from dfs_tui.cluster.node_processes import Supervisor
 from dfs_tui.cluster.shared_value_types import NewNode, ProcessState
-from dfs_tui.cluster.source import SourceError
+from dfs_tui.cluster.source import SourceError, SystemClock
 from tests.tui.cluster.watched import hearing
-from tests.tui.worlds import HandClock
 
 
 class StandIn:
@@ -106,9 +104,8 @@ async def test_the_states_of_processes_are_reported(supervisor):
     ]
 
 
-async def test_processes_are_listed_again_when_one_has_changed(cluster, monkeypatch):
-    monkeypatch.setattr(live_source, "POLL_S", 0.01)
-    source = LiveSource(HandClock(), "local", cluster=cluster, start=False)
+async def test_processes_are_listed_again_when_one_has_changed(cluster):
+    source = LiveSource(SystemClock(), "local", cluster=cluster, start=False)
     async with hearing(source.watch) as heard:
         await heard.has(LocalNodesListed)
         cluster.states["n2"] = "crashed"

@@ -13,6 +13,7 @@ from dfs_tui.cluster.recording import KINDS, Recorder, ReplaySource, is_recordin
 from dfs_tui.cluster.shared_value_types import Direction, Level, NewNode, TransferState
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.transfers.upload_plan import PlannedFile
+from tests.support.virtual_time import advance_until
 from tests.tui.app_driver import dashboard
 from tests.tui.cluster.watched import hearing
 from tests.tui.generated.cluster import GeneratedCluster
@@ -113,7 +114,7 @@ async def test_a_recording_is_played_at_any_speed_and_refuses_requests(tmp_path)
         await clock.advance(60.0)
         await heard.has(events.LinkLost)
         assert heard.of(events.LinkLost)[0].retry_at == pytest.approx(1012.0), "not at some moment of then"
-        await heard.until(lambda: any("is over (48 s)" in event.text for event in heard.of(events.Noted)))
+        await advance_until(lambda: any("is over (48 s)" in event.text for event in heard.of(events.Noted)))
         with pytest.raises(SourceError, match="this is a recording"):
             await source.manage(lambda nodes: nodes.kill("n1"))
     await source.close(stop_nodes=True)

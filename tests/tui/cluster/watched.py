@@ -4,25 +4,15 @@ import asyncio
 from contextlib import asynccontextmanager
 
 from dfs_tui.cluster.events import SourceEvent
-
-PATIENCE_S = 10.0
+from tests.support.virtual_time import advance_until
 
 
 class Heard(list[SourceEvent]):
     """Events in the order in which they came."""
 
-    async def until(self, condition):
-        """Wait until something is so; fails with what was heard."""
-        try:
-            async with asyncio.timeout(PATIENCE_S):
-                while not condition():
-                    await asyncio.sleep(0.01)
-        except TimeoutError:
-            raise AssertionError(f"it never happened; heard {list(self)}") from None
-
     async def has(self, kind, count=1):
         """Wait until `count` events of this kind were heard."""
-        await self.until(lambda: len(self.of(kind)) >= count)
+        await advance_until(lambda: self, lambda _: len(self.of(kind)) >= count)
 
     def of(self, kind):
         return [event for event in self if isinstance(event, kind)]

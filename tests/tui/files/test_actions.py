@@ -18,7 +18,7 @@ from dfs_tui.files import actions as key_module
 from dfs_tui.files import inspector
 from dfs_tui.files.inspector import REFRESH_S
 from dfs_tui.files.undo import RECENT_S
-from dfs_tui.transfers import actions, open_with
+from dfs_tui.transfers import open_with
 from dfs_tui.widgets import format as fmt
 from tests.tui.app_driver import Drive, dashboard
 from tests.tui.generated.cluster import content
@@ -67,7 +67,7 @@ async def test_undo_waits_for_a_deletion_that_runs(monkeypatch, drive):
     drive.app.keys.pane.table.select(second)
     await drive.press("ctrl+d", "d", "z")
     assert f"The deletion of {second} is still running" in drive.message
-    drive.clock.time += 60.0
+    await drive.pass_time(60.0)
     await drive.press("Z")
     assert f"The deletion of {second} is still running" in drive.message
     assert first not in drive.cluster.keys
@@ -159,8 +159,7 @@ async def test_on_a_narrow_screen_enter_opens_the_details_and_escape_closes_them
         assert drive.app.view_name == "keys"
 
 
-async def test_the_content_of_a_key_is_read_once_the_cursor_rests_on_it_and_again_after_a_failure(monkeypatch, drive):
-    monkeypatch.setattr(inspector, "DEBOUNCE_S", 3600.0)
+async def test_the_content_of_a_key_is_read_once_the_cursor_rests_on_it_and_again_after_a_failure(drive):
     answers, look = iter(["no answer within 30 s"]), drive.app.bridge.files.preview
 
     async def once(*what: object) -> object:
@@ -170,12 +169,10 @@ async def test_the_content_of_a_key_is_read_once_the_cursor_rests_on_it_and_agai
     await drive.press("4", "j", "j", "j")
     assert "asking the nodes" in drive.text
     assert drive.app.bridge.key_detail is None
-    monkeypatch.setattr(inspector, "DEBOUNCE_S", 0.001)
     await drive.press("j")
     await drive.sees("no answer within 30 s")
     await drive.sees(text := content(drive.app.keys.pane.table.cursor_id, 0).splitlines()[0][:30])
     assert "3 of 3 complete" in drive.text
-    monkeypatch.setattr(inspector, "DEBOUNCE_S", 3600.0)
     await drive.press("j")
     drive.app.draw()
     assert text not in drive.text and "reading ..." in drive.text, "it is not shown under the next file's name"
@@ -419,7 +416,6 @@ def opened(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[Path]:
 
     monkeypatch.setattr(open_with, "open_file", open_file)
     monkeypatch.setattr(open_with, "why_unavailable", lambda: "")
-    monkeypatch.setattr(actions, "MODIFIED_POLL_S", 0.01)
     return found
 
 
@@ -455,6 +451,7 @@ async def test_a_changed_file_is_offered_for_storing_once_its_cluster_is_shown_a
     await drive.sees("1 file")
 
 
+@pytest.mark.real_time
 async def test_without_a_desktop_a_file_is_opened_in_the_users_editor(opened, tmp_path, monkeypatch, drive):
     editor = tmp_path / "editor"
     editor.write_text('#!/bin/sh\necho "$1: a line more" >> "$2"\n')
@@ -532,7 +529,7 @@ async def test_undo_asks_first_if_the_change_is_old_or_another_action_has_follow
     key, bridge = min(drive.cluster.keys), drive.app.bridge
     await bridge.files.remove([key])
     if since == "time":
-        drive.clock.time += RECENT_S + 1
+        await drive.pass_time(RECENT_S + 1)
     else:
         bridge.end(bridge.begin("dfs-core folder pause letters"), "paused")
     await drive.press("z")

@@ -13,23 +13,22 @@ from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster.live_source import LiveSource
 from dfs_tui.cluster.source import SystemClock
 from dfs_tui.files import copy_counter
+from tests.support.virtual_time import advance_until
 
 
 @asynccontextmanager
 async def watching(world):
-    """Yield a bridge to `world`, and a function that pumps it until a condition holds."""
+    """Yield a bridge to `world`, and a function that pumps it and returns its counts of copies."""
     clock = SystemClock()
     bridge = Bridge(LiveSource(clock, "", dial=partial(Client.connect, world.control)), clock)
 
-    async def until(condition):
-        async with asyncio.timeout(20):
-            while not condition():
-                await asyncio.sleep(0.02)
-                bridge.pump()
+    def copies():
+        bridge.pump()
+        return bridge.keys.by_copies
 
     task = asyncio.create_task(bridge.watch())
     try:
-        yield bridge, until
+        yield bridge, copies
     finally:
         task.cancel()
         await asyncio.gather(task, return_exceptions=True)
@@ -41,10 +40,9 @@ async def test_the_rows_on_screen_are_counted_first_and_then_all_files(own_world
     contents = {f"{folder}/{n}": os.urandom(INLINE_BYTES_MAX + 1) for folder in "abc" for n in range(6)}
     contents |= {"small": b"x", folder_key("c/4x"): b"", folder_key("c/4y"): b""}
     await own_world.client.store_files([SmallFile(key, os.urandom(16), 0, 0, data) for key, data in contents.items()])
-    while (await own_world.client.status()).health == "HEALTHY":
-        await asyncio.sleep(0.05)
-    async with watching(own_world) as (bridge, until):
+    await advance_until(own_world.client.status, lambda status: status.health != "HEALTHY")
+    async with watching(own_world) as (bridge, copies):
         bridge.counter.show(["c/5", "b/"])
-        await until(lambda: bridge.keys.by_copies == {1: 19})
+        await advance_until(copies, lambda counted: counted == {1: 19})
     starts = [request.after for request in own_world.asked(ListKeys) if request.copies]
     assert starts.index("c/4") < starts.index("a/5") < starts.index("")

@@ -12,7 +12,7 @@ from dfs_tui.keymap import VIEWS
 from dfs_tui.widgets.cells import UNICODE
 from dfs_tui.widgets.table import VirtualTable
 from tests.tui.app_driver import Drive, dashboard
-from tests.tui.worlds import HandClock, RealSource
+from tests.tui.worlds import PinnedClock, RealSource
 from tests.world import World
 
 
@@ -108,7 +108,7 @@ async def test_tab_and_t_do_the_same_in_every_view():
 
 @pytest_asyncio.fixture(loop_scope="module")
 async def bridge(world: World) -> Bridge:
-    return Bridge(RealSource(world.client), HandClock())
+    return Bridge(RealSource(world.client), PinnedClock())
 
 
 @pytest.mark.parametrize("size", [1, 2, 5_000, 900_000, 3_000_000])

@@ -10,10 +10,11 @@ import pytest
 from dfs_core.client.filename_key_mapping import folder_key
 from dfs_tui.cluster.connect import attached
 from dfs_tui.cluster.read_only_source import ReadOnlySource
-from dfs_tui.cluster.source import Source
+from dfs_tui.cluster.source import Source, SystemClock
 from dfs_tui.local_pane import tasks
 from dfs_tui.local_pane.state import Comparison
-from tests.tui.app_driver import ClockOnTheWall, dashboard
+from tests.tui.app_driver import dashboard
+from tests.tui.worlds import hang_until
 
 OLD_NS, NEW_NS = 10**18, 10**18 + 5 * 10**9
 
@@ -38,9 +39,9 @@ def write(path, text, at_ns=OLD_NS):
 @asynccontextmanager
 async def beside(world, *, read_only=False):
     """Keys shows the folder of this test, and `m` was pressed."""
-    source: Source = attached(ClockOnTheWall(), control=str(world.control))
+    source: Source = attached(SystemClock(), control=str(world.control))
     source = ReadOnlySource(source) if read_only else source
-    async with dashboard(source=source, clock=ClockOnTheWall(), folders=True) as drive:
+    async with dashboard(source=source, clock=SystemClock(), folders=True) as drive:
         drive.app.read_only = read_only
         names = [world.key(name) for name in await world.names()]
         await drive.press("4")
@@ -153,7 +154,7 @@ async def test_a_hung_disk_does_not_block_the_dashboard(here, monkeypatch):
 
     def scan(path):
         if str(path).endswith("/dead"):
-            answers.wait(60)
+            hang_until(answers)
         return scandir(path)
 
     monkeypatch.setattr(os, "scandir", scan)

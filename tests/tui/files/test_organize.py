@@ -10,13 +10,14 @@ from dfs_core.client.filename_key_mapping import FOLDER_PART, folder_key
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster import connect
 from dfs_tui.cluster.events import KeyRemoved, KeysListed, KeysRestarted, KeyStored
+from dfs_tui.cluster.source import SystemClock
 from dfs_tui.files.detail import key_detail
 from dfs_tui.files.folder_listing import FolderList
 from dfs_tui.files.side_columns import ROWS_MAX, ShortListingCache, content_lines
 from dfs_tui.widgets.cells import ASCII, text_of
-from tests.tui.app_driver import ClockOnTheWall, dashboard, screen_lines
+from tests.tui.app_driver import dashboard, screen_lines
 from tests.tui.values import entry_of
-from tests.tui.worlds import WALL_S, HandClock, RealSource, index_of, notes
+from tests.tui.worlds import WALL_S, PinnedClock, RealSource, index_of, notes
 
 on_the_loop_of_the_node = pytest.mark.asyncio(loop_scope="module")
 
@@ -25,7 +26,7 @@ on_the_loop_of_the_node = pytest.mark.asyncio(loop_scope="module")
 async def files_view(world, *names):
     """Store the files `names`, and yield a dashboard that shows the folder of this test."""
     await world.put(*names)
-    clock = ClockOnTheWall()
+    clock = SystemClock()
     source = connect.attached(clock, control=str(world.control))
     async with dashboard(source=source, clock=clock, folders=True) as drive:
         await drive.press("4")
@@ -95,7 +96,7 @@ async def test_mv_puts_a_file_into_a_folder_and_finishes_interrupted_moves(world
 
 @on_the_loop_of_the_node
 async def test_a_file_is_not_replaced_without_consent_nor_by_an_older_move(world):
-    bridge = Bridge(RealSource(world.client), HandClock())
+    bridge = Bridge(RealSource(world.client), PinnedClock())
     await world.put("a/x")
     await world.client.prepare_folder_copy(world.key("a"), world.key("b"), move=True, record=True)
     source, target = world.key("a/x"), world.key("b/x")
@@ -111,7 +112,7 @@ async def test_a_file_is_not_replaced_without_consent_nor_by_an_older_move(world
 
 @on_the_loop_of_the_node
 async def test_the_details_of_a_renamed_file_list_its_earlier_versions(world):
-    bridge = Bridge(RealSource(world.client), HandClock())
+    bridge = Bridge(RealSource(world.client), PinnedClock())
     for data in (b"1", b"22"):
         await world.put("draft", data=data)
     await world.client.move(world.key("draft"), world.key("final"))

@@ -10,23 +10,23 @@ import pytest
 from dfs_core.client import PeerUnreachable
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster.events import ActivityAdvanced
-from dfs_tui.cluster.source import SourceError
+from dfs_tui.cluster.source import SourceError, SystemClock
 from dfs_tui.files import tasks
 from tests.tui.generated import cluster as demo_cluster
 from tests.tui.generated.cluster import GeneratedCluster
 from tests.tui.generated.source import GeneratedClient, GeneratedSource
 from tests.tui.values import version_of
-from tests.tui.worlds import HandClock, notes
+from tests.tui.worlds import notes
 
 
 @pytest.fixture
 def source():
-    return GeneratedSource(GeneratedCluster(seed=7, keys_wanted=0, busy=False), HandClock())
+    return GeneratedSource(GeneratedCluster(seed=7, keys_wanted=0, busy=False), SystemClock())
 
 
 @pytest.fixture
 def bridge(source):
-    return Bridge(source, HandClock())
+    return Bridge(source, SystemClock())
 
 
 def put(source, **sizes):

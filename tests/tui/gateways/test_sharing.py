@@ -8,18 +8,19 @@ import pytest
 from yarl import URL
 
 from dfs_tui.cluster.connect import attached
+from dfs_tui.cluster.source import SystemClock
 from dfs_tui.gateways.render import terms
 from dfs_tui.gateways.state import LOOPBACK, Route
 from dfs_tui.widgets.cells import text_of
-from tests.tui.app_driver import ClockOnTheWall, dashboard
+from tests.tui.app_driver import dashboard
 from tests.tui.qr_scanner import scanned
 
 
 @asynccontextmanager
 async def on(world, size):
     """Yield a dashboard of `world`, and the list of all events, which --record would write to a file."""
-    source, events = attached(ClockOnTheWall(), control=str(world.control)), []
-    async with dashboard(source=source, clock=ClockOnTheWall(), size=size) as drive:
+    source, events = attached(SystemClock(), control=str(world.control)), []
+    async with dashboard(source=source, clock=SystemClock(), size=size) as drive:
         drive.app.bridge.tap = events.append
         try:
             yield drive, events

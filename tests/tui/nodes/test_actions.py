@@ -15,7 +15,7 @@ from tests.tui.app_driver import dashboard
 from tests.tui.generated.cluster import GeneratedCluster
 from tests.tui.generated.source import GeneratedSource
 from tests.tui.values import preview_of
-from tests.tui.worlds import HandClock, notes
+from tests.tui.worlds import PinnedClock, notes
 
 
 async def test_a_node_is_killed_after_a_question_that_names_it_and_the_timeline_opens(drive):
@@ -214,8 +214,8 @@ async def test_a_question_names_what_would_be_lost_or_that_it_is_not_known(drive
 
 
 def made():
-    source = GeneratedSource(GeneratedCluster(seed=1, keys_wanted=3, busy=False), HandClock())
-    return Bridge(source, HandClock()), source
+    source = GeneratedSource(GeneratedCluster(seed=1, keys_wanted=3, busy=False), PinnedClock())
+    return Bridge(source, PinnedClock()), source
 
 
 async def test_each_action_reports_its_result():

@@ -7,6 +7,7 @@ from dfs_tui.cluster.shared_value_types import NewNode, NodeProposal
 from dfs_tui.nodes.add_dialog import AddNodeDialog
 from dfs_tui.nodes.new_node_form import AddRequested
 from dfs_tui.widgets.cells import UNICODE
+from tests.support.virtual_time import advance_until
 from tests.tui.dialog_host import Shown, shown
 
 
@@ -26,10 +27,7 @@ def dialog_of(new: NewNode | None = None, trouble: str = "") -> AddNodeDialog:
 
 
 async def answered(dialog: Shown) -> object:
-    async with asyncio.timeout(20):
-        while not dialog.app.answers:
-            await dialog.pilot.pause()
-    return dialog.app.answers[0]
+    return (await advance_until(lambda: dialog.app.answers))[0]
 
 
 async def test_enter_accepts_the_defaults_even_before_a_field_has_the_focus():

@@ -14,11 +14,10 @@ from dfs_core.encoding.operator_file_format import OPERATOR_NAME, OperatorRecord
 from dfs_core.encoding.peer_messages import MemberRecord, MembersKnown
 from dfs_core.transport.hello import Hello, encode_hello
 from dfs_core.transport.tls import server_context
-from dfs_tui.cluster import connect
 from dfs_tui.cluster.connect import attached, connected
 from dfs_tui.cluster.events import LinkLost
+from dfs_tui.cluster.source import SystemClock
 from tests.tui.cluster.watched import hearing
-from tests.tui.worlds import HandClock
 
 NODE, OPERATOR, STRANGER = (Identity.from_seed(bytes([number]) * 32) for number in range(1, 4))
 Behave = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
@@ -55,15 +54,13 @@ def _meeting(behave):
     return met
 
 
-async def refusal(source, clock, reason):
-    """What is told of the link once this is the reason. A busy machine may not even shake hands the first time."""
-    async with hearing(source.watch) as heard, asyncio.timeout(20):
-        while True:
-            for event in heard.of(LinkLost):
-                if reason in event.reason:
-                    return event
-            await clock.advance(1.0)
-            await asyncio.sleep(0.01)
+async def refusal(source, reason):
+    """Return the event about the first failed connection, which must give this reason."""
+    async with hearing(source.watch) as heard:
+        await heard.has(LinkLost)
+        lost = heard.of(LinkLost)[0]
+    assert reason in lost.reason
+    return lost
 
 
 @pytest.mark.parametrize(
@@ -75,12 +72,10 @@ async def refusal(source, clock, reason):
         (_hanging_up, "closed the connection"),
     ],
 )
-async def test_an_incompatible_node_is_explained(tmp_path, monkeypatch, behave, reason):
-    if behave is _silent:
-        monkeypatch.setattr(connect, "DIAL_S", 0.3)
-    clock = HandClock()
+async def test_an_incompatible_node_is_explained(tmp_path, behave, reason):
+    clock = SystemClock()
     async with await asyncio.start_unix_server(_meeting(behave), tmp_path / "s"):
-        await refusal(attached(clock, control=str(tmp_path / "s")), clock, reason)
+        await refusal(attached(clock, control=str(tmp_path / "s")), reason)
 
 
 def operators_folder(folder):
@@ -106,14 +101,12 @@ def operators_folder(folder):
         (_babbling, None, False, "does not use TLS"),
     ],
 )
-async def test_an_incompatible_remote_node_is_explained(tmp_path, monkeypatch, behave, identity, denied, reason):
+async def test_an_incompatible_remote_node_is_explained(tmp_path, behave, identity, denied, reason):
     """Over TLS with a key, if it has one."""
-    if behave is _silent and identity is not STRANGER:
-        monkeypatch.setattr(connect, "DIAL_S", 0.5)
-    clock, folder, context = HandClock(), operators_folder(tmp_path / "operator"), None
+    clock, folder, context = SystemClock(), operators_folder(tmp_path / "operator"), None
     if identity is not None:
         context = await asyncio.to_thread(server_context, identity, [OPERATOR.certificate])
     async with await asyncio.start_server(_meeting(behave), "127.0.0.1", 0, ssl=context) as server:
         address = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
-        found = await refusal(connected(clock, address, str(folder)), clock, reason)
+        found = await refusal(connected(clock, address, str(folder)), reason)
     assert found.denied == denied

@@ -25,6 +25,7 @@ from dfs_tui.app.config import default_settings_text
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster import events
 from dfs_tui.cluster.connect import attached
+from dfs_tui.cluster.source import SystemClock
 from dfs_tui.files.state import PastListing
 from dfs_tui.gateways import actions as sharing
 from dfs_tui.gateways.own_gateways import OwnGateways
@@ -44,7 +45,7 @@ from dfs_tui.transfers.state import DownloadRequest, UploadRequest
 from dfs_tui.transfers.tasks import retrieve_line, store_line
 from dfs_tui.transfers.upload_plan import plan
 from dfs_tui.widgets.shell_commands import with_node_options
-from tests.tui.app_driver import ClockOnTheWall, dashboard
+from tests.tui.app_driver import dashboard
 from tests.tui.printed_commands.templates import FIELD, assert_all_were_run, fixed, not_run, templates, templates_in
 from tests.tui.worlds import RealSource, index_of, view_of
 
@@ -59,7 +60,7 @@ class User:
 
     def __init__(self, world, directory: Path):
         self.world, self.client, self.directory = world, world.client, directory
-        self.bridge = Bridge(RealSource(world.client), ClockOnTheWall())
+        self.bridge = Bridge(RealSource(world.client), SystemClock())
         self.node_options = ("--data-dir", str(world.place / "n1"))
         self.lines = []
 
@@ -247,6 +248,7 @@ async def _fixed(user):
 
 
 @pytest.mark.asyncio(loop_scope="module")
+@pytest.mark.real_time
 async def test_every_shell_command_of_the_dashboard_runs(own_world, tmp_path, monkeypatch):
     """Takes seconds: it runs about fifty commands."""
     monkeypatch.chdir(tmp_path)
@@ -273,7 +275,7 @@ async def test_every_shell_command_of_the_dashboard_runs(own_world, tmp_path, mo
 @pytest.mark.asyncio(loop_scope="module")
 async def test_a_copied_command_selects_the_cluster_on_screen(world):
     await world.client.store("a.txt", b"a")
-    clock, directory = ClockOnTheWall(), str(world.place / "n1")
+    clock, directory = SystemClock(), str(world.place / "n1")
     async with dashboard(source=attached(clock, data_dir=directory), clock=clock) as drive:
         await drive.press("4")
         await drive.sees("a.txt")

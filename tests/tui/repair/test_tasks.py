@@ -8,18 +8,17 @@ from dfs_core.client import CollectReported, KeyVerified, PendingFree
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster.events import ActivityBegun, ActivityEnded, Noted, SourceEvent
 from dfs_tui.cluster.shared_value_types import Level, with_defaults
-from dfs_tui.cluster.source import SourceError
+from dfs_tui.cluster.source import SourceError, SystemClock
 from dfs_tui.logs.actions import save_log
 from dfs_tui.repair import actions as repair
 from dfs_tui.repair.state import WorkerAt, WorkerRequest
 from tests.tui.generated.cluster import GeneratedCluster
 from tests.tui.generated.source import GeneratedClient, GeneratedSource
-from tests.tui.worlds import HandClock
 
 
 @pytest.fixture
 def bridge():
-    clock = HandClock()
+    clock = SystemClock()
     cluster = GeneratedCluster(seed=1, keys_wanted=3, busy=False, wall_s=clock.wall())
     return Bridge(GeneratedSource(cluster, clock), clock)
 
@@ -115,7 +114,7 @@ async def test_an_export_overwrites_no_file_and_reports_disk_errors(tmp_path, br
     assert said(bridge)[-1].startswith("could not save the log: ")
 
 
-def test_actions_and_messages_are_shown_after_the_next_update_and_a_listener_gets_them_immediately(bridge):
+async def test_actions_and_messages_are_shown_after_the_next_update_and_a_listener_gets_them_immediately(bridge):
     told: list[SourceEvent] = []
     bridge.tap = told.append
     name = bridge.begin("dfs-core rm a")

@@ -80,8 +80,7 @@ async def queue(drive: Drive, folder: Path, names: str) -> None:
             file.truncate(400 << 20)
     for name in ("many", *names):
         await drive.paste(str(folder / name))
-        size = "size    5 files" if name == "many" else "size    1 file"
-        await drive.until(lambda size=size: size in drive.text, seconds=0)  # no upload may end during a slow scan
+        await drive.sees("size    5 files" if name == "many" else "size    1 file")
         await drive.press("enter", "5")
         await drive.look()
 

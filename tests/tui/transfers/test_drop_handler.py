@@ -9,9 +9,9 @@ from textual import events
 from textual.widgets import Input
 
 from dfs_tui.app.command_prompt import PromptDialog
-from dfs_tui.transfers import drop_parser
 from dfs_tui.transfers.store_dialog import StoreDialog
 from dfs_tui.transfers.upload_plan import INSTANT_BYTES_MAX, PlannedFile
+from tests.support.virtual_time import advance
 from tests.tui.app_driver import keys_of, make_tree
 
 
@@ -38,9 +38,7 @@ async def test_a_path_typed_by_the_terminal_is_one_drop_and_no_command_even_if_t
     folder.mkdir()
     (folder / "t.raw").write_bytes(b"x")
     for number, key in enumerate(keys_of(f"'{folder}/t.raw' ")):  # all came at the same moment
-        handled_at = time.monotonic() + 0.012 * (number < 20)
-        while time.monotonic() < handled_at:
-            pass
+        time.sleep(0.012 * (number < 20))  # noqa: ASYNC251 - the event loop is busy
         await drive.app.on_event(key)
     await drive.until(lambda: isinstance(drive.app.screen, StoreDialog))
     await drive.sees("1 file")
@@ -95,8 +93,7 @@ async def test_a_quickly_typed_command_or_filter_triggers_no_other_key(drive):
     assert "the files as they were" not in drive.text
 
 
-async def test_keys_for_views_and_the_command_line_are_not_delayed(monkeypatch, drive):
-    monkeypatch.setattr(drop_parser, "FAST_S", 3600.0)
+async def test_keys_for_views_and_the_command_line_are_not_delayed(drive):
     await drive.app.on_event(events.Key("4", "4"))
     await drive.pilot.pause()
     assert drive.app.view_name == "keys"
@@ -170,5 +167,5 @@ async def test_keys_that_arrive_while_the_dashboard_ends_do_no_harm(drive):
     drive.app.exit()
     for key in ("j", "colon", "x"):
         drive.app.post_message(events.Key(key, None))
-    await asyncio.sleep(0.05)
+    await advance(0.05)
     drive.app.post_message(events.Key("j", "j"))

@@ -9,6 +9,7 @@ from dfs_tui.app.saved_state_format import SavedState, state_to_json
 from dfs_tui.transfers import scan as scanning
 from dfs_tui.transfers.actions import default_download_dir
 from tests.tui.app_driver import dashboard, make_tree
+from tests.tui.worlds import hang_until
 
 
 async def test_a_typed_path_is_completed_confirmed_and_stored(tmp_path, drive):
@@ -69,7 +70,7 @@ async def test_the_next_run_suggests_the_last_target_folder(tmp_path):
 async def test_a_target_on_a_disk_that_hangs_does_not_block_the_dashboard(tmp_path, monkeypatch):
     (tmp_path / "state.json").write_text(state_to_json(SavedState(place="/dead/mount/", flat=True)))
     hangs = threading.Event()
-    monkeypatch.setattr(Path, "is_dir", lambda path: hangs.wait() if str(path) == "/dead/mount" else False)
+    monkeypatch.setattr(Path, "is_dir", lambda path: hang_until(hangs) if str(path) == "/dead/mount" else False)
     async with dashboard(state=tmp_path / "state.json") as drive:
         await drive.press("4", "r")
         assert "Retrieve backups/" in drive.text

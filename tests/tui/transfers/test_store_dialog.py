@@ -3,6 +3,7 @@
 import asyncio
 import threading
 
+import pytest
 from textual import events
 
 from dfs_core.client.excludes import Excluded
@@ -13,6 +14,7 @@ from dfs_tui.transfers.store_dialog import StoreDialog
 from dfs_tui.transfers.upload_plan import Scan, ScannedFile, SkippedPath, plan
 from dfs_tui.widgets.cells import UNICODE
 from dfs_tui.widgets.path_dialogs import BrowseDialog
+from tests.support.virtual_time import settle
 from tests.tui.dialog_host import shown
 from tests.tui.values import entry_of
 
@@ -93,13 +95,11 @@ async def test_keys_in_the_browser_wait_for_the_directory():
     async with shown(lambda: BrowseDialog("/d", list_directory=slow, glyphs=UNICODE)) as dialog:
         await dialog.press("down", "enter", "down", "s")
         may_end.set()
-        while not dialog.app.answers:
-            await dialog.pilot.pause()
+        await settle()
         assert dialog.app.answers == [("/d/pics/b",)]
 
 
-async def test_the_needed_space_follows_the_cluster_while_the_dialog_is_open(monkeypatch):
-    monkeypatch.setattr(store_dialog, "POLL_S", 0.02)
+async def test_the_needed_space_follows_the_cluster_while_the_dialog_is_open():
     copies = 2
     async with shown(lambda: dialog_of("/d/pics", room=lambda _: (copies, 1 << 40)), (80, 30)) as dialog:
         await dialog.sees("9.00 MiB x 2 copies = 18.0 MiB of 1.00 TiB free")
@@ -218,6 +218,7 @@ async def test_a_single_file_has_no_patterns_and_needs_a_valid_key():
         assert dialog.app.answers == []
 
 
+@pytest.mark.real_time
 async def test_an_older_plan_for_many_files_does_not_replace_a_newer_choice(monkeypatch):
     begun, may_end = threading.Event(), threading.Event()
 

@@ -28,14 +28,14 @@ from dfs_core.client.excludes import Excluded
 from dfs_core.client.folders.store import no_turn
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster.shared_value_types import TransferState
-from dfs_tui.cluster.source import with_names
+from dfs_tui.cluster.source import SystemClock, with_names
 from dfs_tui.transfers.progress import DOWNLOAD_ADVICE, UPLOAD_ADVICE, UploadTracker, with_advice
 from dfs_tui.transfers.state import DownloadRequest, UploadRequest
 from dfs_tui.transfers.tasks import PauseGate, PrioritySlots, retrieve_line, store_line
 from dfs_tui.transfers.upload_plan import PlannedFile, Scan, ScannedFile, plan
-from tests.support.virtual_time import advance_until
+from tests.support.virtual_time import advance_until, settle
 from tests.tui.values import entry_of
-from tests.tui.worlds import HandClock, RealSource
+from tests.tui.worlds import RealSource
 
 
 def test_a_transfer_is_described_as_its_command():
@@ -53,7 +53,7 @@ def test_a_transfer_is_described_as_its_command():
 
 
 async def test_an_existing_file_is_kept_skipped_or_replaced(world, tmp_path):
-    bridge, out = Bridge(RealSource(world.client), HandClock()), tmp_path / "x.md"
+    bridge, out = Bridge(RealSource(world.client), SystemClock()), tmp_path / "x.md"
     await world.put("x.md", data=b"hello")
     out.write_text("mine")
     for if_exists, written, state in (
@@ -73,7 +73,7 @@ async def test_an_existing_file_is_kept_skipped_or_replaced(world, tmp_path):
 @pytest.mark.parametrize("name", ["link/sub/a", "link/sub/"])
 @pytest.mark.parametrize("is_from_cluster", [True, False])
 async def test_a_download_follows_only_the_users_own_symlinks(world, tmp_path, name, is_from_cluster):
-    bridge, mine = Bridge(RealSource(world.client), HandClock()), tmp_path / "private/sub/a"
+    bridge, mine = Bridge(RealSource(world.client), SystemClock()), tmp_path / "private/sub/a"
     mine.parent.mkdir(parents=True)
     mine.write_text("mine")
     await world.put("link/sub/a", data=b"theirs")
@@ -93,7 +93,7 @@ async def test_a_download_follows_only_the_users_own_symlinks(world, tmp_path, n
 async def test_a_folder_is_retrieved_also_by_a_dashboard_that_only_reads(world, tmp_path):
     await world.put("pics/a", "pics/sub/b", data=b"hello")
     await world.put("pics/large", data=bytes(9 << 20))
-    bridge = Bridge(RealSource(world.client), HandClock(), read_only=True)
+    bridge = Bridge(RealSource(world.client), SystemClock(), read_only=True)
     keys = frozenset(world.key(name) for name in ("pics/a", "pics/sub/b", "pics/large"))
     assert await bridge.own_transfers.retrieve(DownloadRequest(world.key("pics/"), 10, f"{tmp_path}/", keys=keys))
     assert (tmp_path / "pics/sub/b").read_bytes() == b"hello"
@@ -106,7 +106,7 @@ async def test_a_folder_is_retrieved_also_by_a_dashboard_that_only_reads(world, 
 async def test_a_folder_that_cannot_be_retrieved_whole_names_the_file_that_is_missing(world, tmp_path):
     await world.put("pics/a", "pics/b", "pics/c")
     (tmp_path / "pics" / "b" / "in the way").mkdir(parents=True)
-    bridge = Bridge(RealSource(world.client), HandClock())
+    bridge = Bridge(RealSource(world.client), SystemClock())
     assert not await bridge.own_transfers.retrieve(
         DownloadRequest(world.key("pics/"), 3, f"{tmp_path}/", if_exists=IfExists.REPLACE)
     )
@@ -116,7 +116,7 @@ async def test_a_folder_that_cannot_be_retrieved_whole_names_the_file_that_is_mi
 
 
 async def test_a_file_that_cannot_be_retrieved_says_why_and_what_to_do(world, tmp_path):
-    bridge = Bridge(RealSource(world.client), HandClock())
+    bridge = Bridge(RealSource(world.client), SystemClock())
     assert not await bridge.own_transfers.retrieve(DownloadRequest("nothing", 5, f"{tmp_path}/"))
     bridge.pump()
     (failed,) = bridge.transfers.values()
@@ -178,7 +178,7 @@ async def test_a_paused_transfer_can_be_cancelled():
         raise AssertionError("nothing begins while paused")
 
     running = asyncio.create_task(gate.run_unpaused(act))
-    await asyncio.sleep(0)
+    await settle()
     running.cancel()
     with pytest.raises(asyncio.CancelledError):
         await running
@@ -214,8 +214,7 @@ class Waiters:
         for name in names:
             self.ends[name] = asyncio.Event()
             self.tasks[name] = asyncio.create_task(self._wait(name))
-        for _ in range(3):
-            await asyncio.sleep(0)
+        await settle()
 
     async def _wait(self, name: str) -> None:
         async with self.turns.slot(lambda: self.ranks.get(name, 0)):
@@ -225,7 +224,8 @@ class Waiters:
     async def end(self, name: str) -> None:
         self.ends[name].set()
         before = len(self.had)
-        await advance_until(lambda: self.tasks[name].done() and len(self.had) > before)
+        await settle()
+        assert self.tasks[name].done() and len(self.had) > before
 
 
 async def test_a_priority_given_while_waiting_decides_the_next_transfer_and_else_their_order():

@@ -149,6 +149,7 @@ async def test_on_other_addresses_three_wrong_passwords_use_up_the_link():
             assert 'id="terminal"' in await answer.text()
 
 
+@pytest.mark.real_time
 async def test_a_window_shows_the_dashboard_and_ends_with_it():
     async with serve(ListenAddress("127.0.0.1", 0), command=[sys.executable, "-m", "tests.tui.generated"]) as served:
         await served.enter()
@@ -178,6 +179,7 @@ async def test_a_window_shows_the_dashboard_and_ends_with_it():
         assert ws.closed
 
 
+@pytest.mark.real_time
 async def test_a_dashboard_that_does_not_exit_is_killed(monkeypatch):
     monkeypatch.setattr("dfs_tui.web.server.LEAVE_S", 0.05)
     async with serve(ListenAddress("127.0.0.1", 0), command=["sleep", "600"]) as served:
@@ -187,6 +189,7 @@ async def test_a_dashboard_that_does_not_exit_is_killed(monkeypatch):
     # `listening` waits for what it served: had the process lived on, this test would have hung.
 
 
+@pytest.mark.real_time
 async def test_the_number_of_windows_is_limited():
     async with serve(ListenAddress("127.0.0.1", 0), command=["head", "-c", "1"]) as served:
         await served.enter()

@@ -28,6 +28,7 @@ def test_an_address_that_cannot_be_served_is_reported(where, capsys, monkeypatch
     assert "dfs-tui: --web:" in capsys.readouterr().err
 
 
+@pytest.mark.real_time
 async def test_the_server_prints_a_link_and_stops_on_request():
     command = (sys.executable, "-m", "dfs_tui", "--demo", "--web", "127.0.0.1:0")
     process = await asyncio.create_subprocess_exec(*command, stdout=asyncio.subprocess.PIPE)

@@ -5,7 +5,8 @@ from collections.abc import Sequence
 
 from textual import events
 
-from dfs_tui.widgets.fields import DropInput, PathInput
+from dfs_tui.widgets.fields import COMPLETION_WAIT_S, DropInput, PathInput
+from tests.support.virtual_time import advance
 from tests.tui.widget_host import hosted
 
 
@@ -60,6 +61,7 @@ async def test_a_late_completion_is_discarded():
 
     async with hosted(lambda: PathInput(slow, value="/h")) as host:
         await host.press("tab", "x")
+        await advance(2 * COMPLETION_WAIT_S)
         answer.set_result(("home/",))
         await host.pilot.pause()
         assert host.app.focused.value == "/hx"
