@@ -36,6 +36,7 @@ from dfs_core.transport.exchange import Exchange, Handler, Responder, Signal, fa
 from dfs_core.transport.hello import CODECS as CODEC_NAMES
 from dfs_core.transport.hello import Hello, HelloFields
 from dfs_core.transport.link_state_machine import (
+    HELLO_MISSED,
     LOCAL_TIMING,
     Connection,
     CreditReceived,
@@ -62,6 +63,7 @@ if TYPE_CHECKING:
 Notified = Callable[["Link", msgspec.Struct], None]
 _log = logging.getLogger(__name__)
 _NO_HELLO = "no HELLO in time"
+_SILENT = "it accepts the connection but does not answer (no HELLO within {:g} s)"
 
 
 class Link:
@@ -281,8 +283,7 @@ class Link:
                 await self._opened
         except TimeoutError:
             self.drop(_NO_HELLO)
-            reason = f"it accepts the connection but does not answer (no HELLO within {timeout_s:g} s)"
-            raise PeerUnreachable(self.name, reason) from None
+            raise PeerUnreachable(self.name, _SILENT.format(timeout_s)) from None
         except asyncio.CancelledError:
             self.drop("the connection attempt was cancelled")
             raise
@@ -486,6 +487,8 @@ async def connect_tls(
     except PeerUnreachable as error:
         if wire.received_bytes or wire.reason == _NO_HELLO:
             raise
+        if (wire.reason or "").startswith(HELLO_MISSED):  # the link's own deadline came before `timeout_s`
+            raise PeerUnreachable(link.name, _SILENT.format((timing or Timing()).hello_s)) from error
         # In TLS 1.3 the dialler's handshake completes before the listener has checked the dialler's certificate.
         reason = f"it disconnected after the handshake; it may not know this node as a member yet ({error.reason})"
         raise NotAdmitted(name, reason) from error
