@@ -198,7 +198,8 @@ async def dashboard(
     Set `paints` in tests that check the output to the terminal. With `folders`, the Files view shows one folder at a
     time, as it does for a new user; by default it shows the flat list of all keys, which most tests check.
 
-    The app processes cluster events only when the test drives it, never on its own timer.
+    The app processes cluster events only when the test drives it, never on its own timer, which would draw frames that
+    no test reads.
     """
     clock = clock or PinnedClock()
     cluster = GeneratedCluster(seed=7, nodes_wanted=nodes, keys_wanted=keys, busy=False, wall_s=clock.wall())

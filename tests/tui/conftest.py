@@ -1,47 +1,24 @@
 """Fixtures for the dashboard's tests, and patches that make Textual faster under test.
 
-Tests wait until the event loop has nothing left to do, not for the CPU to become idle. Stylesheets are parsed and
-matched once per process instead of once per app.
+Stylesheets are parsed and matched once per process instead of once per app.
 """
 
 import re
 from collections import defaultdict
+from contextlib import nullcontext
 
 import pytest
 import pytest_asyncio
-import textual.app
 from textual.css import stylesheet
 from textual.css.stylesheet import Stylesheet
-from textual.pilot import Pilot
 from textual.widget import Widget
 
-from tests.support.virtual_time import advance, settle
+from tests.tui.virtual_pilot import virtual_pilot
 from tests.world import own_world, world, world_of_file
 
 __all__ = ("own_world", "world", "world_of_file")
 
 VARIABLE = re.compile(r"\$([\w-]+)")
-
-
-async def _settle(*_):
-    await settle()
-
-
-async def _pause(pilot):
-    """Run the app until it has nothing left to do. Frames are drawn at once instead of 60 times a second."""
-    await settle()
-    while pilot.app.screen_stack and pilot.app.screen._update_timer._active.is_set():
-        pilot.app.screen._on_timer_update()
-        await settle()
-
-
-_resize = Pilot.resize_terminal
-
-
-async def _resize_and_wait(pilot, width, height):
-    await _resize(pilot, width, height)
-    await advance(1 / 60)  # Textual collects resize events for half a frame
-    await pilot.pause()
 
 
 _parse, _parsed = stylesheet.parse, {}
@@ -90,13 +67,10 @@ def _apply_once(sheet, node, *, animate=False, cache=None):
 
 @pytest.fixture(autouse=True)
 def _quick_dashboards(request, monkeypatch):
-    if not request.node.get_closest_marker("real_time"):
-        monkeypatch.setattr(textual.app, "wait_for_idle", _settle)
-        monkeypatch.setattr(Pilot, "_wait_for_screen", _settle)
-        monkeypatch.setattr(Pilot, "pause", _pause)
-        monkeypatch.setattr(Pilot, "resize_terminal", _resize_and_wait)
     monkeypatch.setattr(stylesheet, "parse", _parse_once)
     monkeypatch.setattr(Stylesheet, "apply", _apply_once)
+    with nullcontext() if request.node.get_closest_marker("real_time") else virtual_pilot():
+        yield
 
 
 @pytest_asyncio.fixture

@@ -27,6 +27,7 @@ from tests.support.virtual_time import advance_until, virtual_time
 from tests.tui.app_driver import dashboard, make_tree
 from tests.tui.states import states
 from tests.tui.values import entry_of, replace
+from tests.tui.virtual_pilot import virtual_pilot
 from tests.tui.worlds import WALL_S, HandClock, peers, report
 
 FOLDER = Path(__file__).parent / "screens"
@@ -368,7 +369,7 @@ def path_of(name, size):
 
 def main():
     """Write all screens to tests/tui/screens, and delete the files of screens that no longer exist."""
-    with virtual_time():
+    with virtual_time(), virtual_pilot():
         drawn = {path_of(name, size): text for size in SIZES for name, text in asyncio.run(screens(size)).items()}
     for old in set(FOLDER.glob("*.txt")) - set(drawn):
         old.unlink()

@@ -76,7 +76,8 @@ def test_a_rebound_key_is_removed_from_its_default_action():
 )
 def test_a_name_reaches_the_program_as_one_argument(run, tmp_path):
     script = tmp_path / "said"
-    script.write_text(f"#!{sys.executable}\nimport sys\nprint(ascii(sys.argv[1:]))")
+    python = shlex.join([sys.executable, "-c", "import sys; print(ascii(sys.argv[1:]))"])
+    script.write_text(f'#!/bin/sh\nexec {python} "$@"\n')  # the path of an interpreter after #! cannot have spaces
     script.chmod(0o755)
     command = UserCommand("x", tuple(word.replace("{python}", str(script)) for word in run))
     words = command.build_argv({"key": HOSTILE, "node": "{key}", "cluster": "", "answer": ""})

@@ -96,6 +96,7 @@ async def test_a_click_on_a_tab_or_a_hint_equals_its_key(drive):
 
 
 async def test_the_first_report_and_a_killed_node_are_shown_immediately():
+    """No time passes, so the redraw timer never fires."""
     clock = PinnedClock()
     cluster = GeneratedCluster(seed=7, keys_wanted=5, busy=False)
     app = DfsApp(Bridge(GeneratedSource(cluster, clock), clock), UNICODE)

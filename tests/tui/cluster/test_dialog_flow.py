@@ -1,8 +1,6 @@
 """Dialogs: updates behind them, the cluster that an answer applies to, and keys typed when one opens late."""
 
 import asyncio
-import time
-from types import SimpleNamespace
 from unittest import mock
 
 import pytest
@@ -98,13 +96,13 @@ async def test_a_question_does_not_open_while_something_else_is_typed(typed, vie
 
 async def test_a_letter_that_was_on_its_way_does_not_answer_a_late_question(held, drive):
     await drive.press("2", "D")
-    later = SimpleNamespace(monotonic=lambda: time.monotonic() + 60)
-    with mock.patch.object(controller_module, "time", later):
-        held.set()
-        await drive.sees("Drain n1?")
+    await drive.pass_time(1.0)
+    held.set()
+    await drive.look()
+    assert "Drain n1?" in drive.text
     await drive.press("d")
     assert "Drain n1?" in drive.text
-    drive.app.ignore_keys_until = 0.0
+    await drive.pass_time(controller_module.REACTION_S)
     await drive.press("d")
     await drive.until(lambda: drive.cluster.nodes["n1"].draining)
 
