@@ -76,7 +76,8 @@ def test_a_rebound_key_is_removed_from_its_default_action():
 )
 def test_a_name_reaches_the_program_as_one_argument(run, tmp_path):
     script = tmp_path / "said"
-    script.write_text(f"#!{sys.executable}\nimport sys\nprint(ascii(sys.argv[1:]))")
+    python = shlex.join([sys.executable, "-c", "import sys; print(ascii(sys.argv[1:]))"])
+    script.write_text(f'#!/bin/sh\nexec {python} "$@"\n')  # the path of an interpreter after #! cannot have spaces
     script.chmod(0o755)
     command = UserCommand("x", tuple(word.replace("{python}", str(script)) for word in run))
     words = command.build_argv({"key": HOSTILE, "node": "{key}", "cluster": "", "answer": ""})
@@ -147,6 +148,7 @@ async def test_settings_change_the_view_the_columns_and_the_keys(tmp_path):
         assert "echo {answer} {key}" in drive.text
 
 
+@pytest.mark.real_time
 async def test_a_user_command_asks_and_runs_with_the_selected_key(tmp_path):
     async with dashboard(size=(200, 40)) as drive:
         await _with(drive, tmp_path / "dashboard.toml")
@@ -169,6 +171,7 @@ async def test_a_user_command_asks_and_runs_with_the_selected_key(tmp_path):
         assert "Missing is disabled by --read-only" in drive.message
 
 
+@pytest.mark.real_time
 async def test_a_user_command_finds_dfs_core_wherever_the_dashboard_was_installed(tmp_path, monkeypatch):
     monkeypatch.setenv("PATH", "/usr/bin:/bin")
     command = '[[commands]]\nname = "V"\nkey = "&"\nrun = "dfs-core --version"'
@@ -178,6 +181,7 @@ async def test_a_user_command_finds_dfs_core_wherever_the_dashboard_was_installe
         await drive.sees("V: dfs-core")
 
 
+@pytest.mark.real_time
 async def test_the_output_of_a_user_command_is_shown_even_if_keys_were_pressed_while_it_ran(tmp_path, drive):
     ends = tmp_path / "ends"
     run = f"sh -c 'until [ -e {ends} ]; do sleep 0.02; done; echo first; echo last'"
