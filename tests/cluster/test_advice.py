@@ -500,7 +500,7 @@ async def test_a_paused_worker_is_resumed(own_world):
     await run_command(own_world, "dfs-core workers pause resync")
     (resume,) = await until_advice(own_world, advice.RESUME, "status")
     await run_command(own_world, resume)
-    assert "paused" not in (await own_world.run("status"))[1]
+    assert "paused" not in (await own_world.run("status"))[1].replace(str(own_world.place), "")
 
 
 @covers(advice.FIND_DISK, advice.IMPORT_CHUNKS, advice.RESTORE_LOST, advice.SEE_HEALTH_ITEMS)
