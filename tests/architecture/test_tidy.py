@@ -132,6 +132,8 @@ def test_no_lock_file_is_tracked():
 
 
 MAY_USE_PRIVATE_NAMES = {
+    "tests/support/virtual_time.py": "it turns data lanes off",
+    "tests/tui/virtual_pilot.py": "it runs the frame timer of Textual",
     "tests/cluster/test_disaster.py": "it disables a rule for promoting learners",
     "tests/cluster/test_lost_entries.py": "it disables rules that keep numbers unique",
     "tests/cluster/test_raft_ablation.py": "it disables rules of Raft",

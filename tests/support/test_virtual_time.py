@@ -17,8 +17,9 @@ async def test_a_stall_in_the_loop_or_in_a_thread_lets_no_timeout_expire():
 
 
 async def test_settling_passes_no_time_and_threads_sleep_on_the_shared_clock():
-    sleeps = [asyncio.to_thread(time.sleep, 3600), asyncio.to_thread(asyncio.run, asyncio.sleep(7200))]
-    hour, two_hours = map(asyncio.create_task, sleeps)
+    loop = asyncio.get_running_loop()
+    hour = loop.run_in_executor(None, time.sleep, 3600)
+    two_hours = loop.run_in_executor(None, asyncio.run, asyncio.sleep(7200))
     await settle()
     assert not hour.done()
     await advance(3601)

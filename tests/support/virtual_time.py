@@ -10,7 +10,7 @@ with their default intervals.
 
 - `time.monotonic`, `time.time` and `time.sleep` follow the clock. `datetime.now` and the times of files do not.
 - The product's blocking calls run in the event loop, in the order in which they were made.
-- A call that a *test* passes to `asyncio.to_thread` stands for another program, such as a command, and gets a real
+- `await asyncio.to_thread(...)` in a function of a *test* stands for another program, such as a command, and gets a
   thread. Event loops and sleeps in threads share the clock. A thread that blocks in any other way stops the clock.
 - Data lanes are off, because they block in threads. Chunks use the link instead.
 
