@@ -12,6 +12,7 @@ from dfs_core.clock import SystemClock
 from dfs_core.encoding.control_messages import CopyKey
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.files.state import KeyIndex, PastListing
+from tests.support.programs import found
 from tests.tui.worlds import HandClock, RealSource
 
 
@@ -24,7 +25,7 @@ def set_clock(monkeypatch):
 async def git(folder, *words):
     who = ("-c", "user.name=dfs", "-c", "user.email=dfs@localhost")
     env = os.environ | {"GIT_CONFIG_GLOBAL": os.devnull}
-    command = ["git", "-C", str(folder), *who, *words]
+    command = [found("git"), "-C", str(folder), *who, *words]
     return (await asyncio.to_thread(subprocess.run, command, check=True, capture_output=True, env=env)).stdout
 
 

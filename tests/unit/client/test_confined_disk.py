@@ -22,7 +22,7 @@ OPERATIONS = {
 
 
 @pytest.fixture
-def root(tmp_path):
+def top(tmp_path):
     (tmp_path / "outside/deep").mkdir(parents=True)
     (tmp_path / "outside/deep/diary").write_text("private")
     (tmp_path / "root/a").mkdir(parents=True)
@@ -34,27 +34,27 @@ def root(tmp_path):
 
 
 @pytest.mark.parametrize("operation", OPERATIONS)
-def test_no_path_leads_out_of_the_root(root, operation):
-    for path in (root / "a/up/deep/diary", root / "../outside/deep/diary", root.parent / "outside/deep/diary"):
+def test_no_path_leads_out_of_the_root(top, operation):
+    for path in (top / "a/up/deep/diary", top / "../outside/deep/diary", top.parent / "outside/deep/diary"):
         with pytest.raises((NotADirectoryError, PermissionError)):
             OPERATIONS[operation](path)
 
 
-def test_the_last_component_is_followed_only_on_request(root):
-    before = (root / "diary").stat()
-    disk.link(root / "diary", root / "a/copy")
-    disk.utime(root / "diary", 0)
+def test_the_last_component_is_followed_only_on_request(top):
+    before = (top / "diary").stat()
+    disk.link(top / "diary", top / "a/copy")
+    disk.utime(top / "diary", 0)
     for refused in (disk.open, lambda path: disk.chmod(path, 0o777)):
         with pytest.raises(OSError, match="symbolic links"):
-            refused(root / "diary")
-    assert disk.is_link(root / "a/copy") and disk.is_dir(root)
-    assert disk.lstat(root / "diary", follow=True) == before
+            refused(top / "diary")
+    assert disk.is_link(top / "a/copy") and disk.is_dir(top)
+    assert disk.lstat(top / "diary", follow=True) == before
 
 
-def test_a_directory_that_was_moved_out_is_not_used_again(root):
+def test_a_directory_that_was_moved_out_is_not_used_again(top):
     with disk.batch():
-        disk.mkdir(root / "a/first")
-    (root / "a").rename(root.parent / "moved")
-    (root / "a").symlink_to("../moved")
+        disk.mkdir(top / "a/first")
+    (top / "a").rename(top.parent / "moved")
+    (top / "a").symlink_to("../moved")
     with disk.batch(), pytest.raises(NotADirectoryError):
-        disk.mkdir(root / "a/second")
+        disk.mkdir(top / "a/second")

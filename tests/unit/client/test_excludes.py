@@ -13,6 +13,7 @@ from dfs_core.client.filename_key_mapping import FOLDER_PART
 from dfs_core.client.folders.tree_diff import IgnoredKeys
 from dfs_core.client.gitignore_pattern import Pattern
 from dfs_core.client.tree import Found, Problem, Root, Walked, walk
+from tests.support.programs import found
 
 from .conftest import fill, write
 
@@ -119,11 +120,11 @@ PATTERNS = st.builds(
 @given(st.lists(PATTERNS, min_size=1, max_size=4))
 def test_patterns_select_the_same_files_as_git(tmp_path, patterns):
     if not (tmp_path / ".git").exists():
-        subprocess.run(["git", "init", "-q", tmp_path], check=True)
+        subprocess.run([found("git"), "init", "-q", tmp_path], check=True)
         below = map("/".join, itertools.product(("a", "ab"), ("b", "a.b"), ("a", "b", "]")))
         fill(tmp_path, "b", "a\t", "b ", "#", *below)
     (tmp_path / ".gitignore").write_text("\n".join(patterns))
-    command = ["git", "-C", tmp_path, "ls-files", "-z", "--others", "--exclude-standard"]
+    command = [found("git"), "-C", tmp_path, "ls-files", "-z", "--others", "--exclude-standard"]
     there = subprocess.run(command, check=True, capture_output=True, text=True).stdout.split("\0")
     ours = [name for name in stored(tmp_path, *patterns) if not name.startswith(".git/")]
     assert sorted(ours) == sorted(name for name in there if name), patterns

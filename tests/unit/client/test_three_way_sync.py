@@ -31,6 +31,7 @@ from dfs_core.encoding.sync_checkpoint_messages import GetSyncCheckpoint
 from dfs_core.errors import OutcomeUnknown, Unconfirmed
 from dfs_core.limits import CLIENT_BLOCK_BYTES
 from dfs_core.replication.log.number_skip import NumberSkip
+from tests.support.programs import found
 from tests.support.sync_machines import Machine
 from tests.support.virtual_time import advance_until
 
@@ -317,7 +318,7 @@ async def test_the_sync_service_brings_back_the_newer_files_of_a_restored_folder
 @pytest.mark.needs("git")
 async def test_a_restored_git_branch_waits_for_an_answer_but_git_commands_do_not(world, folder, other):
     def git(*words):
-        command = ["git", "-c", "user.name=a", "-c", "user.email=a@example.org", *words]
+        command = [found("git"), "-c", "user.name=a", "-c", "user.email=a@example.org", *words]
         subprocess.run(command, cwd=folder, env={"PATH": os.environ["PATH"]}, check=True, capture_output=True)
 
     fill(folder, *"abcdefghijkl")

@@ -43,6 +43,8 @@ def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setenv("PATH", f"{tmp_path}:/bin:/usr/bin")
     for name in ("HOME", "DFS_HOME", "XDG_CONFIG_HOME", "DFS_SYSTEM_ROOT"):
         monkeypatch.setenv(name, str(tmp_path))
+    account = pwd.getpwuid  # `service install --system` looks for units in the home directory that this names
+    monkeypatch.setattr(pwd, "getpwuid", lambda uid: pwd.struct_passwd((*account(uid)[:5], str(tmp_path), "")))
     monkeypatch.chdir(tmp_path)
     init(tmp_path / "node", listen="127.0.0.1:0", capacity=1 << 30)
     return tmp_path
@@ -261,8 +263,7 @@ async def test_an_outdated_copy_of_the_node_does_not_replace_its_service(own_wor
 
 @pytest.mark.parametrize(("had", "wants"), [("user", "user"), ("system", "system"), ("system", "user")])
 def test_no_other_directory_takes_the_place_of_a_missing_one_by_accident(machine, monkeypatch, had, wants):
-    for name in ("geteuid", "setgroups", "setegid", "seteuid"):  # pretend to be root
-        monkeypatch.setattr(os, name, lambda *_: 0)
+    monkeypatch.setattr(os, "geteuid", lambda: 0)
     for check in ("check_can_run", "check_can_use_node"):
         monkeypatch.setattr(f"dfs_core.local.system_account.{check}", lambda *_: None)
     options = {"user": (), "system": ("--system", "--user", str(os.getuid()))}

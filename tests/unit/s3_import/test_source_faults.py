@@ -207,7 +207,7 @@ async def test_listings_fall_back_to_version_1(refuses):
 
 
 @pytest.mark.parametrize(
-    "question, root, entries, more",
+    "question, element, entries, more",
     [
         ("objects", "ListBucketResult", [], ""),
         ("objects", "ListBucketResult", [entry("a")], ""),
@@ -219,8 +219,8 @@ async def test_listings_fall_back_to_version_1(refuses):
         ("buckets", "ListAllMyBucketsResult", [], "<ContinuationToken>t</ContinuationToken>"),
     ],
 )
-async def test_a_truncated_listing_that_cannot_continue_is_an_error(question, root, entries, more):
-    async with bucket_of(lambda request: page(entries, True, more.format(now=time.time_ns()), root)) as bucket:
+async def test_a_truncated_listing_that_cannot_continue_is_an_error(question, element, entries, more):
+    async with bucket_of(lambda request: page(entries, True, more.format(now=time.time_ns()), element)) as bucket:
         with pytest.raises(DfsError, match=r"incomplete|repeats"):
             await QUESTIONS[question](bucket)
 
