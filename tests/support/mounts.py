@@ -25,7 +25,8 @@ class Mounts:
         """Mount the directory `name`, and return it once it works."""
         directory = self.place / name
         process = self.processes[directory] = self.cli.start("mount", directory, "--foreground", *arguments)
-        assert b"is mounted" in process.stdout.readline(), process.communicate()[1].decode()
+        line = process.stdout.readline()
+        assert b"is mounted" in line, line or process.communicate()[1].decode()
         return directory
 
     def stop(self, directory: Path) -> None:

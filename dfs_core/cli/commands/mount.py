@@ -120,6 +120,7 @@ async def _serve(options: MountOptions, where: NodeSelector, detach: Callable[[]
         shown = f"{printable(options.folder)}/" if options.folder else "the cluster"
         shown += f" as of {options.at.astimezone():%Y-%m-%d %H:%M:%S}" if options.at else ""
         out(f"{shown} is mounted read-only on {printable(tilde(str(options.directory)))}")
+        sys.stdout.flush()  # in the foreground, a script may be waiting for this line
         detach()
 
     await run_mount(options, partial(connected, where, moves=True), stop, on_ready)
