@@ -11,7 +11,7 @@ import pytest
 
 from dfs_core.client import Client, WatchedFolder
 from tests.support.cli import Cli
-from tests.support.programs import needing
+from tests.support.programs import found, needing
 from tests.support.shim import shim
 from tests.support.waiting import eventually
 
@@ -112,7 +112,7 @@ def test_tab_completes_commands_keys_by_folder_and_names_of_nodes(cli, tmp_path,
     environment = {**cli.environment, "HOME": str(tmp_path), "PATH": path, "TERM": "dumb"}
     environment["XDG_RUNTIME_DIR"] = str(tmp_path)  # fish would leave a directory in /tmp
     options, install = SHELLS[name]
-    shell = pexpect.spawn(name, options, env=environment, cwd=str(tmp_path), encoding="utf-8", timeout=60)
+    shell = pexpect.spawn(found(name), options, env=environment, cwd=str(tmp_path), encoding="utf-8", timeout=60)
     with shim(tmp_path / "dfs-core.real"), closing(shell):
         shell.sendline(f"{install}; echo read''y")
         shell.expect("ready\r\n")
@@ -138,8 +138,8 @@ async def test_sync_watch_survives_a_node_restart_and_reports_its_activity(clust
 
             async def reported() -> WatchedFolder:
                 # The folder is missing for a moment after each change, because the sync registers it again.
-                (found,) = (await eventually(near.status, lambda status: status.folders)).folders
-                return found
+                (watched,) = (await eventually(near.status, lambda status: status.folders)).folders
+                return watched
 
             async def is_stored(name: str, text: str) -> None:
                 await eventually(lambda: content_of(client, f"watched/{name}"), lambda found: found == text)

@@ -13,6 +13,7 @@ from dfs_core import __version__
 from dfs_core.cli.service_report import is_running
 from dfs_core.client.sync_service.config import SyncedFolder, daemon_pid, edit_folders
 from tests.support.cli import Cli
+from tests.support.programs import found
 from tests.support.systemd import install_systemd
 from tests.support.waiting import eventually_sync
 
@@ -97,8 +98,10 @@ def test_systemd_finds_nothing_wrong_with_the_units(systemd, tmp_path):
         text = systemd.ok("service", "install", "--print", "--data-dir", folder, *options, "--", "--metrics", "7421")
         unit = tmp_path / "checked.service"
         unit.write_bytes(text)
-        found = subprocess.run(["systemd-analyze", "verify", str(unit)], capture_output=True, text=True, check=False)
-        assert (found.returncode, [line for line in found.stderr.splitlines() if unit.name in line]) == (0, [])
+        done = subprocess.run(
+            [found("systemd-analyze"), "verify", str(unit)], capture_output=True, text=True, check=False
+        )
+        assert (done.returncode, [line for line in done.stderr.splitlines() if unit.name in line]) == (0, [])
 
 
 @pytest.mark.needs("root")

@@ -16,7 +16,7 @@ import pytest
 from dfs_core.disk.mounts import mount_table
 from tests.support.cli import Cli
 from tests.support.mounts import Mounts
-from tests.support.programs import place_of
+from tests.support.programs import found, place_of
 from tests.support.systemd import install_systemd
 from tests.support.waiting import eventually_sync
 
@@ -104,7 +104,9 @@ def test_a_mount_comes_back_at_login_also_without_its_node_until_it_is_forgotten
     eventually_sync(notes.exists)
     assert notes.read_text() == "milk" and states(user.cli) == [("mounted", True)]
     (unit,) = (tmp_path / "systemd/user").glob("dfs-mount-*")
-    assert unit.name.encode() not in subprocess.run(["systemd-analyze", "verify", unit], capture_output=True).stderr
+    assert (
+        unit.name.encode() not in subprocess.run([found("systemd-analyze"), "verify", unit], capture_output=True).stderr
+    )
 
     assert b"it comes back" in user.cli.ok(*unmount) and not user.mounted()
     eventually_sync(lambda: states(user.cli) == [("unmounted", True)])
