@@ -14,7 +14,12 @@ import tomllib
 from collections.abc import Callable
 from pathlib import Path
 
+from tests.released.program import RELEASES, ROOT
+
 CACHE = Path(os.environ.get("DFS_SYSTEMD_CACHE") or "/var/cache/dfs-systemd-tests").absolute()
+
+OLD = "0.8.0"  # the release that machines are upgraded from
+GIT = ("git", "-c", f"safe.directory={ROOT}", "-C", ROOT)
 
 DEBIAN_12, DEBIAN_13 = "bookworm", "trixie"
 SERVER = "systemd,systemd-sysv,dbus,libpam-systemd,dbus-user-session,openssh-server,sudo,iproute2,procps,python3-venv"
@@ -71,10 +76,19 @@ def nspawn() -> list[str]:
     return ["env", f"LD_LIBRARY_PATH={libraries}", str(tools / "usr/bin/systemd-nspawn")]
 
 
-def wheels(source: Path) -> Path:
-    """Return a directory with the wheels that pip needs to install the project in `source` on Debian 12."""
-    project = tomllib.loads((source / "pyproject.toml").read_text(encoding="utf-8"))
+def wheels(pyproject: str) -> Path:
+    """Return a directory with the wheels that pip needs to install a project on Debian 12."""
+    project = tomllib.loads(pyproject)
     needs = [*project["build-system"]["requires"], *project["project"]["dependencies"]]
     download = [sys.executable, "-m", "pip", "download", "--only-binary=:all:", "--python-version=3.11"]
     name = hashlib.sha256(" ".join(needs).encode()).hexdigest()[:12]
     return cached(f"wheels-{name}", lambda directory: output_of(*download, "--dest", directory, *needs))
+
+
+def fetch_all() -> None:
+    """Fill the cache. Call this before pytest starts, because tests do not see the user's proxies and pip settings."""
+    for suite in PACKAGES:
+        debian(suite)
+    nspawn()
+    wheels(output_of(*GIT, "show", f"{RELEASES[OLD]}:pyproject.toml"))
+    wheels((ROOT / "pyproject.toml").read_text(encoding="utf-8"))

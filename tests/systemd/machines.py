@@ -287,4 +287,4 @@ class Machine:
 
 
 if __name__ == "__main__":
-    sys.exit(missing())  # `make systemd` checks this before it builds the package
+    sys.exit(missing() or images.fetch_all())  # `make systemd` runs this before it builds the package

@@ -14,11 +14,10 @@ from tests.released.program import RELEASES
 
 from . import images, manual
 from .checks import PICTURES, assert_synced, checksums, invitations, process_of
+from .images import GIT, OLD
 from .machines import ADMIN, SHARE, Machine, Network, on_each
 
-OLD = "0.8.0"
 SERVICES = ("dfs", "dfs-folders")
-GIT = ("git", "-c", f"safe.directory={manual.ROOT}", "-C", manual.ROOT)
 
 
 def share_sources(share: Path) -> None:
@@ -31,7 +30,8 @@ def share_sources(share: Path) -> None:
             (share / "new" / name).parent.mkdir(parents=True, exist_ok=True)
             shutil.copy(manual.ROOT / name, share / "new" / name)
     for source in ("old", "new"):
-        shutil.copytree(images.wheels(share / source), share / "wheels", dirs_exist_ok=True)
+        pyproject = (share / source / "pyproject.toml").read_text(encoding="utf-8")
+        shutil.copytree(images.wheels(pyproject), share / "wheels", dirs_exist_ok=True)
 
 
 def set_up_service(machine: Machine, script: str) -> str:
