@@ -45,6 +45,7 @@ PROGRAMS = {  # what a test may need: how to get it
     "mount": "permission to mount file systems",
     "linux": "they would install services of launchd",
 }
+_COMMON_WORDS = {"history", "root"}  # a fixture or parameter with such a name means something else
 MISSING = "missing: "
 _SYSTEM = f"{os.defpath}:/usr/sbin:/sbin"  # servers are installed in sbin, which a user's PATH may lack
 _FIRST_RELEASE = "c49915cb2f4a93cd9a064b662b6861593df71c37"
@@ -108,7 +109,7 @@ def needs_of(item: pytest.Item) -> set[str]:
     """Return the keys of `PROGRAMS` that a test needs."""
     marked = {name for mark in item.iter_markers("needs") for name in mark.args}
     assert marked <= PROGRAMS.keys(), f"{item.nodeid}: add {marked - PROGRAMS.keys()} to PROGRAMS"
-    return marked | (PROGRAMS.keys() & getattr(item, "fixturenames", ()))
+    return marked | (PROGRAMS.keys() & getattr(item, "fixturenames", ())) - _COMMON_WORDS
 
 
 def require(names: Collection[str]) -> None:
