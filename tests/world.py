@@ -130,7 +130,7 @@ class World:
 
         environment = Environment(random=Random(name), local_requests=self._with_faults)
         if name not in self.on_disk:
-            environment = replace(environment, open_store=opened, reserve=lambda _: None)  # half of a start's time
+            environment = replace(environment, open_store=opened)
         node_stack = await self._stack.enter_async_context(AsyncExitStack())
         with patch.object(worker, "WorkerRunner", self._runner):
             node = await node_stack.enter_async_context(Node(NodeConfig.load(self.place / name), environment))
