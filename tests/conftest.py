@@ -39,10 +39,13 @@ LONG = ("test_survival", "test_readme", "test_guides", "test_terminal_dashboard"
 _HAS_FAILED = pytest.StashKey[bool]()
 
 
+@pytest.hookimpl(tryfirst=True)
 def pytest_configure(config: pytest.Config) -> None:
     """Set up the environment, the temporary directory, and SIGINT handling. xdist workers inherit the first two."""
     if not hasattr(config, "workerinput"):
         place = isolation.isolate()
+        # The default is longer and depends on the user's name, but the path of a socket has at most 107 bytes.
+        config.option.basetemp = config.option.basetemp or str(place / "test-files")
         config.add_cleanup(lambda: config.stash.get(_HAS_FAILED, False) or isolation.remove(place))
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:  # a shell's background jobs inherit an ignored SIGINT
         signal.signal(signal.SIGINT, signal.default_int_handler)

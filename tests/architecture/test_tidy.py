@@ -134,6 +134,8 @@ def test_no_lock_file_is_tracked():
 MAY_USE_PRIVATE_NAMES = {
     "tests/support/virtual_time.py": "it turns data lanes off",
     "tests/tui/virtual_pilot.py": "it runs the frame timer of Textual",
+    "tests/unit/server/test_cluster_join.py": "it cuts a join off between two steps",
+    "tests/unit/transport/test_data_lanes.py": "it shortens the timeout of a blocked socket",
     "tests/cluster/test_disaster.py": "it disables a rule for promoting learners",
     "tests/cluster/test_lost_entries.py": "it disables rules that keep numbers unique",
     "tests/cluster/test_raft_ablation.py": "it disables rules of Raft",

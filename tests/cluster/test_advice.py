@@ -130,7 +130,7 @@ async def until_output(world: World, pattern: str, *command: str, node: Node | N
 def pattern_of(step: Advice, **names: object) -> re.Pattern[str]:
     """Return a pattern for the advice `step`. Placeholders that are not given in `names` match any word."""
     any_name = dict.fromkeys(re.findall(r"{(\w+)}", step.template), "NAME")
-    return re.compile(re.escape(step(**any_name | step.defaults | names)).replace("NAME", r"[^' ]+"))
+    return re.compile(re.escape(step(**any_name | step.defaults | names)).replace("NAME", r"(?:[^' ]+|'[^']+')"))
 
 
 async def until_advice(world: World, step: Advice, *command: str, at: Node | None = None, **names: object) -> list[str]:

@@ -53,7 +53,10 @@ async def readable(world: World) -> bool:
 
 
 @pytest.mark.parametrize(("role", "in_bucket"), [("full", True), ("vault", False)])
-async def test_a_removed_node_follows_the_advice_and_its_files_are_readable_again(own_world, role, in_bucket):
+async def test_a_removed_node_follows_the_advice_and_its_files_are_readable_again(
+    own_world, monkeypatch, role, in_bucket
+):
+    monkeypatch.setattr("dfs_core.local.service.has_service_manager", lambda: True)  # the unit is only printed
     world, bucket = own_world, own_world.place / "bucket"
     bucket.mkdir()
     old = await removed_with_last_copies(world, role, chunks=f"file://{bucket}" if in_bucket else None)

@@ -59,7 +59,7 @@ def found(program: str) -> str:
     if program == "root":
         return program if os.geteuid() == 0 else ""
     if program == "history":
-        return program if found("git") and _has_history() else ""
+        return program if shutil.which("git") and _has_history() else ""
     if program == "s3fs":
         return sys.executable if find_spec("s3fs") else shutil.which("python-with-s3fs") or ""
     if program == "mc":  # beside MinIO, because Midnight Commander has the same name

@@ -16,7 +16,8 @@ STRANGER = 54321  # a user id that is in no group
 
 async def test_members_store_files_but_get_no_secrets_and_other_users_get_nothing(own_world, tmp_path, monkeypatch):
     monkeypatch.setenv("DFS_SYSTEM_ROOT", str(tmp_path))
-    member, data_dir = pwd.getpwnam("nobody"), own_world.place / "n1"
+    member = next(user for user in map(pwd.getpwnam, ("nobody", "daemon")) if user.pw_uid != os.getuid())
+    data_dir = own_world.place / "n1"
     record = RecordedNode(str(data_dir), user=str(os.getuid()), group=grp.getgrgid(member.pw_gid).gr_name)
     socket = shared_socket(record)
     socket.parent.mkdir(parents=True)
