@@ -9,6 +9,7 @@ from functools import cache
 from pathlib import Path
 
 import psutil
+import pytest
 
 MEMORY = Path("/dev/shm")
 MEMORY_BYTES_MIN = 8 << 30  # several times the peak usage of a full run
@@ -32,3 +33,10 @@ def memory_folder() -> Iterator[Path]:
     """Yield a temporary directory, also for simulations that run without pytest."""
     with tempfile.TemporaryDirectory(prefix="dfs-test-", dir=scratch_directory()) as folder:
         yield Path(folder)
+
+
+@pytest.fixture
+def tmp_path() -> Iterator[Path]:
+    """A directory whose path does not depend on the test's name, which can change the course of a simulation."""
+    with memory_folder() as folder:
+        yield folder
