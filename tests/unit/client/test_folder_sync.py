@@ -49,12 +49,11 @@ from dfs_core.encoding.control_messages import (
 )
 from dfs_core.errors import Refused, Unconfirmed
 from dfs_core.limits import MIB
-from dfs_core.replication.workers import catalog_snapshots
 from dfs_core.transport.link_state_machine import Connection
-from tests.support import lost_cluster
 from tests.support.case_insensitive import ignore_case
 from tests.support.lost_cluster import LostCluster
 from tests.support.memory_folder import memory_folder
+from tests.support.virtual_time import virtual_time
 
 from .conftest import Watcher, fill, on_disk, write
 
@@ -1135,9 +1134,7 @@ def test_what_nobody_deleted_is_still_there_and_both_sides_become_the_same():
                 one, two = (on_disk(folder) for folder in there.folders.values())
                 assert one == two == there.stored
 
-    by_hand = patch.object(catalog_snapshots, "STEP_S", 3600.0)
-    calm = patch.object(lost_cluster, "OFTEN_S", 0.25)  # the nodes run for as long as all examples together
-    with by_hand, calm, asyncio.Runner() as runner, contextlib.ExitStack() as stack:
+    with virtual_time(), asyncio.Runner() as runner, contextlib.ExitStack() as stack:
 
         def found() -> LostCluster:
             """One for many examples, since it takes longer than most of them."""
