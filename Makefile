@@ -19,7 +19,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 help:
 	@echo "make run          start three local nodes and open the dashboard"
-	@echo "make test         run the tests that need only Python (a few minutes on two cores)"
+	@echo "make test         run the tests that need only Python"
 	@echo "make integration  run the tests that need real processes, other programs, root or the git history"
 	@echo "make lint         check format, lint, types and import layers"
 	@echo "make clean        remove what the other targets created (never your data)"
