@@ -200,6 +200,8 @@ def audit_partition(
         if copies == 0:
             finding.lost += all_count
             finding.absent += not all_count
+            for node in _takers_from_hold(address, layout, placed, counting, without_space):
+                advice.to_fetch.setdefault(node, []).append((address, 0))
         elif len(having) < len(placed):
             lacking = [node for node in placed if node in held and node not in having]
             priority = _repair_priority(copies, number, layout)
@@ -217,6 +219,28 @@ def audit_partition(
     finding.surplus_unconfirmed = finding.surplus - sum(map(len, advice.to_release.values()))
     _note_orphans(finding, expected, held)
     return finding, advice
+
+
+def _takers_from_hold(
+    address: bytes,
+    layout: Layout,
+    placed: Sequence[NodeId],
+    counting: Collection[NodeId],
+    without_space: Collection[NodeId],
+) -> list[NodeId]:
+    """Return the nodes that should fetch a chunk of which no copy counts, since a vault's deletion hold may have it.
+
+    That is so after an earlier catalog was restored. Held chunks are in no inventory, so only a fetch finds them. If
+    the holders are full, another node stands in, or else every vault: taking back a held chunk needs no space.
+    """
+    if layout.vaults.isdisjoint(counting):
+        return []
+    takers = [node for node in placed if node in counting]
+    if takers and all(node in without_space for node in takers):
+        others = [node for node in ranked(address, layout) if node in counting and node not in placed]
+        able = [node for node in others if node not in without_space]
+        takers += able[:1] or [node for node in others if node in layout.vaults]
+    return takers
 
 
 def _stand_ins(

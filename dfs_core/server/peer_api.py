@@ -329,7 +329,12 @@ class CopiesApi:
             raise RemoteProtocolError(
                 f"malformed request: {len(addresses)} chunk addresses but {len(notice.copies)} copy counts"
             )
-        await self._pending_copies.add_local(addresses, notice.copies)
+        copies: Sequence[int] = notice.copies
+        if self._members.layout.has_role(self._node, "vault"):
+            # Held chunks come first: their hold ends, and a full vault stops at the first chunk that needs space.
+            here = await self._store.which_here(addresses)
+            copies = [0 if is_held else max(1, known) for is_held, known in zip(here, copies, strict=True)]
+        await self._pending_copies.add_local(addresses, copies)
 
     @answers(ConfirmChunks)
     async def _confirm_chunks(self, exchange: Exchange, request: ConfirmChunks) -> None:

@@ -59,4 +59,6 @@ def test_a_cluster_whose_full_nodes_were_taken_over_is_restored(site):
     new = site.machine("new")
     new.follow_block("What else", VAULT=vault.address, BEFORE=before)
     new.start()
+    # A read would itself take the chunks out of the hold.
+    eventually_sync(lambda: json.loads(vault.run("dfs-core held --json"))["chunks"] < 40)
     eventually_sync(new.reads)

@@ -84,13 +84,13 @@ class RecoveryCluster(SimCluster):
             counts = recovery_chunks.ImportCounts()
             await self.command(node, lambda client: recovery_chunks.import_batch(client, chunks, counts))
 
-    async def restore(self, sheet: RecoverySheet, vaults: Sequence[SimNode]) -> SimNode:
+    async def restore(self, sheet: RecoverySheet, vaults: Sequence[SimNode], *, at_ms: int | None = None) -> SimNode:
         """Run the steps of `recovery restore --yes` on a new machine, and return its stopped node."""
         self._last_number += 1
         number, addresses = self._last_number, tuple(address_of(vault.number) for vault in vaults)
         path, settings = self._directory / f"n{number}", {"listen": address_of(number), "bootstrap": addresses}
         with DataDir.create(path) as directory:
-            request = restore.RestoreRequest(None, False, lambda *_: None)
+            request = restore.RestoreRequest(at_ms, False, lambda *_: None)
             installed = await restore.restore_catalog(sheet, addresses, request, path)
             node_id = restore.create_restored_node(
                 directory,

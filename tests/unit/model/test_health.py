@@ -360,6 +360,23 @@ def test_another_vault_takes_the_copies_that_a_full_one_refuses():
     assert owed(NODES[:2]) == {NODES[0]}, "no vault has free space"
 
 
+def test_a_chunk_without_a_copy_is_fetched_by_a_node_with_space_or_else_taken_back_by_every_vault():
+    members = [replace(each, role="vault") if each.node in NODES[:2] else each for each in layout_of().members]
+    layout, address = Layout(7, tuple(members), 2, 1), CHUNKS[0][0]
+    placed, wanted = set(holders(address, layout)), expected_copies(CHUNKS[:1], layout)
+
+    def takers(*full: NodeId) -> set[NodeId]:
+        empty = {node: {} for node in placed}
+        finding, advice = audit_partition(wanted, layout, NODES, empty, all_count=True, without_space=full)
+        assert (finding.lost, finding.missing_on) == (1, {}), "no repair is promised"
+        return set(advice.to_fetch)
+
+    (other_full_node,) = set(NODES[2:]) - placed
+    assert takers() == placed
+    assert takers(*placed, *NODES[:2]) == {*placed, other_full_node}
+    assert takers(*NODES) == {*placed, *NODES[:2]}
+
+
 def test_repair_passes_over_a_full_node_and_waits_only_if_all_others_are_full_too():
     layout, (address, size) = layout_of(), CHUNKS[0]
     full, *_ = holders(address, layout)
