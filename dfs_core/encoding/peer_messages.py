@@ -121,14 +121,16 @@ class AskChunks(Message, frozen=True, tag="ask_chunks"):
     """A query for which of these chunks the receiver holds. `addresses` are 32 bytes each, concatenated.
 
     `as_of` is as in StoreChunk. With `settle`, the receiver first flushes those chunks whose fsync was deferred
-    (`StoreChunk.later`).
+    (`StoreChunk.later`). With `verify`, it reads each copy and reports only intact ones, as for CheckChunk.
     """
 
     addresses: bytes
     as_of: int = 0
     settle: bool = False
+    verify: bool = False
     reply = ChunksHeld
     senders = NODES | RECOVERY
+    field_protocols = {"verify": 14}
 
 
 class OfferAnswered(Message, frozen=True, tag="offer_answered"):

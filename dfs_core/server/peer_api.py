@@ -54,8 +54,9 @@ from dfs_core.replication.chunks.arrivals import Arrivals
 from dfs_core.replication.chunks.deferred_fsync import DeferredFsyncQueue
 from dfs_core.replication.chunks.gc_fence import GcFence
 from dfs_core.replication.chunks.inventory_checksums import Inventory
+from dfs_core.replication.chunks.local_copies import reread, which_intact
 from dfs_core.replication.chunks.transfer_limits import BufferPool, PeerShares, WindowSizes
-from dfs_core.replication.chunks.verify import AddressLocks, reread
+from dfs_core.replication.chunks.verify import AddressLocks
 from dfs_core.replication.log.consensus import Consensus
 from dfs_core.replication.log.member_admission import Admission
 from dfs_core.replication.log.member_list import MemberList
@@ -215,6 +216,9 @@ class PeerApi:
         await self._fence.wait_for(request.as_of)
         if request.settle:
             await self._unsynced.settle(addresses)
+        if request.verify:
+            await exchange.respond(ChunksHeld(bytes(await which_intact(self._store, addresses, self._report_damage))))
+            return
         # Chunks under a deletion hold must not count as copies. Only a recovery client, which has the recovery sheet,
         # sees them.
         which = self._store.which_here if exchange.link.role == RECOVERY else self._store.which

@@ -78,19 +78,19 @@ async def upload_that_reuses_a_surplus_copy(steps: RaceSteps) -> None:
 async def edit_that_reuses_surplus_copies(steps: RaceSteps) -> None:
     """Edit the file with a write quorum of 2, and delete surplus copies just after the upload has counted them."""
     await with_two_surplus_copies(steps)
-    chunks = steps.cluster.nodes[0].ready.full.writer.chunks
-    held_by = chunks.held_by
+    verify, unrebalanced = CopyCounter.verify, [True]
 
-    async def count_and_rebalance(*arguments, **options):
-        chunks.held_by = held_by
-        held = await held_by(*arguments, **options)
-        await resume_rebalancing(steps)
-        return held
+    async def count_and_rebalance(*arguments):
+        copies = await verify(*arguments)
+        if unrebalanced and unrebalanced.pop():
+            await resume_rebalancing(steps)
+        return copies
 
-    chunks.held_by = count_and_rebalance
-    stored = await steps.store(steps.cluster.nodes[0], "one/key", b"edit" + NEW[4:], min_copies=2)
-    assert stored.sent_bytes < CHUNK_BYTES_MIN, "one chunk is a base, and the other is unchanged"
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(CopyCounter, "verify", count_and_rebalance)
+        stored = await steps.store(steps.cluster.nodes[0], "one/key", b"edit" + NEW[4:], min_copies=2)
     check_copies(steps, 2)
+    assert stored.sent_bytes < CHUNK_BYTES_MIN, "one chunk is a base, and the other is unchanged"
 
 
 async def raise_the_number_again(steps: RaceSteps) -> None:
@@ -135,12 +135,10 @@ def test_without_approval_by_all_full_nodes_a_needed_copy_is_deleted(race, monke
 
 
 def test_if_reused_chunks_were_pinned_after_the_count_an_upload_would_miss_its_write_quorum(monkeypatch):
-    async def count_and_pin(self: CopyCounter, owner: object, addresses: list[Address]):
-        copies = await self._batcher.submit(addresses)
-        self._chunks.pins.pin(owner, addresses)
-        return copies
+    async def count_without_pinning(self: CopyCounter, owner: object, addresses: list[Address]):
+        return await self._counts.submit(addresses)
 
     run_race(edit_that_reuses_surplus_copies)
-    monkeypatch.setattr(CopyCounter, "count", count_and_pin)
+    monkeypatch.setattr(CopyCounter, "count", count_without_pinning)
     with pytest.raises(ChunkLost):
         run_race(edit_that_reuses_surplus_copies)

@@ -40,6 +40,8 @@ from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import InvalidInput, NotEnoughCopies
 from dfs_core.limits import METADATA_OPS_IN_FLIGHT
 
+_VERIFIED_AT_ONCE = 8  # files; more would keep the nodes' disks from reading a chunk before its request times out
+
 
 class _Match(NamedTuple):
     """A new local file, its key, and a stored version with the same content. `moves` is false if the old key stays.
@@ -63,9 +65,15 @@ async def rename_keys(run: SyncRun, steps: list[Step], copies: RenamedFolderCopi
     await copies.prepare(steps, {match.entry.key: match.key for match in reversed(matches)})
     done: set[str] = set()
     moved: dict[str, str] = {}
+    verifying = asyncio.Semaphore(_VERIFIED_AT_ONCE)
 
     async def rename(match: _Match) -> None:
         try:
+            if not match.moves and match.entry.chunks and not run.dry_run:  # it will be reported as stored
+                async with verifying:
+                    found = await run.client.verify(match.entry.key, match.entry.version)
+                if found.lost or found.damaged:  # an upload replaces these copies
+                    return
             await _copy_key(run, match)
             if match.moves:
                 moved[match.entry.key] = match.key

@@ -54,6 +54,7 @@ from dfs_core.model.write_quorum import WriteQuorum
 from dfs_core.replication.chunks.arrivals import Arrivals, Claim, ReadCopyWriter
 from dfs_core.replication.chunks.deferred_fsync import DeferredCopyTracker, query_held
 from dfs_core.replication.chunks.gc_fence import GcFence
+from dfs_core.replication.chunks.local_copies import which_intact
 from dfs_core.replication.chunks.pins import ChunkPins
 from dfs_core.replication.chunks.reported_space import ReportedSpace
 from dfs_core.replication.chunks.target_copies import TargetCopies
@@ -206,40 +207,58 @@ class ChunkManager:
     # -- write path
 
     async def held_by(
-        self, addresses: Sequence[Address], nodes: Iterable[NodeId], as_of: int, *, settle: bool = False
+        self,
+        addresses: Sequence[Address],
+        nodes: Iterable[NodeId],
+        as_of: int,
+        *,
+        settle: bool = False,
+        verify: bool = False,
     ) -> dict[NodeId, set[Address]]:
         """Query each of `nodes`, and return for each the subset of `addresses` of which it has a durable copy.
 
         A node is omitted if it does not respond, or if its GC fence has not reached the log index `as_of`. With
         `settle`, peers first flush copies that an interrupted upload left without fsync, so that these count and are
-        not sent again.
+        not sent again. With `verify`, each node reads its copies, and a damaged one is replaced instead of counted.
         """
         targets = sorted(set(nodes))
-        responses = await asyncio.gather(*(self._query_node(node, addresses, as_of, settle) for node in targets))
+        responses = await asyncio.gather(
+            *(self._query_node(each, addresses, as_of, settle, verify) for each in targets)
+        )
         return {node: response for node, response in zip(targets, responses, strict=True) if response is not None}
 
     async def _query_node(
-        self, node: NodeId, addresses: Sequence[Address], as_of: int, settle: bool
+        self, node: NodeId, addresses: Sequence[Address], as_of: int, settle: bool, verify: bool = False
     ) -> set[Address] | None:
         held: set[Address] = set()
+        timeout_s = FETCH_TIMEOUT_S if verify else ASK_TIMEOUT_S
         try:
             if node == self.node:
                 await self.fence.wait_for(as_of)
             for start in range(0, len(addresses), ASK_CHUNKS_MAX):
                 part = addresses[start : start + ASK_CHUNKS_MAX]
-                if node == self.node:
-                    response = await self.store.which(part)
+                if node != self.node:
+                    response = await query_held(
+                        self.peers, node, part, as_of, settle=settle, verify=verify, timeout_s=timeout_s
+                    )
+                elif verify:
+                    response = await which_intact(self.store, part, self._damaged_here)
                 else:
-                    response = await query_held(self.peers, node, part, as_of, settle=settle, timeout_s=ASK_TIMEOUT_S)
+                    response = await self.store.which(part)
                 held.update(address for address, has in zip(part, response, strict=False) if has)
         except DfsError:
             return None
         return held
 
+    async def _damaged_here(self, address: Address, text: str) -> None:
+        self._on_damaged(self.node, address, text)
+        self.on_missing(address, self.node)
+        await self.store.quarantine(address)
+
     async def held_by_targets(
         self, addresses: Sequence[Address], needed: int, as_of: int, size_bytes: int, *, copies: int = 0
     ) -> dict[NodeId, set[Address]]:
-        """Return, by node, which of these chunks are already on the nodes that `replicate` would send them to.
+        """Return, by node, which of these chunks are intact on the nodes that `replicate` would send them to.
 
         As a shortcut, the result is empty if this node is one of those nodes and has none of the chunks, since the
         others are then unlikely to have any. The shortcut is not taken if a needless transfer would be expensive, that
@@ -252,7 +271,7 @@ class ChunkManager:
             if local is not None and not local:
                 return {}
         self.peers.prepare(filter(self.distance, targets))
-        return await self.held_by(addresses, targets, as_of, settle=True)
+        return await self.held_by(addresses, targets, as_of, settle=True, verify=True)
 
     def prepare(self, count: int) -> None:
         """Open extra data connections to high-latency nodes early, while `count` chunks are still being encrypted.

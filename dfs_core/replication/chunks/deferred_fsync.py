@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Container, Sequence
 
-from dfs_core.encoding.peer_messages import AskChunks, ChunksHeld, Stored
+from dfs_core.encoding.peer_messages import AskChunks, CheckChunk, ChunkChecked, ChunksHeld, Stored
 from dfs_core.errors import DfsError
 from dfs_core.limits import UNSYNCED_BYTES_MAX, UNSYNCED_S
 from dfs_core.model.ids import Address, NodeId
@@ -23,22 +23,41 @@ _SETTLE_BATCH_CHUNKS = 8  # chunks per flush request, few enough for a prompt re
 
 _SETTLE_TIMEOUT_S = 60.0
 
+_CONCURRENT_CHECKS = 16  # on a node whose release verifies one chunk per request
+
 
 DurableCallback = Callable[[NodeId], None]
 
 
 async def query_held(
-    peers: Mesh, node: NodeId, addresses: Sequence[Address], as_of: int, *, settle: bool = False, timeout_s: float
+    peers: Mesh,
+    node: NodeId,
+    addresses: Sequence[Address],
+    as_of: int,
+    *,
+    settle: bool = False,
+    verify: bool = False,
+    timeout_s: float,
 ) -> list[bool]:
     """Ask `node` which of these chunks it has durably on disk, and return one flag for each of `addresses`.
 
-    With `settle`, the node first flushes any of them that still wait for an fsync. Raises PeerError if it does not
-    respond.
+    With `settle`, the node first flushes any of them that still wait for an fsync. With `verify`, it reads each copy,
+    and only an intact one counts. Raises PeerError if it does not respond.
     """
-    request = AskChunks(b"".join(address.digest for address in addresses), as_of, settle)
+    checks_singly = verify and not peers.supports(node, AskChunks, "verify")
+    request = AskChunks(b"".join(each.digest for each in addresses), as_of, settle, verify and not checks_singly)
     reply = await peers.call(node, request, timeout_s=timeout_s)
     assert isinstance(reply, ChunksHeld)
-    return [flag == 1 for flag in reply.held]
+    held = [flag == 1 for flag in reply.held]
+    if checks_singly:
+        unchecked = [at for at, is_held in enumerate(held[: len(addresses)]) if is_held]
+        for start in range(0, len(unchecked), _CONCURRENT_CHECKS):
+            part = unchecked[start : start + _CONCURRENT_CHECKS]
+            checks = (peers.call(node, CheckChunk(addresses[at].digest), timeout_s=timeout_s) for at in part)
+            for at, checked in zip(part, await asyncio.gather(*checks), strict=True):
+                assert isinstance(checked, ChunkChecked)
+                held[at] = checked.held
+    return held
 
 
 class DeferredFsyncQueue:
@@ -66,6 +85,7 @@ class DeferredFsyncQueue:
         new = await self._store.put_unsynced(address, data)
         durable = await self._store.has(address)
         if durable:
+            await self._store.settle([address])  # `has` may have found a damaged copy, which the new one must replace
             self._sizes.pop(address, None)
         else:
             # again, because the timer may have fired before a slow disk finished the write

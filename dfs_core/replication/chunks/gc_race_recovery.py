@@ -6,30 +6,42 @@ import asyncio
 from collections.abc import Mapping, Sequence
 
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, ChunksCondemned, PeerError
+from dfs_core.limits import ASK_CHUNKS_MAX
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager, OutgoingChunk
 from dfs_core.replication.chunks.transfer_limits import Budget
 
+_VERIFY_CHUNKS = 16  # per request, so that a slow disk reads them before the request times out
+
 
 async def recount_copies(
-    addresses: Sequence[Address], needed: int, *, chunks: ChunkManager, window: Budget, copies: int = 0
+    addresses: Sequence[Address],
+    needed: int,
+    *,
+    chunks: ChunkManager,
+    window: Budget,
+    copies: int = 0,
+    verify: bool = True,
 ) -> int:
     """Make sure that each chunk in `addresses` has `needed` copies again, so that a rejected commit can be retried.
 
     The catalog rejects a commit if garbage collection marked one of its chunks for deletion during the upload. This
     counts the copies on all reachable nodes, and replicates each chunk that has too few from any node that still has
     it. Returns the log index as of which the count is valid. `addresses` must be distinct. `copies` is their target
-    number of copies, or 0 for the cluster's setting.
+    number of copies, or 0 for the cluster's setting. Without `verify`, existing copies are not read.
 
     Does not wait for memory in `window`, because the calling upload may hold all of it, and exceeds it by at most one
     chunk instead. Raises ChunksCondemned if a chunk has no copy left, so that the file must be uploaded again, and
     NotEnoughCopies if a chunk cannot get `needed` copies.
     """
     as_of = chunks.fence.newest
-    known = await chunks.held_by(addresses, chunks.reachable(), as_of)
-    for address in addresses:
-        if sum(address in held for held in known.values()) < needed:
-            await _restore_quorum(address, known, needed, as_of, chunks=chunks, window=window, copies=copies)
+    step = _VERIFY_CHUNKS if verify else ASK_CHUNKS_MAX
+    for start in range(0, len(addresses), step):
+        part = addresses[start : start + step]
+        known = await chunks.held_by(part, chunks.reachable(), as_of, verify=verify)
+        for address in part:
+            if sum(address in held for held in known.values()) < needed:
+                await _restore_quorum(address, known, needed, as_of, chunks=chunks, window=window, copies=copies)
     return as_of
 
 

@@ -15,33 +15,14 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 
 from dfs_core.encoding.peer_messages import CheckChunk, ChunkChecked
-from dfs_core.errors import ChunkCorrupt, ChunkNotFound, DfsError
+from dfs_core.errors import DfsError
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.placement import holders
 from dfs_core.replication.chunks.chunk_transfer import CHECK_TIMEOUT_S, ChunkManager
+from dfs_core.replication.chunks.local_copies import reread
 from dfs_core.replication.log.member_list import MemberList
 from dfs_core.store.base import ChunkStore
 from dfs_core.transport.mesh import Mesh
-
-
-async def reread(
-    store: ChunkStore, address: Address, on_damaged: Callable[[Address, str], Awaitable[None]]
-) -> ChunkChecked:
-    """Read the local copy of a chunk from disk, and return whether it is intact, damaged or missing.
-
-    `on_damaged` is awaited for a damaged copy. Raises StoreError if the disk cannot be read.
-    """
-    if not await store.has(address):
-        await store.settle([address])  # a copy counts only if it would survive a power failure
-    try:
-        await store.get(address)
-    except ChunkNotFound:
-        return ChunkChecked(held=False, damaged=False)
-    except ChunkCorrupt as error:
-        await on_damaged(address, str(error))
-        return ChunkChecked(held=False, damaged=True)
-    return ChunkChecked(held=True, damaged=False)
-
 
 VERIFY_CONCURRENCY = 16  # chunks that are verified concurrently, each on all its holders
 

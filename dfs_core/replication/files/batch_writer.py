@@ -223,8 +223,10 @@ class _FileBatch:
         If garbage collection condemned some of its chunks before the commit, they are sent again and the file is
         committed on its own.
         """
+        stats = SendStats()
         try:
             if outcome.reason in CONDEMNED_REASONS:
+                stats.copies = self._batch.needed  # the other copies may have been deleted
                 outcome = await self._writer.commit_references(
                     commit, partial(self._batch.resend, sealed_file.addresses)
                 )
@@ -232,7 +234,6 @@ class _FileBatch:
             return error
         if outcome.reason:
             return refusal_error(outcome)
-        stats = SendStats()
         stats.add(len(sealed_file.refs), self._batch.placements(sealed_file.addresses))
         return self._writer.make_result(sealed_file.request, sealed_file.head, outcome, stats)
 

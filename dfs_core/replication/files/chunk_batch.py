@@ -94,7 +94,7 @@ class ChunkBatch:
           that occurs twice is not sent twice concurrently.
         - `copies` is the target number of copies, or 0 for the cluster's setting.
         """
-        self._writer, self._needed, self._copies = writer, needed, copies
+        self._writer, self.needed, self._copies = writer, needed, copies
         self._in_flight = {} if in_flight is None else in_flight
         self._memory = ExitStack()
         self._memory.callback(on_freed)
@@ -191,7 +191,7 @@ class ChunkBatch:
         if reused := [address for address in addresses if address not in self._data]:
             confirmed.append(
                 await recount_copies(
-                    reused, self._needed, chunks=writer.chunks, window=writer.window, copies=self._copies
+                    reused, self.needed, chunks=writer.chunks, window=writer.window, copies=self._copies
                 )
             )
         # In the order of the buffer, because `_replicate` sends the buffer as it is if these are all its chunks.
@@ -249,7 +249,7 @@ class ChunkBatch:
     async def _replicate(self, outgoing: Sequence[OutgoingChunk], *, fsync_all: bool, newest: bool) -> None:
         if not outgoing:
             return
-        chunks, needed = self._writer.chunks, self._needed
+        chunks, needed = self._writer.chunks, self.needed
         addresses, size = [chunk.address for chunk in outgoing], sum(len(chunk.data) for chunk in outgoing)
         try:
             await chunks.pins.wait_for_deletion(addresses)

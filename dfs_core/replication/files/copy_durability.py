@@ -60,7 +60,10 @@ class AddedCopies:
         chunks.pins.pin(owner, addresses)
         await chunks.pins.wait_for_deletion(addresses)
         try:
-            return await recount_copies(addresses, needed, chunks=chunks, window=self._writer.window, copies=copies)
+            # Renaming a folder must not read all of it. Only an upload has the content to replace a damaged chunk.
+            return await recount_copies(
+                addresses, needed, chunks=chunks, window=self._writer.window, copies=copies, verify=False
+            )
         except ChunksCondemned:
             error = NotEnoughCopies(needed, 0, {})
             problem = f"the new key needs {needed} durable copies, but no reachable node has all of the file's content"

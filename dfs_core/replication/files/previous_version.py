@@ -5,7 +5,8 @@ itself, so reading a chunk takes one step however many versions there are. The n
 addresses, so they are counted, replicated, repaired and garbage collected like all other chunks.
 
 Invariant: a reused chunk is as safe as one that the upload has sent. It is pinned before its copies are counted, it has
-the upload's write quorum, and the log index of that count becomes part of the commit's `as_of`.
+the upload's write quorum in copies that their holders have just read, and the log index of that count becomes part of
+the commit's `as_of`. A new delta is stored only if decoding it gives the chunk's content.
 
 Reuse only saves space. After any error here, the chunk is stored as if there were no previous version.
 """
@@ -15,14 +16,16 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
-from itertools import chain
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from functools import partial
+from itertools import chain, dropwhile
 from typing import NamedTuple
 
-from dfs_core.errors import DfsError
-from dfs_core.limits import CHUNK_BYTES_MAX, KIB, PAGE_BASES_MAX, PAGE_CHUNKS_MAX
+from dfs_core.errors import DfsError, IntegrityError
+from dfs_core.limits import CHUNK_BYTES_MAX, KIB, MIB, PAGE_BASES_MAX, PAGE_CHUNKS_MAX
 from dfs_core.model.chunking import padded_size
-from dfs_core.model.compression import choose_bases, compress, make_delta
+from dfs_core.model.compression import choose_bases, compress, decompress, make_delta
 from dfs_core.model.ids import Address
 from dfs_core.model.manifest import ChunkRef
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager, ChunkPlacement
@@ -41,6 +44,7 @@ CANDIDATES_WINDOW_BYTES = 2 * CANDIDATES_MAX * CHUNK_BYTES_MAX  # for all upload
 READ_TIMEOUT_S = 10.0  # an upload does not wait longer for candidates
 MISSES_MAX, RETRY_INTERVAL = 4, 8  # after four unrelated chunks in a row, only every eighth chunk is compared
 CACHED_PAGES_MAX = 4  # two consecutive pages, counted from each end of the file
+VERIFY_AHEAD_BYTES = 16 * MIB  # old chunks that are verified along with the one that is needed, to save round trips
 
 
 class _Copies(NamedTuple):
@@ -56,24 +60,33 @@ class CopyCounter:
     def __init__(self, chunks: ChunkManager, needed: int, copies: int) -> None:
         """`needed` is the write quorum, and `copies` the target number of copies (0 means the cluster's setting)."""
         self._chunks, self._needed, self._copies = chunks, needed, copies
-        self._batcher = Batcher(self._count_all)
+        self._counts = Batcher(partial(self._count_all, verify=False))
+        self._verifications = Batcher(partial(self._count_all, verify=True))
 
     async def count(self, owner: object, addresses: Sequence[Address]) -> Mapping[Address, _Copies]:
-        """Pin the chunks for `owner`, and return the copies of those that have the write quorum."""
+        """Pin the chunks for `owner`, and return the copies of those that seem to have the write quorum."""
         self._chunks.pins.pin(owner, addresses)
-        return await self._batcher.submit(addresses)
+        return await self._counts.submit(addresses)
+
+    async def verify(self, addresses: Sequence[Address]) -> Mapping[Address, _Copies]:
+        """Have the holders read these pinned chunks, and return the intact copies of those that have the quorum."""
+        return await self._verifications.submit(addresses)
 
     def unpin(self, owner: object) -> None:
         self._chunks.pins.unpin(owner)
 
-    async def _count_all(self, requests: Sequence[Sequence[Address]]) -> list[Mapping[Address, _Copies]]:
+    async def _count_all(
+        self, requests: Sequence[Sequence[Address]], *, verify: bool
+    ) -> list[Mapping[Address, _Copies]]:
         chunks, addresses = self._chunks, list(dict.fromkeys(chain.from_iterable(requests)))
         await chunks.pins.wait_for_deletion(addresses)
         as_of = await chunks.fence.as_of(addresses)
         target = chunks.layout().target_copies(self._copies)
         orders = chunks.candidates_by_chunk(addresses, self._copies)
         expected = {address: order[: max(self._needed, target)] for address, order in orders.items()}
-        held = await chunks.held_by(addresses, chain.from_iterable(expected.values()), as_of, settle=True)
+        held = await chunks.held_by(
+            addresses, chain.from_iterable(expected.values()), as_of, settle=True, verify=verify
+        )
         found = {}
         for address, nodes in expected.items():
             holders = {node for node in nodes if address in held.get(node, ())}
@@ -85,12 +98,29 @@ class CopyCounter:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class _CountedPage:
-    """A manifest page of the previous version with the copies of its chunks. It has no chunks if it is unusable."""
+    """A manifest page of the previous version with the copies of its chunks. It has no chunks if it is unusable.
+
+    Only the copies of the chunks in `verified` have been read. An upload of other content never reads the rest.
+    """
 
     refs: Sequence[ChunkRef]
     by_content: Mapping[tuple[bytes, int], ChunkRef]  # by fingerprint and length
-    copies: Mapping[Address, _Copies]
+    copies: dict[Address, _Copies]
     pin_owner: object
+    verified: set[Address] = field(default_factory=set)
+
+    def unverified_from(self, first: ChunkRef, more_bytes: int) -> list[Address]:
+        """Return the address of `first`, and those of up to `more_bytes` of the unverified chunks that follow it."""
+        found = {Address(first.address): None}
+        needed = (each for ref in self.refs for each in ref.needed)
+        for ref in dropwhile(lambda each: each.address != first.address, needed):
+            address = Address(ref.address)
+            if address in self.copies and address not in self.verified and address not in found:
+                more_bytes -= ref.stored_length
+                if more_bytes < 0:
+                    break
+                found[address] = None
+        return list(found)
 
 
 class ReuseContext(NamedTuple):
@@ -119,6 +149,7 @@ class PreviousVersion:
         self._last_base: dict[ChunkRef, bytes] = {}  # the next chunk needs it too if the content has shifted
         self._page_bases: set[ChunkRef] = set()  # those of the new version's current manifest page
         self._chunks_seen = self._misses = 0
+        self._reused_bytes = 0
         self._is_readable = True
 
     async def encoding_of(self, offset: int, content: memoryview) -> Encoding:
@@ -134,11 +165,12 @@ class PreviousVersion:
             return COMPRESSED
         fingerprint = await finish_in_thread(self._sealer.fingerprint, content, self._epoch)
         same = self._with_content(fingerprint, len(content))
-        encoding = self._unchanged(same) if same else None
+        encoding = await self._unchanged(same) if same else None
         if encoding is None and is_due:
             encoding = await self._delta(content, near)
         if same or (encoding and encoding.reused):
             self._misses = 0
+            self._reused_bytes += len(content)
         return replace(encoding or COMPRESSED, fingerprint=fingerprint)
 
     def release(self) -> None:
@@ -169,7 +201,9 @@ class PreviousVersion:
         try:
             page, _ = await self._reader.page(self._opened, number + 1)
             if page.epoch == self._epoch:  # after a rotation, no new version may depend on the old secret
-                copies = await self._counter.count(owner, [*map(Address, page.addresses)])
+                addresses = [*map(Address, page.addresses)]
+                counted = await self._counter.count(owner, addresses)
+                copies = {address: counted[address] for address in addresses if address in counted}
                 return _CountedPage(page.refs, {(ref.fingerprint, ref.length): ref for ref in page.refs}, copies, owner)
         except DfsError as error:
             _log.info("an upload does not reuse the previous version of its file: %s", error)
@@ -182,9 +216,31 @@ class PreviousVersion:
         found = (page.by_content.get((fingerprint, length)) for page in self._pages.values())
         return next(filter(None, found), None)
 
-    def _copies(self, ref: ChunkRef) -> _Copies | None:
-        found = (page.copies.get(Address(ref.address)) for page in self._pages.values())
-        return next(filter(None, found), None)
+    def _page_with_copies(self, ref: ChunkRef) -> _CountedPage | None:
+        return next((page for page in self._pages.values() if Address(ref.address) in page.copies), None)
+
+    async def _intact_copies(self, refs: Sequence[ChunkRef]) -> list[_Copies] | None:
+        """Return the verified copies of each of `refs`, or None if one of these chunks lacks the write quorum."""
+        found = []
+        for ref in refs:
+            address, page = Address(ref.address), self._page_with_copies(ref)
+            if page is not None and address not in page.verified:
+                await self._verify(page, page.unverified_from(ref, min(self._reused_bytes, VERIFY_AHEAD_BYTES)))
+            if page is None or address not in page.copies:
+                return None
+            found.append(page.copies[address])
+        return found
+
+    async def _verify(self, page: _CountedPage, addresses: Sequence[Address]) -> None:
+        page.verified.update(addresses)
+        for address in addresses:
+            del page.copies[address]
+        try:
+            intact = await self._counter.verify(addresses)
+        except DfsError as error:
+            _log.info("an upload does not reuse chunks that cannot be verified: %s", error)
+        else:
+            page.copies.update((address, intact[address]) for address in addresses if address in intact)
 
     def _add_page_bases(self, bases: Sequence[ChunkRef]) -> bool:
         """Count `bases` for the new manifest page. Returns False if the page has no room for them."""
@@ -195,14 +251,14 @@ class PreviousVersion:
 
     # -- unchanged chunks
 
-    def _unchanged(self, same: ChunkRef) -> Encoding | None:
+    async def _unchanged(self, same: ChunkRef) -> Encoding | None:
         """Return how to store the content of `same` again, or None if it needs a new delta.
 
-        A chunk that lacks a copy is encoded and sent again, so that storing a file again repairs it.
+        A chunk that lacks an intact copy is encoded and sent again, so that storing a file again repairs it.
         """
-        own, *of_bases = map(self._copies, same.needed)
-        if own and own.is_complete and all(of_bases) and self._add_page_bases(same.bases):
-            return Encoding(unchanged=same, reused=[copies.placement for copies in (own, *of_bases) if copies])
+        copies = await self._intact_copies(same.needed)
+        if copies and copies[0].is_complete and self._add_page_bases(same.bases):
+            return Encoding(unchanged=same, reused=[each.placement for each in copies])
         if same.bases:
             return None
         return COMPRESSED if same.frame_length else PLAIN
@@ -214,7 +270,7 @@ class PreviousVersion:
         candidates = [
             ref
             for ref in dict.fromkeys(base for ref in near for base in ref.bases or (ref,))
-            if REUSE_BYTES_MIN // 2 <= ref.length <= BASES_LENGTH_FACTOR * len(content) and self._copies(ref)
+            if REUSE_BYTES_MIN // 2 <= ref.length <= BASES_LENGTH_FACTOR * len(content) and self._page_with_copies(ref)
         ][:CANDIDATES_MAX]
         if not candidates or len(content) < REUSE_BYTES_MIN or not self._is_readable:
             return None
@@ -225,10 +281,12 @@ class PreviousVersion:
             frame = await finish_in_thread(_smallest_frame, content, contents, near)
         finally:
             self._memory.release(size)
-        if frame is None or not self._add_page_bases(frame.bases):
+        if frame is None or (copies := await self._intact_copies(frame.bases)) is None:
+            return None
+        if not self._add_page_bases(frame.bases):
             return None
         self._last_base = {base: contents[base] for base in frame.bases[-1:]}
-        return Encoding(frame=frame, reused=[copies.placement for copies in map(self._copies, frame.bases) if copies])
+        return Encoding(frame=frame, reused=[each.placement for each in copies])
 
     async def _read(self, candidates: Sequence[ChunkRef]) -> dict[ChunkRef, bytes]:
         """Return the contents of those `candidates` that can be read."""
@@ -261,7 +319,8 @@ def _smallest_frame(
     bases_length = sum(base.length for base in bases)
     if not 0 < bases_length <= BASES_LENGTH_FACTOR * len(content):
         return None
-    delta = make_delta(content, [candidates[base] for base in bases])
+    base_contents = [candidates[base] for base in bases]
+    delta = make_delta(content, base_contents)
     if len(delta) > len(content) // 2:
         return None
     own_cost, alone = padded_size(len(delta)), None
@@ -270,6 +329,15 @@ def _smallest_frame(
     if own_cost * 32 > alone_cost:  # too close to trust the estimate: the bases may never have been compressed
         alone = compress(content)
         alone_cost = len(alone or content)
-    if 2 * own_cost <= alone_cost and cost <= alone_cost:
+    if 2 * own_cost <= alone_cost and cost <= alone_cost and _decodes_to(content, delta, base_contents):
         return Frame(delta, bases, cost)
     return Frame(alone) if alone else None
+
+
+def _decodes_to(content: memoryview, delta: bytes, bases: Sequence[bytes]) -> bool:
+    """Return whether a reader would get `content` from `delta`. A wrong delta would have a valid seal and address."""
+    with suppress(IntegrityError):
+        if decompress(delta, len(content), bases).startswith(content):  # `==` compares a memoryview byte by byte
+            return True
+    _log.warning("a new delta does not decode to its chunk, so the whole chunk is stored; check this machine's memory")
+    return False

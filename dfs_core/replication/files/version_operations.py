@@ -327,7 +327,7 @@ class FileRepairer:
         self._reader, self._writer, self._chunks = reader, writer, writer.chunks
 
     async def repair(self, opened: OpenVersion, source: ByteSource) -> FileMended:
-        """Restore the chunks of a version that no reachable node has, from an intact copy of the file in `source`.
+        """Restore the chunks of a version that no reachable node has intact, from a copy of the file in `source`.
 
         A compressed chunk can be restored only if this node's zstd produces the same frame, and a delta only if its
         bases still exist. Other chunks count as missing, like those whose content differs.
@@ -340,11 +340,11 @@ class FileRepairer:
         for number in range(1, opened.head.pages + 1):
             page, _ = await self._reader.page(opened, number)
             as_of = self._chunks.fence.newest
-            held = await self._chunks.held_by([*map(Address, page.addresses)], self._chunks.reachable(), as_of)
-            available = frozenset[Address]().union(*held.values())
             for ref in page.refs:
                 length = await source.read_into(memoryview(buffer)[: ref.length])
-                if all(Address(needed.address) in available for needed in ref.needed):
+                addresses = [Address(needed.address) for needed in ref.needed]
+                held = await self._chunks.held_by(addresses, self._chunks.reachable(), as_of, verify=True)
+                if frozenset[Address]().union(*held.values()).issuperset(addresses):
                     continue
                 if length == ref.length and await self._restore_chunk(ref, buffer, page.epoch, as_of):
                     repaired += 1

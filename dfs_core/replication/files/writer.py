@@ -356,6 +356,7 @@ class Upload:
     async def _recount(self, batches: Sequence[ChunkBatch]) -> int:
         refs = (needed for batch in batches for ref in batch.refs for needed in ref.needed)
         addresses = list(dict.fromkeys(Address(ref.address) for ref in refs))
+        self.stats.copies = min(self.stats.copies, self._needed)  # the other copies may have been deleted
         return await recount_copies(
             addresses, self._needed, chunks=self._writer.chunks, window=self._writer.window, copies=self._copies
         )

@@ -17,9 +17,10 @@ from dfs_core.model.placement import holders
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager
 from dfs_core.replication.chunks.gc_fence import CatalogRecordSource, GcFence, VoterRecordSource
 from dfs_core.replication.chunks.inventory_checksums import Inventory
+from dfs_core.replication.chunks.local_copies import reread
 from dfs_core.replication.chunks.reported_space import ReportedSpace
 from dfs_core.replication.chunks.transfer_limits import Bandwidth
-from dfs_core.replication.chunks.verify import AddressLocks, Verifier, reread
+from dfs_core.replication.chunks.verify import AddressLocks, Verifier
 from dfs_core.replication.log.member_list import MemberList
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.log.waiting_voters import why_voters_wait

@@ -5,6 +5,7 @@ from collections.abc import AsyncGenerator, Coroutine, Iterable, Sequence
 from contextlib import asynccontextmanager
 from itertools import accumulate
 from typing import Any
+from unittest.mock import AsyncMock
 
 from dfs_core.catalog.query import DeletionRecord
 from dfs_core.clock import SystemClock
@@ -29,6 +30,7 @@ from dfs_core.model.layout import Layout
 from dfs_core.model.member import Member
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager
 from dfs_core.replication.chunks.gc_fence import GcFence
+from dfs_core.replication.chunks.local_copies import reread, which_intact
 from dfs_core.server.peer_api import addresses_in
 from dfs_core.store.memory import MemoryChunkStore
 from dfs_core.transport.hello import PROTOCOL_MAX
@@ -149,7 +151,9 @@ class Peers:
         store = self.reach(node)
         if isinstance(request, CheckChunk):
             self.checks.append((node, Address(request.address)))
-            return ChunkChecked(held=False, damaged=node in self.answering)
+            if node in self.answering:
+                return ChunkChecked(held=False, damaged=True)
+            return await reread(store, Address(request.address), AsyncMock())
         assert isinstance(request, AskChunks)
         self.asked_as_of.append(request.as_of)
         raw = request.addresses
@@ -158,7 +162,8 @@ class Peers:
             for address in addresses:
                 if address in self.unsynced.get(node, {}):
                     await store.put(address, self.unsynced[node].pop(address))
-        return ChunksHeld(bytes(await store.which(addresses)))
+        held = which_intact(store, addresses, AsyncMock()) if request.verify else store.which(addresses)
+        return ChunksHeld(bytes(await held))
 
     async def send_bytes(self, node, request, data, *, timeout_s):
         self.messages.append((node, request))

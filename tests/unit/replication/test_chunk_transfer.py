@@ -351,6 +351,14 @@ async def test_a_deferred_copy_is_acknowledged_first_and_flushed_on_request(stor
     assert await holder.put(TEA_ADDRESS, b"tea") == Stored(had=True, durable=True)
 
 
+async def test_a_deferred_copy_is_not_called_durable_because_a_damaged_one_exists(store, holder, tmp_path):
+    await store.put(TEA_ADDRESS, b"tea")
+    (path,) = tmp_path.glob("chunks/*/*")
+    path.write_bytes(b"tee")
+    assert (await holder.put(TEA_ADDRESS, b"tea")).durable
+    assert path.read_bytes() == b"tea"
+
+
 async def test_a_deferred_copy_is_flushed_without_a_request_too(store, holder):
     await holder.put(TEA_ADDRESS, b"tea")
     await advance(late_module.UNSYNCED_S + 1)

@@ -6,7 +6,8 @@ import pytest
 
 from dfs_core.encoding.peer_messages import ChunkChecked
 from dfs_core.model.ids import Address, NodeId
-from dfs_core.replication.chunks.verify import AddressLocks, Verifier, VerifyCounts, reread
+from dfs_core.replication.chunks.local_copies import reread
+from dfs_core.replication.chunks.verify import AddressLocks, Verifier, VerifyCounts
 from dfs_core.store.local_backend import FileChunkStore
 
 from .workers.repair_world import Cluster

@@ -245,17 +245,24 @@ async def test_lost_restores_frames_and_deltas_from_the_file_or_stores_it_again(
     assert await own_world.client.retrieve("a") == inserted(old, 0)
 
 
-@pytest.mark.parametrize(("damage", "is_delta"), [("far too long", False), ("truncated", True)])
-async def test_a_damaged_frame_gives_one_clear_error_and_no_file(world, monkeypatch, tmp_path, damage, is_delta):
+@pytest.mark.parametrize("fault", ["truncated", "other content"])
+async def test_a_delta_that_does_not_decode_to_its_chunk_is_not_stored(world, monkeypatch, fault):
+    def make_delta(content, bases):
+        if fault == "truncated":
+            return compression.make_delta(content, bases)[:-1]
+        return compression.make_delta(memoryview(bytes(content[:-1]) + b"\0"), bases)
+
+    key, content = world.key("a"), text(CHUNK - KIB, fault)
+    await world.client.store(key, content[1:])
+    monkeypatch.setattr(previous_version, "make_delta", make_delta)
+    await added_by(world, key, content)
+
+
+async def test_a_damaged_frame_gives_one_clear_error_and_no_file(world, monkeypatch, tmp_path):
     """The frame is damaged before it is sealed, so that its address and its seal are right."""
-    key, content = world.key("a"), text(CHUNK - KIB, damage)
-    if is_delta:
-        await world.client.store(key, content[1:])
-        monkeypatch.setattr(previous_version, "make_delta", partial(damaged_frame, damage))
-    else:
-        monkeypatch.setattr(chunk_encoding, "compress", partial(damaged_frame, damage))
-    await world.client.store(key, content)
-    assert bool(await bases_of(world, key)) == is_delta
+    key = world.key("a")
+    monkeypatch.setattr(chunk_encoding, "compress", partial(damaged_frame, "far too long"))
+    await world.client.store(key, text(CHUNK - KIB, "far too long"))
     with pytest.raises(IntegrityError, match="a compressed chunk is damaged"):
         await world.client.retrieve(key, start=1, end=2)
     for what in ((key,), ("-r", world.key())):

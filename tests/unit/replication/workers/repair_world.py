@@ -19,9 +19,10 @@ from dfs_core.model.member import Member
 from dfs_core.model.placement import holders
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager
 from dfs_core.replication.chunks.inventory_checksums import Inventory
+from dfs_core.replication.chunks.local_copies import reread
 from dfs_core.replication.chunks.pins import approve_locally
 from dfs_core.replication.chunks.transfer_limits import Bandwidth
-from dfs_core.replication.chunks.verify import AddressLocks, reread
+from dfs_core.replication.chunks.verify import AddressLocks
 from dfs_core.replication.log.member_list import MemberList, known_members
 from dfs_core.replication.workers.resync import ChunkMover, PendingCopies, Rebalance, Resync, SurplusCopies
 from dfs_core.server.api.dispatch import handlers_of

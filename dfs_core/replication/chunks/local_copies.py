@@ -1,0 +1,58 @@
+"""Check this node's copies of chunks by reading them back from disk.
+
+A chunk store's index says only that a copy was once written. A copy counts as intact only if it was just written or
+read.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from itertools import compress
+
+from dfs_core.encoding.peer_messages import ChunkChecked
+from dfs_core.errors import ChunkCorrupt, ChunkNotFound
+from dfs_core.limits import SEALED_BYTES_MAX
+from dfs_core.model.ids import Address
+from dfs_core.store.base import ChunkStore, intact
+
+ReportDamage = Callable[[Address, str], Awaitable[None]]
+
+
+async def reread(store: ChunkStore, address: Address, on_damaged: ReportDamage) -> ChunkChecked:
+    """Read the local copy of a chunk from disk, and return whether it is intact, damaged or missing.
+
+    `on_damaged` is awaited for a damaged copy. Raises StoreError if the disk cannot be read.
+    """
+    if not await store.has(address):
+        await store.settle([address])  # a copy counts only if it would survive a power failure
+    return await _read(store, address, on_damaged)
+
+
+async def which_intact(store: ChunkStore, addresses: Sequence[Address], on_damaged: ReportDamage) -> list[bool]:
+    """Return for each of `addresses` whether the store has a durable copy that still matches the address.
+
+    `on_damaged` and the errors are as for `reread`.
+    """
+    held = list(compress(addresses, await store.which(addresses)))
+    good = await _intact_small_chunks(store, held) if len(held) > 1 else set()
+    for address in held:
+        if address not in good and (await _read(store, address, on_damaged)).held:
+            good.add(address)
+    return [address in good for address in addresses]
+
+
+async def _intact_small_chunks(store: ChunkStore, addresses: Sequence[Address]) -> set[Address]:
+    found = await store.get_many(addresses, SEALED_BYTES_MAX)
+    return set(compress(addresses, await asyncio.to_thread(intact, addresses, found))) if any(found) else set()
+
+
+async def _read(store: ChunkStore, address: Address, on_damaged: ReportDamage) -> ChunkChecked:
+    try:
+        await store.get(address)
+    except ChunkNotFound:
+        return ChunkChecked(held=False, damaged=False)
+    except ChunkCorrupt as error:
+        await on_damaged(address, str(error))
+        return ChunkChecked(held=False, damaged=True)
+    return ChunkChecked(held=True, damaged=False)
