@@ -148,6 +148,7 @@ SEE_HELD = Advice(
     "add a vault ('dfs-core invite --role vault'), or wait for the deletion hold to end ('dfs-core held' shows when)"
 )
 HOLD = Advice('set hold = "30d" in {file}, then restart the node')
+REPAIR_STORAGE = Advice("repair its disk or bucket, and the node returns by itself; or replace the node")
 REPLACE_DISK = Advice("if more damaged copies are found, replace the disk")
 CONNECT_DISK = Advice("check whether its disk is connected")
 WRITABLE = Advice("free up space there, or give your user write access, then try again")

@@ -98,7 +98,7 @@ class ListChanges(ClientRequest, frozen=True, tag="list_changes"):
 class HealthReport(msgspec.Struct, frozen=True):
     """The leader's report on the copies of all chunks. A later report has a higher `term`, or else a higher `number`.
 
-    A copy is counted only if its node is reachable and has not been marked out after a long absence.
+    A copy is counted only if its node is reachable and not marked out, and its storage has not failed.
     """
 
     state: str = ""  # HEALTHY | DEGRADED | AT RISK | LOST; empty if there is no report yet
@@ -120,6 +120,7 @@ class HealthReport(msgspec.Struct, frozen=True):
     vaults: VaultCover = VaultCover()
     surplus_wait: str = ""  # why the surplus copies still exist, and until when
     most_copies: int = 0  # the highest number of copies that applies to a file; 0 without files or from an older node
+    behind_s: int = 0  # the counts are this much older than the report, because partitions wait for their audit
 
 
 class HealthItem(msgspec.Struct, frozen=True):
@@ -175,8 +176,8 @@ class AskItems(Message, frozen=True, tag="ask_items"):
 class HealthFound(Message, frozen=True, tag="health_found"):
     """The cluster's health as one node sees it.
 
-    `report` is the leader's newest report, and `age_s` its age (-1 if there is none). `state` and `reasons` are the
-    health to display, which may differ from the report, for example if it is too old.
+    `report` is the leader's newest report, and `age_s` the age of its counts (-1 if there is none). `state` and
+    `reasons` are the health to display, which may differ from the report, for example if it is too old.
     """
 
     report: HealthReport

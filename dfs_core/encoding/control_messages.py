@@ -621,6 +621,8 @@ class PeerStatus(msgspec.Struct, frozen=True):
     load: Load = Load()
     full: bool = False  # it stores chunks, and has no room for the largest one (`model/fullness.py`)
     crowded: bool = False  # other data has filled its disk or quota
+    storage: str = ""  # working | slow | full | failed; empty if unknown, as for most nodes that are offline
+    storage_reason: str = ""  # why its storage is not working
 
 
 class Transfer(msgspec.Struct, frozen=True):

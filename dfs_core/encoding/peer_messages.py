@@ -578,6 +578,9 @@ class NodeReport(msgspec.Struct, frozen=True):
     reservations: list[Reservation] = []  # the largest ones in `coming`; never sent to vaults, which must not see keys
     reserve_used: int = 0  # the part of `reserve` that its log or other data has taken
     left_over_on: list[LeftOver] = []  # the copies of `left_over` that nodes have confirmed; empty from an older node
+    storage: str = ""  # working | slow | full | failed (`model/storage_state.py`); empty from an older node
+    storage_reason: str = ""
+    failed_s: float = 0.0  # how long its storage has been failed
 
 
 class ReportNode(Message, frozen=True, tag="report_node"):

@@ -7,12 +7,13 @@
 
     LOST       a chunk of a file has no copy, and no offline node could have one
     AT RISK    a chunk has at most one reachable copy, or the log has no majority
-    DEGRADED   a chunk is under-replicated, a node that stores chunks is offline, a full node or the witness lags
-               behind the log, a chunk of a catalog snapshot is lost, or the audit is incomplete
+    DEGRADED   a chunk is under-replicated, a node that stores chunks is offline or failed, a full node or the witness
+               lags behind the log, a chunk of a catalog snapshot is lost, or the audit is incomplete or outdated
     HEALTHY    none of these; misplaced copies do not matter
 
-A copy *counts* if its node is reachable, reports its inventory, and is joined or draining. Copies on offline nodes do
-not count, but are not reported missing either: whether to replace them is decided when the node is marked out.
+A copy *counts* if its node is reachable, reports its inventory, and is joined or draining. Copies on offline nodes and
+on failed storage do not count, but are not reported missing either: whether to replace them is decided when the node is
+marked out.
 
 The target number of copies is set by the chunk's folder, or else by the setting `copies`. It applies however few nodes
 there are: two nodes cannot keep three copies, and a single node loses everything with its disk. Users who want fewer
@@ -37,6 +38,7 @@ from dfs_core.advice import (
     INVITE,
     MAKE_VAULT_SPACE,
     REJOIN,
+    REPAIR_STORAGE,
     REPLACE,
     SEE_STATUS,
     START,
@@ -51,6 +53,7 @@ from dfs_core.model.ids import EMPTY_SUM, PARTITION_COUNT, Address, NodeId, Part
 from dfs_core.model.layout import Layout
 from dfs_core.model.member import Member
 from dfs_core.model.placement import holders, ranked
+from dfs_core.model.storage_state import WHY_SLOW, Storage
 from dfs_core.model.surplus_copies import GracePeriod
 
 _MODULUS = 2**128
@@ -318,6 +321,7 @@ def not_placed_on(expected: ExpectedCopies, nodes: Collection[NodeId]) -> list[A
 
 HEALTHY, DEGRADED, AT_RISK, LOST = "HEALTHY", "DEGRADED", "AT RISK", "LOST"
 STATES = (HEALTHY, DEGRADED, AT_RISK, LOST)  # from best to worst
+OUTDATED_S = 30.0  # older counts no longer show that data is safe
 _NAMES_MAX = 5
 
 
@@ -329,6 +333,8 @@ class Totals(ChunkCounts):
     left_bytes: int = 0
     left_on: dict[NodeId, int] = field(default_factory=dict)  # these bytes, by the node that lacks them
     uncounted_partitions: int = 0
+    behind_s: float = 0.0  # how long the most overdue partition has been waiting for its check
+    failed: Mapping[NodeId, Storage] = field(default_factory=dict)  # nodes not counted because their storage failed
     lost_of_snapshots: int = 0  # the lost chunks that belong to catalog snapshots
     stored: bool = False  # a file uses the setting `copies`; small files have no chunks
     # The folders that have files and their own number of copies, in printable form.
@@ -380,30 +386,33 @@ def cluster_health(
     lag behind the log, and `rejected` the nodes that the leader has rejected permanently. `add_command` adds a node.
     `crowded` are the nodes whose disks other data has filled. `chunk_bytes` is the cluster's setting.
     """
-    state, reasons = HEALTHY, []
+    failed = totals.failed
+    state, reasons = HEALTHY, [failure_text(node, storage) for node, storage in failed.items()]
     # Older versions and catalog snapshots may want more copies than any current file.
     wanted = max([totals.most_copies(layout), *(of for _, of in totals.by_shortfall)])
     placed = len(layout.storing())
     nodes = [each for each in layout.members if each.is_node]
-    absent = [each for each in nodes if each.node not in reachable]
-    if expected := [each.node for each in absent if each.node in layout.intermittent and each.node not in rejected]:
+    absent = [each for each in nodes if each.node not in reachable or each.node in failed]
+    if expected := [node for each in absent if (node := each.node) in layout.intermittent.difference(rejected, failed)]:
         steps = (START(it=it(len(expected))),) if totals.under_chunks else ()
         reasons.append(with_advice(f"intermittent nodes that are offline, as expected: {_names(expected)}", *steps))
     out = [each.node for each in nodes if each.state == "out"]
     replaced = [each.node for each in absent if each.node in out]
     if placed < (wanted or layout.copies) or totals.under_chunks or totals.uncounted_partitions:
         replaced = []  # their copies are not all replaced
+    if totals.off_vaults:  # the owner expects a running vault to have its copies
+        replaced = [node for node in replaced if node not in failed or not layout.has_role(node, "vault")]
     if away := [each for each in absent if each.node not in (*expected, *replaced)]:
-        reasons += _unreachable_reasons([each.node for each in away], rejected)
+        reasons += _unreachable_reasons([each.node for each in away if each.node not in reachable], rejected)
         if any(each.stores_chunks for each in away):
             state = DEGRADED
     if replaced:
         reasons.append(f"nodes that are marked out, and whose copies were replaced: {_names(replaced)}")
-    if behind:
+    if behind := [node for node in behind if node not in failed]:
         state = _worse(state, DEGRADED)
         reasons += _lagging_reasons([node for node in behind if layout.has_role(node, "full")], behind)
     silent = [each.node for each in nodes if each.stores_chunks and each.node in reachable]
-    silent = [node for node in silent if node not in counting and node not in out]
+    silent = [node for node in silent if node not in counting and node not in out and node not in failed]
     if totals.uncounted_partitions:
         state = _worse(state, DEGRADED)
         done = PARTITION_COUNT - totals.uncounted_partitions
@@ -472,6 +481,34 @@ def _unreachable_reasons(away: Sequence[NodeId], rejected: Collection[NodeId]) -
     yield from (rejected_node_text(node) for node in away if node in rejected)
 
 
+def failure_text(node: NodeId, storage: Storage) -> str:
+    """Return the description of a node whose storage has failed, with advice."""
+    return with_advice(f"{_failure_of(node)}{storage.reason}", REPAIR_STORAGE())
+
+
+def is_named_as_failed(node: NodeId, reasons: Sequence[str]) -> bool:
+    """Return whether one of `reasons` contains the `failure_text` of `node`."""
+    return any(_failure_of(node) in reason for reason in reasons)
+
+
+def _failure_of(node: NodeId) -> str:
+    return f"the storage of {node.short} has failed: "
+
+
+def with_storage_reasons(
+    state: str, reasons: list[str], failed: Mapping[NodeId, Storage], slow: Collection[NodeId]
+) -> tuple[str, list[str]]:
+    """Add the slow nodes to the leader's report, and the failed ones that it does not name.
+
+    The leader may be of an older release, or its audit may hang on its own disk.
+    """
+    unnamed = [node for node in failed if not is_named_as_failed(node, reasons)]
+    reasons = [*reasons, *(failure_text(node, failed[node]) for node in unnamed)]
+    if slow:
+        reasons.append(f"the storage of {_names(slow)} is slow: {WHY_SLOW}")
+    return _worse(state, DEGRADED) if unnamed else state, reasons
+
+
 def rejected_node_text(node: NodeId) -> str:
     """Return the description of a member that was rejected permanently, with advice."""
     fact = f"{node.short} is rejected, because it ran on an outdated copy of its data directory"
@@ -520,13 +557,17 @@ def displayed_health(state: str, reasons: list[str], age_s: float, *, leaderless
     """Return the health state and reasons that a node displays, given the leader's last report of age `age_s`.
 
     `leaderless` explains why there is no leader, or is empty if there is one. Without a leader nothing is repaired, so
-    this reason comes first, and the advice in the report is dropped because it may no longer work.
+    this reason comes first, and the advice in the report is dropped because it may no longer work. The same goes for a
+    report that is outdated: it never counts as HEALTHY.
     """
+    known = [f"as last counted, {age_s:.0f} s ago: {'; '.join(map(strip_advice, reasons))}"] if reasons else []
     if leaderless:
-        known = [f"as last counted, {age_s:.0f} s ago: {'; '.join(map(strip_advice, reasons))}"] if reasons else []
         return _worse(state or AT_RISK, AT_RISK), [leaderless, *known]
     if not state:
         return DEGRADED, ["copies are being counted: the leader has not reported yet"]
+    if age_s >= OUTDATED_S:
+        unknown = f"the state of the copies is unknown: the leader last counted them all {age_s:.0f} s ago"
+        return _worse(state, DEGRADED), [unknown, *known]
     return state, reasons
 
 

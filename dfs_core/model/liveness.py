@@ -21,6 +21,7 @@ timeouts grow with them (`round_trips.timeout_factor`).
   HELD_FACTOR × `out_s`, starting with the longest silent, and only one per `out_s`, so that its copies are replaced
   before the next follows. A held node stays held until it responds; otherwise the last node to return would look as if
   it had failed alone.
+- A node whose storage has failed counts as silent since the failure (`storage_state.py`).
 - A node that is out is marked in again once it responds and has read in the log that it was out.
 
 The caller passes in all times, as monotonic seconds. Nodes report durations, so no two clocks are compared.
@@ -146,15 +147,19 @@ def decide_out(
     held: Sequence[NodeId],
     out_s: float,
     since_last_out_s: float,
+    failed: Silences | None = None,
 ) -> OutDecision:
     """Decide which members to mark out and which to mark in again.
 
     `views` contains the report of each node that is up, including the leader. `caught_up` are the nodes that have read
     in the log that they are out. `held` comes from the previous decision. `since_last_out_s` is the time since this
-    leader last marked a held node out, or since it became leader.
+    leader last marked a held node out, or since it became leader. `failed` has the seconds for which the storage of
+    nodes had been failed when they last reported.
     """
     nodes = [member for member in members if member.is_node]
     silences = {member.node: silent_s(member.node, views) for member in nodes}
+    for node, failed_s in (failed or {}).items():
+        silences[node] += max(failed_s, 1.0)
     joined = sorted(member.node for member in nodes if member.state == "joined")
     mass_failure = _failed_together(nodes, silences) | set(held)
     holding = [node for node in joined if node in mass_failure and silences[node] > 0.0]

@@ -342,13 +342,15 @@ def _write_quorum(context: FullContext, copies: int) -> int:
     """Return how many durable copies an upload needs if its target is `copies` (0 means the cluster's setting).
 
     In a cluster with two storage nodes and a witness (a vault that votes), one copy is enough while the other storage
-    node is unreachable.
+    node is unreachable, or the storage of one of the two has failed.
     """
     layout = context.members.layout
     others = {member.node for member in layout.storing()} - {context.node}
     voters = {NodeId(voter) for voter in context.consensus.configuration.voters}
-    if layout.expected_copies(copies) == 2 and voters & layout.witnesses and not others & context.peers.alive():
-        return 1
+    if layout.expected_copies(copies) == 2 and voters & layout.witnesses:
+        usable = context.usable_nodes()
+        if not others & usable or (len(others) == 1 and context.node not in usable):
+            return 1
     return layout.durable_copies(copies)
 
 

@@ -97,6 +97,7 @@ class LogReplica:
             why_voters_wait=partial(why_voters_wait, context),
             why_refused=partial(why_refused, context),
             admit=self.admission.admit_commands,
+            log_writes=context.storage.log,
             seals=EntrySealer(
                 cluster=context.cluster,
                 secrets=lambda: keyring.secrets,

@@ -18,7 +18,7 @@ from blake3 import blake3
 
 from dfs_core.encoding.admin_messages import HealthFound
 from dfs_core.encoding.control_messages import FileStored, NodeStatus
-from dfs_core.errors import IntegrityError, NotAllowed
+from dfs_core.errors import FileDamaged, IntegrityError, NotAllowed, StoreError
 from dfs_core.model.ids import ClusterId, NodeId, VersionId, check_key
 from dfs_core.model.incarnation import reworded
 from dfs_core.model.member import check_listen
@@ -123,12 +123,24 @@ class Node:
 
     async def run(self) -> None:
         """Run the node's tasks until cancelled. Raises the error of the first part that fails."""
+        try:
+            await self._run_tasks()
+        except ExceptionGroup as group:
+            first: Exception = group
+            while isinstance(first, ExceptionGroup):
+                first = first.exceptions[0]
+            if isinstance(first, StoreError) and not isinstance(first, FileDamaged):  # damage is repaired at once
+                self._parts.heartbeat.report_failure(str(first))
+            raise
+
+    async def _run_tasks(self) -> None:
         parts = self._parts
         local, chunk_service, data_dir = parts.local, parts.chunk_service, parts.local.data_dir.path
         if chunk_service.disk_space is not None:
             await chunk_service.disk_space.try_check()
         async with asyncio.TaskGroup() as group:
             group.create_task(parts.heartbeat.run(), name="heartbeat")
+            group.create_task(parts.storage_monitor.run(), name="storage")
             group.create_task(parts.announcer.run(), name="addresses")
             if self._mapping is not None:
                 group.create_task(self._mapping.run(), name="router")

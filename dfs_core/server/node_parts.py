@@ -34,6 +34,7 @@ from dfs_core.server.full_node_parts import FullParts, build_full_parts
 from dfs_core.server.log_replica import LogReplica
 from dfs_core.server.maintenance.chunk_worker_setup import ChunkService
 from dfs_core.server.maintenance.pack_compaction import PackCompaction
+from dfs_core.server.maintenance.storage_monitor import StorageMonitor
 from dfs_core.server.maintenance.vault_hold import VaultHold
 from dfs_core.server.members.abandoned_log import RejoinRenewal, is_rejoining, record_start
 from dfs_core.server.members.addresses import AddressAnnouncer, AddressBook
@@ -64,6 +65,7 @@ class NodeParts:
     pointers: PointerRegistry
     rollback_check: RollbackCheck
     chunk_service: ChunkService
+    storage_monitor: StorageMonitor
     compaction: PackCompaction
     hold: VaultHold | None  # None if this node deletes chunks immediately
     status: StatusSource
@@ -118,6 +120,7 @@ async def build_node_parts(
         members=members,
         peers=mesh,
         reports=info.reports,
+        storage=info.storage,
     )
     pointers = PointerRegistry(
         local.state, info.cluster, members, on_authority_changed=mesh.set_authority, on_saved=info.record_saved
@@ -174,6 +177,7 @@ async def build_node_parts(
     links = LinksApi(context)
     alarms = [part.alarms for part in (rollback_check, chunk_service, hold, role, links) if part is not None]
     status = _build_status(context, local, transfers, chunk_service, rollback_check, role, alarms)
+    stack.push_async_callback(status.close)
     heartbeat = Heartbeat(
         context,
         book=address_book,
@@ -195,8 +199,8 @@ async def build_node_parts(
         witness_role=witness_role,
     )
     peer_api = PeerApi(
+        context,
         store=local.chunk_store,
-        members=members,
         fence=chunk_service.fence,
         arrivals=chunk_service.chunks.arrivals,
         consensus=full.consensus if full else None,
@@ -217,6 +221,14 @@ async def build_node_parts(
         pointers=pointers,
         rollback_check=rollback_check,
         chunk_service=chunk_service,
+        storage_monitor=StorageMonitor(
+            context,
+            info=info,
+            store=local.watched_store,
+            inventory=local.inventory,
+            backend=local.backend,
+            on_recovered=chunk_service.hurry,
+        ),
         compaction=compaction,
         hold=hold,
         status=status,

@@ -16,6 +16,7 @@ from dfs_core.advice import REJOIN_HERE, with_advice
 from dfs_core.crypto.identity import Identity
 from dfs_core.disk import presence
 from dfs_core.errors import ConfigError, InvalidInput, StoreError
+from dfs_core.model.storage_state import StorageWatch
 from dfs_core.replication.chunks.inventory_checksums import InventoriedStore, Inventory
 from dfs_core.replication.log.member_admission import TimedInvitations
 from dfs_core.replication.log.member_list import MemberList
@@ -42,6 +43,7 @@ from dfs_core.store.base import ChunkStore
 from dfs_core.store.data_dir import DataDir
 from dfs_core.store.node_state import NodeState
 from dfs_core.store.open import open_objects
+from dfs_core.store.watched_store import WatchedStore
 from dfs_core.util.format import shell_word
 
 _log = logging.getLogger(__name__)
@@ -59,6 +61,7 @@ class LocalState:
     nonce: bytes  # distinguishes this process from another one with the same incarnation number
     invitations: TimedInvitations
     backend: ChunkStore  # the chunk store without its inventory; on a vault it includes the deletion hold
+    watched_store: WatchedStore  # the same without the deletion hold
     inventory: Inventory
     chunk_store: InventoriedStore
     members: MemberList
@@ -86,7 +89,9 @@ async def open_local_state(config: NodeConfig, environment: Environment, stack: 
     invitations = TimedInvitations(state, environment.clock)
 
     inventory = Inventory(environment.token(16))
-    backend = await open_backend(data_dir, config, environment)
+    storage = StorageWatch()
+    watched_store = WatchedStore(await _open_chunks(data_dir, config, environment), storage)
+    backend = await _held_or_closed(watched_store, data_dir, config, environment)
     chunk_store = InventoriedStore(backend, inventory)
     stack.push_async_callback(chunk_store.close)
 
@@ -102,6 +107,7 @@ async def open_local_state(config: NodeConfig, environment: Environment, stack: 
         nonce=environment.token(16),
         invitations=invitations,
         backend=backend,
+        watched_store=watched_store,
         inventory=inventory,
         chunk_store=chunk_store,
         members=members,
@@ -116,6 +122,7 @@ async def open_local_state(config: NodeConfig, environment: Environment, stack: 
             control="",
             pid=os.getpid(),
             names=names,
+            storage=storage,
         ),
     )
 
@@ -144,7 +151,13 @@ def read_identity(data_dir: DataDir) -> Identity:
 
 async def open_backend(data_dir: DataDir, config: NodeConfig, environment: Environment) -> ChunkStore:
     """Open the chunk store, and wrap it in the deletion hold if this node has one."""
-    chunks = await _open_chunks(data_dir, config, environment)
+    return await _held_or_closed(await _open_chunks(data_dir, config, environment), data_dir, config, environment)
+
+
+async def _held_or_closed(
+    chunks: ChunkStore, data_dir: DataDir, config: NodeConfig, environment: Environment
+) -> ChunkStore:
+    """Wrap `chunks` in the deletion hold if this node has one. If that fails, close them."""
     try:
         return await with_hold(chunks, data_dir, config, environment.clock)
     except BaseException:

@@ -46,10 +46,11 @@ from dfs_core.encoding.peer_messages import (
     Stored,
     TermTold,
 )
-from dfs_core.errors import ChunkCorrupt, ChunkNotFound, NotAllowed, RemoteProtocolError
+from dfs_core.errors import ChunkCorrupt, ChunkNotFound, NotAllowed, RemoteProtocolError, StoreError
 from dfs_core.limits import ASK_CHUNKS_MAX, ASSUMED_CHUNK_BYTES, CONFIRM_CHUNKS_MAX, OWE_CHUNKS_MAX, SEALED_BYTES_MAX
 from dfs_core.model.ids import Address, NodeId, split_addresses
 from dfs_core.model.placement import holders
+from dfs_core.model.storage_state import FAILED
 from dfs_core.replication.chunks.arrivals import Arrivals
 from dfs_core.replication.chunks.deferred_fsync import DeferredFsyncQueue
 from dfs_core.replication.chunks.gc_fence import GcFence
@@ -59,7 +60,6 @@ from dfs_core.replication.chunks.transfer_limits import BufferPool, PeerShares, 
 from dfs_core.replication.chunks.verify import AddressLocks
 from dfs_core.replication.log.consensus import Consensus
 from dfs_core.replication.log.member_admission import Admission
-from dfs_core.replication.log.member_list import MemberList
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.workers.resync import PendingCopies, check_revision
 from dfs_core.server.api.dispatch import answers
@@ -78,9 +78,9 @@ class PeerApi:
 
     def __init__(
         self,
+        context: NodeContext,
         *,
         store: ChunkStore,
-        members: MemberList,
         fence: GcFence,
         arrivals: Arrivals,
         consensus: Consensus | None,
@@ -97,9 +97,11 @@ class PeerApi:
         schedules forwarding these chunks to their other holders.
         """
         self._broadcast_name, self._pass_on, self._arrivals = broadcast_name, pass_on, arrivals
-        self._store, self._members, self._consensus, self._admission = store, members, consensus, admission
+        self._store, self._members, self._consensus, self._admission = store, context.members, consensus, admission
+        self._context = context
         self._report_damage, self._count_bytes, self._fence = report_damage, count_bytes, fence
         self.window, self._buffers = PeerShares(windows.peers, windows.peer), BufferPool()
+        self._failed_window = PeerShares(windows.peers, windows.peer)
         self._unsynced = DeferredFsyncQueue(store)
 
     @answers(StoreChunk)
@@ -144,6 +146,7 @@ class PeerApi:
         self, exchange: Exchange, addresses: Sequence[Address], request: StoreChunk | StoreChunks
     ) -> AsyncIterator[memoryview]:
         """Yield the bytes that follow `request`. The chunks count as arriving until the block ends."""
+        _refuse_if_failed(self._context)
         with self._arrivals.claimed(addresses, exchange.link.peer):
             # Finish earlier deletions first: one that ran after this write would delete the new copy.
             await self._fence.wait_for(request.as_of)
@@ -165,10 +168,15 @@ class PeerApi:
         states = bytes(HELD if each in held else WANTED if each in claims else ARRIVING for each in addresses)
         await exchange.respond(OfferAnswered(states))
 
+    @property
+    def _read_window(self) -> PeerShares:
+        """The memory for chunks that peers fetch. On failed storage, writes that hang may occupy all of `window`."""
+        return self._failed_window if self._context.storage.current.state == FAILED else self.window
+
     @answers(FetchChunk)
     async def _fetch_chunk(self, exchange: Exchange, request: FetchChunk) -> None:
         address = Address(request.address)
-        async with self.window.reserve(exchange.link.peer, ASSUMED_CHUNK_BYTES):
+        async with self._read_window.reserve(exchange.link.peer, ASSUMED_CHUNK_BYTES):
             try:
                 data = await self._store.get(address)
             except ChunkNotFound:
@@ -197,7 +205,7 @@ class PeerApi:
             raise RemoteProtocolError(
                 f"malformed request: a peer can fetch 1 to {SEALED_BYTES_MAX} bytes at a time, not {request.size_max}"
             )
-        async with self.window.reserve(exchange.link.peer, request.size_max):
+        async with self._read_window.reserve(exchange.link.peer, request.size_max):
             found = await self._store.get_many(addresses, request.size_max)
             parts = await asyncio.to_thread(intact, addresses, found, request.size_max)
             data = b"".join(parts)
@@ -213,6 +221,8 @@ class PeerApi:
                 f"malformed request: expected at most {ASK_CHUNKS_MAX} chunk addresses of {Address.size} bytes"
             )
         addresses = [Address(each) for each in split_addresses(raw)]
+        if exchange.link.role != RECOVERY:
+            _refuse_if_failed(self._context)
         await self._fence.wait_for(request.as_of)
         if request.settle:
             await self._unsynced.settle(addresses)
@@ -290,13 +300,14 @@ class CopiesApi:
         hurry: Callable[[], Awaitable[None]],
     ) -> None:
         """`fence(as_of)` waits until this node has carried out all deletions up to the log index `as_of`."""
-        self._node, self._members = context.node, context.members
+        self._context, self._node, self._members = context, context.node, context.members
         self._store, self._inventory, self._locks = store, inventory, locks
         self._pending_copies, self._release, self._report_damage = pending_copies, release, report_damage
         self._fence, self._hurry = fence, hurry
 
     @answers(AskInventory)
     async def _ask_inventory(self, exchange: Exchange, request: AskInventory) -> None:
+        _refuse_if_failed(self._context)
         await exchange.respond(self._inventory.changes_since(request.nonce, request.since))
 
     @answers(AskBucket)
@@ -345,6 +356,7 @@ class CopiesApi:
         addresses = addresses_in(request.addresses, CONFIRM_CHUNKS_MAX)
         _check_copies(addresses, request.copies)
         check_revision(request.revision, self._members.revision)
+        _refuse_if_failed(self._context)  # the sender would delete its own copies
         await self._fence(request.as_of)
         found = bytearray()
         for address, copies in zip(addresses, request.copies or bytes(len(addresses)), strict=True):
@@ -367,6 +379,12 @@ class CopiesApi:
     @answers(HurryRepair)
     async def _hurry_repair(self, exchange: Exchange, _: HurryRepair) -> None:
         await self._hurry()
+
+
+def _refuse_if_failed(context: NodeContext) -> None:
+    """Raise StoreError if this node's storage has failed, so that no peer relies on it, whatever its release."""
+    if context.storage.current.state == FAILED and context.node not in context.usable_nodes():
+        raise StoreError(context.why_unusable(context.node))
 
 
 def _check_copies(addresses: Sequence[Address], copies: bytes) -> None:

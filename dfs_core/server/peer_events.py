@@ -24,6 +24,7 @@ from dfs_core.encoding.peer_messages import (
 )
 from dfs_core.model.ids import NodeId
 from dfs_core.model.raft_types import RaftMessage
+from dfs_core.model.storage_state import FAILED
 from dfs_core.replication.log.consensus import Consensus
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.log.witness import Witness
@@ -89,6 +90,9 @@ class PeerEvents:
         self.context.events.publish(PeerConnected(str(node), address))
         self.context.events.record("info", f"connected to {node.short} at {address}")
         self.heartbeat.greet(node)
+        self._returned(node)
+
+    def _returned(self, node: NodeId) -> None:
         self.chunk_service.pending_copies.peer_returned(node)
         self.chunk_service.surplus.retry_now()  # their deletion may have waited for this node
 
@@ -110,7 +114,10 @@ class PeerEvents:
                 raft.receive_forwarded(message)
         elif isinstance(message, ReportNode | ReportDelta):
             if (report := self.report_receiver.receive(link, message)) is not None:
+                had_failed = self.context.storage_of(link.peer).state == FAILED
                 self.local.info.reports[link.peer] = report
+                if had_failed and report.storage != FAILED:
+                    self._returned(link.peer)
         elif isinstance(message, ResendReport):
             self.heartbeat.sender.forget(link)
         elif isinstance(message, ShareRecovery):

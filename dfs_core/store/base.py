@@ -225,6 +225,25 @@ class ChunkStore(Protocol):
         """
         ...
 
+    async def lacking(self, addresses: Sequence[Address]) -> Sequence[Address]:
+        """Return those of `addresses` that have no copy, according to the disk or the service and not to an index.
+
+        Raises StoreError if the store is not in its place, even if `addresses` is empty.
+        """
+        return [address for address, found in zip(addresses, await self.which(addresses), strict=True) if not found]
+
+    async def probe(self, data: bytes) -> None:
+        """Test the storage: write the random bytes `data` durably, read them back, and delete them.
+
+        Raises what `put` and `get` raise. Only one call may be in progress. This default stores them as a chunk.
+        """
+        address = Address.of(data)
+        await self.put(address, data)
+        try:
+            await self.get(address)
+        finally:
+            await self.delete(address)
+
     async def close(self) -> None:
         """Close the chunk store. No other call may be in progress or follow."""
         ...

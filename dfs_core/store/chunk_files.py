@@ -64,6 +64,7 @@ _HERE = "this node"
 _RECOUNTS = 3  # attempts to count the files without a concurrent change
 _COUNT_MAGIC = b"dfsC1\n"
 _COUNT_NAME = "chunks.count"
+_PROBE_NAME = "probe"
 
 
 class ChunkFiles:
@@ -368,6 +369,22 @@ class ChunkFiles:
         except FileNotFoundError:
             raise StoreError(f"{self._chunks} is gone: is its disk mounted? Mount it, then restart the node") from None
 
+    def write_probe(self, data: bytes) -> None:
+        """Write a test file among the chunks. It is flushed even with relaxed durability, to reach the disk."""
+        path = f"{self._chunks}/{_PROBE_NAME}"
+        with translate_os_errors(self._chunks):
+            with contextlib.suppress(FileNotFoundError):  # left by a crash or a failed probe
+                self._disk.unlink(path)
+            self._disk.write_new(path, data)
+
+    def take_probe(self) -> bytes:
+        """Read the file of `write_probe`, and delete it."""
+        path = f"{self._chunks}/{_PROBE_NAME}"
+        with translate_os_errors(self._chunks):
+            data = Path(path).read_bytes()
+            self._disk.unlink(path)
+        return data
+
     def delete(self, address: Address) -> bool:
         path = self._path(address)
         with translate_os_errors(path), self._changing(address):
@@ -484,6 +501,7 @@ class ChunkFiles:
 
     def recount(self) -> None:
         """Count the files again. The result is discarded if a chunk changed during the count."""
+        self._partitions = set()  # their directories may be gone too
         for _ in range(_RECOUNTS):
             with self._condition:
                 changes, quiet = self._changes, not self._locks.addresses

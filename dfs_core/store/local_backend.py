@@ -13,15 +13,17 @@ import logging
 import sys
 import threading
 from collections.abc import Iterator, Sequence
+from concurrent.futures import Executor, ThreadPoolExecutor
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from dfs_core.disk import presence
 from dfs_core.disk.io_error_classification import is_damage, translate_os_errors
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, StoreError, StoreFull
 from dfs_core.limits import MIB, PACKED_BYTES_MAX
 from dfs_core.model.ids import PARTITION_COUNT, Address, before_partition
 from dfs_core.store.base import Buffer, ChunkStore, Durability, Usage, check_content, size_of
-from dfs_core.store.blocking_io import AddressLocks, finish_future, finish_in_thread
+from dfs_core.store.blocking_io import AddressLocks, finish_future, finish_in, finish_in_thread
 from dfs_core.store.chunk_files import ChunkFiles
 from dfs_core.store.durable_io import Disk
 from dfs_core.store.pack_format import RECORD_BYTES
@@ -36,6 +38,11 @@ _LOW_SPACE_FACTOR = 4  # compact more aggressively if free space is below this m
 _QUIET_S, _QUIET_WAITS = 0.2, 50  # compaction waits for so long a gap between deletions, at most this often
 _HURRY_S = 60.0  # after `reclaim`, compaction runs without pauses for this long
 RETRY_S = 10.0  # after a failed compaction step
+
+
+def own_threads(name: str) -> Executor | None:
+    """Return a new pool of threads. Tests in virtual time return None instead, which selects the event loop's pool."""
+    return ThreadPoolExecutor(thread_name_prefix=name)
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,6 +63,8 @@ class FileChunkStore(ChunkStore):
 
     def __init__(self, chunks: BlockingChunkStore, packed_bytes: int) -> None:
         self._chunks, self._packed_bytes = chunks, packed_bytes
+        # Writes that hang in the kernel must leave threads for reads, and both must leave threads for the log.
+        self._readers, self._writers = own_threads("read chunks"), own_threads("write chunks")
         self._waiting: list[_PutRequest] = []
         self._writer: asyncio.Task[None] | None = None
         self._compacting: asyncio.Task[None] | None = None
@@ -97,7 +106,7 @@ class FileChunkStore(ChunkStore):
 
     async def _put_file(self, address: Address, data: Buffer, verify: bool = True, *, sync: bool = True) -> bool:
         with self._compacting_when_full():
-            return await finish_in_thread(self._chunks.put_file, address, data, verify, sync=sync)
+            return await finish_in(self._writers, self._chunks.put_file, address, data, verify, sync=sync)
 
     @contextlib.contextmanager
     def _compacting_when_full(self) -> Iterator[None]:
@@ -124,7 +133,9 @@ class FileChunkStore(ChunkStore):
                 sizes = itertools.accumulate(request.size_bytes for request in self._waiting)
                 count = max(1, sum(size <= _BATCH_BYTES for size in sizes))
                 batch, self._waiting = self._waiting[:count], self._waiting[count:]
-                for request, result in zip(batch, await finish_in_thread(self._chunks.put_packed, batch), strict=True):
+                for request, result in zip(
+                    batch, await finish_in(self._writers, self._chunks.put_packed, batch), strict=True
+                ):
                     if isinstance(result, BaseException):
                         request.done.set_exception(result)
                     else:
@@ -144,33 +155,33 @@ class FileChunkStore(ChunkStore):
         return await self._put_file(address, data, sync=False)
 
     async def settle(self, addresses: Sequence[Address]) -> None:
-        await finish_in_thread(self._chunks.files.settle, addresses)
+        await finish_in(self._writers, self._chunks.files.settle, addresses)
 
     async def get(self, address: Address, *, verify: bool = True) -> bytes:
-        return await finish_in_thread(self._chunks.get, address, verify)
+        return await finish_in(self._readers, self._chunks.get, address, verify)
 
     async def get_many(self, addresses: Sequence[Address], size_max: int = sys.maxsize) -> list[bytes | None]:
-        return await finish_in_thread(self._chunks.packs.read_many, addresses, size_max)
+        return await finish_in(self._readers, self._chunks.packs.read_many, addresses, size_max)
 
     async def has(self, address: Address) -> bool:
         return (await self.which([address]))[0]
 
     async def which(self, addresses: Sequence[Address]) -> list[bool]:
-        return await finish_in_thread(self._chunks.which, addresses)
+        return await finish_in(self._readers, self._chunks.which, addresses)
 
     async def which_packed(self, addresses: Sequence[Address]) -> list[bool]:
         return [self._chunks.packs.size_of(address) is not None for address in addresses]
 
     async def list_packed(self, after: bytes, limit: int) -> list[tuple[bytes, Address, int]]:
-        return await finish_in_thread(self._chunks.packs.in_order, after, limit)
+        return await finish_in(self._readers, self._chunks.packs.in_order, after, limit)
 
     async def delete(self, address: Address) -> bool:
         with self._compacting_afterwards():
-            return await finish_in_thread(self._chunks.delete, address)
+            return await finish_in(self._writers, self._chunks.delete, address)
 
     async def delete_many(self, addresses: Sequence[Address]) -> list[bool]:
         with self._compacting_afterwards():
-            were_packed = await finish_in_thread(self._chunks.delete_packed, addresses)
+            were_packed = await finish_in(self._writers, self._chunks.delete_packed, addresses)
             files = [each for each, was in zip(addresses, were_packed, strict=True) if not was]
             others = iter(await super().delete_many(files))
         return [was or next(others) for was in were_packed]
@@ -189,21 +200,21 @@ class FileChunkStore(ChunkStore):
         return self._deleting > 0 or asyncio.get_running_loop().time() - self._deleted_at < _QUIET_S
 
     async def quarantine(self, address: Address) -> bool:
-        return await finish_in_thread(self._chunks.quarantine, address)
+        return await finish_in(self._writers, self._chunks.quarantine, address)
 
     async def list_bucket(self, bucket: int, after: Address | None, limit: int) -> list[tuple[Address, int]]:
-        return await finish_in_thread(self._chunks.page, after, limit, bucket)
+        return await finish_in(self._readers, self._chunks.page, after, limit, bucket)
 
     async def list(self, after: Address | None, limit: int) -> list[tuple[Address, int]]:
         if limit < 1:
             raise ValueError(f"cannot list chunks: the argument 'limit' must be at least one chunk, not {limit}")
-        return await finish_in_thread(self._chunks.page, after, limit)
+        return await finish_in(self._readers, self._chunks.page, after, limit)
 
     def set_capacity(self, capacity_bytes: int) -> None:
         self._chunks.files.set_capacity(capacity_bytes)
 
     async def usage(self) -> Usage:
-        found = await finish_in_thread(self._chunks.files.usage)
+        found = await finish_in(self._readers, self._chunks.files.usage)
         # Other nodes see this usage and send no chunks, so no write would trigger compaction.
         if self._chunks.is_low_on_space(found):
             self.compact_soon()
@@ -211,7 +222,14 @@ class FileChunkStore(ChunkStore):
         return replace(found, dead_bytes=packs.wasted_bytes, header_bytes=packs.totals.chunks * RECORD_BYTES)
 
     async def recount(self) -> None:
-        await finish_in_thread(self._chunks.recount)
+        await finish_in(self._readers, self._chunks.recount)
+
+    async def lacking(self, addresses: Sequence[Address]) -> Sequence[Address]:
+        return await finish_in(self._readers, self._chunks.lacking, addresses)
+
+    async def probe(self, data: bytes) -> None:
+        await finish_in(self._writers, self._chunks.files.write_probe, data)
+        check_content(Address.of(data), await finish_in(self._readers, self._chunks.files.take_probe), _HERE)
 
     async def reclaim(self) -> None:
         self._chunks.packs.request_compaction()
@@ -227,13 +245,17 @@ class FileChunkStore(ChunkStore):
 
     async def compact_step(self) -> bool:
         """Run one compaction step. Return False if there is nothing to compact."""
-        return await finish_in_thread(self._chunks.compact)
+        return await finish_in(self._writers, self._chunks.compact)
 
     async def close(self) -> None:
         if self._compacting is not None:
             self._compacting.cancel()
             await asyncio.wait([self._compacting])
-        await finish_in_thread(self._chunks.close)
+        try:
+            await finish_in_thread(self._chunks.close)
+        finally:
+            for threads in filter(None, (self._readers, self._writers)):
+                threads.shutdown(wait=False)
 
     def compact_soon(self) -> None:
         """Start reclaiming the space of deleted chunks in the background, unless compaction is already running."""
@@ -416,6 +438,13 @@ class BlockingChunkStore:
                 self.packs.check_mounted()
         files = iter(self.files.which([address for address, found in zip(addresses, packed, strict=True) if not found]))
         return [found or next(files) for found in packed]
+
+    def lacking(self, addresses: Sequence[Address]) -> list[Address]:
+        with translate_os_errors(self._data_dir):
+            self.files.check_mounted()
+            if any(not presence.exists(Path(at[0])) for at in map(self.packs.location_of, addresses) if at):
+                self.packs.forget_missing_packs()
+        return [address for address, found in zip(addresses, self.which(addresses), strict=True) if not found]
 
     def page(self, after: Address | None, limit: int, partition: int | None = None) -> list[tuple[Address, int]]:
         """Return (address, size) for up to `limit` chunks following `after`, optionally from one partition only."""

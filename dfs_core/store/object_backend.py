@@ -4,6 +4,7 @@
     chunks/<3 hex>/<64 hex>     a chunk
     snapshots/<64 hex>          empty; its mtime is when the root of this catalog snapshot was uploaded
     quarantine/<64 hex>.<8 hex> a damaged copy
+    probe                       exists only while the node tests suspect storage
 
 An unreachable service raises StoreError, which implies nothing about any chunk. "Not found" may also be caused by a
 deleted bucket, a wrong endpoint or an unmounted disk, so it is trusted only while `dfs-owner.json` can be read.
@@ -46,6 +47,7 @@ T = TypeVar("T")
 
 OWNER_NAME = "dfs-owner.json"
 SNAPSHOTS = "snapshots"
+_PROBE_NAME = "probe"
 FORMAT = 1
 _CHUNK = re.compile(r"chunks/([0-9a-f]{3})/(\1[0-9a-f]{61})")
 _HERE = "this node"
@@ -307,6 +309,12 @@ class ObjectChunkStore(ChunkStore):
     async def recount(self) -> None:
         await self._in_thread(self._chunks.recount)
 
+    async def lacking(self, addresses: Sequence[Address]) -> Sequence[Address]:
+        return await self._in_thread(self._chunks.lacking, addresses)
+
+    async def probe(self, data: bytes) -> None:
+        await finish_in(self._uploads, self._chunks.probe, data)
+
     async def close(self) -> None:
         for threads in (self._threads, self._uploads):
             await finish_in_thread(threads.shutdown)
@@ -516,6 +524,21 @@ class BlockingObjectStore:
             self._delete(entry)
 
     # -- all chunks
+
+    def lacking(self, addresses: Sequence[Address]) -> Sequence[Address]:
+        check_owner(self._objects, self._url, self._node)
+        return [address for address in addresses if self._objects.size_of(chunk_name(address)) is None]
+
+    def probe(self, data: bytes) -> None:
+        check_owner(self._objects, self._url, self._node)
+        self._objects.put(_PROBE_NAME, data)
+        try:
+            found = self._objects.get(_PROBE_NAME, len(data))
+        except ValueError:
+            found = None
+        with contextlib.suppress(StoreError):  # a bucket that forbids deletions still keeps copies
+            self._objects.delete(_PROBE_NAME)
+        check_content(Address.of(data), found or b"", _HERE)
 
     def usage(self) -> Usage:
         totals = self._index.totals

@@ -46,7 +46,8 @@ class Span(NamedTuple):
 
 def reachable_nodes(report: NodeStatus) -> frozenset[tuple[str, str]]:
     """Return the id and the role of each node whose copies count, as the reporting node sees them."""
-    return frozenset((peer.node, peer.role) for peer in report.peers if peer.liveness in ("self", "up"))
+    up = (peer for peer in report.peers if peer.liveness in ("self", "up"))
+    return frozenset((peer.node, peer.role) for peer in up if peer.storage != "failed")
 
 
 class CopyCounter:

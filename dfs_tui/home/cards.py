@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 from rich.cells import cell_len
 
-from dfs_tui.nodes.render import STATES, fill_bar
+from dfs_tui.nodes.render import fill_bar, state_label
 from dfs_tui.nodes.state import GONE, NodeRow, NodeState
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Glyphs, Tone, cell, clip_cell, text_of
@@ -31,7 +31,7 @@ def card(
 ) -> Card:
     """Return the card of a node in `size` (width, height) cells. `focused` is true if the map has the focus."""
     width, height = size
-    state_tone = STATES[row.state][1]
+    state_tone = state_label(row, glyphs)[1]
     border: Tone = "accent" if selected and focused else "dim"
     if state_tone in ("warn", "bad") and not row.stale:
         border = state_tone
@@ -63,10 +63,12 @@ def _title(row: NodeRow, width: int, glyphs: Glyphs, *, selected: bool, marked: 
 
 def _contents(row: NodeRow, width: int, height: int, glyphs: Glyphs) -> list[Cell]:
     """Return the lines inside a card, the most important first. The caller drops those that do not fit."""
-    sign, tone = getattr(glyphs, STATES[row.state][0]), "dim" if row.stale else STATES[row.state][1]
+    label, tone = state_label(row, glyphs)
+    sign, tone = label.partition(" ")[0], "dim" if row.stale else tone
     quiet: Tone = "dim" if row.stale or row.state in GONE else ""
-    up, stored = row.state is NodeState.UP, fmt.size(row.size_bytes) if row.size_bytes >= 0 else ""
-    state: Cell = ((f"{sign} {row.state}", tone),)
+    up = row.state is NodeState.UP and not row.storage_failed
+    stored = fmt.size(row.size_bytes) if row.size_bytes >= 0 else ""
+    state: Cell = ((label, tone),)
     if height == 1:
         return [((f"{sign} ", tone), *fill_bar(row, width - 2, glyphs)) if up else state]
     if len(text_of(state)) + 1 + len(stored) <= width:

@@ -16,7 +16,7 @@ from dfs_tui.nodes.metrics_history import NodeRates
 from dfs_tui.nodes.state import EDIT_HINT, GONE, NodeRow, NodeState
 from dfs_tui.widgets import charts
 from dfs_tui.widgets import format as fmt
-from dfs_tui.widgets.cells import Cell, Column, Glyphs, MenuItem, Row, Span, Tone, cell, widen_column
+from dfs_tui.widgets.cells import Cell, Column, Glyphs, MenuItem, Row, Tone, cell, widen_column
 
 if TYPE_CHECKING:
     from dfs_tui.app.view_model import ViewModel
@@ -79,9 +79,12 @@ def fit_names(columns: Sequence[Column], rows: Sequence[NodeRow], name_max: int)
     return widen_column(columns, "address", [row.address for row in rows], len("255.255.255.255:65535"))
 
 
-def _state(state: NodeState, glyphs: Glyphs) -> Span:
-    sign, tone = STATES[state]
-    return f"{getattr(glyphs, sign)} {state}", tone
+def state_label(row: NodeRow, glyphs: Glyphs) -> tuple[str, Tone]:
+    """Return the glyph and the name of a node's state. A running node whose storage has failed does not look well."""
+    if row.storage_failed and row.state is NodeState.UP:
+        return f"{glyphs.attention} bad disk", "bad"
+    sign, tone = STATES[row.state]
+    return f"{getattr(glyphs, sign)} {row.state}", tone
 
 
 def node_cells(
@@ -94,7 +97,7 @@ def node_cells(
     """
     chunks = fmt.count(row.chunks) if row.chunks >= 0 else glyphs.dash
     row_tone: Tone = "dim" if row.stale or row.state in GONE else ""
-    state, tone = _state(row.state, glyphs)
+    state, tone = state_label(row, glyphs)
     peers_tone: Tone = row_tone or ("warn" if 0 <= row.peers_up < row.peers else "")
     return {
         "node": (
@@ -174,7 +177,7 @@ def node_detail(row: NodeRow, view_model: ViewModel, load: str = "") -> list[Cel
     """
     glyphs = view_model.glyphs
     report = next((t.report for t in view_model.view.reports.values() if t.report.node == row.node), None)
-    lines: list[Cell] = [(("state     ", "dim"), _state(row.state, glyphs))]
+    lines: list[Cell] = [(("state     ", "dim"), state_label(row, glyphs))]
     if row.wish is not None:
         why = fmt.wrap(row.note.removeprefix(EDIT_HINT), _WIDTH)
         lines += [(("          ", ""), (line, "warn")) for line in why]

@@ -51,6 +51,7 @@ class NodeRow(msgspec.Struct, frozen=True):
     capacity_bytes: int = 0
     free_bytes: int = -1
     full: bool = False
+    storage_failed: bool = False
     peers_up: int = -1
     peers: int = -1
     rtt_ms: float = -1.0
@@ -123,7 +124,7 @@ def _rows_of(view: ClusterView) -> list[NodeRow]:
 
 def count_writable(rows: Iterable[NodeRow]) -> int:
     """Return how many of these nodes can accept new copies now."""
-    return sum(row.state is NodeState.UP and row.capacity_bytes > 0 for row in rows)
+    return sum(row.state is NodeState.UP and row.capacity_bytes > 0 and not row.storage_failed for row in rows)
 
 
 def shared_disk_note(view: ClusterView) -> str:
@@ -269,6 +270,9 @@ def _with_numbers(
     They come from the first of these that exists: the node's current report (`live`), a peer's report about the node,
     or the node's last report.
     """
+    itself = next((p for p in live.report.peers if p.liveness == "self"), None) if live is not None else peer
+    if itself is not None and itself.storage == "failed":
+        row = replace(row, storage_failed=True, note=f"storage failed: {itself.storage_reason}")
     drain = view.drains.get(row.node) if row.state is NodeState.DRAINING else None
     if drain is not None:
         row = replace(row, note=row.note or drain.text, safe=drain.safe)
@@ -284,7 +288,7 @@ def _with_numbers(
         size_bytes=source.bytes,
         capacity_bytes=source.capacity,
         free_bytes=source.free,
-        full=any(p.full for p in live.report.peers if p.liveness == "self") if live else peer is not None and peer.full,
+        full=itself is not None and itself.full,
         up_s=source.up_s if live is not None or peer is not None else 0.0,
         version=source.version,
         peers=len(others) if others is not None else -1,

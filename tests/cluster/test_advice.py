@@ -33,7 +33,7 @@ from dfs_core.client.sync_service.state import FolderState
 from dfs_core.disk import mounts
 from dfs_core.encoding.admin_messages import ClusterExamined, ExamineCluster, MemberExamined
 from dfs_core.encoding.control_messages import GetStatus, NodeStatus, VaultCover
-from dfs_core.errors import NotLeader, StoreError, StoreFull
+from dfs_core.errors import NotEnoughCopies, NotLeader, StoreError, StoreFull
 from dfs_core.gateway import run
 from dfs_core.limits import GIB
 from dfs_core.local import disk_checks, process, state
@@ -233,6 +233,22 @@ async def test_a_machine_that_is_off_is_started_or_replaced(own_world, comes_bac
             await own_world.start("n2")
         else:
             await join_and_start(own_world, await run_command(own_world, invite))
+        await until_output(own_world, "HEALTHY")
+
+
+@covers(advice.REPAIR_STORAGE)
+async def test_a_node_whose_disk_has_failed_is_named_everywhere_and_returns_when_it_is_repaired(own_world):
+    other, _ = await two_nodes_and_a_witness(own_world)
+    name, store = (await other.status()).name, own_world.chunks[other.node_id]
+    async with loses_no_copies(own_world):
+        with patch.object(store, "put", side_effect=StoreError("Read-only file system")):
+            with pytest.raises(NotEnoughCopies, match="Read-only"):
+                await own_world.put("before it is known", data=Random(7).randbytes(CHUNK))
+            for command, at in (("health", None), ("status", None), ("doctor", None), ("doctor", other)):
+                await until_advice(own_world, advice.REPAIR_STORAGE, command, at=at)
+                await until_output(own_world, f"{name} has failed: Read-only file system", command, node=at)
+            await until_output(own_world, rf"{name} .* up, failed .*\n +storage failed: Read-only", "peers")
+            await own_world.put("as if it were offline", data=Random(8).randbytes(CHUNK))
         await until_output(own_world, "HEALTHY")
 
 

@@ -331,6 +331,8 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "banned_s": "if the member was banned with `peers ban`, the seconds until the ban ends; otherwise 0",
         "full": "whether the member has no room for another chunk",
         "crowded": "whether data that does not belong to dfs has filled the member's disk or quota",
+        "storage": "state of the member's storage: `working`, `slow`, `full` or `failed`; empty if it is unknown",
+        "storage_reason": "why the member's storage is not `working`",
         "name": "the member's name, which is unique in the cluster; the start of its id if it has none",
         "gateways": "addresses of the S3 gateways that use this member (`dfs-core serve s3`)",
         "via": "id of the node that relays the connection, if neither side can connect to the other directly",
@@ -438,6 +440,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "bytes": "size of the chunks counted in `chunks`, with one copy of each",
         "unknown_chunks": "number of orphans: stored chunks that nothing refers to",
         "unknown_bytes": "size of the orphans, counting one copy of each",
+        "behind_s": "seconds by which the oldest counts are older than the report; 0 from an older node",
         "uncounted_buckets": (
             "the leader counts the chunks in 4,096 groups (partitions); this is the number of groups that it has not"
             " counted yet"

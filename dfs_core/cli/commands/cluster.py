@@ -260,6 +260,7 @@ async def _control_connection(client: Client, action: str, node: str, for_s: flo
 
 def _row(peer: PeerStatus) -> tuple[str, ...]:
     state = peer.liveness if peer.member_state == "joined" else f"{peer.liveness}, {peer.member_state}"
+    state += ", failed" if peer.storage == "failed" else ""
     seen = "never" if peer.seen_s < 0 else f"{format_duration(peer.seen_s)} ago"
     # A witness stores no chunks; it only votes
     role = "witness" if peer.role == "vault" and not peer.capacity else peer.role
@@ -280,12 +281,13 @@ def _row(peer: PeerStatus) -> tuple[str, ...]:
 def _notes(peer: PeerStatus, names: Mapping[str, str]) -> list[str]:
     """Return the notes to print below a node's row in `peers`.
 
-    They mention a ban, a connection error, the node that relays for it, and the nodes that cannot reach it.
+    They mention its storage, a ban, a connection error, its relay, and the nodes that cannot reach it.
     """
     banned = f"banned, ends in {format_duration(peer.banned_s)}" if peer.banned_s else ""
     via = f"reached through {names.get(peer.via, short_id(peer.via))}" if peer.via else ""
     cut_off = ", ".join(names.get(node, short_id(node)) for node in peer.unheard_by)
-    return list(filter(None, (banned, peer.error, via, f"not reachable from {cut_off}" if cut_off else "")))
+    storage = f"storage {peer.storage}: {printable(peer.storage_reason)}" if peer.storage_reason else ""
+    return list(filter(None, (storage, banned, peer.error, via, f"not reachable from {cut_off}" if cut_off else "")))
 
 
 POLL_S = 1.0  # interval between progress updates of `drain`

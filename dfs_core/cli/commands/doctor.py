@@ -36,6 +36,7 @@ from dfs_core.advice import (
     MORE_COPIES,
     OPEN_PORT,
     REPAIR_SERVICE,
+    REPAIR_STORAGE,
     REPLACE,
     REPLACE_DISK,
     RUN_AS,
@@ -193,6 +194,11 @@ def _check_node(status: NodeStatus) -> Iterator[Finding]:
         "; ".join((status.health, *causes)),
         "; ".join(dict.fromkeys(steps)),
     )
+    for peer in status.peers:
+        if peer.storage == "failed":
+            yield Finding("storage", "wrong", f"{peer.name} has failed: {peer.storage_reason}", REPAIR_STORAGE())
+        elif peer.storage == "slow":
+            yield Finding("storage", "note", f"{peer.name} is slow: {peer.storage_reason}", FASTER_DISK())
     for alarm in status.alarms:
         yield Finding("node", "wrong", alarm)
     if status.damaged:
@@ -454,6 +460,8 @@ def _check_machine(data_dir: Path, status: NodeStatus | None) -> list[Finding]:
         _check_fsync,
         _check_checksums,
     ]
+    if status is not None and any(peer.node == status.node and peer.storage == "failed" for peer in status.peers):
+        checks = []  # they could hang on that disk
     findings = []
     for check in checks:
         try:

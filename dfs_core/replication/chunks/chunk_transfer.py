@@ -175,13 +175,17 @@ class ChunkManager:
         space: ReportedSpace | None = None,
         referenced: Callable[[Sequence[Address]], Awaitable[list[bool]]] | None = None,
         restored: Callable[[Address, int], None] | None = None,
+        usable: Callable[[], frozenset[NodeId]] | None = None,
+        why_unusable: Callable[[NodeId], str] | None = None,
     ) -> None:
         """Create the chunk manager of `node`.
 
         `on_damaged(node, address, text)` is called for each damaged copy that is found, and `on_missing(address,
         holder)` for each copy that a holder should have but lacks. Without `space`, every node is assumed to have room.
         `referenced` and `restored` are as for `ChunkMover`, and apply to the chunks that are kept after a read.
+        `usable` and `why_unusable` are those of `NodeContext`; without them, all storage is assumed to work.
         """
+        self._usable, self._why_unusable = usable, why_unusable or peers.why_down
         self.space = space or ReportedSpace(dict, int)
         self.node, self.store, self.peers, self.fence = node, store, peers, fence
         self.layout, self.on_missing, self._on_damaged = layout, on_missing, on_damaged
@@ -202,7 +206,8 @@ class ChunkManager:
         self._slow_until: dict[NodeId, float] = {}  # holders that lost a hedged read, and until when to avoid them
 
     def reachable(self) -> frozenset[NodeId]:
-        return self.peers.alive() | {self.node}
+        """Return the nodes that may receive and confirm copies. A node whose storage has failed counts as offline."""
+        return self._usable() if self._usable else self.peers.alive() | {self.node}
 
     # -- write path
 
@@ -383,7 +388,7 @@ class ChunkManager:
         }
         for member in layout.storing():
             if member.node not in quorum.holding and str(member.node) not in failures:
-                failures[str(member.node)] = self.peers.why_down(member.node)
+                failures[str(member.node)] = self._why_unusable(member.node)
         return NotEnoughCopies(quorum.needed, len(quorum.holding), failures)
 
     # -- read path
@@ -536,7 +541,7 @@ class ChunkManager:
         lacking = [self.node] if missing_here else []
         corrupt: list[NodeId] = []
         copies = (await self.target_copies.for_chunks([address])).get(address, 0)
-        order, reachable = self._read_order(address, copies), self.reachable()
+        order, reachable = self._read_order(address, copies), self.peers.alive() | {self.node}
         for node in order:
             if node not in reachable:
                 unreachable[node] = self.peers.why_down(node)
@@ -616,7 +621,8 @@ class ChunkManager:
         """Return the nodes from which to try reading a chunk, best first.
 
         This node comes first. Then come the chunk's holders, nearest first and recently slow ones last; the nodes that
-        substitute for unreachable holders, in placement order; and all other nodes that may have a copy.
+        substitute for unreachable holders, in placement order; and all other nodes that may have a copy. A node whose
+        storage has failed is tried last.
         """
         layout, now = self.layout(), asyncio.get_running_loop().time()
         order, count = ranked(address.digest, layout, copies), layout.target_copies(copies)
@@ -624,7 +630,8 @@ class ChunkManager:
             order[:count], key=lambda node: (self._slow_until.get(node, now) > now, self.distance(node))
         )
         others = sorted(self.peers.alive() | layout.possible_holders)
-        return list(dict.fromkeys((self.node, *near_first, *order[count:], *others)))
+        failed = (self.peers.alive() | {self.node}) - self.reachable()
+        return sorted(dict.fromkeys((self.node, *near_first, *order[count:], *others)), key=failed.__contains__)
 
     async def _get(self, node: NodeId, address: Address, verify: bool) -> bytes | bytearray:
         if node == self.node:

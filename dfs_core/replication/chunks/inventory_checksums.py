@@ -273,6 +273,11 @@ class Inventory:
             self._uncounted.remove(partition)
             self._sequence += self.counted  # finishing the count is a change to report, too
 
+    async def count_again(self, store: ChunkStore) -> None:
+        """Count every partition that had chunks, because some have vanished. Raises StoreError like `count`."""
+        for partition in sorted(self._sums):
+            await self.count(store, partition)
+
     async def count(self, store: ChunkStore, partition: int) -> None:
         """List `partition` and update its checksum, starting over if it changes during the listing.
 

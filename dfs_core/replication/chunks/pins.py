@@ -102,7 +102,7 @@ def uploading_nodes(chunks: ChunkManager, *, only_reachable: bool) -> list[NodeI
 
     With `only_reachable`, unreachable nodes are left out unless they are expected to reconnect soon.
     """
-    reachable = chunks.reachable() | chunks.peers.returning()
+    reachable = chunks.peers.alive() | chunks.peers.returning() | {chunks.node}
     members = chunks.layout().members
     full = [each for each in members if each.holds_secrets and each.listed]
     return [each.node for each in full if each.node in reachable or not (only_reachable or each.state == "out")]

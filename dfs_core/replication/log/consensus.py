@@ -18,7 +18,7 @@ import logging
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from collections.abc import Set as AbstractSet
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from functools import partial
 from random import Random
 from typing import Protocol, TypeVar
@@ -87,6 +87,7 @@ from dfs_core.model.raft_types import (
 )
 from dfs_core.model.raft_witness import committed_here, shared_position
 from dfs_core.model.round_trips import FAR_S
+from dfs_core.model.storage_state import Operations
 from dfs_core.replication.log.follower_relay import EntryCipher, EntryForwarder
 from dfs_core.replication.log.outbox import RaftOutbox
 from dfs_core.replication.log.proposals import EXTRA_SUBMITTERS, Proposals
@@ -138,6 +139,8 @@ READ_INDEX_CONCURRENCY = 2  # batches of reads in flight; with one, two alternat
 
 CATCH_UP_S = 5.0  # how long a read waits until this node has applied the leader's commit index
 
+BACKLOG_MAX = 4096  # outputs of Raft that wait for a write: the heartbeats of at least ten minutes
+
 ELECTION_S_MAX = 15.0  # several rounds of an election on a congested network
 
 
@@ -186,6 +189,7 @@ class Consensus:
         why_voters_wait: Callable[[Sequence[NodeId], Sequence[NodeId]], str] = lambda awaited, voters: "",
         why_refused: Callable[[Sequence[NodeId]], str] = lambda voters: "",
         admit: Callable[[Sequence[AnyCommand]], Awaitable[None]] | None = None,
+        log_writes: Operations | None = None,
     ) -> None:
         """Load the Raft state from `log`. Nothing happens until `run` is called.
 
@@ -194,7 +198,9 @@ class Consensus:
         has freed space. `loss_command` is passed to `Raft`.
         `why_voters_wait(awaited, voters)` explains which nodes wait for others before they vote, and
         `why_refused(voters)` which voters refuse this node. `admit(commands)` may delay or refuse a proposal.
+        `log_writes` watches how long the writes to the log take.
         """
+        self._log_writes = log_writes or Operations("")
         self._admit = admit
         self._seals, self._why_voters_wait, self._why_refused = seals, why_voters_wait, why_refused
         self._node, self._log, self._applier, self._peers = node, log, applier, peers
@@ -380,6 +386,8 @@ class Consensus:
 
         If `has_space` is false, the log must not grow, so any entries in the message are dropped.
         """
+        if self._is_backlogged:
+            return
         if not has_space:
             message = self._raft.without_entries(message)
         try:
@@ -392,6 +400,11 @@ class Consensus:
                 _log.warning("ignoring an invalid Raft message from %s: %s", sender.short, error)
             return
         self._wake.set()
+
+    @property
+    def _is_backlogged(self) -> bool:
+        """Whether this follower must rest to bound its memory: even heartbeats queue up behind a write that hangs."""
+        return len(self._to_write) > BACKLOG_MAX and not self.leads
 
     def receive_forwarded(self, passed: PassEntries, *, has_space: bool = True) -> None:
         """Process a leader's entries that another follower forwarded, and forward them to the next follower, if any."""
@@ -634,7 +647,8 @@ class Consensus:
                 else:
                     self._after_persist([ready])
             self._wake.clear()
-            self._wake_at(self._raft.next_deadline())
+            if not self._is_backlogged:  # otherwise the writer wakes this task
+                self._wake_at(self._raft.next_deadline())
             await self._wake.wait()
 
     def _wake_at(self, due: float) -> None:
@@ -672,7 +686,7 @@ class Consensus:
         self._to_write.clear()
         if any(ready.must_persist for ready in batch):
             for step in self._write_steps(batch):
-                await self._retry_while_disk_full(step)
+                await self._retry_while_disk_full(step, watched=not any(ready.snapshot for ready in batch))
         if any(ready.snapshot for ready in batch):
             self._snapshots.installed()
             async with self._progress:
@@ -707,14 +721,16 @@ class Consensus:
             if future is not None and not future.done():
                 future.set_result(read.index)
 
-    async def _retry_while_disk_full(self, work: Callable[[], Result]) -> Result:
+    async def _retry_while_disk_full(self, work: Callable[[], Result], *, watched: bool = False) -> Result:
         """Run `work` in a thread, and retry for as long as the disk is full.
 
         In the meantime this node acknowledges no new entries, and tries to transfer leadership if it is the leader.
+        Work is `watched` if it is so short that a delay means a fault of the disk.
         """
         while True:
             try:
-                done = await asyncio.to_thread(work)
+                with self._log_writes.running() if watched else nullcontext():
+                    done = await asyncio.to_thread(work)
                 self.waits_for_space = False
                 return done
             except StoreFull as error:

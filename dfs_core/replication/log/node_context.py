@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from dfs_core.catalog.query import CatalogReader
 from dfs_core.clock import Clock
 from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.model.ids import ClusterId, NodeId
+from dfs_core.model.storage_state import FAILED, REASON_LENGTH_MAX, Storage, StorageWatch
 from dfs_core.replication.event_bus import EventBus
 from dfs_core.replication.log.consensus import Consensus
 from dfs_core.replication.log.member_list import MemberList
 from dfs_core.transport.mesh import Mesh
+from dfs_core.util.format import escaped
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -27,6 +29,42 @@ class NodeContext:
     members: MemberList
     peers: Mesh
     reports: Mapping[NodeId, NodeReport]  # the latest report from each peer
+    storage: StorageWatch = field(default_factory=StorageWatch)  # of this node
+
+    def storage_of(self, node: NodeId) -> Storage:
+        """Return the state of the storage of this node, or that of a peer as it last reported it."""
+        if node == self.node:
+            return self.storage.current
+        if (report := self.reports.get(node)) is None:
+            return Storage()
+        return Storage(report.storage, escaped(report.storage_reason[:REASON_LENGTH_MAX]), report.failed_s)
+
+    def nodes_with_storage(self, state: str) -> dict[NodeId, Storage]:
+        """Return the members whose storage is in `state`, including unreachable ones that last reported it."""
+        found = [node for node, report in self.reports.items() if report.storage == state]
+        found += [self.node] if self.storage.current.state == state else []
+        members = filter(None, map(self.members.member, sorted(found))) if found else ()
+        return {member.node: self.storage_of(member.node) for member in members if member.is_node}
+
+    def failed_nodes(self) -> dict[NodeId, Storage]:
+        """Return the members whose storage has failed. Their copies do not count."""
+        return self.nodes_with_storage(FAILED)
+
+    def usable_nodes(self) -> frozenset[NodeId]:
+        """Return the nodes that may receive and confirm copies: this one and the reachable ones, unless they failed.
+
+        If that leaves no node that stores chunks, the failed ones are included, since trying them can only help.
+        """
+        reachable = self.peers.alive() | {self.node}
+        if not (failed := self.failed_nodes()):
+            return reachable
+        working = reachable.difference(failed)
+        return working if any(member.node in working for member in self.members.layout.storing()) else reachable
+
+    def why_unusable(self, node: NodeId) -> str:
+        """Return why `node` is not among the `usable_nodes`."""
+        storage = self.storage_of(node)
+        return f"its storage has failed: {storage.reason}" if storage.state == FAILED else self.peers.why_down(node)
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -175,7 +175,7 @@ class Witness:
         is lost or damaged; the witness may then have lost votes and must not vote again.
         """
         self._node, self._members, self._peers = context.node, context.members, context.peers
-        self._clock, self._state, self._random = context.clock, state, random
+        self._clock, self._state, self._random, self._log_writes = context.clock, state, random, context.storage.log
         self._settings = replace(settings, election_delay_s=ELECTION_DELAY_S * settings.election_timeout_s_max)
         self._data_dir, self._error = data_dir, ""
         lost = StoreError("its log is lost")
@@ -301,6 +301,7 @@ class Witness:
             settings=self._settings,
             applied=lambda results: None,
             snapshots=self,
+            log_writes=self._log_writes,
         )
 
     # -- log maintenance

@@ -11,6 +11,9 @@ The audit is only advisory. Nodes fetch missing chunks themselves, and delete a 
 have confirmed theirs. It is therefore safe for the audit to be wrong or late, or to run on two nodes. The copies of an
 upload in progress do not count as missing, because a changed partition is checked only after `SETTLE_S`.
 
+The copies of a node count only while its storage works and it responds. A node that cannot list its chunks would
+otherwise keep old results in force. The results are as old as the partition that has waited longest (`behind_s`).
+
 The results are aggregated for `health`. The lists of individual chunks (`under_replicated`, `orphans`) are limited in
 size; a partition that did not fit is checked again when there is space.
 """
@@ -41,6 +44,7 @@ from dfs_core.model.health import (
 )
 from dfs_core.model.ids import PARTITION_COUNT, Address, NodeId, partition_bounds, partition_of
 from dfs_core.model.layout import Layout
+from dfs_core.model.storage_state import Storage
 from dfs_core.model.surplus_copies import GracePeriod, why_surplus_waits
 from dfs_core.replication.chunks.inventory_checksums import InventoryReports
 from dfs_core.replication.log.node_context import FullContext, NodeContext
@@ -204,6 +208,10 @@ LATE_S = 2 * UNSYNCED_S  # the grace period for deferred fsyncs, which holders s
 
 AWAIT_S = 10.0  # how long to wait for the inventory of a node that came up, before checking without it
 
+UNLISTED_S = 5.0  # a node whose listings have failed for this long counts as offline …
+
+RELIST_S = 30.0  # … and is asked again this often
+
 STEP_CHUNKS = 4096  # references checked in one step: about 50 ms in a thread
 
 STEP_RUNS = 512  # catalog queries in one step; the partitions that a repair has filled are scattered
@@ -237,7 +245,7 @@ class Audit:
         """
         self._node, self._consensus, self._catalog = context.node, context.consensus, context.catalog
         self._members, self._peers, self._clock = context.members, context.peers, context.clock
-        self._node_reports = context.reports
+        self._node_reports, self._failed_nodes = context.reports, context.failed_nodes
         self._touched, self._reports, self._notices = touched, reports, notices
         self._audited, self._without_space = audited, without_space
         self._current_grace, self._grace = grace, grace()
@@ -249,6 +257,9 @@ class Audit:
         self._findings: dict[int, Finding] = {}
         self._reported_at: dict[tuple[int, NodeId], int] = {}  # a node's chunk count when it was found lacking
         self._due: dict[int, float] = {}
+        self._postponed: dict[int, float] = {}  # when each postponed partition was first due
+        self._failing_since: dict[NodeId, float] = {}  # the nodes whose last listing failed
+        self._unlisted: dict[NodeId, tuple[int, float]] = {}  # those given up: a partition to ask for again, and when
         self._stored_at: dict[int, float] = {}  # when the references of each partition last changed
         self._awaited: set[int] = set()  # partitions whose missing copies are not reported yet (`_awaits_copies`)
         self._full: frozenset[NodeId] = frozenset()  # the nodes without space, as of the last pull
@@ -258,6 +269,7 @@ class Audit:
         self._items = self._copyless = 0  # chunks listed by address, with and without any copy
         self._seen_at: dict[NodeId, float] = {}  # when each node became reachable
         self._counting: tuple[NodeId, ...] = ()  # the nodes whose copies count
+        self._failed: Mapping[NodeId, Storage] = {}  # the nodes whose storage has failed, as of the last pull
         self._layout = self._members.layout  # as of the last pull; all results refer to it
         self._next_pull = 0.0
         self._idle_until = 0.0
@@ -294,19 +306,23 @@ class Audit:
 
     def recheck_all(self) -> None:
         """Schedule every partition to be checked again now."""
-        self._due = dict.fromkeys(range(PARTITION_COUNT), self._clock.now())
+        now = self._clock.now()
+        self._due = dict.fromkeys(range(PARTITION_COUNT), now) | {
+            each: at for each, at in self._due.items() if at < now
+        }
 
     async def wait(self) -> None:
         """Sleep until it is time to pull the next inventory reports."""
         await self._clock.sleep(max(0.05, self._next_pull - self._clock.now()) if self._term else PULL_S)
 
     def _reachable_holders(self, layout: Layout) -> list[NodeId]:
-        reachable = self._peers.alive() | {self._node}
+        reachable = (self._peers.alive() | {self._node}).difference(self._failed_nodes())
         return [each.node for each in layout.members if each.listed and each.stores_chunks and each.node in reachable]
 
     async def _pull(self) -> None:
         layout = self._members.layout
-        asked = self._reachable_holders(layout)
+        self._failed = self._failed_nodes()
+        asked = await self._without_unlisted(self._reachable_holders(layout))
         now = self._clock.now()
         self._seen_at = {node: self._seen_at.get(node, now) for node in asked}
         changed = await self._pull_changes(asked, now)
@@ -334,6 +350,14 @@ class Audit:
         for node in counting:
             for partition in changed[node]:
                 self._schedule(partition, now if self._is_filled(partition) else now + SETTLE_S)
+
+    async def _without_unlisted(self, nodes: list[NodeId]) -> list[NodeId]:
+        """Return `nodes` without those that cannot list their chunks, after asking these again if that is due."""
+        for node, (partition, due) in list(self._unlisted.items()):
+            if node not in nodes or (due <= self._clock.now() and await self._list(partition, node) is not None):
+                del self._unlisted[node]
+        self._failing_since = {node: since for node, since in self._failing_since.items() if node in nodes}
+        return [node for node in nodes if node not in self._unlisted]
 
     async def _pull_changes(self, nodes: Sequence[NodeId], now: float) -> dict[NodeId, Sequence[int]]:
         """Return the changed partitions of each node that responds. An idle cluster's peers are queried rarely."""
@@ -377,6 +401,8 @@ class Audit:
         done = [partition for partition in batch if partition not in later] if later else batch
         for partition in done:
             del self._due[partition]
+            self._postponed.pop(partition, None)
+        self._postponed = {partition: self._due[partition] for partition in later} | self._postponed
         self._due |= later
         self._cursor = done[-1] + 1 if done else self._cursor
         self._unchecked.difference_update(done)
@@ -540,10 +566,15 @@ class Audit:
         return report is not None and report.sum_of(partition) != expected.sum_of(node)
 
     async def _list(self, partition: int, node: NodeId) -> dict[bytes, int] | None:
+        began = self._clock.now()
         try:
-            return await self._reports.list_partition(node, partition)
+            listed = await self._reports.list_partition(node, partition)
         except DfsError:
+            if began - self._failing_since.setdefault(node, began) >= UNLISTED_S:
+                self._unlisted[node] = partition, self._clock.now() + RELIST_S
             return None
+        self._failing_since.pop(node, None)
+        return listed
 
     def _store_finding(self, partition: int, finding: Finding) -> None:
         """Replace the stored result for `partition` with `finding`."""
@@ -592,8 +623,11 @@ class Audit:
 
     def totals(self) -> Totals:
         """Return the results of all partitions added up."""
+        now = self._clock.now()
         totals = Totals(
             uncounted_partitions=len(self._unchecked),
+            behind_s=now - min([now, *self._due.values(), *self._postponed.values()]),
+            failed=self._failed,
             stored="" in self._copies_in_use,
             folder_copies={escaped(path): copies for path, copies in self._copies_in_use.items() if path},
         )

@@ -90,6 +90,9 @@ class MarkOutWorker:
             views[node] = {NodeId(each.node): each.silent_s for each in report.silences} if report else {}
             if report is not None and report.state == "ready" and report.applied >= self._members.revision:
                 caught_up.add(node)
+        failed = self._context.failed_nodes()
+        usable = self._context.usable_nodes()  # if all storage has failed, no node could take over any copy
+        out = {member.node for member in self._members.layout.members if member.state == "out"}
         return decide_out(
             self._members.layout.members,
             views,
@@ -97,4 +100,5 @@ class MarkOutWorker:
             held=self.held,
             out_s=out_s,
             since_last_out_s=self._clock.now() - self._last_out_at,
+            failed={node: each.failed_s for node, each in failed.items() if node not in usable or node in out},
         )

@@ -408,8 +408,8 @@ class ChunkMover:
         return states
 
     def is_unreachable(self, node: NodeId) -> bool:
-        """Return whether `node` is another node that this node cannot reach."""
-        return node != self.node and node not in self._peers.alive()
+        """Return whether `node` is offline, or counts as offline because its storage has failed."""
+        return node not in self._chunks.reachable()
 
     def _can_batch(self, node: NodeId) -> bool:
         return self._unbatched_until.get(node, 0.0) <= asyncio.get_running_loop().time()

@@ -19,6 +19,7 @@ from dfs_core.encoding.admin_messages import WorkerStatus
 from dfs_core.encoding.control_messages import NodeStatus
 from dfs_core.errors import DfsError, StoreError
 from dfs_core.model.health import STATES
+from dfs_core.model.storage_state import FAILED, FULL, SLOW, WORKING
 
 REQUEST_BYTES_MAX = 8192
 
@@ -59,6 +60,13 @@ def _liveness(scrape: Scrape) -> dict[str, float]:
     return found
 
 
+def _storage(scrape: Scrape) -> dict[str, float]:
+    found = dict.fromkeys((WORKING, SLOW, FULL, FAILED, "unknown"), 0.0)
+    for peer in scrape.status.peers:
+        found[peer.storage if peer.storage in found else "unknown"] += 1
+    return found
+
+
 def _copies(scrape: Scrape) -> dict[str, float]:
     return {str(copies): chunks for copies, chunks in enumerate(scrape.status.copies_found)}
 
@@ -69,7 +77,8 @@ METRICS: dict[str, MetricDefinition] = {
         _unlabelled(lambda now: STATES.index(now.health)),
     ),
     "dfs_health_age_seconds": MetricDefinition(
-        "age of the leader's last health report; -1 if there is none", _unlabelled(lambda now: now.health_age_s)
+        "age of the counts in the leader's last health report; -1 if there is none",
+        _unlabelled(lambda now: now.health_age_s),
     ),
     "dfs_chunks": MetricDefinition(
         "number of chunks with as many reachable copies as the label says", _copies, label="copies"
@@ -127,6 +136,9 @@ METRICS: dict[str, MetricDefinition] = {
     "dfs_node_full": MetricDefinition(
         "1 if this node has no room for another chunk, otherwise 0",
         _unlabelled(lambda now: sum(peer.full for peer in now.peers if peer.node == now.node)),
+    ),
+    "dfs_storage_members": MetricDefinition(
+        "number of members whose storage is working, slow, full, failed or unknown", _storage, label="state"
     ),
     "dfs_node_dead_bytes": MetricDefinition(
         "space that deleted chunks still occupy in this node's pack files", _unlabelled(lambda now: now.dead)

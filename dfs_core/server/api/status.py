@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from contextlib import aclosing, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, TypeVar
 
 import msgspec
@@ -45,6 +45,7 @@ from dfs_core.model.ids import ClusterId, NodeId
 from dfs_core.model.layout import FEATURE_LEVEL
 from dfs_core.model.liveness import BrokenLink, broken_links
 from dfs_core.model.member import Member
+from dfs_core.model.storage_state import FAILED, Storage, StorageWatch
 from dfs_core.replication.crowded_nodes import crowded_nodes
 from dfs_core.replication.event_bus import EventBus
 from dfs_core.replication.log.member_list import MemberList
@@ -61,6 +62,7 @@ from dfs_core.server.config import NodeConfig
 from dfs_core.store.base import ChunkStore, Usage
 from dfs_core.store.directory_usage import metadata_bytes
 from dfs_core.transport.exchange import Exchange
+from dfs_core.util.last_known import LastKnown
 
 
 @dataclass(slots=True)
@@ -101,6 +103,7 @@ class NodeInfo:
     load: Load = field(default_factory=Load)
     log_room: int = -1  # as in NodeReport
     crowded: bool = False  # as in NodeReport
+    storage: StorageWatch = field(default_factory=StorageWatch)
 
     def count_bytes(self, stored: int, served: int) -> None:
         """Add to the counters of bytes that this node has stored and served."""
@@ -187,7 +190,8 @@ class StatusSource:
         self._mesh, self._members, self._clock = context.peers, context.members, context.clock
         full = context if isinstance(context, FullContext) else None
         self._catalog, self._consensus = full.catalog if full else None, full and full.consensus
-        self._info, self._store, self._transfers, self._agreed = info, store, transfers, agreed
+        self._context, self._info, self._store, self._transfers, self._agreed = context, info, store, transfers, agreed
+        self._space = LastKnown(self._measure_space, (Usage(0, 0, 0, 0), 0))
         self._health, self._pending, self._awaited, self._witnessed = health, pending, awaited, witnessed
         self._met_voters, self._alarms, self._digests = met_voters, alarms, digests
         self._coming, self._left_over, self._abandoned_files = coming, left_over, abandoned_files
@@ -211,13 +215,23 @@ class StatusSource:
         """Return the problems of all parts of this node."""
         return [*(text for alarm in self._alarms for text in alarm()), *filter(None, [self._info.gateway_alarm])]
 
+    async def _measure_space(self) -> tuple[Usage, int]:
+        """Return the usage of the chunk store, and the size of the log and the catalog."""
+        usage = await self._store.usage()
+        if self._info.storage.out_of_space:
+            usage = replace(usage, free_bytes=0, disk_free_bytes=0)
+        return usage, await asyncio.to_thread(metadata_bytes, self._info.config.data_dir)
+
+    async def close(self) -> None:
+        await self._space.close()
+
     async def report(self) -> NodeReport:
         """Build the report that this node sends to its peers every second."""
         info, consensus = self._info, self._consensus
         # Read this before the free space, so that bytes written in between are briefly counted twice instead of missed.
         coming = self._coming()
-        usage = await self._store.usage()
-        metadata = await asyncio.to_thread(metadata_bytes, info.config.data_dir)
+        usage, metadata = await self._space.get()
+        storage = info.storage.current
         info.own_report = NodeReport(
             node=info.node.digest,
             boot=info.boot,
@@ -277,6 +291,9 @@ class StatusSource:
             metadata=metadata,
             reserve_used=usage.reserve_used_bytes,
             reserve=usage.reserve_bytes,
+            storage=storage.state,
+            storage_reason=storage.reason,
+            failed_s=storage.failed_s,
         )
         return info.own_report
 
@@ -292,7 +309,7 @@ class StatusSource:
     async def status(self) -> NodeStatus:
         """Return the current status of this node, and of the cluster as this node sees it."""
         info, consensus, layout = self._info, self._consensus, self._members.layout
-        usage, pending = await self._store.usage(), await asyncio.to_thread(self._pending)
+        (usage, _), pending = await self._space.get(), await asyncio.to_thread(self._pending)
         counts, moves = await asyncio.to_thread(_counts_and_moves, self._catalog) if self._catalog else (None, ())
         data = await self._data_size.get(counts) if self._data_size and counts else DataSize()
         reports = info.all_reports()  # read once, so that the free space and the node list are consistent
@@ -388,7 +405,9 @@ class StatusSource:
     ) -> PeerStatus:
         info, consensus = self._info, self._consensus
         own = member.node == info.node
-        link = self._mesh.status(member.node)
+        link, storage = self._mesh.status(member.node), self._context.storage_of(member.node)
+        if not own and storage.state != FAILED and member.node not in self._mesh.alive():
+            storage = Storage()
         free = usage.free_bytes if own else report.free if report else -1
         capacity = usage.capacity_bytes if own else report.capacity if report else 0
         return PeerStatus(
@@ -408,6 +427,8 @@ class StatusSource:
             free=free,
             full=member.stores_chunks and free >= 0 and is_full(free, capacity, self._agreed.chunk_bytes),
             crowded=crowded,
+            storage=storage.state,
+            storage_reason=storage.reason,
             applied=self.applied_index if own else report.applied if report else 0,
             version=__version__ if own else report.version if report else "",
             up_s=self._clock.now() - info.ready_at if own else report.started_s if report else 0.0,

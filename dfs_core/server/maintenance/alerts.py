@@ -42,7 +42,7 @@ from dfs_core.errors import DfsError, InvalidInput, NotFound
 from dfs_core.limits import DOWN_AFTER_S
 from dfs_core.model.alerts import AlertEvaluator, Problem, ReportedProblem
 from dfs_core.model.fullness import is_full
-from dfs_core.model.health import STATES, rejected_node_text
+from dfs_core.model.health import STATES, failure_text, rejected_node_text
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.crowded_nodes import crowded_nodes
 from dfs_core.replication.log.node_context import FullContext
@@ -111,6 +111,7 @@ class Alerts:
 
         `out_s()` returns the seconds after which an unreachable node is marked out.
         """
+        self._failed_nodes = context.failed_nodes
         self._consensus, self._members, self._peers = context.consensus, context.members, context.peers
         self._events, self._clock, self._info, self._state = context.events, context.clock, info, state
         self._health, self._out_s = health, out_s
@@ -198,6 +199,10 @@ class Alerts:
                 if node in self._peers.rejected():
                     text = self._info.names.in_text(rejected_node_text(node))
                 found[f"away {node}"] = Problem(text, delay_s, f"{name} is back", part_of=known_by)
+        for node, storage in self._failed_nodes().items():  # unlike an offline node, it needs its owner
+            text = self._info.names.in_text(failure_text(node, storage))
+            resolved = f"the storage of {label(node)} works again"
+            found[f"storage {node}"] = Problem(text, min(out_s, AT_RISK_S), resolved, part_of="health")
         reports = (*self._info.reports.values(), *filter(None, [self._info.own_report]))
         with_report, crowded = (
             {report.node for report in reports},

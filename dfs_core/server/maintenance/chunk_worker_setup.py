@@ -107,6 +107,8 @@ class ChunkService:
             space=ReportedSpace(info.all_reports, lambda: self.agreed.chunk_bytes),
             referenced=self._referenced,
             restored=self._restored,
+            usable=context.usable_nodes,
+            why_unusable=context.why_unusable,
         )
         self.worker_pool = WorkerPool(context, state)
         self._add_workers()
@@ -297,7 +299,7 @@ class ChunkService:
         Nothing is queued if `holder` is offline and expected to be so at times, like a laptop. When such a node
         returns, the audit tells it which chunks it lacks.
         """
-        if holder not in self._members.layout.intermittent or holder in self._peers.alive():
+        if holder not in self._members.layout.intermittent or holder in self.chunks.reachable():
             self.pending_copies.add(address, holder)
 
     def _slowest_fence(self) -> int:
@@ -305,7 +307,7 @@ class ChunkService:
         reports = self._info.reports
         others = [
             reports[node].fence if node in reports else 0
-            for node in self._peers.alive()
+            for node in self.chunks.reachable() - {self._info.node}
             if (member := self._members.member(node)) is not None and member.stores_chunks
         ]
         return min([self.fence.up_to, *others])

@@ -18,14 +18,18 @@ from dfs_core.limits import SHARE_PACKET_S
 from dfs_core.model.health import (
     HEALTHY,
     LOST,
+    OUTDATED_S,
     STATES,
     LatestSnapshot,
     Totals,
     cluster_health,
     displayed_health,
+    is_named_as_failed,
     restorable,
+    with_storage_reasons,
 )
 from dfs_core.model.ids import NodeId
+from dfs_core.model.storage_state import SLOW
 from dfs_core.model.surplus_copies import OLDER_LEADER_TEXT
 from dfs_core.replication.log.node_context import FullContext, NodeContext
 from dfs_core.replication.workers.audit import Audit, RepairProgress
@@ -60,7 +64,7 @@ class HealthBoard:
         A vault passes None, and infers a missing leader from missing reports. `voters_wait()` then returns which voters
         wait for other nodes, or "" if none does.
         """
-        self._clock, self._events = context.clock, context.events
+        self._context, self._clock, self._events = context, context.clock, context.events
         self._report, self._received_at = HealthReport(), context.clock.now()
         self._shown = ""
         self._leaderless, self._voters_wait = leaderless, voters_wait
@@ -75,17 +79,34 @@ class HealthBoard:
         """Return the latest report, its age, and the health state to display given that age."""
         has_report = bool(self._report.state)
         silent_s = self._clock.now() - self._received_at
+        report, age_s = self._report, silent_s + self._report.behind_s
         state, reasons = displayed_health(
-            self._report.state, self._report.reasons, silent_s, leaderless=self._why_leaderless(silent_s)
+            report.state, report.reasons, age_s, leaderless=self._why_leaderless(silent_s)
         )
+        state, reasons = with_storage_reasons(state, reasons, self._context.failed_nodes(), self._slow_nodes())
         reasons = [self._events.name_nodes(reason) for reason in reasons]
-        report = self._report
+        if report.vaults.restorable and (why := self._why_vaults_are_unknown(age_s)):
+            vaults = msgspec.structs.replace(report.vaults, restorable=False, text=f"not known: {why}")
+            report = msgspec.structs.replace(report, vaults=vaults)
         if report.surplus_copies:
             wait = self._events.name_nodes(report.surplus_wait or OLDER_LEADER_TEXT)
             report = msgspec.structs.replace(report, surplus_wait=wait)
         if waits_for := [*map(self._events.name_nodes, report.repair.waits_for)]:
             report = msgspec.structs.replace(report, repair=msgspec.structs.replace(report.repair, waits_for=waits_for))
-        return HealthFound(report, state, reasons, silent_s if has_report else -1.0)
+        return HealthFound(report, state, reasons, age_s if has_report else -1.0)
+
+    def _slow_nodes(self) -> list[NodeId]:
+        context = self._context
+        return [node for node in context.nodes_with_storage(SLOW) if node in context.usable_nodes()]
+
+    def _why_vaults_are_unknown(self, age_s: float) -> str:
+        """Return why the report no longer shows that the vaults could restore the cluster, or "" if it still does."""
+        if age_s >= OUTDATED_S:
+            return f"the copies were last counted {age_s:.0f} s ago"
+        failed = [node for node in self._context.failed_nodes() if self._context.members.layout.has_role(node, "vault")]
+        if any(not is_named_as_failed(node, self._report.reasons) for node in failed):
+            return "the storage of a vault has just failed"
+        return ""
 
     @answers(GetHealth)
     async def _get_health(self, exchange: Exchange, _: GetHealth) -> None:
@@ -229,6 +250,7 @@ class HealthSharer:
             unknown_chunks=totals.orphan_chunks,
             unknown_bytes=totals.orphan_bytes,
             uncounted_buckets=totals.uncounted_partitions,
+            behind_s=int(totals.behind_s),
             repair=Repair() if totals.uncounted_partitions else self._repair(totals, now),
             vaults=self._vault_cover(totals),
         )

@@ -25,6 +25,7 @@ from dfs_core.errors import DfsError
 from dfs_core.limits import COPIES_DEFAULT, DOWN_AFTER_S, MIB, PING_INTERVAL_S, RESERVE_BYTES_MIN
 from dfs_core.model.fullness import is_full
 from dfs_core.model.ids import NodeId
+from dfs_core.model.storage_state import FAILED
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.server.api.node_names import NAMES_NAME, NameRegistry
 from dfs_core.server.config import MEMBERS_NAME
@@ -72,6 +73,13 @@ class Heartbeat:
         report = await self._report()
         if node in self._peers.alive():
             self._send(node, report)
+
+    def report_failure(self, reason: str) -> None:
+        """Send all peers a last report, with the `reason` why this node's storage has failed. This does no I/O."""
+        if self._last is not None:
+            report = msgspec.structs.replace(self._last, storage=FAILED, storage_reason=reason)
+            for node in sorted(self._peers.alive()):
+                self._send(node, report)
 
     def _send(self, node: NodeId, report: NodeReport) -> None:
         if report.reservations and not self._members.layout.has_role(node, "full"):  # a vault must not learn keys
@@ -126,6 +134,7 @@ def _relevant(report: NodeReport) -> NodeReport:
     return msgspec.structs.replace(
         report,
         started_s=0.0,
+        failed_s=0.0,
         applied=0,
         digests=[],
         chunks=0,

@@ -59,7 +59,7 @@ async def store(world, peers):
     """The chunks of the node that is asked."""
     found = world.chunks[world.node.node_id]
     yield found
-    found.chunks.clear()
+    await world.node.chunk_service.store.delete_many(list(found.chunks))
     found.quarantined.clear()
 
 
