@@ -6,13 +6,20 @@ advice, `tests/cluster/test_advice.py` creates that situation, follows the advic
 after.
 
 Each reason that `health` or an alert reports describes a problem, optionally followed by `ARROW` and the advice.
+Fill in a node with its short id, never with its name: `with_labels` shows the name where that is safe.
 """
 
 from __future__ import annotations
 
+import re
+from collections.abc import Callable
+
 STILL_READABLE = ", but files with a reachable copy can be read"  # part of the error of a node without a majority
 ARROW = " → "
 INVITE = "dfs-core invite"  # the command that adds a node, except in a local cluster
+_COMMAND_OR_ID = re.compile(
+    r"'(?:sudo )?dfs-core [^']*'|--destroyed \w+|(?<![0-9a-zA-Z])(?P<id>[0-9a-f]{12})(?:[0-9a-f]{52})?(?![0-9a-zA-Z])"
+)
 
 
 class Advice:
@@ -90,6 +97,7 @@ ADD = Advice("add a node: '{add}'", add=INVITE)
 ADD_OR_FEWER = Advice("add a node, or keep fewer copies ('dfs-core settings copies {copies}')")
 ADD_OR_FEWER_IN = Advice("add a node, or keep fewer copies of the folder ('dfs-core copies FOLDER {copies}')")
 MORE_COPIES = Advice("keep more copies: 'dfs-core settings copies {copies}'")
+SHARE_ZONE = Advice("run 'dfs-core layout set {node} --zone {zone}'")
 ADD_TWO = Advice("add two more nodes: 'dfs-core invite --count 2'")
 ADD_VAULT = Advice("'dfs-core invite --role vault' adds one")
 ADD_WITNESS = Advice("add a witness as an extra voter: 'dfs-core invite --role witness'")
@@ -143,6 +151,7 @@ FINISH_MOVE = Advice(
     "finish it with 'dfs-core mv -r {folders}', or leave the files where they are: 'dfs-core mv -r --give-up {folders}'"
 )
 FREE_DISK = Advice("delete other files on {disk}; the node then resumes by itself", disk="this node's disk")
+USE_ANOTHER_NODE = Advice("use another full node, or delete files and run 'dfs-core free'")
 FIT_CAPACITY = Advice("correct the layout: 'dfs-core layout set {node} --capacity {mib}M'")
 SEE_HELD = Advice(
     "add a vault ('dfs-core invite --role vault'), or wait for the deletion hold to end ('dfs-core held' shows when)"
@@ -197,6 +206,16 @@ def strip_advice(reason: str) -> str:
 def advice_in(reason: str) -> str:
     """Return only the advice from a message of the form "problem → advice", or "" if it has none."""
     return reason.partition(ARROW)[2]
+
+
+def with_labels(text: str, label: Callable[[str], str | None]) -> str:
+    """Return `text` with member ids replaced by their labels, except in the commands that it suggests.
+
+    The user may run a command much later, when the node has another name, or its name belongs to another node.
+
+    `label` maps a short id to a label, or to None if it is not a member's id (a chunk address, for example).
+    """
+    return _COMMAND_OR_ID.sub(lambda found: (found["id"] and label(found["id"])) or found[0], text)
 
 
 def it(count: int) -> str:

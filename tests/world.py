@@ -102,6 +102,7 @@ class World:
         self._stack, self._node_stacks = AsyncExitStack(), dict[NodeId, AsyncExitStack]()
         self._stores: dict[str, MemoryChunkStore] = {}  # by name of the data directory
         self.on_disk: set[str] = set()  # names of the data directories that get a real chunk store
+        self.machines: dict[str, str] = {}  # by name of the data directory, for nodes that act as if on another machine
         self.folders: dict[NodeId, str] = {}  # names of the data directories below `place`
         self._paused = set(CHUNK_WORKERS)
         self._runners: list[WorkerRunner] = []
@@ -129,6 +130,8 @@ class World:
             return store
 
         environment = Environment(random=Random(name), local_requests=self._with_faults)
+        if name in self.machines:
+            environment = replace(environment, kernel_id=lambda: self.machines[name])
         if name not in self.on_disk:
             environment = replace(environment, open_store=opened)
         node_stack = await self._stack.enter_async_context(AsyncExitStack())

@@ -150,6 +150,11 @@ def boot_id() -> str:
         return ""
 
 
+def kernel_id() -> str:
+    """Return a text that is equal for all programs on this machine, at least until the machine restarts."""
+    return boot_id() or os.uname().nodename
+
+
 def disk_id(directory: Path) -> str:
     """Return an id for the disk that holds `directory`. Directories that share their free space get the same id.
 
@@ -157,7 +162,7 @@ def disk_id(directory: Path) -> str:
     image have the same UUID. Does blocking I/O. Raises OSError if the directory cannot be examined.
     """
     _, kind, source, *_ = next(iter(mounts_of(directory)), Mount(directory, ""))
-    machine = boot_id() or os.uname().nodename
+    machine = kernel_id()
     # mergerfs and bcachefs also have a colon in their source, and a virtual machine's 9p share has none.
     if is_network(kind) and (":" in source or source.startswith("//")):
         disk = f"{source} {os.statvfs(directory).f_blocks}"  # the size tells apart equal names at two sites

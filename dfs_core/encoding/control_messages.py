@@ -623,6 +623,8 @@ class PeerStatus(msgspec.Struct, frozen=True):
     crowded: bool = False  # other data has filled its disk or quota
     storage: str = ""  # working | slow | full | failed; empty if unknown, as for most nodes that are offline
     storage_reason: str = ""  # why its storage is not working
+    proposed_zone: str = ""  # the zone of the other nodes on its machine, if it waits for the owner to accept it
+    same_machine: list[str] = []  # these other nodes; empty without `proposed_zone`
 
 
 class Transfer(msgspec.Struct, frozen=True):

@@ -581,6 +581,8 @@ class NodeReport(msgspec.Struct, frozen=True):
     storage: str = ""  # working | slow | full | failed (`model/storage_state.py`); empty from an older node
     storage_reason: str = ""
     failed_s: float = 0.0  # how long its storage has been failed
+    kernel: str = ""  # equal for running nodes on one machine (`model/machine_zones.py`); never sent to vaults
+    automatic_zone: bool = False  # it is new enough to get the zone of its machine without the owner's consent
 
 
 class ReportNode(Message, frozen=True, tag="report_node"):

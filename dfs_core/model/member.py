@@ -73,6 +73,11 @@ class Member:
         return self.role != "operator" and self.capacity > 0
 
     @property
+    def failure_domain(self) -> str | NodeId:
+        """A value that is equal for the members that can fail together: the zone, or the id if there is none."""
+        return self.zone or self.node
+
+    @property
     def is_intermittent(self) -> bool:
         """Whether the node is expected to be offline at times. It does not vote, and holds additional copies."""
         return self.away_ms > 0

@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 import unicodedata
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 
 from dfs_core.errors import InvalidInput
 from dfs_core.limits import NODE_NAME_BYTES_MAX
@@ -19,7 +19,6 @@ from dfs_core.model.ids import SHORT_HEX, NodeId
 ID_SUFFIX_HEX = 4  # digits of the id that are appended to a shared name
 ID_PREFIX_MIN = 4  # shortest id prefix; a shorter one could be a former node's name, such as "ada"
 _ID_LIKE = re.compile(r"[0-9a-fA-F]{8,}")  # matches the host names of containers, for example
-_SHORT_ID = re.compile(r"(?<![0-9a-zA-Z])[0-9a-f]{12}(?:[0-9a-f]{52})?(?![0-9a-zA-Z])")
 _NO_NAME = frozenset({"localhost"})
 
 
@@ -114,11 +113,3 @@ def no_match_error(text: str, members: Iterable[tuple[str, str]]) -> str:
     if len(typed) < ID_PREFIX_MIN and any(node.startswith(typed) for node, _ in members):
         return f"no node is called {text!r}, and a node id prefix needs at least {ID_PREFIX_MIN} digits"
     return f"no node is called {text!r}, and no id starts with that"
-
-
-def with_labels(text: str, label: Callable[[str], str | None]) -> str:
-    """Return `text` with member ids replaced by their labels.
-
-    `label` maps a short id to a label, or to None if it is not a member's id (a chunk address, for example).
-    """
-    return _SHORT_ID.sub(lambda found: label(found[0][:SHORT_HEX]) or found[0], text)

@@ -212,9 +212,9 @@ def _by_kind(order: Sequence[_Scored], plan: _Plan) -> tuple[list[NodeId], list[
 @lru_cache(maxsize=16)
 def _plan(layout: Layout) -> _Plan:
     members = sorted(layout.storing(), key=lambda member: member.node)
-    zone_numbers: dict[tuple[str, bytes], int] = {}  # number of each zone, assigned in the order of node ids
+    zone_numbers: dict[str | NodeId, int] = {}  # number of each zone, assigned in the order of node ids
     for member in members:
-        zone_numbers.setdefault(_zone_of(member), len(zone_numbers))
+        zone_numbers.setdefault(member.failure_domain, len(zone_numbers))
     vaults = [member for member in members if member.role == "vault"]
     if not layout.vault_copies or not vaults or len(vaults) == len(members):
         candidates = _candidates(members, zone_numbers, layout.target_copies())
@@ -227,7 +227,8 @@ def _plan(layout: Layout) -> _Plan:
     )
     # The kind with fewer zones to spare chooses first; otherwise the other kind might take the only zones it can use.
     kinds = [
-        (len({*map(_zone_of, kind)}) - quota, quota, kind) for kind, quota in ((vaults, on_vaults), (full, on_full))
+        (len({each.failure_domain for each in kind}) - quota, quota, kind)
+        for kind, quota in ((vaults, on_vaults), (full, on_full))
     ]
     (_, quota, first), (_, other_quota, _) = sorted(kinds, key=lambda each: each[:2])
     named = frozenset(member.node for member in first)
@@ -246,17 +247,13 @@ def _sizes(members: Sequence[Member], candidates: Sequence[_Candidate]) -> dict[
     return {member.node: (rarities[member.node], 2**64 // _size(member)) for member in members}
 
 
-def _zone_of(member: Member) -> tuple[str, bytes]:
-    return member.zone, b"" if member.zone else member.node.digest
-
-
 def _candidates(
-    members: Sequence[Member], zone_numbers: Mapping[tuple[str, bytes], int], copies: int
+    members: Sequence[Member], zone_numbers: Mapping[str | NodeId, int], copies: int
 ) -> tuple[_Candidate, ...]:
     """Return these members as candidates, weighted to distribute `copies` copies of each chunk among them."""
-    zones: dict[tuple[str, bytes], list[Member]] = {}
+    zones: dict[str | NodeId, list[Member]] = {}
     for member in members:
-        zones.setdefault(_zone_of(member), []).append(member)
+        zones.setdefault(member.failure_domain, []).append(member)
     weights = _weights(list(zones.values()), copies)
     return tuple(
         _Candidate(int.from_bytes(member.node.digest[:8], "big"), 2**128 // weight, member.node, zone_numbers[zone])

@@ -522,6 +522,16 @@ class Raft:
         if self._lead is not None:
             self._commit(self._lead, now)
 
+    def withdraw(self, ready: Ready) -> None:
+        """Forget the newest Ready, which has nothing to write, instead of reporting it with `persisted`.
+
+        The caller must drop its `messages_after`. Raises ValueError for any other Ready.
+        """
+        if ready.must_persist or not self._unreported or self._unreported[-1] != ready.number:
+            raise ValueError(f"internal error: Raft write {ready.number} cannot be withdrawn")
+        self._unreported.pop()
+        self._log.cancel_write()
+
     def entries_read(self, fetch: Fetch, entries: Sequence[LogEntry], now: float) -> None:
         """Deliver the entries read for a `Ready.fetch`.
 

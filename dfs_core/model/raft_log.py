@@ -156,6 +156,10 @@ class RaftLog:
         self._writes.append(self.last_index if self._unwritten_from <= self.last_index else 0)
         self._unwritten_from = self.last_index + 1
 
+    def cancel_write(self) -> None:
+        """Undo the last `begin_write`, which had no entries to write."""
+        self._writes.pop()
+
     def written(self) -> None:
         """Record that the oldest write in progress has reached the disk."""
         self.durable_index = max(self.durable_index, self._writes.popleft())

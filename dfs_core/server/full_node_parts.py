@@ -59,6 +59,7 @@ from dfs_core.server.maintenance.pack_compaction import PackCompaction
 from dfs_core.server.maintenance.saved_leftovers import SavedLeftovers
 from dfs_core.server.maintenance.space_reclaimer import SpaceReclaimer
 from dfs_core.server.members.apply_listener import ApplyListener
+from dfs_core.server.members.machine_zones import assign_zones
 from dfs_core.server.members.membership import RemovalCheck, current_addresses
 from dfs_core.server.members.surplus_copy_grace import ReturnGrace
 from dfs_core.server.node_dependencies import Environment
@@ -94,6 +95,8 @@ class FullParts:
     gc: GcService
     recovery: RecoveryService
     repeat_lost_revocations: Callable[[], Coroutine[Any, Any, None]]
+    assign_zones: Callable[[], Coroutine[Any, Any, None]]
+    leader_transfer: LeaderTransfer
     catalog_check: CatalogComparison
     drill: DrillWorker | None  # None in a simulation
     alerts: Alerts | None  # None in a simulation
@@ -129,7 +132,8 @@ class FullParts:
             replace_lost_member_lists(self.context),
             self.apply_listener.run(),
             VoterManager(self.context, self.apply_listener.reload).run(),
-            LeaderTransfer(self.context).run(),
+            self.assign_zones(),
+            self.leader_transfer.run(),
             *([self.alerts.run()] if self.alerts else []),
             *self.recovery.tasks(),
             self.repeat_lost_revocations(),
@@ -287,6 +291,8 @@ def build_full_parts(
         gc=gc,
         recovery=recovery,
         repeat_lost_revocations=partial(repeat_lost_revocations, context, local.state, local.data_dir.path),
+        assign_zones=partial(assign_zones, context, info),
+        leader_transfer=LeaderTransfer(context, info.all_reports),
         catalog_check=CatalogComparison(context, replica.catalog_path, replica.applier, local.state),
         drill=drill,
         alerts=alerts,

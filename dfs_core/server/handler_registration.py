@@ -13,6 +13,7 @@ from dfs_core.server.api.delta_uploads import BasesApi
 from dfs_core.server.api.dispatch import Dispatcher
 from dfs_core.server.api.file_transfers import FilesApi
 from dfs_core.server.api.folder_moves import FolderMovesApi
+from dfs_core.server.api.forwarding import Forwarding
 from dfs_core.server.api.key_operations import KeysApi
 from dfs_core.server.api.locked_buckets import LockedBuckets
 from dfs_core.server.api.node_names import NamesApi
@@ -55,6 +56,7 @@ async def build_dispatcher(parts: NodeParts, forwarded: Callable[[], tuple[str, 
         redirection=partial(_redirection, local, parts.renewal),
         with_names=info.names.in_text,
         authorize=operators.check,
+        forwarding=Forwarding(full.context, full.replica.is_stalled) if full else None,
     )
     meter = NodeSpaceMeter(info, local.chunk_store, parts.full.replica.space if parts.full else None)
     for handler in (

@@ -81,7 +81,9 @@ class LogReplica:
             installed=self._catalog_replaced,
         )
         catalog = CatalogReader(self.catalog_path)
-        self.admission: LogAdmission = LogAdmission(context, reports, lambda: self.consensus.configuration.voters)
+        self.admission: LogAdmission = LogAdmission(
+            context, reports, lambda: self.consensus.configuration.voters, self.is_stalled
+        )
         consensus = Consensus(
             node=context.node,
             log=log,
@@ -111,7 +113,11 @@ class LogReplica:
         self._compactor = LogCompactor(
             self.context, log=log, applier=applier, source=self._source, bytes_kept=environment.log_kept_bytes
         )
-        self.space = LogSpace(data_dir, log, applier, self._compactor)
+        self.space = LogSpace(data_dir, log, applier, self._compactor, self.is_stalled)
+
+    def is_stalled(self) -> bool:
+        """Return whether this node cannot follow the log, because entries or a snapshot do not fit on its disk."""
+        return self.consensus.waits_for_space or self.fetcher.waits_for_space
 
     def observe(self, observer: CatalogObserver) -> None:
         """Notify `observer` of every change of the catalog. No entry is applied before the consensus module runs."""

@@ -18,6 +18,7 @@ import logging
 import os
 import sys
 from collections import deque
+from collections.abc import Callable
 from pathlib import Path
 
 from dfs_core.catalog.apply import Applier
@@ -46,7 +47,11 @@ _log = logging.getLogger(__name__)
 class LogSpace:
     """Adapts the log and the catalog in `data_dir` to the free space of their disk."""
 
-    def __init__(self, data_dir: Path, log: LogStore, applier: Applier, compactor: LogCompactor) -> None:
+    def __init__(
+        self, data_dir: Path, log: LogStore, applier: Applier, compactor: LogCompactor, is_stalled: Callable[[], bool]
+    ) -> None:
+        """`is_stalled()` returns whether the node is already waiting for space, in order to follow the log."""
+        self._is_stalled = is_stalled
         self._data_dir, self._applier, self._compactor = data_dir, applier, compactor
         self._databases = {applier.unused_space: CATALOG_SPARE_BYTES, log.unused_space: LOG_SPARE_BYTES}
         self._log, self._is_short = log, False
@@ -101,6 +106,8 @@ class LogSpace:
         if UNCOPIED_BYTES_MAX < pages.uncopied_bytes < free_bytes:
             self._applier.checkpoint()
             pages = self._applier.page_usage()
+        if self._is_stalled():  # a quota, or a snapshot that it needs first, may not show in the free space
+            return 0
         return log_room(self._disk()[0] - pages.uncopied_bytes, reserve, pages.used_bytes, pages.unused_bytes)
 
     def _log_bytes_max(self, free_bytes: int, catalog_bytes: int) -> int:

@@ -14,6 +14,7 @@ from random import Random, SystemRandom
 
 from dfs_core.clock import Clock, SystemClock
 from dfs_core.crypto.identity import Identity
+from dfs_core.disk.mounts import kernel_id
 from dfs_core.limits import LOG_KEPT_BYTES
 from dfs_core.model.raft_types import RaftSettings
 from dfs_core.replication.chunks.transfer_limits import WindowSizes
@@ -42,3 +43,4 @@ class Environment:
     local_clients: bool = True  # whether to listen on the control socket in the data directory
     local_requests: Callable[[Handler], Handler] = lambda handler: handler  # wraps the control socket's handler
     host_name: Callable[[], str] = socket.gethostname
+    kernel_id: Callable[[], str] = kernel_id

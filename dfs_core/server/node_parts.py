@@ -39,6 +39,7 @@ from dfs_core.server.maintenance.vault_hold import VaultHold
 from dfs_core.server.members.abandoned_log import RejoinRenewal, is_rejoining, record_start
 from dfs_core.server.members.addresses import AddressAnnouncer, AddressBook
 from dfs_core.server.members.heartbeat import Heartbeat, PeerRecords
+from dfs_core.server.members.machine_zones import due_zone_changes
 from dfs_core.server.members.peer_screening import PeerScreening
 from dfs_core.server.members.rollback_check import RollbackCheck
 from dfs_core.server.node_dependencies import Environment
@@ -183,7 +184,7 @@ async def build_node_parts(
         book=address_book,
         names=info.names,
         report=status.report,
-        follows_log=lambda: replica is not None and replica.consensus.leader is not None,
+        follows_log=lambda: replica is not None and replica.consensus.leader is not None and not replica.is_stalled(),
     )
     peer_events = PeerEvents(
         context=context,
@@ -297,6 +298,8 @@ def _build_status(
         left_over_on=full.aborted_uploads.left_over_on if full else list,
         abandoned_files=full.recovery.abandoned_files.counts_by_node if full else dict,
         awaited=role.awaited if isinstance(role, CatalogRenewal) else 0,
+        log_room=witness_role.log_room if witness_role else lambda: local.info.log_room,
+        zone_changes=partial(due_zone_changes, context, local.info),
         witnessed=witness_role.voters if witness_role else tuple,
         awaited_voters=voter.awaited_voters if (voter := full.consensus if full else witness_role) else tuple,
     )

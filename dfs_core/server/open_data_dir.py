@@ -12,6 +12,8 @@ import os
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
 
+from blake3 import blake3
+
 from dfs_core.advice import REJOIN_HERE, with_advice
 from dfs_core.crypto.identity import Identity
 from dfs_core.disk import presence
@@ -37,6 +39,7 @@ from dfs_core.server.db_upgrade import upgrade_databases
 from dfs_core.server.maintenance.vault_hold import with_hold
 from dfs_core.server.members.abandoned_log import finish_rejoin
 from dfs_core.server.members.heartbeat import load_members
+from dfs_core.server.members.machine_zones import has_automatic_zone
 from dfs_core.server.node_dependencies import Environment
 from dfs_core.server.recovery.keyring import Keyring
 from dfs_core.store.base import ChunkStore
@@ -123,8 +126,17 @@ async def open_local_state(config: NodeConfig, environment: Environment, stack: 
             pid=os.getpid(),
             names=names,
             storage=storage,
+            kernel=_reported_kernel(role, config, environment),
+            automatic_zone=await asyncio.to_thread(has_automatic_zone, state, boot),
         ),
     )
+
+
+def _reported_kernel(role: str, config: NodeConfig, environment: Environment) -> str:
+    """Return the value of `NodeReport.kernel`. A vault in a bucket has none: its chunks outlast its machine."""
+    is_in_bucket = role == "vault" and config.chunks and not config.chunks.startswith("file:")
+    kernel = "" if is_in_bucket else environment.kernel_id()
+    return kernel and blake3(os.fsencode(kernel)).hexdigest(8)
 
 
 def read_identity(data_dir: DataDir) -> Identity:

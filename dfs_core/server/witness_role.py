@@ -57,6 +57,10 @@ class WitnessRole:
         """Return the Raft voters according to this vault's log, or an empty tuple if the vault does not vote."""
         return tuple(self.witness.voters) if self.witness is not None else ()
 
+    def log_room(self) -> int:
+        """Return the value of `NodeReport.log_room`."""
+        return self.witness.log_room if self.witness is not None else -1
+
     def awaited_voters(self) -> list[NodeId]:
         """Return the nodes that this vault must reach before it votes, because its log may lack entries."""
         return self.witness.awaited_voters() if self.witness is not None else []

@@ -11,6 +11,7 @@ import re
 from collections.abc import Awaitable, Callable, Mapping
 from typing import TYPE_CHECKING, TypeVar
 
+from dfs_core.advice import with_labels
 from dfs_core.client import DfsError, OutcomeUnknown, PeerTimeout, PeerUnreachable
 from dfs_core.clock import Clock as Clock
 from dfs_core.clock import SystemClock as SystemClock
@@ -42,10 +43,7 @@ def with_names(text: str, names: Mapping[str, str]) -> str:
     """Return `text` with node ids replaced by names, and other long ids shortened. `names` maps ids to names."""
     if not _SHORT_ID.search(text):  # most texts are empty, and each report has one for every peer
         return text
-    text = _LONG_ID.sub(r"\1", text)
-    for node, name in names.items():
-        text = text.replace(short_id(node), name)
-    return text
+    return with_labels(_LONG_ID.sub(r"\1", text), {short_id(node): name for node, name in names.items()}.get)
 
 
 def to_source_error(error: DfsError, text: str) -> SourceError:

@@ -43,10 +43,10 @@ from dfs_core.model.health import STATES
 from dfs_core.model.ids import Address
 from dfs_core.paths import record_node
 from dfs_core.rejection_mark import REJOINING_NAME, mark_rejected, why_rejected
-from dfs_core.replication.log import rollback_detection
+from dfs_core.replication.log import consensus, rollback_detection
 from dfs_core.replication.log.consensus import Consensus
 from dfs_core.replication.workers import catalog_snapshots
-from dfs_core.server import Node, db_repair
+from dfs_core.server import Node, db_repair, open_data_dir
 from dfs_core.server.api import status
 from dfs_core.server.config import NodeConfig
 from dfs_core.server.members.surplus_copy_grace import ReturnGrace
@@ -374,6 +374,57 @@ async def test_a_node_continues_alone_if_the_other_one_is_lost(own_world):
     await rejoin_and_start(own_world, old, invite, rejoin)
 
 
+@covers(advice.SHARE_ZONE)
+async def test_the_nodes_of_one_machine_share_a_zone_once_the_owner_of_an_older_cluster_accepts(own_world):
+    own_world.machines.update(n2="nas", n3="nas", n4="nas")
+    with patch.object(open_data_dir, "has_automatic_zone", return_value=False):
+        pair = {str((await own_world.join("full")).node_id) for _ in range(2)}
+    await run_command(own_world, "dfs-core settings copies 2")
+    for number in range(12):
+        await own_world.client.store(str(number), Random(number).randbytes(5000))
+
+    def on_one_machine() -> set[Address]:
+        return set(copies(own_world)) - set(own_world.chunks[own_world.node.node_id].chunks)
+
+    await until_advice(own_world, advice.SHARE_ZONE, "doctor")
+    await advance(3)
+    assert on_one_machine() and not any(peer.zone for peer in await own_world.client.peers())
+    commands = re.findall(r"'(dfs-core layout set [^']+)'", (await own_world.run("doctor"))[1])
+    await own_world.client.rename_node(min(pair), "renamed")
+    async with loses_no_copies(own_world):
+        for command in commands:
+            await run_command(own_world, command)
+        await advance_until(lambda: not on_one_machine())
+    assert "one machine" not in (await own_world.run("doctor"))[1]
+    await own_world.join("full")  # a new node needs no consent
+    await advance_until(own_world.client.peers, lambda peers: len({peer.zone for peer in peers}) == 2)
+
+
+@covers(advice.USE_ANOTHER_NODE)
+async def test_a_node_without_space_for_its_log_falls_behind_alone_and_still_deletes(own_world, monkeypatch):
+    _, full = [await own_world.join("full") for _ in range(2)]
+    await until_all_vote(own_world)
+    await own_world.client.store("old", FILES["file 1"], min_copies=3)
+    chunks = own_world.chunks[full.node_id].chunks
+    monkeypatch.setattr(consensus, "BACKLOG_MAX", 8)
+    with patch.object(
+        full.full.log, "save", wraps=full.full.log.save, side_effect=StoreFull("the disk is full")
+    ) as save:
+        await own_world.put("first")
+        (free,) = await until_advice(own_world, advice.USE_ANOTHER_NODE, "status", at=full)
+        await advance_until(lambda: not own_world.node.context.reports[full.node_id].log_room)
+        await own_world.client.store("new", FILES["file 2"])
+        with pytest.raises(NotEnoughCopies, match="through this node"):
+            await (await own_world.client_of(full)).store("refused", b"x")
+        assert "new" in await run_command(own_world, "dfs-core ls", node=full)
+        await run_command(own_world, "dfs-core rm --purge old new", node=full)
+        assert chunks
+        await run_command(own_world, free, "deleted", node=full)
+        await advance_until(lambda: not chunks)
+        save.side_effect = None
+        await advance_until(lambda: full.full.catalog.current("old") is None)
+
+
 @covers(advice.AWAIT_REJOIN, advice.RECOVER_FILES)
 async def test_a_node_that_missed_a_forced_recovery_rejoins_and_lift_warns_of_its_files(own_world):
     place, lost, laptop = own_world.place, await own_world.join("full"), await own_world.join("full")
@@ -692,7 +743,7 @@ async def test_a_moved_voter_continues_if_the_voter_that_it_waits_for_is_lost(ow
     async with own_world.stopped():
         shutil.copytree(own_world.place / "n1", own_world.place / "copy")
         roll_back(own_world, "n1")
-    name = own_world.node.in_text(lost.node_id.short)
+    name = lost.node_id.short
     (force,) = await until_advice(own_world, advice.FORCE_ON, options=f"--destroyed {name} --last-voter")
     async with own_world.stopped():
         await run_command(own_world, force, folder="n1")

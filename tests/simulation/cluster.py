@@ -412,6 +412,7 @@ class SimCluster:
             windows=self._windows,
             reserve=lambda directory: None,
             host_name=str,
+            kernel_id=str,
         )
 
     async def _run_process(self, node: SimNode, started: asyncio.Future[None]) -> None:

@@ -333,6 +333,8 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "crowded": "whether data that does not belong to dfs has filled the member's disk or quota",
         "storage": "state of the member's storage: `working`, `slow`, `full` or `failed`; empty if it is unknown",
         "storage_reason": "why the member's storage is not `working`",
+        "proposed_zone": "the zone that `doctor` proposes because the member shares a machine; usually empty",
+        "same_machine": "the ids of the other nodes on that machine; empty without `proposed_zone`",
         "name": "the member's name, which is unique in the cluster; the start of its id if it has none",
         "gateways": "addresses of the S3 gateways that use this member (`dfs-core serve s3`)",
         "via": "id of the node that relays the connection, if neither side can connect to the other directly",

@@ -389,7 +389,7 @@ def _node_row(node: LayoutNode) -> tuple[str, ...]:
 
 @layout.command("set")
 @click.argument("node", type=NODE)
-@click.option("--zone", help="The node's zone, a group of nodes that can fail together; '' for none.")
+@click.option("--zone", help="The node's zone, a group of nodes that can fail together; '' for its machine.")
 @click.option("--capacity", type=CAPACITY, help="Disk space that the node offers, like 500G.")
 @click.option(
     "--away",
@@ -464,7 +464,7 @@ async def drain(client: Client, node: str, undo: bool, no_wait: bool, yes: bool)
     else:
         await _watch_drain(client, chosen.node)
         elsewhere = " on another full node" if chosen.node == (await client.status()).node else ""
-        remove = with_sudo(f"'dfs-core remove {label_of(chosen)}'")
+        remove = with_sudo(f"'dfs-core remove {short_id(chosen.node)}'")
         out(f"{label_of(chosen)} is empty and can be removed: {remove}{elsewhere}")
 
 
@@ -773,7 +773,7 @@ async def _report_revocations(client: Client, node: str) -> None:
         if peer.invited_by in removed:
             say(
                 f"this operator invited the {peer.role} node {label_of(peer)}, which remains: if you do not recognise"
-                f" it, run 'dfs-core drain {label_of(peer)}', then remove it, too"
+                f" it, run 'dfs-core drain {short_id(peer.node)}', then remove it, too"
             )
 
 

@@ -45,6 +45,7 @@ from dfs_core.advice import (
     SEE_SERVICE,
     SEE_UNSYNCED_FILES,
     SET_CLOCK,
+    SHARE_ZONE,
     START,
     STORE_AGAIN,
     TURN_ON_COMPRESSION,
@@ -66,7 +67,7 @@ from dfs_core.node_record import DEFAULT_SERVICE
 from dfs_core.paths import local_cluster_of, meant_node, operator_dir
 from dfs_core.rejection_mark import why_rejected
 from dfs_core.system_node import system_node_in
-from dfs_core.util.format import counted, format_duration, format_size
+from dfs_core.util.format import counted, format_duration, format_size, shell_word, short_id
 from dfs_core.util.installation import how_to_install
 from dfs_core.util.sudo import with_sudo
 
@@ -259,6 +260,7 @@ def _check_members(status: NodeStatus, members: list[MemberExamined] | None) -> 
         yield Finding("links", "note", "there is no other node", ADD_TWO())
         return
     yield from _check_copies(status, members)
+    yield from _check_zones(status)
     yield from _check_voters(status, members)
     yield from _check_often_offline(status, members)
     offline = [member for member in members if member.error and (not member.away_s or will_not_return(member.error))]
@@ -286,13 +288,13 @@ def _check_often_offline(status: NodeStatus, members: list[MemberExamined]) -> I
             text = f"{member.name} is often offline, which makes other nodes rebuild its copies each time"
             leaves_two = len(voters) == 3 and all(peer.role == "full" for peer in voters)
             first = (_add_voter_advice(status),) if leaves_two else ()
-            yield Finding("presence", "note", text, "; ".join((*first, ALLOW_OFFLINE(node=member.name))))
+            yield Finding("presence", "note", text, "; ".join((*first, ALLOW_OFFLINE(node=short_id(member.node)))))
 
 
 def _add_voter_advice(status: NodeStatus) -> str:
-    vaults = (peer.name for peer in status.peers if peer.role == "vault" and peer.liveness in ("self", "up"))
+    vaults = (peer.node for peer in status.peers if peer.role == "vault" and peer.liveness in ("self", "up"))
     vault = next(vaults, "")
-    return LET_VOTE(vault=vault) if vault else ADD_WITNESS()
+    return LET_VOTE(vault=short_id(vault)) if vault else ADD_WITNESS()
 
 
 def _check_copies(status: NodeStatus, members: list[MemberExamined]) -> Iterator[Finding]:
@@ -310,6 +312,19 @@ def _check_copies(status: NodeStatus, members: list[MemberExamined]) -> Iterator
     elif len(storing) < status.wanted_copies and status.health == "HEALTHY":
         text = f"the target is {status.wanted_copies} copies of each chunk, but only {len(storing)} nodes store chunks"
         yield Finding("copies", "note", text, ADD_OR_FEWER(copies=len(storing)))
+
+
+def _check_zones(status: NodeStatus) -> Iterator[Finding]:
+    """Yield a note for each machine whose nodes get a common zone only if the owner accepts it."""
+    steps: dict[frozenset[str], list[str]] = {}
+    for peer in status.peers:
+        if peer.proposed_zone:
+            step = SHARE_ZONE(node=short_id(peer.node), zone=shell_word(peer.proposed_zone))
+            steps.setdefault(frozenset((peer.node, *peer.same_machine)), []).append(step)
+    for machine, advice in steps.items():
+        names = ", ".join(peer.name for peer in status.peers if peer.node in machine)
+        text = f"{names} are on one machine but not in one zone, so that machine may hold several copies of a file"
+        yield Finding("zones", "note", text, "; ".join(advice))
 
 
 def _check_voters(status: NodeStatus, members: list[MemberExamined]) -> Iterator[Finding]:

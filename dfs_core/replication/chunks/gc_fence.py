@@ -12,9 +12,9 @@ that it was working on, which is harmless because no response has depended on it
     request with as_of ──▶ fence < as_of: wait up to FENCE_WAIT_S, then FenceBehind (the holder counts as unreachable)
                            fence ≥ as_of: look up or store the chunk, and respond
 
-Full nodes read the deletion records from their catalog, while vaults query the voters. Old records are eventually
-dropped, and a node that was offline for long skips those. The audit later finds the chunks that it kept, and they are
-condemned again.
+Full nodes read the deletion records from their catalog, while vaults query the voters. So does a full node that
+lacks the space to follow the log, since deleting chunks gives it that space. Old records are eventually dropped, and a
+node that was offline for long skips those. The audit later finds the chunks that it kept, and they are condemned again.
 
 Any value of `as_of` is safe, but a low one gets more commits rejected and a high one makes holders wait.
 `GcFence.as_of` therefore returns the lowest fence among the reachable holders, unless one of the chunks was condemned
@@ -35,7 +35,6 @@ from dfs_core.clock import Clock, awake_timeout
 from dfs_core.encoding.peer_messages import AskVerdicts, VerdictTold
 from dfs_core.errors import DfsError, FenceBehind, NoMajority, RemoteProtocolError, StoreError
 from dfs_core.model.ids import Address, NodeId, split_addresses
-from dfs_core.replication.log.member_list import MemberList
 from dfs_core.store.base import ChunkStore
 from dfs_core.store.node_state import NodeState
 from dfs_core.transport.mesh import Mesh
@@ -47,19 +46,15 @@ FENCE_WAIT_S = 1.5  # below the two seconds after which requesters time out
 
 RETRY_S = 1.0  # after a disk error, or without a majority of the voters
 
+POLL_S = 1.0  # for records that only the voters know; `GcFence.source_changed` announces those of the own catalog
+
 FENCE_NAME = "fence"
 
 _DELETE_BATCH_CHUNKS = 8
 
 
 class DeletionRecordSource(Protocol):
-    """Supplies a `GcFence` with deletion records: the lists of chunks that garbage collection has marked for deletion.
-
-    `poll_s` is the interval at which to poll for new records, or None if they are announced by calls to
-    `GcFence.source_changed`.
-    """
-
-    poll_s: float | None
+    """Supplies a `GcFence` with deletion records: the lists of chunks that garbage collection has condemned."""
 
     @property
     def read_to(self) -> int:
@@ -211,7 +206,7 @@ class GcFence:
                 await self._clock.sleep(RETRY_S)
                 continue
             try:
-                async with asyncio.timeout(self._source.poll_s):
+                async with asyncio.timeout(POLL_S):
                     await self._wake.wait()
             except TimeoutError:
                 continue
@@ -249,20 +244,23 @@ class GcFence:
 
 ASK_TIMEOUT_S = 2.0
 
-POLL_S = 1.0
-
 
 class CatalogRecordSource:
     """The source of deletion records on a full node, which reads them from its own catalog."""
 
-    poll_s: float | None = None  # no polling: `GcFence.source_changed` is called when log entries are applied
-
-    def __init__(self, applier: Applier, catalog: CatalogReader, caught_up: Callable[[], Awaitable[bool]]) -> None:
+    def __init__(
+        self,
+        applier: Applier,
+        catalog: CatalogReader,
+        caught_up: Callable[[], Awaitable[bool]],
+        instead: Callable[[], VoterRecordSource | None] = lambda: None,
+    ) -> None:
         """Create the source of deletion records.
 
-        `caught_up()` returns whether this node's catalog is up to date with the cluster's log.
+        `caught_up()` returns whether this node's catalog is up to date with the cluster's log. `instead()` returns
+        the source to use while the catalog cannot follow the log, and None at other times.
         """
-        self._applier, self._catalog, self._caught_up = applier, catalog, caught_up
+        self._applier, self._catalog, self._caught_up, self._instead = applier, catalog, caught_up, instead
 
     @property
     def read_to(self) -> int:
@@ -283,6 +281,10 @@ class CatalogRecordSource:
         catalog that is still replaying the log may list a chunk for deletion that was uploaded again later. Raises
         StoreError if the catalog has not caught up or cannot be read.
         """
+        if (voters := self._instead()) is not None:
+            return await voters.next_record(after)
+        if 0 < self.newest <= after:
+            return DeletionRecord(after, ())
         if self._has_no_record_yet(after):
             return DeletionRecord(0, ())
         if not after and self.newest and not await self._caught_up():
@@ -316,18 +318,18 @@ class VoterRecordSource:
     nodes must therefore agree, and vaults delete nothing while one of them is unreachable.
     """
 
-    poll_s: float | None = POLL_S
     read_to = newest = horizon = 0  # a vault knows only the records that it has carried out
 
-    def __init__(self, peers: Mesh, members: MemberList) -> None:
-        self._peers, self._members = peers, members
+    def __init__(self, peers: Mesh, voters: Callable[[], Sequence[NodeId]]) -> None:
+        """`voters()` returns the nodes to query."""
+        self._peers, self._voters = peers, voters
 
     async def next_record(self, after: int) -> DeletionRecord:
         """Return the next deletion record on which a majority of the voters agrees, or an empty one if they disagree.
 
         Raises NoMajority if no majority of the voters responds.
         """
-        voters = self._members.voters
+        voters = self._voters()
         if not voters:
             return DeletionRecord(after, ())
         alive = self._peers.alive()

@@ -235,7 +235,7 @@ class Consensus:
         self._read_context = 0
         self._last_invalid_error = ""
         self._electable_since = clock.now()  # the last time at which a leader was known, or no majority was reachable
-        self.waits_for_space = False  # the disk is full
+        self._waiting_for_space: set[Callable[[], object]] = set()  # the writes that found the disk full
         self._reset_read_batcher()
         self._last_entry_at, self._last_entry_term = clock.now(), 0
         self._busy_at = clock.now()  # when a command was last appended
@@ -243,6 +243,11 @@ class Consensus:
         self._leaving_until = 0.0  # the only voter is being removed, and needs a successor until this time
 
     # -- state
+
+    @property
+    def waits_for_space(self) -> bool:
+        """Whether the log or the catalog cannot be written because the disk is full."""
+        return bool(self._waiting_for_space)
 
     @property
     def term(self) -> int:
@@ -386,8 +391,6 @@ class Consensus:
 
         If `has_space` is false, the log must not grow, so any entries in the message are dropped.
         """
-        if self._is_backlogged:
-            return
         if not has_space:
             message = self._raft.without_entries(message)
         try:
@@ -400,11 +403,6 @@ class Consensus:
                 _log.warning("ignoring an invalid Raft message from %s: %s", sender.short, error)
             return
         self._wake.set()
-
-    @property
-    def _is_backlogged(self) -> bool:
-        """Whether this follower must rest to bound its memory: even heartbeats queue up behind a write that hangs."""
-        return len(self._to_write) > BACKLOG_MAX and not self.leads
 
     def receive_forwarded(self, passed: PassEntries, *, has_space: bool = True) -> None:
         """Process a leader's entries that another follower forwarded, and forward them to the next follower, if any."""
@@ -524,7 +522,7 @@ class Consensus:
         The commands in `before` and `after` go into the same log entry, so they are applied with it or not at all.
         Raises NoMajority if the command was not submitted and never will be. Raises OutcomeUnknown if it may still be
         applied, as it also may after a cancellation; `settle` then determines the outcome. Raises NotEnoughCopies,
-        without submitting the command, if it adds data for which a node has no room (`space_admission.py`).
+        without submitting the command, if it adds data for which the log has no room (`space_admission.py`).
         """
         if self._admit is not None:
             await self._admit([command])
@@ -641,14 +639,15 @@ class Consensus:
                     self._installing_until = ready.number
                 if not self._installing_until:  # committed entries are durable, so they need not wait for later writes
                     self._queue_for_applier(ready)
-                if ready.must_persist or ready.snapshot is not None or self._is_writing or self._to_write:
+                if len(self._to_write) >= BACKLOG_MAX and not ready.must_persist and not self._installing_until:
+                    self._raft.withdraw(ready)  # bounds the memory while a write hangs, or waits for space
+                elif ready.must_persist or ready.snapshot is not None or self._is_writing or self._to_write:
                     self._to_write.append(ready)
                     self._written.set()
                 else:
                     self._after_persist([ready])
             self._wake.clear()
-            if not self._is_backlogged:  # otherwise the writer wakes this task
-                self._wake_at(self._raft.next_deadline())
+            self._wake_at(self._raft.next_deadline())
             await self._wake.wait()
 
     def _wake_at(self, due: float) -> None:
@@ -731,14 +730,15 @@ class Consensus:
             try:
                 with self._log_writes.running() if watched else nullcontext():
                     done = await asyncio.to_thread(work)
-                self.waits_for_space = False
+                self._waiting_for_space.discard(work)
                 return done
             except StoreFull as error:
-                self.waits_for_space = True
-                _log.warning("the Raft log is waiting for free disk space: %s", error)
+                if work not in self._waiting_for_space:
+                    _log.warning("the Raft log is waiting for free disk space: %s", error)
                 with suppress(StoreError):  # the next attempt reports the error
                     if await asyncio.to_thread(self._on_disk_full):
                         continue  # at once, before another program takes the space
+            self._waiting_for_space.add(work)
             if self.leads:
                 with suppress(DfsError):  # there is no other voter to transfer to
                     self._raft.transfer_leadership(None, self._clock.now())

@@ -223,7 +223,7 @@ class SnapshotFetcher:
         self._transfer = SnapshotTransfer(data_dir, peers)
         self._wanted: SnapshotWanted | None = None
         self._wake = asyncio.Event()
-        self._error, self._wanted_at = "", 0.0
+        self._error, self._wanted_at, self._does_not_fit = "", 0.0, False
 
     def want(self, wanted: SnapshotWanted) -> None:
         """Request a snapshot, because `wanted.source` has compacted entries that this node needs.
@@ -247,11 +247,17 @@ class SnapshotFetcher:
             try:
                 if not offer(await self._transfer.fetch(wanted)):
                     (self._data_dir / INCOMING_NAME).unlink()
-                self._error = ""
+                self._error, self._does_not_fit = "", False
             except DfsError as error:
+                self._does_not_fit = isinstance(error, StoreFull)
                 self._error = f"this node cannot catch up with the cluster: {error}"
                 _log.warning("cannot download the catalog snapshot, will retry: %s", error)
                 await self._clock.sleep(RETRY_S)
+
+    @property
+    def waits_for_space(self) -> bool:
+        """Whether this node needs a snapshot that does not fit on its disk."""
+        return self._does_not_fit and bool(self.alarm())
 
     def alarm(self) -> list[str]:
         """Return an alarm message if this node needs a snapshot and the last download failed, else an empty list."""

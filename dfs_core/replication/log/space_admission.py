@@ -1,23 +1,23 @@
 """Refuse additions to the log and the catalog before they use the disk space that is reserved for deletions.
 
-Every full node must write and apply every committed entry, so a command cannot be refused later. The proposing node
-therefore checks it against the room that each reachable full node reports (`NodeReport.log_room`). Deletions and
-commands that manage the cluster are never refused.
+A command cannot be refused once it is in the log. The proposing node therefore checks it against the room that the
+nodes report (`NodeReport.log_room`). Deletions and commands that manage the cluster are never refused.
+
+A majority of the voters must have room. That majority thus keeps its space for deletions, and can always commit them.
+Any other node uses up its own, and then falls behind alone (`LogReplica.is_stalled`).
 
 A report does not show the commands of the last seconds yet, and all full nodes may be proposing. Each node therefore
 uses only its share of the reported room within `REPORT_LAG_S`, and further commands wait for newer reports.
-
-A node that has given up its reserve file, because another program has filled its disk, is ignored while a majority can
-commit without it, like an offline node. A node that still has this file is never ignored, even if most of its disk is
-other data: additions would use up its space for deletions.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from heapq import nlargest
+from math import inf
 
-from dfs_core.advice import with_advice
+from dfs_core.advice import FREE_DISK, USE_ANOTHER_NODE, with_advice
 from dfs_core.encoding.commands import AnyCommand, BeginMove, Commit, KeepSnapshot
 from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.errors import NO_ROOM, NotEnoughCopies
@@ -43,6 +43,11 @@ def added_bytes(command: AnyCommand) -> int:
     return COMMAND_BYTES if isinstance(command, KeepSnapshot | BeginMove) else 0
 
 
+def lacks_log_room(report: NodeReport) -> bool:
+    """Return whether a node has no room for even the smallest addition to its log and catalog."""
+    return report.log_room >= 0 and not has_room(report.log_room, COMMAND_BYTES)
+
+
 class LogAdmission:
     """Decides whether this node may propose commands that add to the log and the catalog."""
 
@@ -51,19 +56,20 @@ class LogAdmission:
         context: NodeContext,
         reports: Callable[[], Mapping[NodeId, NodeReport]],
         voters: Callable[[], Sequence[bytes]],
+        is_stalled: Callable[[], bool],
     ) -> None:
         """`reports()` returns the newest report of each node, including this one."""
         self._context, self._clock, self._reports, self._voters = context, context.clock, reports, voters
         self._recent: deque[tuple[float, int]] = deque()  # the time and size of each admission
-        self._recent_bytes = 0
+        self._recent_bytes, self._is_stalled = 0, is_stalled
 
     async def admit_commands(self, commands: Sequence[AnyCommand]) -> None:
-        """Return when `commands` may be proposed. Raises NotEnoughCopies if a node has no room for them."""
+        """Return when `commands` may be proposed. Raises NotEnoughCopies as `check` does."""
         if size := sum(map(added_bytes, commands)):
             await self.admit(size)
 
     async def admit(self, size: int) -> None:
-        """Return when `size` bytes may be added. Raises NotEnoughCopies if a node has no room for them."""
+        """Return when `size` bytes may be added. Raises NotEnoughCopies as `check` does."""
         while True:
             share, now = self.check(size), self._clock.now()
             while self._recent and self._recent[0][0] < now - REPORT_LAG_S:
@@ -75,15 +81,27 @@ class LogAdmission:
         self._recent_bytes += size
 
     def check(self, size: int = COMMAND_BYTES) -> int | None:
-        """Raise NotEnoughCopies unless every node has room for `size` bytes.
+        """Raise NotEnoughCopies unless a majority of the voters has room for `size` bytes and this node keeps up.
 
-        Returns this node's share of the smallest room, or None if no node reports its room.
+        Returns this node's share of the room of that majority, or None if its room is unknown.
         """
-        reports = self._deciding_reports()
-        lacking = [node for node, report in reports.items() if not has_room(report.log_room, size)]
-        if lacking:
-            raise _refusal(sorted(lacking), crowded_nodes(self._reports()))
-        return min(report.log_room for report in reports.values()) // len(reports) if reports else None
+        context, reports = self._context, self._reports()
+        reachable, layout = context.peers.alive() | {context.node}, context.members.layout
+        voters = [NodeId(voter) for voter in self._voters()]
+        known = {node: report.log_room for node, report in reports.items() if report.log_room >= 0}
+        rooms = {voter: known.get(voter, inf) for voter in voters if voter in reachable}
+        # The room of the last voter that a majority needs; without a majority, that of the last reachable one.
+        room = min(nlargest(len(voters) // 2 + 1, rooms.values()), default=inf)
+        lacking = [node for node in rooms if layout.has_role(node, "full") and rooms[node] < size]
+        if lacking and room < size:
+            names = ", ".join(node.short for node in sorted(lacking))
+            problem = f"no files can be added, because the disk space that is left on {names} is reserved for deleting"
+            raise _refusal(lacking, problem, *space_advice(sorted(lacking), crowded_nodes(reports)))
+        if self._is_stalled():
+            problem = "no files can be added through this node, because its disk is too full for the log"
+            raise _refusal([context.node], problem, USE_ANOTHER_NODE(), FREE_DISK())
+        proposers = sum(layout.has_role(node, "full") for node in reachable)
+        return None if room == inf or room < size else int(room) // max(1, proposers)
 
     def refusal(self) -> str:
         """Return why nothing can be added at the moment, with advice, or "" if something can."""
@@ -93,25 +111,8 @@ class LogAdmission:
             return str(error)
         return ""
 
-    def _deciding_reports(self) -> dict[NodeId, NodeReport]:
-        """Return the reports of the nodes that must have room for an addition."""
-        context = self._context
-        reachable, layout = context.peers.alive() | {context.node}, context.members.layout
-        reports = {
-            node: report
-            for node, report in self._reports().items()
-            if report.log_room >= 0 and node in reachable and layout.has_role(node, "full")
-        }
-        if crowded := {node for node, report in reports.items() if report.crowded}:
-            voters = {NodeId(voter) for voter in self._voters()}
-            if len(voters & reachable - crowded) > len(voters) // 2:
-                return {node: report for node, report in reports.items() if node not in crowded}
-        return reports
 
-
-def _refusal(lacking: Sequence[NodeId], crowded: Collection[NodeId]) -> NotEnoughCopies:
-    names = ", ".join(node.short for node in lacking)
-    problem = f"no files can be added, because the disk space that is left on {names} is reserved for deleting"
+def _refusal(lacking: Sequence[NodeId], problem: str, *advice: str) -> NotEnoughCopies:
     error = NotEnoughCopies(1, 0, dict.fromkeys(map(str, lacking), NO_ROOM))
-    error.args = (with_advice(problem, *space_advice(lacking, crowded)),)
+    error.args = (with_advice(problem, *advice),)
     return error

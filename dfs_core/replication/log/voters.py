@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import logging
 from collections import Counter
-from collections.abc import Awaitable, Callable, Collection, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from functools import partial
 
 from dfs_core.errors import NotLeader, Refused
 from dfs_core.limits import VOTERS_MAX
 from dfs_core.model.ids import NodeId
 from dfs_core.model.member import Member
 from dfs_core.model.raft_types import Configuration
+from dfs_core.model.storage_state import FAILED
 from dfs_core.replication.log.node_context import FullContext
+from dfs_core.replication.log.space_admission import lacks_log_room
 
 _log = logging.getLogger(__name__)
 
@@ -23,6 +26,11 @@ CAUGHT_UP_ENTRIES = 64  # a learner that lags by at most this many entries may b
 
 
 RECENT_S = 2.0
+
+
+# A working voter is exchanged once the exchange has been possible for this long. The time doubles with each exchange,
+# so that a node that comes and goes, or whose disk is full on and off, does not keep the voters changing.
+STEADY_S, STEADY_S_MAX = 3.0, 600.0
 
 
 def target_voters(full_nodes: int) -> int:
@@ -56,9 +64,13 @@ def effective_target_voters(full: Sequence[Member]) -> int:
     """Return how many of the full nodes `full` should vote, allowing for those that are marked out (long offline).
 
     The usual target of five voters drops to three if at most three of the nodes are not marked out. Nodes that are out
-    never lower the target below three.
+    never lower the target below three. It is also three if one zone would have most of five votes, but only one of
+    three.
     """
     wanted = target_voters(len(full))
+    zones = Counter(member.failure_domain for member in full)
+    if len(zones) >= 3 and sum(min(count, wanted // 2) for count in zones.values()) < wanted:
+        wanted = 3
     present = sum(member.state != "out" for member in full)
     return min(wanted, max(3, present if present % 2 else present + 1))
 
@@ -69,7 +81,11 @@ def is_majority(alive: Collection[bytes], voters: Sequence[bytes]) -> bool:
 
 
 def next_configuration(
-    current: Configuration, members: list[Member], ready: frozenset[bytes], leader: bytes
+    current: Configuration,
+    members: list[Member],
+    ready: frozenset[bytes],
+    leader: bytes,
+    without_room: Collection[bytes] = (),
 ) -> Configuration | None:
     """Return the next Raft configuration on the way to the target set of voters, or None if no change is due.
 
@@ -85,13 +101,15 @@ def next_configuration(
     - A voter that is marked out is replaced by a learner that has caught up. If there is none, the voter stays, since
       it may return. But if two of five are out, both are demoted: three live voters tolerate another failure, while
       three of five do not.
-    - If there are too many voters, one is demoted: never the leader, and preferably one that lags.
+    - If there are too many voters, one is demoted: never the leader, and preferably one that lags. Next is one that is
+      `without_room` for its log, and then one of the zone with the most voters.
     """
     full = {member.node.digest: member for member in voting_members(members, current.voters)}
     follow = [each.node.digest for each in members if each.holds_secrets and each.node.digest not in full]
     listed = {member.node.digest for member in members if member.listed}
     voters = [voter for voter in current.voters if voter in full]
     learners = [node for node in (*full, *follow) if node not in current.voters]
+    cost = partial(_cost, voters=voters, full=full, without_room=without_room)
 
     def without(voter: bytes) -> Configuration:
         remaining = [other for other in current.voters if other != voter]
@@ -113,19 +131,48 @@ def next_configuration(
         if can_demote(voter):
             return without(voter)
     if candidates and len(voters) < target:
-        zones = {full[voter].zone for voter in voters}
-        chosen = min(candidates, key=lambda node: (full[node].zone in zones, full[node].joined_at, node))
+        chosen = min(candidates, key=lambda node: (cost(node), full[node].joined_at, node))
         return Configuration.of([*current.voters, chosen], [node for node in learners if node != chosen])
     if len(voters) > target and not out:
-        zone_counts = Counter(full[voter].zone for voter in voters)
-        return without(
-            max(
-                (voter for voter in voters if voter != leader),
-                key=lambda node: (node not in ready, zone_counts[full[node].zone], full[node].joined_at, node),
-            )
-        )
+        others = (voter for voter in voters if voter != leader)
+        return without(max(others, key=lambda node: (node not in ready, cost(node), full[node].joined_at, node)))
     wanted = Configuration.of(current.voters, learners)
     return wanted if wanted != current else None
+
+
+def with_better_voter(
+    current: Configuration,
+    members: list[Member],
+    ready: frozenset[bytes],
+    leader: bytes,
+    without_room: Collection[bytes] = (),
+) -> Configuration | None:
+    """Return a configuration that promotes a learner which makes a better voter than a present one, or None.
+
+    `next_configuration` then demotes the worst voter. The result is None while a voter with room is not `ready`,
+    because that voter would be demoted instead.
+    """
+    others = [voter for voter in current.voters if voter != leader]
+    if not others or not current.learners or not ready.union(without_room).issuperset(others):
+        return None
+    full = {member.node.digest: member for member in voting_members(members, current.voters)}
+    if not full.keys() >= set(current.voters):
+        return None
+    worst = max(others, key=lambda node: _cost(node, current.voters, full, without_room))
+    cost = partial(_cost, voters=set(current.voters) - {worst}, full=full, without_room=without_room)
+    learners = [node for node in current.learners if node in full and node in ready and full[node].state != "out"]
+    best = min([worst, *learners], key=cost)
+    if best == worst:
+        return None
+    return Configuration.of([*current.voters, best], [node for node in current.learners if node != best])
+
+
+def _cost(
+    node: bytes, voters: Collection[bytes], full: Mapping[bytes, Member], without_room: Collection[bytes]
+) -> tuple[bool, int]:
+    """Rank `node` as a voter, lowest first: by whether its log lacks room, then by the other voters in its zone."""
+    zone = full[node].failure_domain
+    return node in without_room, sum(voter != node and full[voter].failure_domain == zone for voter in voters)
 
 
 def with_successor(current: Configuration, members: list[Member], ready: frozenset[bytes]) -> Configuration | None:
@@ -149,6 +196,7 @@ class VoterManager:
         self._node, self._consensus = context.node, context.consensus
         self._members, self._clock, self._reports = context.members, context.clock, context.reports
         self._reload, self._reloaded_index = reload, 0
+        self._steady_s, self._steady_since, self._checked_at = STEADY_S, 0.0, 0.0
 
     async def run(self) -> None:
         """Adjust the voters periodically while this node is the leader. Runs until cancelled."""
@@ -193,7 +241,13 @@ class VoterManager:
         if self._consensus.needs_successor:
             wanted = with_successor(current, members, ready)
         else:
-            wanted = next_configuration(current, members, ready, self._node.digest)
+            without_room = {node.digest for node, report in self._reports.items() if lacks_log_room(report)}
+            wanted = next_configuration(current, members, ready, self._node.digest, without_room)
+            failed = {node.digest for node, report in self._reports.items() if report.storage == FAILED}
+            ready -= failed.difference(current.voters)  # a failed voter keeps its vote, but a failed learner takes none
+            wanted = wanted or self._if_steady(
+                with_better_voter(current, members, ready, self._node.digest, without_room)
+            )
         if wanted is None:
             return
         try:
@@ -202,6 +256,17 @@ class VoterManager:
             return
         names = ", ".join(NodeId(voter).short for voter in wanted.voters)
         _log.info("changing the Raft voters to %s; %d more nodes follow without voting", names, len(wanted.learners))
+
+    def _if_steady(self, exchange: Configuration | None) -> Configuration | None:
+        """Return `exchange` if an exchange of voters has been possible without a break for long enough, else None."""
+        now = self._clock.now()
+        if exchange is None or now - self._checked_at > RECENT_S:
+            self._steady_since = now
+        self._checked_at = now
+        if now - self._steady_since < self._steady_s:
+            return None
+        self._steady_s, self._steady_since = min(2 * self._steady_s, STEADY_S_MAX), now
+        return exchange
 
     def _outdated_learners(self) -> set[bytes]:
         """Return the learners that have not acknowledged the newest member list, and so must not become voters.

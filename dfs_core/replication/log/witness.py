@@ -14,6 +14,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import shutil
+import sys
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -192,7 +193,7 @@ class Witness:
         except BaseException:
             self.log.close()
             raise
-        self._disk_is_full = False
+        self._disk_free_bytes = sys.maxsize
         self._compaction = WitnessCompaction()
         self._members_changed = (
             asyncio.Event()
@@ -217,7 +218,12 @@ class Witness:
 
     @property
     def _is_full(self) -> bool:
-        return self._disk_is_full or self.log.size_bytes > LOG_BYTES_MAX
+        return self._disk_free_bytes < SPARE_BYTES or self.log.size_bytes > LOG_BYTES_MAX
+
+    @property
+    def log_room(self) -> int:
+        """The bytes that the log may still grow by before they use the space for deletions."""
+        return max(0, min(self._disk_free_bytes - SPARE_BYTES, LOG_BYTES_MAX - self.log.size_bytes) - SPARE_BYTES // 2)
 
     @property
     def voters(self) -> tuple[NodeId, ...]:
@@ -313,7 +319,7 @@ class Witness:
                 self._transfer_leadership(consensus)
             elif self._clock.now() - self._queried_at >= (CHECK_INTERVAL_S if self._wanted else TRIM_S):
                 self._queried_at = self._clock.now()
-                self._disk_is_full = (await asyncio.to_thread(shutil.disk_usage, self._data_dir)).free < SPARE_BYTES
+                self._disk_free_bytes = (await asyncio.to_thread(shutil.disk_usage, self._data_dir)).free
                 try:
                     await self._compact(consensus)
                 except DfsError as error:  # the leader did not respond or the disk is full: retry later

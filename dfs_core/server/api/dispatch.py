@@ -29,7 +29,9 @@ from dfs_core.encoding.peer_messages import (
     FetchChunk,
     ReadIndex,
 )
+from dfs_core.encoding.space_messages import AnswerForClient
 from dfs_core.errors import DfsError, FileDamaged, NotAllowed, NotEnoughCopies, StaleLayout
+from dfs_core.server.api.forwarding import Forwarding, unpacked
 from dfs_core.transport.exchange import Exchange, Handler
 
 REPAIR_ADVICE = ". This node is repairing itself: try again in a moment, or use another full node"
@@ -91,6 +93,7 @@ class Dispatcher:
         redirection: Callable[[], str] = str,
         with_names: Callable[[str], str] = str,
         authorize: Callable[[Exchange], Awaitable[None]] | None = None,
+        forwarding: Forwarding | None = None,
     ) -> None:
         """`applied()` returns the revision of this node's member list.
 
@@ -99,7 +102,7 @@ class Dispatcher:
         an error if an operator lacks the permission for a request.
         """
         self._applied, self._clock, self._redirection, self._with_names = applied, clock, redirection, with_names
-        self._authorize = authorize
+        self._authorize, self._forwarding = authorize, forwarding
         self._handlers: dict[type[msgspec.Struct], Handler] = {}
 
     def add(self, part: object) -> None:
@@ -115,6 +118,8 @@ class Dispatcher:
 
         Raises NotAllowed if this node has no handler for it, for example if a vault receives a request about files.
         """
+        if isinstance(exchange.request, AnswerForClient):
+            exchange.request = unpacked(exchange.request)
         kind = type(exchange.request)
         if self._authorize is not None and exchange.link.role == "operator":
             await self._authorize(exchange)
@@ -127,7 +132,8 @@ class Dispatcher:
         if exchange.link.peer is not None and kind not in ALLOWED_BEHIND:
             await self._wait_until_caught_up(exchange.link.hello.read_to)
         try:
-            await handler(exchange)
+            if self._forwarding is None or not await self._forwarding.forward(exchange):
+                await handler(exchange)
         except DfsError as error:
             if isinstance(error, NotEnoughCopies) and exchange.link.hello.protocol_max < HIDES_KEYS_PROTOCOL:
                 error.args = (error.public_text,)

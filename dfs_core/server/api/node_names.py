@@ -15,6 +15,7 @@ from pathlib import Path
 
 import msgspec
 
+from dfs_core.advice import with_labels
 from dfs_core.crypto.identity import Identity
 from dfs_core.crypto.signed_node_names import NameRecord
 from dfs_core.encoding.admin_messages import RenameNode
@@ -30,7 +31,6 @@ from dfs_core.model.node_names import (
     no_match_error,
     own_name,
     resolve_node,
-    with_labels,
 )
 from dfs_core.replication.log.member_list import MemberList
 from dfs_core.replication.log.node_context import NodeContext

@@ -44,6 +44,7 @@ from dfs_core.model.fullness import is_full
 from dfs_core.model.ids import ClusterId, NodeId
 from dfs_core.model.layout import FEATURE_LEVEL
 from dfs_core.model.liveness import BrokenLink, broken_links
+from dfs_core.model.machine_zones import ZoneChange
 from dfs_core.model.member import Member
 from dfs_core.model.storage_state import FAILED, Storage, StorageWatch
 from dfs_core.replication.crowded_nodes import crowded_nodes
@@ -104,6 +105,8 @@ class NodeInfo:
     log_room: int = -1  # as in NodeReport
     crowded: bool = False  # as in NodeReport
     storage: StorageWatch = field(default_factory=StorageWatch)
+    kernel: str = ""  # as in NodeReport
+    automatic_zone: bool = False  # as in NodeReport
 
     def count_bytes(self, stored: int, served: int) -> None:
         """Add to the counters of bytes that this node has stored and served."""
@@ -171,6 +174,8 @@ class StatusSource:
         left_over_on: Callable[[], list[LeftOver]] = list,
         abandoned_files: Callable[[], dict[NodeId, int]],
         awaited: int,
+        log_room: Callable[[], int],
+        zone_changes: Callable[[], list[ZoneChange]],
         witnessed: Callable[[], Sequence[NodeId]],
         awaited_voters: Callable[[], Sequence[NodeId]] = tuple,
     ) -> None:
@@ -181,13 +186,15 @@ class StatusSource:
         - `awaited` is 0, unless this node has lost its catalog. Then it is the log index that a new catalog must reach.
         - `witnessed()` returns the Raft voters, if this node is a vault that votes.
         - `awaited_voters()` returns the nodes that this node must reach before it votes.
+        - `zone_changes()` returns the zones that nodes should get because they share a machine.
         - `refuses_files()` is true while the log of a full node has no room for new files.
         - Each function in `alarms` returns the problems of one part of the node.
         - `abandoned_files()` returns, by node, the number of lost files that its old catalogs list.
-        - `met_voters`, `digests`, `coming`, `reservations`, `left_over` and `left_over_on` supply these fields of
-          NodeReport.
+        - `met_voters`, `digests`, `coming`, `reservations`, `left_over`, `left_over_on` and `log_room` supply these
+          fields of NodeReport.
         """
         self._mesh, self._members, self._clock = context.peers, context.members, context.clock
+        self._zone_changes = zone_changes
         full = context if isinstance(context, FullContext) else None
         self._catalog, self._consensus = full.catalog if full else None, full and full.consensus
         self._context, self._info, self._store, self._transfers, self._agreed = context, info, store, transfers, agreed
@@ -195,7 +202,7 @@ class StatusSource:
         self._health, self._pending, self._awaited, self._witnessed = health, pending, awaited, witnessed
         self._met_voters, self._alarms, self._digests = met_voters, alarms, digests
         self._coming, self._left_over, self._abandoned_files = coming, left_over, abandoned_files
-        self._left_over_on = left_over_on
+        self._left_over_on, self._log_room = left_over_on, log_room
         self._data_size = DataSizeCache(full.catalog, context.clock) if full else None
         self._awaited_voters, self._reservations, self._refuses_files = awaited_voters, reservations, refuses_files
 
@@ -280,8 +287,10 @@ class StatusSource:
             abandoned_files=self._abandoned_files().get(info.node, 0),
             moving=info.moving[-MOVES_MAX:],
             chunk_bytes=self._agreed.chunk_bytes,
-            log_room=info.log_room,
+            log_room=self._log_room(),
             crowded=info.crowded,
+            kernel=info.kernel,
+            automatic_zone=info.automatic_zone,
             reservations=self._reservations(),
             waiting=sorted({folder.waits_on[:ADDRESS_LENGTH_MAX] for folder in info.folders if folder.waits_on})[
                 :WAITING_MAX
@@ -317,6 +326,7 @@ class StatusSource:
         if self._refuses_files():
             room = msgspec.structs.replace(room, free_bytes=0, beyond_vaults_bytes=0)
         crowded = crowded_nodes(reports)
+        proposed = {change.node: change for change in self._zone_changes() if not change.is_automatic}
         health, missing, named = self._health(), self._broken_links(), info.names.in_text
         return NodeStatus(
             node=str(info.node),
@@ -349,7 +359,10 @@ class StatusSource:
             durability=info.config.durability,
             recovery_confirmed=info.recovery_confirmed,
             peers=[
-                self._peer(member, usage, reports.get(member.node), missing, crowded=member.node in crowded)
+                _with_proposal(
+                    self._peer(member, usage, reports.get(member.node), missing, crowded=member.node in crowded),
+                    proposed.get(member.node),
+                )
                 for member in layout.members
                 if member.is_node
             ],
@@ -448,6 +461,12 @@ class StatusSource:
             via=str(link.via or ""),
             load=info.load if own else report.load if report else Load(),
         )
+
+
+def _with_proposal(peer: PeerStatus, change: ZoneChange | None) -> PeerStatus:
+    if change is None:
+        return peer
+    return msgspec.structs.replace(peer, proposed_zone=change.zone, same_machine=[*map(str, change.beside)])
 
 
 def _counts_and_moves(catalog: CatalogReader) -> tuple[Counts, Sequence[RecordedMove]]:

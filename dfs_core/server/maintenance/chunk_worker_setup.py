@@ -15,7 +15,7 @@ from dfs_core.encoding.peer_messages import MembersKnown, NodeReport
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.placement import holders
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager
-from dfs_core.replication.chunks.gc_fence import CatalogRecordSource, GcFence, VoterRecordSource
+from dfs_core.replication.chunks.gc_fence import CatalogRecordSource, DeletionRecordSource, GcFence, VoterRecordSource
 from dfs_core.replication.chunks.inventory_checksums import Inventory
 from dfs_core.replication.chunks.local_copies import reread
 from dfs_core.replication.chunks.reported_space import ReportedSpace
@@ -43,6 +43,24 @@ SCRUB_PACE = 2.0  # at most a third of one core or disk, even after `scrub --now
 OVERDUE_SHOWN = ("scrub", "snapshot")  # no alarm when paused: `status` already shows that they are overdue
 
 DAMAGED_TRACKED_MAX = 10_000  # the most damaged copies whose replacement is reported individually
+
+
+def _deletion_records(context: NodeContext, replica: LogReplica | None) -> DeletionRecordSource:
+    members = context.members
+    if replica is None:
+        return VoterRecordSource(context.peers, lambda: members.voters)
+
+    def other_catalogs() -> list[NodeId]:
+        full = {each.node for each in members.layout.members if each.holds_secrets} - {context.node}
+        return [voter for voter in members.voters if voter in full]
+
+    voters = VoterRecordSource(context.peers, other_catalogs)
+    return CatalogRecordSource(
+        replica.applier,
+        replica.catalog,
+        replica.consensus.catch_up,
+        lambda: voters if replica.is_stalled() and other_catalogs() else None,
+    )
 
 
 class ChunkService:
@@ -81,11 +99,7 @@ class ChunkService:
             store=store,
             state=state,
             clock=context.clock,
-            source=(
-                CatalogRecordSource(replica.applier, replica.catalog, replica.consensus.catch_up)
-                if replica
-                else VoterRecordSource(context.peers, context.members)
-            ),
+            source=_deletion_records(context, replica),
             slowest=self._slowest_fence,
             on_advanced=self._deletions_done,
             before_delete=self.pending_copies.discard,

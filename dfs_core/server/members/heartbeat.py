@@ -5,8 +5,8 @@ therefore goes to ten peers at a time, round-robin. A report is urgent if a valu
 and then goes to all peers immediately.
 
 The heartbeat also polls peers for the member list on nodes that do not get it from the log. These are vaults, and full
-nodes without a leader. A full node may lack a leader only because the leader joined while it was offline, and so is not
-on its list.
+nodes without a leader or without space for the log. A full node may lack a leader only because the leader joined while
+it was offline, and so is not on its list.
 """
 
 from __future__ import annotations
@@ -82,8 +82,8 @@ class Heartbeat:
                 self._send(node, report)
 
     def _send(self, node: NodeId, report: NodeReport) -> None:
-        if report.reservations and not self._members.layout.has_role(node, "full"):  # a vault must not learn keys
-            report = msgspec.structs.replace(report, reservations=[])
+        if not self._members.layout.has_role(node, "full"):  # a vault must not learn keys, or pose as a neighbour
+            report = msgspec.structs.replace(report, reservations=[], kernel="")
         if (link := self._peers.link(node)) is not None:
             self.sender.send(link, report)
 

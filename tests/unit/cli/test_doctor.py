@@ -26,7 +26,7 @@ def nas(**facts):
         ([ATTIC, nas(no_way_back="refused")], "port", "note", "nas cannot open a connection", "firewall"),
         # if the ISP changes this address overnight, the other site has no way to learn the new one
         ([ATTIC, nas(forwarded="203.0.113.7:7420")], "port", "note", "at 203.0.113.7:7420", "dynamic DNS"),
-        ([ATTIC, nas(often_away=True)], "presence", "note", "often offline", "layout set nas --away"),
+        ([ATTIC, nas(often_away=True)], "presence", "note", "often offline", "layout set efefefefefef --away"),
         ([ATTIC, nas(often_away=True, away_s=3600.0)], "presence", "", "", ""),
         ([nas(asked=False)], "links", "ok", "1 other node", ""),  # an older dfs is no fault
         ([nas(asked=False)], "clock", "", "", ""),
@@ -62,7 +62,7 @@ async def test_small_clusters_get_advice_on_copies_and_voters(at, world):
     assert "settings copies 2" in await advice("copies", *two)
     assert await advice("copies", *two, copies=2) == ""
     assert "invite --role witness" in await advice("votes", *two)
-    assert "layout set cellar --witness" in await advice("votes", *two, vault)
+    assert "layout set cccccccccccc --witness" in await advice("votes", *two, vault)
     assert await advice("votes", *two, replace(vault, voter=True)) == ""
     for most, text in ((1, "each file is on one node only"), (2, "on one node only, unless its folder has more")):
         world.answers[GetStatus] = replace(status, health="HEALTHY", peers=two, wanted_copies=1, most_copies=most)

@@ -2,6 +2,7 @@
 
 import pytest
 
+from dfs_core.advice import with_labels
 from dfs_core.errors import InvalidInput
 from dfs_core.limits import NODE_NAME_BYTES_MAX
 from dfs_core.model.ids import NodeId
@@ -12,7 +13,6 @@ from dfs_core.model.node_names import (
     no_match_error,
     own_name,
     resolve_node,
-    with_labels,
 )
 
 ONE, TWO, THREE = (NodeId(bytes.fromhex(start) + bytes(29)) for start in ("1a2b3c", "1a2bff", "9f0000"))
@@ -97,3 +97,9 @@ def test_labels_replace_the_ids_of_members_in_a_text_and_nothing_else():
     assert with_labels(f"{ONE.short}: no answer; {ONE} is down", labels) == "nas: no answer; nas is down"
     for text in (f"chunk {THREE.short}", f"x{ONE.short}", f"{ONE.short}0", str(ONE)[:40]):
         assert with_labels(text, labels) == text
+
+
+@pytest.mark.parametrize("command", ["'dfs-core remove {}'", "'sudo dfs-core drain {} --undo'", "--destroyed {}"])
+def test_a_suggested_command_keeps_the_id_and_so_survives_a_rename(command):
+    text = f"{{}}'s disk is gone → run {command.format(ONE.short)} on {{}}"
+    assert with_labels(text.format(ONE.short, ONE.short), {ONE.short: "nas"}.get) == text.format("nas", "nas")

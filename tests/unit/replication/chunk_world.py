@@ -60,8 +60,6 @@ async def beside(work: Coroutine[Any, Any, None]) -> AsyncGenerator[None]:
 class ToldVerdicts:
     """A source of deletion records that the test controls."""
 
-    poll_s: float | None = None
-
     def __init__(self) -> None:
         self.read_to = self.newest = self.horizon = 0
         self.verdicts: dict[int, tuple[bytes, ...]] = {}

@@ -148,7 +148,6 @@ async def test_an_error_that_stops_the_fence_is_logged_once(holder, monkeypatch,
     """A vault without a majority of the voters asks again every second, for days perhaps."""
     ask = AsyncMock(side_effect=holder.source.next_record)
     monkeypatch.setattr(holder.source, "next_record", ask)
-    holder.source.poll_s = fence_module.RETRY_S
 
     async def tried(*, fails):
         ask.reset_mock()
@@ -199,13 +198,13 @@ NOTHING, TEA_GOES, MILK_GOES = (2, b""), (5, TEA_ADDRESS), (5, MILK_ADDRESS)
 )
 async def test_two_of_three_voters_condemn_chunks(says, verdict):
     voters = Voters(*says)
-    source = VoterRecordSource(cast(Mesh, voters), voters.members)
+    source = VoterRecordSource(cast(Mesh, voters), lambda: voters.members.voters)
     with nullcontext() if verdict else pytest.raises(NoMajority):
         assert await source.next_record(2) == DeletionRecord(*verdict)
 
 
 async def test_a_vault_that_knows_no_voters_waits():
-    source = VoterRecordSource(cast(Mesh, Voters()), MemberList(MembersKnown(1, 3, [])))
+    source = VoterRecordSource(cast(Mesh, Voters()), tuple)
     assert await source.next_record(2) == DeletionRecord(2, ())
     assert await source.condemned([Address(TEA_ADDRESS)]) == {}
 

@@ -22,6 +22,7 @@ from dfs_core.replication.log.voters import (
     effective_target_voters,
     next_configuration,
     target_voters,
+    with_better_voter,
 )
 from tests.support.clock import ManualClock
 from tests.support.context import context
@@ -80,6 +81,10 @@ def described(text):
     return members
 
 
+def next_step(*arguments):
+    return next_configuration(*arguments) or with_better_voter(*arguments)
+
+
 @pytest.mark.parametrize(
     ("now", "members", "ready", "then"),  # "1 2 + 3": 1 and 2 vote, 1 leads, and 3 is a learner; "": nothing changes
     [
@@ -109,6 +114,18 @@ def described(text):
         ("1 2 3 4", "1 2 3 4", "1 2 3 4", "1 2 3 + 4"),
         ("1 2 3 4", "1@a 2@a 3@b 4@c", "1 2 3 4", "1 3 4 + 2"),
         ("1 2 3 4", "1@a 2@a 3@b 4@c", "1 2 4", "1 2 4 + 3"),
+        ("1 2 3 4", "1@a 2@a 3 4", "1 2 3 4", "1 3 4 + 2"),
+        # A learner of a zone with fewer voters joins them for an exchange, but only while all of them respond.
+        ("1 2 3 + 4", "1@a 2@a 3@b 4@c", "2 3 4", "1 2 3 4"),
+        ("1 2 3 + 4", "1@a 2@a 3@b 4@c", "2 4", ""),
+        ("1 2 3 + 4", "1@a 2@a 3@b 4@b", "2 3 4", ""),
+        # Three vote instead of five if that keeps one zone from having the majority.
+        ("1 4 5 + 2 3", "1@a 2@a 3@a 4@b 5@c", "2 3 4 5", ""),
+        ("1 4 5 + 2 3", "1@a 2@a 3@b 4@b 5@c", "2 3 4 5", "1 2 4 5 + 3"),
+        # Room for the log counts more than the zone.
+        ("1 2 3 + 4", "1@a 2@b 3@c.full 4@a", "2 3 4", "1 2 3 4"),
+        ("1 2 3 4", "1@a 2@b 3@c.full 4@a", "2 3 4", "1 2 4 + 3"),
+        ("1 2 4 + 3", "1@a 2@b 3@c.full 4@a", "2 3 4", ""),
         # A node that comes and goes votes only if there is no other; a leader of this kind hands over.
         ("1 2 3", "1 2 3.guest", "1 2 3", "1 2 + 3"),
         ("1 2 + 3", "1 2 3.guest", "1 2 3", ""),
@@ -144,7 +161,8 @@ def test_one_voter_at_a_time_changes(now, members, ready, then):
 
     voters, learners = numbers(now)
     before = Configuration.of(map(raw, voters), map(raw, learners))
-    found = next_configuration(before, described(members), raws(*numbers(ready)[0]), raw(voters[0]))
+    without_room = raws(*(int(word[0]) for word in members.split() if word.endswith(".full")))
+    found = next_step(before, described(members), raws(*numbers(ready)[0]), raw(voters[0]), without_room)
     assert found == (Configuration.of(*(map(raw, each) for each in numbers(then))) if then else None)
 
 
@@ -161,7 +179,7 @@ def test_every_sequence_of_steps_ends_at_the_wanted_number_of_voters(seed):
     seats = random.sample(range(1, count + 1), random.randint(1, min(count, VOTERS_MAX)))
     now = Configuration.of([raw(number) for number in sorted({1, *seats})])
     for _ in range(4 * count + 4):
-        wanted = next_configuration(now, members, frozenset(full), raw(1))
+        wanted = next_step(now, members, frozenset(full), raw(1))
         if wanted is None:
             break
         assert len(set(now.voters) ^ set(wanted.voters)) <= 1
@@ -170,7 +188,11 @@ def test_every_sequence_of_steps_ends_at_the_wanted_number_of_voters(seed):
     else:
         pytest.fail("the voters never come to rest")
     assert set(now.voters) | set(now.learners) == full
-    assert len(now.voters) == target_voters(len(full))
+    zones = {one.node.digest: one.zone for one in members if one.holds_secrets}
+    if len(set(zones.values())) < 3:
+        assert len(now.voters) == target_voters(len(full))
+    else:
+        assert all(2 * sum(zones[voter] == zone for voter in now.voters) < len(now.voters) for zone in "abc")
 
 
 def first_stop():
@@ -182,6 +204,7 @@ def first_stop():
                 member(number, role="vault" if kind == "witness" else "full", state=random.choice(["joined", "out"])),
                 away_ms=int(kind == "guest"),
                 witness=kind == "witness",
+                zone=random.choice(["", "a", "a", "b"]),
             )
             for number in range(1, random.randint(2, 8))
             for kind in [random.choice(["", "", "guest", "witness"])]
@@ -192,7 +215,7 @@ def first_stop():
         alive |= raws(*(number for number in numbers if random.random() < 0.3))
         now = Configuration.of([raw(number) for number in voters])
         for _ in range(40):
-            wanted = next_configuration(now, members, alive, leader)
+            wanted = next_step(now, members, alive, leader)
             if wanted is None or leader not in wanted.voters:  # then it hands over
                 break
             if 2 * len(alive.intersection(wanted.voters)) <= len(wanted.voters):
@@ -286,6 +309,20 @@ def test_a_responsive_learner_that_lacks_few_entries_is_promoted(
     assert leader.asked == [Configuration.of([raw(1), raw(3)], [raw(2)])] * promoted
 
 
+def test_each_exchange_of_working_voters_waits_longer(leader, clock):
+    members = MemberList(known_members(100, 3, described("1@a 2@a 3@b 4@c")))
+    upkeep = VoterManager(context(node=node_id(1), consensus=leader, members=members, clock=clock), leader.reload)
+    leader.configuration, exchanges = Configuration.of(raws(1, 2, 3), raws(4)), []
+    for second in range(30):
+        leader.progress.clear()
+        for number in (2, 3, 4) if second != 2 else (2, 3):
+            leader.hears(number, at=clock.now())
+        upkeep.step()
+        exchanges += [second] * (len(leader.asked) - len(exchanges))
+        clock.advance(1)
+    assert exchanges == [5, 11, 23]
+
+
 @pytest.mark.parametrize("refusal", [NotLeader(), Refused("not_settled", "one at a time")])
 def test_a_refused_step_is_tried_again_later(upkeep, leader, refusal):
     leader.hears(2)
@@ -320,10 +357,10 @@ def test_a_witness_votes_only_after_it_knows_all_full_nodes(leader, clock):
     leader.hears(9)
     upkeep = VoterManager(here, leader.reload)
     upkeep.step()
-    reports[node_id(9)] = SimpleNamespace(applied=1)  # node 2 joined later
+    reports[node_id(9)] = SimpleNamespace(applied=1, log_room=-1, storage="")  # node 2 joined later
     upkeep.step()
     assert leader.asked == []
-    reports[node_id(9)] = SimpleNamespace(applied=2)
+    reports[node_id(9)] = SimpleNamespace(applied=2, log_room=-1, storage="")
     upkeep.step()
     assert leader.asked == [Configuration.of([raw(1), raw(2), raw(9)])]
 

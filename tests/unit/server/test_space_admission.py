@@ -48,3 +48,27 @@ async def test_an_s3_part_is_refused_and_its_upload_can_be_aborted(client, answe
         refused = await answer("PUT", target, content)
         assert refused.status == 507 and b"reserved for deleting" in refused.body
     assert (await answer("DELETE", f"/box/k?uploadId={upload}")).status == 204
+
+
+async def test_only_a_majority_of_the_voters_needs_room(own_world, monkeypatch):
+    first, second, third = own_world.node, await own_world.join("full"), await own_world.join("full")
+    await advance_until(lambda: len(first.voters) == 3)
+    clients = [await own_world.client_of(node) for node in (first, second, third)]
+
+    async def leave_without_room(node):
+        monkeypatch.setattr(node.full.replica.space, "adjust", lambda _: 0)
+        others = [other for other in own_world.nodes.values() if other is not node]
+        await advance_until(lambda: not any(other.context.reports[node.node_id].log_room for other in others))
+
+    await leave_without_room(first)
+    for client in clients:
+        await client.store("letter", b"x")
+    await advance_until(lambda: second.full.consensus.leads or third.full.consensus.leads)
+    await leave_without_room(second)
+    for client in clients:
+        with pytest.raises(NotEnoughCopies, match="reserved for deleting"):
+            await client.store("letter", b"x")
+    assert (await clients[0].remove("letter")).removed
+    await own_world.join("full")  # it takes over a vote
+    await advance_until(clients[2].status, lambda status: "no files can be added" not in str(status.alarms))
+    await clients[2].store("letter", b"x")
