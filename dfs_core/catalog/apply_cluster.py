@@ -14,7 +14,6 @@ from dfs_core.catalog.apply_context import (
     INTEGER_MAX,
     ApplyContext,
     CopiesLowered,
-    KeyChanged,
     MembersChanged,
     RecoveryChanged,
     SettingChanged,
@@ -27,13 +26,11 @@ from dfs_core.catalog.apply_files import (
     PAGES_MAX,
     adopt_pages,
     check_page,
-    current_of,
     delete_pages,
-    end_version,
+    end_version_of_key,
     is_committed,
     is_locked,
     report_unreferenced,
-    set_current,
 )
 from dfs_core.catalog.apply_gc import check_gc_not_paused
 from dfs_core.catalog.schema import (
@@ -418,16 +415,7 @@ def end_one_version(context: ApplyContext, command: EndVersion) -> Outcome:
         raise Refused("missing", f"'{command.key}' has no version {command.number}")
     if is_locked(context, command.number, bypass=command.bypass):
         raise Refused("locked", f"version {command.number} of '{command.key}' is locked: it cannot be deleted yet")
-    before = current_of(context, command.key)
-    unreferenced = end_version(context, version)
-    number, size, removed = context.rows.execute(
-        "SELECT number, size, removed FROM version WHERE key = ? ORDER BY number DESC LIMIT 1", (command.key,)
-    ).fetchone() or (0, 0, 1)
-    after = None if removed else (number, size)
-    if after != before:
-        set_current(context, command.key, before, after)
-        context.changes.append(KeyChanged(command.key, number, removed=after is None))
-    report_unreferenced(context, unreferenced)
+    end_version_of_key(context, version)
     return context.applied()
 
 

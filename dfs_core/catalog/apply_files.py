@@ -262,6 +262,21 @@ def end_version(context: ApplyContext, version: Row) -> list[bytes]:
     return unreferenced
 
 
+def end_version_of_key(context: ApplyContext, version: Row) -> None:
+    """Delete one version or tombstone. The newest remaining one becomes the current state of its key."""
+    key = version[0]
+    before = current_of(context, key)
+    unreferenced = end_version(context, version)
+    number, size, removed = context.rows.execute(
+        "SELECT number, size, removed FROM version WHERE key = ? ORDER BY number DESC LIMIT 1", (key,)
+    ).fetchone() or (0, 0, 1)
+    after = None if removed else (number, size)
+    if after != before:
+        set_current(context, key, before, after)
+        context.changes.append(KeyChanged(key, number, removed=after is None))
+    report_unreferenced(context, unreferenced)
+
+
 def is_locked(context: ApplyContext, number: int, *, bypass: bool = False) -> bool:
     """Return whether Object Lock forbids deleting this version. `bypass` ignores a lock in governance mode."""
     if not context.rows.counter("locked"):

@@ -7,6 +7,7 @@ from random import Random
 
 import pytest
 
+from dfs_core.client import Client
 from dfs_core.limits import CHUNK_BYTES_MIN
 from dfs_core.model.ids import Address
 from tests.simulation.cluster import SimNode, run_simulated
@@ -21,10 +22,13 @@ FIRST = text(Random("first"), 3 * CHUNK_BYTES_MIN)
 FILES = {"edited": FIRST[:100] + b"new" + FIRST[103:], "plain": Random("plain").randbytes(5 * CHUNK_BYTES_MIN)}
 
 
-def simulated(folder: Path, scenario: Callable[[RecoveryCluster], Awaitable[None]], *, vaults: int = 1) -> None:
+def simulated(
+    folder: Path, scenario: Callable[[RecoveryCluster], Awaitable[None]], *, nodes=1, vaults=1, copies=2
+) -> None:
     async def work() -> None:
         settings = {"grace_ms": 0, "compress": 1}
-        cluster = RecoveryCluster(1, folder, nodes=1, vaults=vaults, copies=2, settings=settings, hold=f"{HOLD_S:g}s")
+        options = {"nodes": nodes, "vaults": vaults, "copies": copies}
+        cluster = RecoveryCluster(1, folder, settings=settings, hold=f"{HOLD_S:g}s", **options)
         await cluster.found()
         try:
             with cluster.sheet_connections():
@@ -94,3 +98,88 @@ def test_a_full_vault_takes_its_held_chunks_back_although_others_do_not_fit(tmp_
         await cluster.until(lambda: held <= stored_on([vault]), "the vault has taken the chunks back", HOLD_S / 2)
 
     simulated(tmp_path, scenario)
+
+
+def content(name: str) -> bytes:
+    return Random(name).randbytes(5_000)
+
+
+async def store_all(cluster: RecoveryCluster, *names: str) -> None:
+    """Store the content of each of `names` under its first word."""
+    await store(cluster, {name.split()[0]: content(name) for name in names})
+
+
+async def lose_full_nodes_while_the_vault_lags(cluster: RecoveryCluster, change: Callable[[Client], Awaitable]) -> None:
+    """Make a `change` while the last vault is off, and let it receive the next snapshot but no older chunks."""
+    vault = cluster.nodes[-1]
+    await snapshot_catalog(cluster)
+    await asyncio.sleep(5.0)
+    for worker in ("resync", "rebalance"):
+        for node in cluster.nodes:
+            await cluster.ask(node, node.ready.chunk_service.worker_pool.set(worker, "pause"))
+    await cluster.stop(vault)
+    await cluster.command(cluster.nodes[0], change)
+    await cluster.start(vault)
+    await cluster.until(lambda: len(vault.ready.context.peers.alive()) == len(cluster.nodes) - 1, "it is back", 20.0)
+    await store_all(cluster, "arrived 2", "added 2")
+    await snapshot_catalog(cluster)
+    await asyncio.sleep(2.0)
+    for node in cluster.full_nodes:
+        await cluster.kill(node, silently=False)
+
+
+def test_a_restore_has_the_newest_intact_version_of_each_file_and_names_the_earlier_ones(tmp_path):
+    earlier = {"replaced": "replaced 1", "purged": "purged 1", "removed": "removed 1", "new name": "renamed 1"}
+    earlier |= {"saved": "saved 1", "thinned": "thinned 1"}
+
+    async def change(client: Client) -> None:
+        await client.remove("purged", purge=True)
+        await client.remove(["removed", "deleted"])
+        for name in ("replaced 2", "replaced 3", "purged 2", "removed 2", "renamed 2", "temporary 2", "thinned 2"):
+            await client.store(name.split()[0], content(name))
+        await client.move("renamed", "new name")
+        await client.move("temporary", "saved")
+        _, thinned, _ = [each.version async for each in client.history("thinned")]
+        await client.forget("thinned", thinned)
+
+    async def scenario(cluster: RecoveryCluster) -> None:
+        await store_all(cluster, "thinned 0")
+        await store_all(cluster, *earlier.values(), "arrived 1", "deleted 1", "kept 1")
+        sheet, vault = sheet_of(cluster), cluster.nodes[-1]
+        await lose_full_nodes_while_the_vault_lags(cluster, change)
+        new = await cluster.restore(sheet, [vault])
+        assert {each.key for each in cluster.restored.earlier} == earlier.keys()
+        assert not any(each.current for each in cluster.restored.lost_files)
+        await cluster.start(new)
+        await asyncio.sleep(HOLD_S + 15.0)
+        wanted = earlier | {"arrived": "arrived 2", "added": "added 2", "kept": "kept 1"}
+        assert new.ready.full.catalog.names("", "", 100) == sorted(wanted)
+        for key, name in wanted.items():
+            assert await cluster.ask(new, new.ready.retrieve(key)) == content(name), key
+        assert new.ready.health.state != "LOST"
+        new.ready.full.catalog.check()
+
+    simulated(tmp_path, scenario, nodes=2, copies=3)
+
+
+def test_no_version_is_given_up_if_its_chunks_belong_on_a_vault_that_is_off(tmp_path):
+    async def scenario(cluster: RecoveryCluster) -> None:
+        first, *vaults = cluster.nodes
+        await snapshot_catalog(cluster)  # from now on, each chunk goes to one of the vaults
+        await store(cluster, {"file": b"small"})
+        await store(cluster, {"file": FILES["plain"] + FIRST})
+        await snapshot_catalog(cluster)
+        await asyncio.sleep(5.0)
+        sheet, snapshot = sheet_of(cluster), first.ready.full.catalog.snapshots()[-1]
+        for address, _ in first.ready.full.catalog.chunks_of(snapshot.snapshot_id):
+            vaults[0].store.chunks[Address(address)] = first.store.chunks[Address(address)]
+        for node in (first, vaults[1]):
+            await cluster.kill(node, silently=False)
+        new = await cluster.restore(sheet, vaults)
+        assert ([each.key for each in cluster.restored.lost_files], cluster.restored.earlier) == (["file"], ())
+        for node in (new, vaults[1]):
+            await cluster.start(node)
+        await cluster.until(lambda: len(new.ready.context.peers.alive()) == 2, "the vaults follow", 60.0)
+        assert await cluster.ask(new, new.ready.retrieve("file")) == FILES["plain"] + FIRST
+
+    simulated(tmp_path, scenario, vaults=2)

@@ -38,6 +38,7 @@ class RecoveryCluster(SimCluster):
     def __init__(self, *arguments, **options) -> None:
         super().__init__(*arguments, **options)
         self.rejected: list[SimNode] = []  # the caller stops them, as their process would exit
+        self.restored: restore.SnapshotSummary | None = None  # what the last `restore` showed to the user
 
     async def _serve(self, node: SimNode, instance: Node) -> None:
         async def notice_rejection() -> None:
@@ -92,6 +93,7 @@ class RecoveryCluster(SimCluster):
         with DataDir.create(path) as directory:
             request = restore.RestoreRequest(at_ms, False, lambda *_: None)
             installed = await restore.restore_catalog(sheet, addresses, request, path)
+            self.restored = installed.snapshot
             node_id = restore.create_restored_node(
                 directory,
                 sheet,

@@ -185,6 +185,7 @@ PLAIN: dict[str, dict[str, str]] = {
         "keys": "number of restored files",
         "taken_ms": "when the restored snapshot was taken; 0 if unknown",
         "lost": "the `key` and `version` of each version that has lost chunks",
+        "earlier": "the files that got an earlier `version` because their version `missing` is incomplete, by `key`",
     },
     "`recovery restore --json` while a full node is still running: one object": {
         "node": "the full node that is still running",

@@ -21,7 +21,7 @@ import click
 from dfs_core.cli.commands.force_quorum import REPEAT_REVOCATIONS, force_majority, lift
 from dfs_core.cli.commands.node import capacity_option, data_dir_option, how_to_start, listen_option, zone_option
 from dfs_core.cli.commands.recovery_chunks import import_chunks, rejoin
-from dfs_core.cli.commands.recovery_files import files, last_ms
+from dfs_core.cli.commands.recovery_files import earlier_version_text, files, last_ms
 from dfs_core.cli.data_dir_access import enter_data_dir
 from dfs_core.cli.options import (
     PATH,
@@ -230,9 +230,10 @@ def restore(
     itself. If it is omitted or '-', it is read from standard input.
 
     If a full node has survived, this only prints an invitation to join it. If only vaults have survived, the newest
-    catalog snapshot is restored from them, with every file stored before it, and the cluster continues with the new
-    node. Full nodes that do not respond are removed permanently. If the only change in the newest snapshot is that many
-    files were removed, the snapshot before it is restored. Use --at to choose a different one.
+    catalog snapshot is restored from them, and the cluster continues with the new node. A file that had not fully
+    reached the vaults is named, and gets its newest intact version. Full nodes that do not respond are removed
+    permanently. If the only change in the newest snapshot is that many files were removed, the snapshot before it is
+    restored. Use --at to choose a different one.
 
     With sudo, on a machine that has the package or a prepared system service, the new node is the system node, and its
     service is started.
@@ -290,13 +291,15 @@ def _report_restore(
         say("if the voters have no majority any more, first run 'dfs-core recovery force-quorum' on that node")
         say("if that node is compromised, restore without it: add --ignore-full-nodes")
         return 0
+    found = result.snapshot
     if as_json:
-        lost = [{"key": each.key, "version": each.number} for each in result.snapshot.lost_files]
+        lost = [{"key": each.key, "version": each.number} for each in found.lost_files]
         where = {"node_id": result.node_id, "cluster_id": result.cluster_id, "data_dir": result.data_dir}
-        out(json.dumps({**where, "keys": result.snapshot.keys, "taken_ms": result.snapshot.taken_ms, "lost": lost}))
+        earlier = [{"key": each.key, "version": each.number, "missing": each.missing} for each in found.earlier]
+        out(json.dumps({**where, "keys": found.keys, "taken_ms": found.taken_ms, "lost": lost, "earlier": earlier}))
     else:
         out(f"cluster {result.cluster_id} continues with node {short_id(result.node_id)} in {result.data_dir}")
-        out(f"it is restored from {_snapshot_time_text(result.snapshot)}; later changes are lost")
+        out(f"it is restored from {_snapshot_time_text(found)}; later changes are lost")
     if not place.is_system:
         say(how_to_start(data_dir))
     say("the vaults that you named will connect automatically")
@@ -477,7 +480,7 @@ def _describe_snapshot(found: SnapshotSummary) -> list[str]:
             f"the only change after this snapshot was the removal of {counted(found.removed_later, 'file')}, which this"
             " restore undoes; to restore the newest snapshot instead, add --at 1s"
         )
-    lines += _lost_files(found)
+    lines += [*map(earlier_version_text, found.earlier), *_lost_files(found)]
     lines.append(
         f"{counted(len(found.vaults), 'node')} responded: {', '.join(short_id(node) for node in found.vaults)}"
     )

@@ -37,6 +37,7 @@ if TYPE_CHECKING:
     from dfs_core.cli.commands.retrieve import RetrieveReport
     from dfs_core.client import Client
     from dfs_core.crypto.recovery import RecoverySheet
+    from dfs_core.server.recovery.earlier_versions import EarlierVersion
     from dfs_core.server.recovery.surviving_nodes import Survivor
     from dfs_core.server.recovery.vault_snapshots import SnapshotComparison, VaultSnapshot, VaultSnapshots, VaultSources
     from dfs_core.server.recovery.vault_sources import VaultSource
@@ -91,7 +92,8 @@ def files(
 
     Without --at, it lists the catalog snapshots on the vaults in the order in which they were taken, each with its
     arrival time, its number of files, and the changes since the previous line. With an arrival time as --at, it shows
-    the folders of that snapshot. With --at and --to, it writes the files.
+    the folders of that snapshot. With --at and --to, it writes the files. A file that had not fully reached the vaults
+    is named, and written in its newest intact version.
 
     Existing files are never overwritten. After an interruption, run the same command again.
     """
@@ -183,7 +185,10 @@ async def _run(
             say(f"using {snapshot.source or f'the snapshot that reached a vault on {arrived}'}")
             # A vault's snapshot is meant to replace newer versions, such as those of ransomware.
             compares = snapshot.source and not everything
-            async with _client_of(sheet, await snapshots.catalog(snapshot), chunks, temp_dir) as client:
+            catalog = await snapshots.take_catalog(snapshot)
+            if target is not None and not snapshot.source:
+                await _use_earlier_versions(sheet, snapshots, snapshot, catalog, keys, last_ms(at))
+            async with _client_of(sheet, catalog, chunks, temp_dir) as client:
                 return await _read_snapshot(
                     client,
                     next_command(arrived, to="back"),
@@ -192,6 +197,33 @@ async def _run(
                     compare if compares else None,
                     as_json=as_json,
                 )
+
+
+async def _use_earlier_versions(
+    sheet: RecoverySheet,
+    snapshots: VaultSnapshots,
+    snapshot: VaultSnapshot,
+    catalog: Path,
+    keys: Sequence[str],
+    at_ms: int,
+) -> None:
+    """Give each incomplete file below `keys` its newest intact version in `catalog`, and name it."""
+    from dfs_core.catalog.missing_versions import drop_missing_versions
+    from dfs_core.server.recovery.earlier_versions import EarlierVersionSearch
+
+    search = EarlierVersionSearch(sheet, snapshots, catalog, snapshot.epoch)
+    incomplete = await search.incomplete_files([key.strip("/") for key in keys] or [""])
+    found = await search.run(incomplete, snapshots.before(snapshot.root, at_ms))
+    if found.earlier:
+        await asyncio.to_thread(drop_missing_versions, catalog, found.missing, found.copies)
+    for each in found.earlier:
+        say(earlier_version_text(each))
+
+
+def earlier_version_text(earlier: EarlierVersion) -> str:
+    """Return the line that names a file for which a recovery takes an earlier version."""
+    stored = _local_time(earlier.stored_ms)
+    return f"earlier version: {printable(earlier.key)}, as stored on {stored}; the vaults lack parts of its newest one"
 
 
 @asynccontextmanager
@@ -389,7 +421,7 @@ def _print_problems(report: RetrieveReport) -> None:
     if any(not isinstance(error, FileThere) for error in report.errors):
         say(
             "some files could not be recovered. If there are other vaults or nodes, run the command again with --from"
-            " for each one: it downloads only the missing files"
+            " for each one: it downloads only the missing files. An earlier --at may have an earlier version"
         )
 
 

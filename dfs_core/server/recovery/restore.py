@@ -31,6 +31,7 @@ from typing import NamedTuple, Protocol
 import msgspec
 from blake3 import blake3
 
+from dfs_core.catalog.missing_versions import drop_missing_versions
 from dfs_core.catalog.query import CatalogReader
 from dfs_core.catalog.snapshot import (
     SnapshotInfo,
@@ -83,6 +84,7 @@ from dfs_core.server.cluster_init import capacity_to_offer, load_or_create_ident
 from dfs_core.server.config import CONFIG_NAME, SECRETS_NAME, NodeConfig, render_config
 from dfs_core.server.members.addresses import check_listening, own_addresses
 from dfs_core.server.members.heartbeat import save_members
+from dfs_core.server.recovery.earlier_versions import EarlierVersion, EarlierVersionSearch, Replacements
 from dfs_core.server.recovery.keyring import Keyring
 from dfs_core.server.recovery.surviving_nodes import UNNAMED_TIMEOUT_S, Survivors
 from dfs_core.server.recovery.vault_snapshots import VaultSnapshots, VaultSources, overview_indexes
@@ -246,6 +248,7 @@ class SnapshotSummary:
     lost_files: tuple[LostVersion, ...] = ()  # versions with a chunk that none of these nodes has
     removed_later: int = 0  # if the newest snapshot differs from this one only by removed files, their number
     silent: tuple[str, ...] = ()  # vaults that did not respond, and may have the missing chunks
+    earlier: tuple[EarlierVersion, ...] = ()  # the files that get an earlier version; they are not in `lost_files`
 
 
 @dataclass(frozen=True, slots=True)
@@ -414,6 +417,7 @@ class InstalledSnapshot:
     term: int
     generation: int
     is_chosen: bool  # the user picked this snapshot, and so discards the later ones
+    replacements: Replacements  # not applied yet
 
 
 async def restore_catalog(
@@ -430,41 +434,58 @@ async def restore_catalog(
         await survivors.drop_unlisted()
         for survivor in survivors.full_nodes if not request.ignores_full_nodes else ():
             return ClusterAlive(str(survivor.node), await survivors.invitation(survivor))
-        removed = 0
-        if request.at_ms is not None:
-            candidates = await _snapshots_until(sheet, survivors, request, temporary.parent)
-            rescued = await rescue_catalog(sheet, candidates, survivors, temporary, catalog)
-        else:
-            rescued = await _rescue_newest(sheet, survivors, temporary, catalog)
-            before_removal, removed = await _before_removal(
-                sheet, survivors, rescued.pointer, request, temporary.parent
-            )
-            if before_removal is not None:
-                restorable = await _restorable_files(catalog, survivors)
-                await asyncio.to_thread(delete_catalog, catalog)
-                earlier = await rescue_catalog(sheet, [before_removal], survivors, temporary, catalog)
-                if await _restorable_files(catalog, survivors) > restorable or _silent_vaults(survivors):
-                    rescued = replace(earlier, passed_over=rescued.passed_over)
-                else:  # the vaults have released the removed files, so they would come back only as lost ones
-                    await asyncio.to_thread(delete_catalog, catalog)
-                    await rescue_catalog(sheet, [rescued.pointer], survivors, temporary, catalog)
-                    removed = 0
-        reader = await asyncio.to_thread(CatalogReader, catalog)
-        try:
-            lost = await lost_versions(reader, survivors.lacking)
-            vaults = tuple(str(survivor.node) for survivor in survivors.found)
-            found = await asyncio.to_thread(summarize, reader, rescued, vaults, lost)
-            found = replace(found, removed_later=removed, silent=_silent_vaults(survivors))
-        finally:
-            await asyncio.to_thread(reader.close)
-        index = max(survivors.revision, rescued.snapshot.index)
+        with tempfile.TemporaryDirectory(dir=temporary.parent) as name:
+            snapshots = VaultSnapshots(sheet, VaultSources([survivors]), Path(name))
+            if request.at_ms is None:
+                rescued, removed = await _rescue_default(sheet, survivors, snapshots, request, temporary, catalog)
+            else:
+                candidates = await _snapshots_until(snapshots, request)
+                rescued, removed = await rescue_catalog(sheet, candidates, survivors, temporary, catalog), 0
+            search = EarlierVersionSearch(sheet, snapshots, catalog, rescued.root.epoch)
+            with closing(await asyncio.to_thread(CatalogReader, catalog)) as reader:
+                lost = await lost_versions(reader, survivors.lacking)
+                older = snapshots.before(rescued.pointer.root, request.at_ms)
+                replacements = await search.run([each.key for each in lost if each.current], older)
+                vaults, silent = tuple(str(each.node) for each in survivors.found), _silent_vaults(survivors)
+                if silent and len(silent) >= (await asyncio.to_thread(reader.layout)).copies_by_kind()[0]:
+                    replacements = Replacements()  # the missing chunks may be just where they belong
+                lost = tuple(each for each in lost if (each.key, each.number) not in replacements.missing)
+                found = await asyncio.to_thread(summarize, reader, rescued, vaults, lost)
+        found = replace(found, removed_later=removed, silent=silent, earlier=tuple(replacements.earlier))
+        index, term = max(survivors.revision, rescued.snapshot.index), rescued.snapshot.term
         is_chosen = request.at_ms is not None
-        return InstalledSnapshot(found, rescued, index, rescued.snapshot.term, survivors.generation, is_chosen)
+        return InstalledSnapshot(found, rescued, index, term, survivors.generation, is_chosen, replacements)
+
+
+async def _rescue_default(
+    sheet: RecoverySheet,
+    survivors: Survivors,
+    snapshots: VaultSnapshots,
+    request: RestoreRequest,
+    temporary: Path,
+    catalog: Path,
+) -> tuple[RescuedCatalog, int]:
+    """Install the newest snapshot, or the one before a mass removal. Return it with the number of removals undone."""
+    rescued = await _rescue_newest(sheet, survivors, temporary, catalog)
+    with suppress(DfsError):  # the search is optional: the restore works without it
+        await snapshots.find_snapshots(request.progress)
+    before_removal, removed = await _before_removal(snapshots, rescued.pointer)
+    if before_removal is None:
+        return rescued, 0
+    restorable = await _restorable_files(catalog, survivors)
+    await asyncio.to_thread(delete_catalog, catalog)
+    earlier = await rescue_catalog(sheet, [before_removal], survivors, temporary, catalog)
+    if await _restorable_files(catalog, survivors) > restorable or _silent_vaults(survivors):
+        return replace(earlier, passed_over=rescued.passed_over), removed
+    # The vaults have released the removed files, so they would come back only as lost ones.
+    await asyncio.to_thread(delete_catalog, catalog)
+    await rescue_catalog(sheet, [rescued.pointer], survivors, temporary, catalog)
+    return rescued, 0
 
 
 def _silent_vaults(survivors: Survivors) -> tuple[str, ...]:
     """Return the ids of the vaults that did not respond."""
-    responded = {survivor.node for survivor in survivors.found}
+    responded = {survivor.node for survivor in survivors.found} - survivors.unanswered
     listed = (NodeId(record.node) for record in survivors.storing_vaults)
     return tuple(str(node) for node in listed if node not in responded)
 
@@ -479,11 +500,8 @@ async def _restorable_files(catalog: Path, survivors: Survivors) -> int:
         await asyncio.to_thread(reader.close)
 
 
-async def _snapshots_until(
-    sheet: RecoverySheet, vaults: Survivors, request: RestoreRequest, directory: Path
-) -> Sequence[Candidate]:
+async def _snapshots_until(snapshots: VaultSnapshots, request: RestoreRequest) -> Sequence[Candidate]:
     """Return the snapshots that existed at the requested time, newest first. Raises NotFound if there are none."""
-    snapshots = VaultSnapshots(sheet, VaultSources([vaults]), directory)
     await snapshots.find_snapshots(request.progress)
     if found := snapshots.until(request.at_ms or 0):
         return found
@@ -492,42 +510,34 @@ async def _snapshots_until(
     )
 
 
-async def _before_removal(
-    sheet: RecoverySheet, vaults: Survivors, restored: Candidate, request: RestoreRequest, directory: Path
-) -> tuple[Candidate | None, int]:
+async def _before_removal(snapshots: VaultSnapshots, restored: Candidate) -> tuple[Candidate | None, int]:
     """Find the last snapshot before a mass removal, and return it with the number of files removed since.
 
     A mass removal means that more than a tenth of the files were removed, and none added or changed. Returns (None, 0)
     if there was none. The vaults keep pointers only to the newest snapshots, and an attacker could push out the good
     ones by taking many more. All snapshots on the vaults are therefore searched.
     """
-    with tempfile.TemporaryDirectory(dir=directory) as name:
-        snapshots = VaultSnapshots(sheet, VaultSources([vaults]), Path(name))
-        with suppress(DfsError):  # the search is optional: the restore works without it
-            await snapshots.find_snapshots(request.progress)
-        newest = next((at for at, state in enumerate(snapshots.snapshots) if state.root == restored.root), 0)
+    newest = next((at for at, state in enumerate(snapshots.snapshots) if state.root == restored.root), 0)
 
-        async def removed_since(at: int) -> int:
-            now, state = snapshots.snapshots[newest], snapshots.snapshots[at]
-            if (
-                now.size > SMALL_CATALOG_BYTES and state.size <= now.size
-            ):  # slow to fetch, and unlikely to have more files
-                return 0
-            with suppress(DfsError):
-                compared = await snapshots.compare(now, state)
-                since = compared.since
-                if since is None or not compared.is_mass_change or since.added or since.changed:
-                    return 0
-                catalogs = await snapshots.catalog(now), await snapshots.catalog(state)
-                return 0 if await asyncio.to_thread(has_given_up, *catalogs) else since.removed
+    async def removed_since(at: int) -> int:
+        now, state = snapshots.snapshots[newest], snapshots.snapshots[at]
+        if now.size > SMALL_CATALOG_BYTES and state.size <= now.size:  # slow to fetch, and unlikely to have more files
             return 0
+        with suppress(DfsError):
+            compared = await snapshots.compare(now, state)
+            since = compared.since
+            if since is None or not compared.is_mass_change or since.added or since.changed:
+                return 0
+            catalogs = await snapshots.catalog(now), await snapshots.catalog(state)
+            return 0 if await asyncio.to_thread(has_given_up, *catalogs) else since.removed
+        return 0
 
-        most, low = max([(await removed_since(at), at) for at in overview_indexes(newest)], default=(0, 0))
-        high = newest if most else 0
-        while high - low > 1:
-            removed = await removed_since(middle := (low + high) // 2)
-            low, high, most = (middle, high, removed) if removed >= most else (low, middle, most)
-        return (snapshots.snapshots[low], most) if most else (None, 0)
+    most, low = max([(await removed_since(at), at) for at in overview_indexes(newest)], default=(0, 0))
+    high = newest if most else 0
+    while high - low > 1:
+        removed = await removed_since(middle := (low + high) // 2)
+        low, high, most = (middle, high, removed) if removed >= most else (low, middle, most)
+    return (snapshots.snapshots[low], most) if most else (None, 0)
 
 
 def summarize(
@@ -605,6 +615,8 @@ def _write_new_log(
         LogEntry(base_index + 2, term + 1, COMMAND, encode_batch(0, [encode_command(each) for each in commands])),
     ]
     move_catalog(path / "catalog.sqlite", base_index, me.node, generation, is_chosen=found.is_chosen)
+    missing, copies = found.replacements.missing, found.replacements.copies
+    drop_missing_versions(path / "catalog.sqlite", missing, copies, is_chosen=found.is_chosen)
     begin_log(path / "log.sqlite", index=base_index, term=term, founder=me.node, entries=entries)
     save_members(path, _members(layout, me, lost, base_index + 2, generation))
 

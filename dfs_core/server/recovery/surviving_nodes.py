@@ -95,6 +95,7 @@ class Survivors:
         self._sheet = sheet
         self.found: list[Survivor] = []
         self.silent: dict[str, str] = {}  # the reason, for each address that did not respond
+        self.unanswered: set[NodeId] = set()  # the nodes that failed to report which chunks they have
         self._reached_any = False  # whether a TLS handshake succeeded, after which a node can refuse the sheet
 
     async def __aenter__(self) -> Self:
@@ -303,10 +304,12 @@ class Survivors:
             return_exceptions=True,
         )
         left = set(addresses)
-        for answer in answers:
+        for survivor, answer in zip(self.found, answers, strict=True):
             if isinstance(answer, ChunksHeld):
                 left -= {address for address, held in zip(addresses, answer.held, strict=False) if held}
-            elif not isinstance(answer, DfsError):
+            elif isinstance(answer, DfsError):
+                self.unanswered.add(survivor.node)
+            else:
                 raise RemoteProtocolError(f"a node sent a malformed response to AskChunks: {answer!r}")
         return left
 

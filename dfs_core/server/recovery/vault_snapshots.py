@@ -21,6 +21,7 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import datetime
+from itertools import takewhile
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
@@ -106,6 +107,16 @@ class VaultSources:
                 failed = error
         raise failed
 
+    async def lacking(self, addresses: Sequence[bytes]) -> set[bytes]:
+        """Return those of `addresses` (at most ASK_CHUNKS_MAX) that no source has. One that fails may have them all."""
+        left = set(addresses)
+        for source in self._sources:
+            try:
+                left = await source.lacking(sorted(left)) if left else left
+            except DfsError:
+                return set()
+        return left
+
     async def arrivals(self) -> list[Arrival]:
         """Return the root chunks of all snapshots, oldest first, each with the time when it first reached any vault."""
         found: dict[Address, Arrival] = {}
@@ -121,7 +132,7 @@ class VaultSnapshots:
     """Find, unpack and compare the catalog snapshots on some vaults. Catalogs are unpacked in a temporary directory."""
 
     def __init__(self, sheet: RecoverySheet, sources: VaultSources, work_dir: Path) -> None:
-        self._sheet, self._sources, self._work_dir = sheet, sources, work_dir
+        self._sheet, self.sources, self._work_dir = sheet, sources, work_dir
         self._unpacked: OrderedDict[VaultSnapshot, Path] = OrderedDict()
         self._copied: dict[VaultSnapshot, Path] = {}  # catalogs from data directories
         self.snapshots: list[VaultSnapshot] = []  # oldest first
@@ -155,7 +166,7 @@ class VaultSnapshots:
 
         `progress(done, roots)` is called periodically. Raises NotFound, with the likely reason, if there are none.
         """
-        arrivals = await self._sources.arrivals()
+        arrivals = await self.sources.arrivals()
         last, failed_searches, missing = 0, 0, 0
         for at in range(0, len(arrivals), FETCH_CONCURRENCY):
             progress(at, len(arrivals))
@@ -190,7 +201,7 @@ class VaultSnapshots:
     async def _fetch_root(self, root: Address) -> bytes | bytearray:
         """Fetch an encrypted snapshot root. Return empty bytes if that fails."""
         try:
-            return await self._sources.fetch(root)
+            return await self.sources.fetch(root)
         except DfsError:
             return b""
 
@@ -241,17 +252,32 @@ class VaultSnapshots:
         while len(self._unpacked) >= CATALOGS_KEPT:
             await asyncio.to_thread(delete_catalog, self._unpacked.popitem(last=False)[1])
         path = self._work_dir / f"{state.number}-{state.root.short}.sqlite"
-        root = self._open(await self._sources.fetch(state.root), state.number)
+        root = self._open(await self.sources.fetch(state.root), state.number)
         try:
             with await asyncio.to_thread(path.open, "wb") as file:
                 target = _SizeLimitedFile(file, root.size, self._work_dir)
-                await fetch_snapshot(root, self._sources.fetch, target, cluster=self._sheet.cluster)
+                await fetch_snapshot(root, self.sources.fetch, target, cluster=self._sheet.cluster)
             await asyncio.to_thread(check_untrusted, path)
         except BaseException:
             await asyncio.to_thread(delete_catalog, path)
             raise
         self._unpacked[state] = path
         return path
+
+    async def take_catalog(self, state: VaultSnapshot) -> Path:
+        """Return the catalog of a snapshot as `catalog` does, but outside the cache, so that it may be changed."""
+        path = await self.catalog(state)
+        self._unpacked.pop(state, None)
+        return path
+
+    def before(self, root: Address, at_ms: int | None) -> list[VaultSnapshot]:
+        """Return a few of the snapshots that were taken before the one with this `root`, newest first.
+
+        With `at_ms`, only those that had arrived by then are considered.
+        """
+        older = list(takewhile(lambda state: state.root != root, self.snapshots))
+        older = [state for state in older if not state.source and (at_ms is None or state.since_ms <= at_ms)]
+        return [older[at] for at in reversed(overview_indexes(len(older)))]
 
     async def compare(self, state: VaultSnapshot, earlier: VaultSnapshot | None) -> SnapshotComparison:
         """Count the files in snapshot `state`, and the changes since `earlier`.

@@ -38,6 +38,7 @@ class VaultSource(Protocol):
     """A readable source of a vault's chunks, and of the arrival times of its snapshot roots."""
 
     async def fetch(self, address: Address, *, verify: bool = True) -> bytes | bytearray: ...
+    async def lacking(self, addresses: Sequence[bytes]) -> set[bytes]: ...
     async def arrivals(self) -> Sequence[Arrival]: ...
 
 
@@ -66,6 +67,11 @@ class DirectVaultSource:
         Raises ChunkNotFound if it is missing, ChunkCorrupt if it is damaged, and StoreError if it cannot be read.
         """
         return await asyncio.to_thread(self._reader.get, address)
+
+    async def lacking(self, addresses: Sequence[bytes]) -> set[bytes]:
+        """Return those of `addresses` that the vault does not have. Raises StoreError if it cannot be read."""
+        here = await asyncio.to_thread(self._reader.which, [Address(each) for each in addresses])
+        return {address for address, is_here in zip(addresses, here, strict=True) if not is_here}
 
     async def arrivals(self) -> Sequence[Arrival]:
         """Return the snapshot roots that this vault has received, with their arrival times."""

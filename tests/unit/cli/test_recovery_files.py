@@ -17,7 +17,7 @@ from dfs_core.catalog.snapshot import write_snapshot
 from dfs_core.crypto.recovery import RecoverySheet, seal_root
 from dfs_core.crypto.seal import seal, seal_manifest_part
 from dfs_core.crypto.secrets import ClusterSecrets
-from dfs_core.encoding.commands import Commit, Found, Remove, encode_batch, encode_command
+from dfs_core.encoding.commands import Commit, Found, ManifestPage, Remove, encode_batch, encode_command
 from dfs_core.encoding.peer_messages import MemberRecord
 from dfs_core.model.chunking import padded_size
 from dfs_core.model.ids import Address, ClusterId, VersionId
@@ -81,6 +81,22 @@ class Vault:
             head = seal_manifest_part(content, secrets=self.sheet.secrets, epoch=1, **place)
             facts = len(data), 10**18, 0o644, self.random.randbytes(32)
             self._apply(Commit(version, version, key, *facts, head, [], 0, 0, bytes(32), BEGAN_S * 1000))
+
+    def store_chunked(self, key: str, data: bytes) -> Address:
+        """A file of one chunk, whose address is returned."""
+        version, (ref,) = self.random.randbytes(16), self.chunks_of(data, BEGAN_S)
+        place = {"secrets": self.sheet.secrets, "epoch": 1, "cluster_id": self.sheet.cluster, "key": key}
+        parts = encode_head(Head(CHUNK, len(data), blake3(data).digest(), None)), encode_page(Page(1, (ref,)))
+        head, page = (
+            seal_manifest_part(part, version_id=VersionId(version), part=at, **place) for at, part in enumerate(parts)
+        )
+        pages = [ManifestPage(1, ref.address, CHUNK, CHUNK, page)]
+        facts = len(data), 10**18, 0o644, self.random.randbytes(32)
+        self._apply(Commit(version, version, key, *facts, head, pages, 1, 0, bytes(32), BEGAN_S * 1000))
+        return Address(ref.address)
+
+    def lose(self, address: Address) -> None:
+        (self.folder / "chunks" / str(address)[:3] / str(address)).unlink()
 
     def remove(self, *keys: str) -> None:
         for key in keys:
@@ -256,6 +272,25 @@ def test_a_missing_chunk_costs_one_file_and_another_vault_can_have_it(run, vault
     both = run("recovery", "files", *vault.arguments, "--from", str(other), "--at", "1s", "--to", str(tmp_path / "to"))
     assert both.code == 0, both.err
     assert contents(tmp_path / "to") == {"a": b"a"}
+
+
+def test_a_file_whose_chunks_have_not_arrived_is_named_and_written_in_an_earlier_version(run, vault, tmp_path):
+    old = {key: key.encode() * 5000 for key in ("d/replaced", "d/purged", "other")}
+    for key, data in old.items():
+        vault.store_chunked(key, data)
+    vault.snapshot(1)
+    vault.remove("d/purged")
+    for key in (*old, "new"):
+        vault.lose(vault.store_chunked(key, vault.random.randbytes(5000)))
+    vault.store({"d/added": b"intact"})
+    vault.snapshot(2)
+    words = ("recovery", "files", *vault.arguments, "--at", "1s", "--to", str(tmp_path / "to"))
+    for _ in range(2):  # as after an interruption
+        done = run(*words, "--only", "d")
+        assert (done.code, re.findall(r"earlier version: (\S+),", done.err)) == (0, ["d/purged", "d/replaced"])
+    done = run(*words)
+    assert done.code != 0 and "new" in done.err, "it has no intact version"
+    assert contents(tmp_path / "to") == old | {"d/added": b"intact"}
 
 
 def test_a_bucket_is_read_like_a_directory_unless_another_cluster_owns_it(run, vault, tmp_path, monkeypatch):

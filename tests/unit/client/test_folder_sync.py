@@ -1181,3 +1181,27 @@ async def test_a_file_that_a_restored_node_has_lost_is_stored_again_even_if_the_
     async with Client.connect(own_world.control) as client:
         await synchronise_key(client, folder, BOTH, own_world.key("k"), delete=True)
         assert await client.retrieve(own_world.key("k/a")) == b"the only copy"
+
+
+@pytest.mark.parametrize("is_chosen", [False, True])
+async def test_a_file_keeps_its_content_if_a_restore_has_taken_an_earlier_version(tmp_path, is_chosen):
+    folder, newest = tmp_path / "laptop", b"the only copy" * 1000
+    folder.mkdir()
+
+    async def sync() -> None:
+        async with Client.connect(str(cluster.full.ready_line["control"])) as client:
+            await synchronise_key(client, folder, BOTH, "k", delete=True)
+
+    async with LostCluster(tmp_path) as cluster:
+        for data in (b"old", newest):
+            before = set(cluster.vault_chunks)
+            (folder / "a").write_bytes(data)
+            await sync()
+        of_the_newest = cluster.vault_chunks.keys() - before
+        await cluster.take_snapshot()
+        for address in of_the_newest:
+            del cluster.vault_chunks[address]
+        await cluster.come_back(at_ms=int(time.time() * 1000) if is_chosen else None)
+        assert await cluster.full.retrieve("k/a") == b"old"
+        await sync()
+        assert set(on_disk(folder).values()) == ({b"old", newest} if is_chosen else {newest})

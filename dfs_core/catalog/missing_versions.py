@@ -1,0 +1,61 @@
+"""Take versions whose chunks never reached the vaults out of a catalog that was restored from a snapshot.
+
+Such a version is lost just like one that was stored after the snapshot, and is recorded in the same way. It must not
+stay in its file's history: a synced folder that still has the content would take the earlier version for a newer one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Sequence
+from contextlib import closing
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from dfs_core.catalog.apply_context import ApplyContext, Outcomes
+from dfs_core.catalog.apply_files import commit, end_version_of_key
+from dfs_core.catalog.schema import LOST_BEFORE, VERSION, References, Rows, open_catalog_for_writing
+from dfs_core.db.connection import transaction, translate_errors
+from dfs_core.encoding.commands import Commit
+
+LOST_RANGES_MAX = (
+    100  # every status lists them; a sync looks further versions up, and keeps its file as a conflict copy
+)
+
+
+def drop_missing_versions(
+    catalog: Path, missing: Collection[tuple[str, int]], copies: Sequence[Commit], *, is_chosen: bool = False
+) -> None:
+    """Commit `copies` in a catalog that is not in use, and delete the `missing` versions, given by key and number.
+
+    The newest remaining row of a key becomes its current one. `is_chosen` is as for `move_catalog`, which must be
+    called first if the catalog is to continue. Raises StoreError if the catalog cannot be written.
+    """
+    with (
+        closing(open_catalog_for_writing(catalog, durable=True)) as connection,
+        translate_errors(catalog),
+        transaction(connection),
+    ):
+        rows = Rows(connection)
+        context = ApplyContext(rows, References(rows), Outcomes(rows), rows.applied_index + 1, rows.counter("log_ms"))
+        for command in copies:
+            commit(context, replace(command, as_of=rows.applied_index))
+        for key, number in sorted(missing):
+            version = rows.get(VERSION, key, number)
+            assert version is not None, "internal error: a missing version is not in the catalog"
+            end_version_of_key(context, version)
+        for first, last in () if is_chosen else _ranges(number for _, number in missing)[:LOST_RANGES_MAX]:
+            rows.set_counter(f"{LOST_BEFORE}{last + 1}", first)
+        context.references.flush()
+        rows.finish(rows.applied_index, rows.applied_term)
+
+
+def _ranges(numbers: Iterable[int]) -> list[list[int]]:
+    """Return the first and the last number of each run of consecutive `numbers`, in ascending order."""
+    found: list[list[int]] = []
+    for number in sorted(numbers):
+        if found and found[-1][1] == number - 1:
+            found[-1][1] = number
+        else:
+            found.append([number, number])
+    return found
