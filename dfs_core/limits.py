@@ -57,6 +57,7 @@ PEER_WINDOW_BYTES = 4 * SEALED_BYTES_DEFAULT  # the same for one peer, so that a
 ASSUMED_CHUNK_BYTES = SEALED_BYTES_DEFAULT  # assumed size of a requested chunk until it is read
 REPAIR_WINDOW_BYTES = 4 * SEALED_BYTES_DEFAULT  # chunks in flight for repair: enough to hide latency
 ASK_CHUNKS_MAX = 1024  # addresses in one AskChunks
+LIST_PREFIXES_MAX = 4096  # parts of a restore point's list of chunks in one AskListSums or ReplaceListed
 CONFIRM_CHUNKS_MAX = 64  # addresses in one ConfirmChunks: each is re-read from disk before the response
 OWE_CHUNKS_MAX = 1024  # addresses in one OweChunks or ReleaseChunks
 PARTITION_PAGE_MAX = 4096  # chunks in one BucketListed (144 KiB): a whole partition on a node with 16 million
@@ -152,7 +153,7 @@ BAN_S_MAX = 86400.0  # to exclude a node for longer, remove it
 INVITATION_EXPIRES_S_DEFAULT = 3600.0
 INVITATION_EXPIRES_S_MAX = 30 * 86400.0
 ARRIVALS_MAX = 1000  # snapshot arrival records in one response from a vault
-SNAPSHOTS_KEPT = 7  # catalog snapshots retained, with their chunks and a pointer on each node: one a day for a week
+SNAPSHOTS_KEPT = 7  # catalog snapshots retained, with their chunks and a pointer on each node
 INVITATIONS_OPEN_MAX = 1000
 
 assert CHUNK_BYTES_MIN <= CHUNK_BYTES_DEFAULT <= CHUNK_BYTES_MAX

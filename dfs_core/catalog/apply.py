@@ -86,6 +86,7 @@ from dfs_core.encoding.commands import (
     Outcome,
     PlaceOnVaults,
     RaiseLevel,
+    RecordReceipt,
     Recount,
     Refer,
     Remove,
@@ -133,6 +134,7 @@ _HANDLERS: dict[type[Any], Callable[[ApplyContext, Any], Outcome]] = {
     ConfirmSheet: apply_recovery.confirm_sheet,
     KeepSnapshot: apply_recovery.keep_snapshot,
     DropSnapshot: apply_recovery.drop_snapshot,
+    RecordReceipt: apply_recovery.record_receipt,
     BeginGeneration: apply_gc.begin_generation,
     LiftHold: apply_gc.lift_hold,
     RaiseLevel: apply_cluster.raise_level,
@@ -211,6 +213,14 @@ class Applier:
         with self._touched_lock:
             self._touched |= self._references.touched
             self._references.touched.clear()
+
+    @property
+    def collected_ms(self) -> int:
+        """A log time such that no chunk which has lost its last reference later has been condemned.
+
+        It advances before the transaction commits, so it is valid for anything that was read earlier.
+        """
+        return self._references.collected_ms
 
     def digest_at(self, index: int) -> bytes | None:
         """Return the catalog's digest as of log entry `index`.

@@ -41,6 +41,7 @@ from dfs_core.catalog.schema import (
     GRANT,
     MEMBER,
     PRESENCE,
+    RECEIPT,
     SCHEMA_VERSION,
     SECRET_EPOCH,
     SETTING,
@@ -61,6 +62,7 @@ from dfs_core.encoding.commands import (
     Outcome,
     PlaceOnVaults,
     RaiseLevel,
+    RecordReceipt,
     RevokeAccess,
     SecretEpoch,
     SetMember,
@@ -88,6 +90,7 @@ from dfs_core.model.layout import (
     LEVEL_IMPORTED_SECRETS,
     LEVEL_INTERMITTENT_NODES,
     LEVEL_PERMISSIONS,
+    LEVEL_RECEIPTS,
     LEVEL_S3,
     LEVEL_VAULT_COPIES,
 )
@@ -192,6 +195,9 @@ def set_member(context: ApplyContext, command: SetMember) -> Outcome:
         layout_changed(context, command.node)
     if command.state == REMOVED and member[_ROLE] == "operator":
         _revoke_grants_of(context, command.node)
+    has_receipts = context.rows.counter("level") >= LEVEL_RECEIPTS
+    if command.state == REMOVED and has_receipts and (receipt := context.rows.get(RECEIPT, command.node)):
+        context.rows.delete(RECEIPT, receipt)
     return context.applied()
 
 
@@ -516,9 +522,10 @@ def keep_snapshot(context: ApplyContext, command: KeepSnapshot) -> Outcome:
 
 
 def drop_snapshot(context: ApplyContext, command: DropSnapshot) -> Outcome:
-    """Delete a catalog snapshot and its references. Raises Refused("kept") if it is one of the newest SNAPSHOTS_KEPT.
+    """Delete a catalog snapshot and its references.
 
-    The node that proposed the command has checked that every node knows a newer snapshot.
+    Raises Refused("kept") if it is one of the newest SNAPSHOTS_KEPT, or a vault's receipt names it. The node that
+    proposed the command has checked that every node knows a newer snapshot.
     """
     row = context.rows.get(SNAPSHOT, command.number)
     if row is None:
@@ -528,7 +535,28 @@ def drop_snapshot(context: ApplyContext, command: DropSnapshot) -> Outcome:
         raise Refused(
             "kept", f"cannot delete catalog snapshot {command.number}: the newest {SNAPSHOTS_KEPT} must be kept"
         )
+    has_receipts, root = context.rows.counter("level") >= LEVEL_RECEIPTS, row[SNAPSHOT.names.index("root")]
+    if has_receipts and context.rows.execute("SELECT 1 FROM receipt WHERE root = ?", (root,)).fetchall():
+        raise Refused("kept", f"cannot delete catalog snapshot {command.number}: it is a vault's restore point")
     context.rows.delete(SNAPSHOT, row)
     report_unreferenced(context, delete_pages(context, row[SNAPSHOT.names.index("snapshot_id")]))
     context.changes.append(RecoveryChanged())
+    return context.applied()
+
+
+def record_receipt(context: ApplyContext, command: RecordReceipt) -> Outcome:
+    """Record a vault's receipt for a restore point, in place of its previous one."""
+    require_level(context, LEVEL_RECEIPTS)
+    receipt = command.receipt
+    numbers = receipt.number, receipt.taken_at, receipt.taken_ms, receipt.revision
+    require(
+        all(0 <= each <= INTEGER_MAX for each in (*numbers, receipt.chunks, receipt.completed_ms))
+        and all(len(each) == ADDRESS_BYTES for each in (receipt.root, *receipt.vaults)),
+        "malformed command: a receipt has an invalid number or id",
+    )
+    member = context.rows.get(MEMBER, command.vault)
+    if member is None or member[_ROLE] != "vault" or member[_STATE] == REMOVED:
+        raise Refused("unknown_node", "the receipt was not recorded: no vault has the given id")
+    rest = b"".join(receipt.vaults), receipt.chunks, receipt.completed_ms, int(receipt.is_intact)
+    context.rows.put(RECEIPT, (command.vault, receipt.root, *numbers, *rest))
     return context.applied()

@@ -43,6 +43,7 @@ from dfs_core.catalog.schema import (
     open_catalog,
 )
 from dfs_core.catalog.settings import default_settings
+from dfs_core.catalog.snapshot_chunks import SnapshotChunks, chunks_between
 from dfs_core.db.connection import Connection, batched_in_clauses, record_damage, snapshot, translate_errors
 from dfs_core.encoding.commands import ManifestPage, Outcome
 from dfs_core.errors import InvalidInput, StoreError
@@ -56,10 +57,12 @@ from dfs_core.model.layout import (
     LEVEL_INTERMITTENT_NODES,
     LEVEL_OBJECT_LOCK,
     LEVEL_PERMISSIONS,
+    LEVEL_RECEIPTS,
     LEVEL_S3,
     Layout,
 )
 from dfs_core.model.member import STATES, Member, check_permission, check_role
+from dfs_core.model.receipt import Receipt
 from dfs_core.model.snapshot_note import SnapshotNote
 
 _COLUMNS = ", ".join(f"version.{name}" for name in VERSION.names)
@@ -278,6 +281,28 @@ class CatalogReader:
             row = connection.execute(query, (snapshot.snapshot_id,)).fetchone()
         return SnapshotNote.decode(row[0]) if row else None
 
+    def snapshot_chunks(
+        self, snapshot: KeptSnapshot, note: SnapshotNote, first: bytes, last: bytes
+    ) -> SnapshotChunks | None:
+        """Return the chunks from address `first` to `last` that a snapshot needs, or None if it was dropped."""
+        with self._borrowed() as connection:
+            if not connection.execute("SELECT 1 FROM snapshot WHERE root = ?", (snapshot.root,)).fetchall():
+                return None
+            since_ms = note.log_ms if _deleted_versions(connection) != note.deleted else None
+            addresses = chunks_between(connection, snapshot.number, first, last, since_ms)
+        return SnapshotChunks(addresses, since_ms is not None)
+
+    def receipts(self) -> dict[NodeId, Receipt]:
+        """Return the receipt that the log has recorded for each vault."""
+        with self._borrowed() as connection:
+            if counter(connection, "level") < LEVEL_RECEIPTS:
+                return {}
+            rows = connection.execute("SELECT * FROM receipt ORDER BY vault").fetchall()
+        return {
+            NodeId(vault): Receipt(root, number, at, taken_ms, revision, split_addresses(ids), chunks, ms, intact == 1)
+            for vault, root, number, at, taken_ms, revision, ids, chunks, ms, intact in rows
+        }
+
     def next_snapshot_number(self, used: int = 0) -> int:
         """Return the number for the next catalog snapshot.
 
@@ -308,10 +333,12 @@ class CatalogReader:
     def deleted_versions(self) -> int:
         """Return how many versions and tombstones have ever been purged or have expired."""
         with self._borrowed() as connection:
-            known: dict[str, int] = dict(connection.execute("SELECT name, value FROM counter"))
-        newest = known.get("version", 0)
-        skipped = sum(lost.last + 1 - lost.first for lost in _lost_versions(known) if lost.first <= newest)
-        return newest - known.get("versions", 0) - skipped
+            return _deleted_versions(connection)
+
+    def deleted_since(self, snapshot: KeptSnapshot) -> int:
+        """Return how many versions and tombstones were purged or have expired since `snapshot`, or 0 if unknown."""
+        note = self.snapshot_note(snapshot)
+        return max(0, self.deleted_versions() - note.deleted) if note else 0
 
     def newest_stored_ms(self) -> int:
         """Return the wall clock time at which the newest version was stored, or 0 if there is none.
@@ -997,6 +1024,13 @@ class ClusterInfo:
     chunk_bytes: int
     settings: Mapping[str, int]
     log_ms: int  # log time since the cluster was created
+
+
+def _deleted_versions(connection: Connection) -> int:
+    known: dict[str, int] = dict(connection.execute("SELECT name, value FROM counter"))
+    newest = known.get("version", 0)
+    skipped = sum(lost.last + 1 - lost.first for lost in _lost_versions(known) if lost.first <= newest)
+    return newest - known.get("versions", 0) - skipped
 
 
 def _lost_versions(counters: Mapping[str, int]) -> tuple[VersionsLost, ...]:

@@ -28,6 +28,7 @@ from dfs_core.model.layout import (
     LEVEL_MOVES,
     LEVEL_OBJECT_LOCK,
     LEVEL_PERMISSIONS,
+    LEVEL_RECEIPTS,
     LEVEL_S3,
 )
 
@@ -189,6 +190,13 @@ FOLDER_MOVE = _table("folder_move", 2, "source TEXT, target TEXT, started_by BLO
 
 GIVEN_SECRET = _table("given_secret", 1, "access_key_id TEXT, sealed BLOB")
 
+RECEIPT = _table(
+    "receipt",
+    1,
+    "vault BLOB, root BLOB, number INTEGER, taken_at INTEGER, taken_ms INTEGER, revision INTEGER, vaults BLOB,"
+    " chunks INTEGER, completed_ms INTEGER, is_intact INTEGER",
+)
+
 VOTING = _table("voting", 1, "one INTEGER, configuration BLOB, log_index INTEGER")
 
 
@@ -221,6 +229,7 @@ ADDED_TABLES = {
     LEVEL_FOLDER_COPIES: (FOLDER_COPIES, PAGE_COPIES, CHUNK_COPIES, RECOUNT),
     LEVEL_IMPORTED_SECRETS: (GIVEN_SECRET,),
     LEVEL_MOVES: (MOVE, FOLDER_MOVE),
+    LEVEL_RECEIPTS: (RECEIPT,),
 }
 
 EVERY_TABLE = (*TABLES, *(table for tables in ADDED_TABLES.values() for table in tables))
@@ -419,6 +428,7 @@ class References:
         self._stored: dict[bytes, _Row | None] = {}
         self._now: dict[bytes, _Row] = {}
         self.touched: set[int] = set()  # partitions whose references may have changed
+        self.collected_ms = rows.counter("log_ms")  # see `Applier.collected_ms`
 
     def add(self, addresses: Sequence[bytes], sizes_bytes: Iterable[int]) -> None:
         """Add one reference to each chunk. An address that occurs twice gets two."""
@@ -473,6 +483,7 @@ class References:
             elif row[0] == 0:
                 taken[address] = row[1]
                 del now[address]
+                self.collected_ms = max(self.collected_ms, row[2])
                 known, known_bytes = known + 1, known_bytes + row[1]
         if known:
             self._count(0, 0, -known, -known_bytes)

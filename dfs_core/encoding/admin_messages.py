@@ -760,6 +760,7 @@ class HeldFound(Message, frozen=True, tag="held_found"):
     chunks: int
     bytes: int
     days: list[HeldDay]
+    kept_chunks: int = 0  # of `chunks`, those that stay until a newer restore point no longer needs them
     protocol = 5
 
 

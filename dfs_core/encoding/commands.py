@@ -22,6 +22,7 @@ import msgspec
 from dfs_core.encoding.peer_messages import MemberRecord
 from dfs_core.errors import RemoteProtocolError
 from dfs_core.model.ids import Address
+from dfs_core.model.receipt import Receipt
 
 
 class Command(msgspec.Struct, frozen=True):
@@ -256,9 +257,19 @@ class KeepSnapshot(Command, frozen=True, tag="keep_snapshot"):
 
 
 class DropSnapshot(Command, frozen=True, tag="drop_snapshot"):
-    """Drop a catalog snapshot's references to its chunks. Refused for the newest SNAPSHOTS_KEPT snapshots."""
+    """Drop a catalog snapshot's references to its chunks.
+
+    Refused for the newest SNAPSHOTS_KEPT snapshots, and for one that a recorded receipt names.
+    """
 
     number: int
+
+
+class RecordReceipt(Command, frozen=True, tag="record_receipt"):
+    """Record a vault's receipt for a restore point, in place of its previous one. Needs feature level 10."""
+
+    vault: bytes
+    receipt: Receipt
 
 
 class BeginGeneration(Command, frozen=True, tag="begin_generation"):
@@ -460,6 +471,7 @@ AnyCommand = (
     | ConfirmSheet
     | KeepSnapshot
     | DropSnapshot
+    | RecordReceipt
     | BeginGeneration
     | LiftHold
     | RaiseLevel

@@ -543,6 +543,17 @@ class Drilled(msgspec.Struct, frozen=True):
     read: int = 0  # files that were read and compared
 
 
+class VaultReceipt(msgspec.Struct, frozen=True):
+    """A vault's receipt for its newest restore point, which is a catalog snapshot with all chunks that it needs."""
+
+    number: int  # of the snapshot
+    taken_ms: int  # by the clock of the node that took it
+    completed_ms: int  # by the vault's clock
+    chunks: int
+    is_intact: bool  # false if the vault has lost some of these chunks
+    vaults: list[str]  # ids of the vaults that have all chunks together; empty if this one alone has them
+
+
 class VaultCover(msgspec.Struct, frozen=True):
     """The status of disaster recovery: whether the vaults alone could restore the cluster.
 
@@ -550,16 +561,17 @@ class VaultCover(msgspec.Struct, frozen=True):
     """
 
     restorable: bool = False
-    until_ms: int = 0  # time of the newest snapshot on vaults, by the leader's clock; 0 if there is none
+    until_ms: int = 0  # time of the newest restore point, by the leader's clock; 0 if there is none
     newer: int = 0  # files stored or removed since then
     vaults: int = 0
     missing_chunks: int = 0  # chunks on no reachable vault; -1 if not counted yet
     text: str = ""
     drilled: Drilled = Drilled()
     snapshot: int = 0  # the number of the cluster's newest catalog snapshot
-    # By id of each reachable vault, the newest snapshot of which it has all its chunks outside the hold; 0 if none.
+    # By id of each reachable vault, the snapshot of its restore point; 0 if that is damaged, or only in its hold.
     snapshot_on: dict[str, int] = {}
     deleted: int = 0  # the part of `newer` that are purged or expired versions, which the snapshot may still list
+    receipts: dict[str, VaultReceipt] = {}  # by id of the vault
 
 
 class PendingFree(msgspec.Struct, frozen=True):

@@ -14,6 +14,7 @@ import msgspec
 from dfs_core.encoding.control_messages import Load
 from dfs_core.encoding.message_base import FULL, JOINER, NODES, OPERATOR, RECOVERY, Done, Message
 from dfs_core.encoding.space_messages import LeftOver, Reservation
+from dfs_core.model.receipt import Receipt
 
 RawId = bytes  # for classes with a field called `bytes`
 PARTITION_SUM = struct.Struct(">H16sI")  # partition, digest of its addresses, number of chunks
@@ -583,6 +584,7 @@ class NodeReport(msgspec.Struct, frozen=True):
     failed_s: float = 0.0  # how long its storage has been failed
     kernel: str = ""  # equal for running nodes on one machine (`model/machine_zones.py`); never sent to vaults
     automatic_zone: bool = False  # it is new enough to get the zone of its machine without the owner's consent
+    restore_points: int = 0  # counts the changes to this vault's receipts since it started
 
 
 class ReportNode(Message, frozen=True, tag="report_node"):
@@ -831,6 +833,82 @@ class AskArrivals(Message, frozen=True, tag="ask_arrivals"):
     reply = ArrivalsTold
     senders = RECOVERY
     protocol = 5
+
+
+class ReceiptsTold(Message, frozen=True, tag="receipts_told"):
+    """The response to AskReceipts: the receipts of the restore points that are not superseded, newest first.
+
+    `last_offer` is the restore point that was offered last, whether or not it is complete.
+    """
+
+    receipts: list[Receipt] = []
+    last_offer: Receipt | None = None
+    protocol = 14
+
+
+class AskReceipts(Message, frozen=True, tag="ask_receipts"):
+    """A request for the receipts of a vault's restore points."""
+
+    reply = ReceiptsTold
+    senders = FULL | RECOVERY
+    protocol = 14
+
+
+class ListSumsTold(Message, frozen=True, tag="list_sums_told"):
+    """The response to AskListSums: sixteen checksums for each prefix, concatenated (`model/address_prefixes.py`)."""
+
+    sums: bytes
+    protocol = 14
+
+
+class AskListSums(Message, frozen=True, tag="ask_list_sums"):
+    """A request for checksums of a vault's *open list*, which has the chunks for its next restore point.
+
+    Each of `prefixes` names the addresses that begin with these hexadecimal digits.
+    """
+
+    prefixes: list[str]
+    reply = ListSumsTold
+    senders = FULL
+    protocol = 14
+
+
+class ReplaceListed(Message, frozen=True, tag="replace_listed"):
+    """A request to replace the parts `prefixes` of a vault's open list. `addresses` are 32 bytes each, concatenated."""
+
+    prefixes: list[str]
+    addresses: bytes
+    reply = Done
+    senders = FULL
+    protocol = 14
+
+
+class OfferRestorePoint(Message, frozen=True, tag="offer_restore_point"):
+    """A request that a vault complete a restore point once it has all chunks of its open list.
+
+    The response is Failed(refused) unless `list_hash` is the BLAKE3 of that list's addresses, in order.
+    """
+
+    offer: Receipt
+    list_hash: bytes
+    reply = Done
+    senders = FULL
+    protocol = 14
+
+
+class SupersedeRestorePoints(Message, frozen=True, tag="supersede_restore_points"):
+    """A notice that the restore points before the complete one with this `root` and `revision` are superseded.
+
+    The vault keeps them for the length of its deletion hold. `is_current` means that the cluster has not changed since
+    this restore point.
+    """
+
+    root: bytes
+    revision: int
+    is_current: bool = False
+    reply = Done
+    senders = FULL
+    protocol = 14
 
 
 class Introduce(Message, frozen=True, tag="introduce"):

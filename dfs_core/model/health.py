@@ -53,6 +53,7 @@ from dfs_core.model.ids import EMPTY_SUM, PARTITION_COUNT, Address, NodeId, Part
 from dfs_core.model.layout import Layout
 from dfs_core.model.member import Member
 from dfs_core.model.placement import holders, ranked
+from dfs_core.model.receipt import Receipt
 from dfs_core.model.storage_state import WHY_SLOW, Storage
 from dfs_core.model.surplus_copies import GracePeriod
 
@@ -587,7 +588,7 @@ def _chunks(count: int) -> str:
 
 @dataclass(frozen=True, slots=True)
 class LatestSnapshot:
-    """The newest catalog snapshot that the vaults know of, and how much has changed since it was taken."""
+    """The vaults' newest restore point, and how much has changed since its snapshot was taken."""
 
     taken_ms: int = 0  # by the leader's clock; 0 if there is no snapshot
     newer: int = 0  # files stored or removed since the snapshot, and `deleted`
@@ -598,13 +599,18 @@ class LatestSnapshot:
     complete_on: Mapping[NodeId, int] = field(default_factory=dict)  # the newest complete snapshot of each vault
     chunks: frozenset[bytes] = frozenset()  # of all snapshots that the cluster keeps
     deleted: int = 0  # versions that were purged or have expired since the snapshot
+    receipts: Mapping[NodeId, Receipt] = field(default_factory=dict)
+    issuers: Sequence[NodeId] = ()  # the vaults whose receipts vouch for it; none if they run an older release
+    is_intact: bool = True
+    is_reachable: bool = True
 
 
-def restorable(vaults: int, full_nodes: int, missing: int, sealed: LatestSnapshot) -> tuple[bool, str]:
-    """Return whether the vaults alone could restore the cluster, and a text with the reason or the snapshot's time.
+def restorable(vaults: int, full_nodes: int, missing: int, sealed: LatestSnapshot, age: str = "") -> tuple[bool, str]:
+    """Return whether the vaults alone could restore the cluster, and a text that quotes their receipt.
 
-    A restore needs a catalog snapshot that a vault points to, and a copy of every referenced chunk on a vault.
-    `missing` is the number of chunks that are on no vault, or -1 if the audit is incomplete.
+    A receipt is not enough, since a vault may have lost its data unnoticed: the audit must also find every referenced
+    chunk on a vault. `missing` is the number of chunks that are on none, or -1 if the audit is incomplete. `age` is
+    that of the restore point, in words.
     """
     if not vaults:
         nodes = {1: "the only full node", 2: "both full nodes"}.get(full_nodes, f"all {full_nodes} full nodes")
@@ -613,12 +619,20 @@ def restorable(vaults: int, full_nodes: int, missing: int, sealed: LatestSnapsho
         return False, with_advice(f"no, there is no vault{lost}", ADD_VAULT())
     if missing < 0:
         return False, "not known yet: copies are being counted"
+    taken = datetime.datetime.fromtimestamp(sealed.taken_ms / 1000, datetime.UTC)
+    as_of = f"as of {taken:%Y-%m-%d %H:%M} UTC"
+    if sealed.issuers:
+        as_of += f" ({age} ago, receipt from {_names(sealed.issuers)})"
+    last = f"; the last restore point is {as_of}" if sealed.issuers and sealed.is_intact else ""
     if missing:
         why = f"; {sealed.held_up}" if sealed.held_up else ""
-        return False, f"no: {_counted(missing, 'chunk')} not on any reachable vault{why}"
+        return False, f"no: {_counted(missing, 'chunk')} not on any reachable vault{why}{last}"
     if not sealed.taken_ms:
-        return False, "no: no vault knows of a catalog snapshot yet"
-    taken = datetime.datetime.fromtimestamp(sealed.taken_ms / 1000, datetime.UTC)
+        return False, "no: no vault has completed a restore point yet"
+    if not sealed.is_reachable:
+        return False, f"no: no reachable vault has a restore point{last}"
+    if not sealed.is_intact and not sealed.deleted:
+        return False, f"no: chunks are missing from the restore point {as_of}"
     later = f"; {_counted(sealed.newer, 'later change')} not included yet" if sealed.newer else ""
     if sealed.deleted:
         later += f", of which {sealed.deleted:,} deleted a version permanently"
@@ -626,8 +640,8 @@ def restorable(vaults: int, full_nodes: int, missing: int, sealed: LatestSnapsho
     # `past_ms` is a time of arrival, so it is later than `taken_ms` while the newest snapshot is the only one.
     has_older = sealed.past_ms and sealed.past_ms // 60_000 < sealed.taken_ms // 60_000
     earlier = f"; older snapshots back to {oldest:%Y-%m-%d %H:%M} UTC" if has_older else ""
-    what = "the remaining files" if sealed.deleted else "everything"
-    return True, f"yes, {what} as of {taken:%Y-%m-%d %H:%M} UTC{later}{earlier}"
+    what = "the remaining files" if sealed.deleted and not (sealed.issuers and sealed.is_intact) else "everything"
+    return True, f"yes, {what} {as_of}{later}{earlier}"
 
 
 def _counted(count: int, what: str) -> str:

@@ -149,7 +149,8 @@ LEVEL_QUORUM_AFTER_PURGE = 8  # a stricter `had_smaller_quorum`; raised, if poss
 LEVEL_COMPRESSION = 9  # the setting `compress`, and manifest pages with compressed chunks; raised on first use
 LEVEL_ACCESS_RULES = 9  # access keys with several buckets, write-only keys, and key policies; raised on first use
 LEVEL_LOCKED_COMMITS = 9  # `CommitLocked`; raised, if possible, by the first upload that comes with a lock
-FEATURE_LEVEL = LEVEL_COMPRESSION
+LEVEL_RECEIPTS = 10  # the log records the vaults' receipts; raised, if possible, by the first one
+FEATURE_LEVEL = LEVEL_RECEIPTS
 
 
 def needed_level(layout: Layout) -> int:

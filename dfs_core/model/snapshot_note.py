@@ -16,6 +16,7 @@ class SnapshotNote(msgspec.Struct, frozen=True):
 
     taken_ms: int  # by the clock of the node that took it; log time cannot tell this, since it stops in an outage
     deleted: int  # `CatalogReader.deleted_versions` just before it was taken
+    log_ms: int = 0  # the log time just before it was taken; 0 from an older release
 
     def encode(self) -> bytes:
         return _MARKER + msgspec.msgpack.encode(self)

@@ -36,7 +36,9 @@ from dfs_core.replication.log.lost_member_lists import replace_lost_member_lists
 from dfs_core.replication.log.member_admission import Admission
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.log.voters import VoterManager
+from dfs_core.replication.restore_point_offer import RestorePointOffers
 from dfs_core.replication.snapshot_pointers import PointerRegistry
+from dfs_core.replication.vault_receipts import VaultReceipts
 from dfs_core.replication.workers.feature_level import FeatureLevelWorker
 from dfs_core.replication.workers.gc import ExpiryWorker
 from dfs_core.replication.workers.mark_out import MarkOutWorker
@@ -68,6 +70,7 @@ from dfs_core.server.recovery.abandoned_files import AbandonedFiles
 from dfs_core.server.recovery.lost_revocations import repeat_lost_revocations
 from dfs_core.server.recovery.restore_drill import DrillWorker
 from dfs_core.server.recovery.secret_and_snapshot_upkeep import RecoveryService
+from dfs_core.util.forward_reference import Forward
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -202,6 +205,7 @@ def build_full_parts(
         catalog=context.catalog, chunks=chunks, members=context.members, full_nodes_up=partial(_full_nodes_up, context)
     )
     apply_listener = ApplyListener(context, describer, settings.update)
+    later_audit: Forward[AuditService] = Forward("the audit")
     recovery = RecoveryService(
         context,
         data_dir=local.data_dir.path,
@@ -211,6 +215,8 @@ def build_full_parts(
         writer=writer,
         info=info,
         abandoned_files=AbandonedFiles(context, local.state, local.data_dir.path, send_report),
+        receipts=VaultReceipts(context, RestorePointOffers(context, lambda: replica.applier.collected_ms), levels),
+        has_all=lambda vault: later_audit.get().has_all(vault),
         introduces=is_real,
     )
     replica.observe(apply_listener)
@@ -229,6 +235,7 @@ def build_full_parts(
         drilled=lambda: drill.last if drill else Drilled(),
         grace=lambda: returns.current(chunk_service.reachable_reports),
     )
+    later_audit.set(audit)
     gc = GcService(
         context,
         fence=chunks.fence,
@@ -370,12 +377,4 @@ def _snapshot_on_vaults(
 ) -> LatestSnapshot:
     """Describe the catalog snapshot that the vaults hold, for the health report."""
     oldest_ms = [report.past_ms for report in context.reports.values() if report.past_ms]
-    coverage = recovery.snapshot_worker.coverage
-    return replace(
-        recovery.snapshot_worker.latest,
-        held_up=level_worker.stats.detail,
-        past_ms=min(oldest_ms, default=0),
-        current=coverage.newest,
-        complete_on=coverage.complete_on,
-        chunks=coverage.chunks,
-    )
+    return replace(recovery.backup.latest, held_up=level_worker.stats.detail, past_ms=min(oldest_ms, default=0))

@@ -68,7 +68,7 @@ class NodeParts:
     chunk_service: ChunkService
     storage_monitor: StorageMonitor
     compaction: PackCompaction
-    hold: VaultHold | None  # None if this node deletes chunks immediately
+    hold: VaultHold | None  # None on a full node
     status: StatusSource
     heartbeat: Heartbeat
     peer_events: PeerEvents

@@ -3,7 +3,7 @@
 An attacker who controls the cluster, through an operator's laptop or all full nodes, can order chunks to be deleted. To
 the cluster, a vault appears to obey immediately: `has`, `which`, `list`, `get` and the counts no longer include the
 chunk. But its bytes stay in place until the hold expires, and only `recall` reads them. Storing the chunk again cancels
-its hold.
+its hold. A chunk that a restore point needs stays beyond its hold (`deletion_hold_index.py`).
 
 `DeletionHoldStore` wraps any chunk store, so the local and object storage backends need no support for this.
 
@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
@@ -58,7 +59,9 @@ class DeletionHoldStore(ChunkStore):
         self._up_before_s, self._started_at = index.up_s, clock.now()
         self._wall_ahead_s: float | None = None  # wall clock minus running time, at the last save
         self._arrived: dict[Address, float] = {}  # arrival times not saved yet; after a crash these chunks count as old
-        self._freeing = asyncio.Lock()  # a chunk must not be stored again while its bytes are being deleted
+        self.freeing = asyncio.Lock()  # a chunk must not be stored again while its bytes are being deleted
+        self.recounts = 0  # after each one, any chunk may have vanished or come back
+        self.changed = asyncio.Event()  # set when a chunk has arrived or left; its only waiter clears it
 
     @property
     def up_s(self) -> float:
@@ -92,13 +95,14 @@ class DeletionHoldStore(ChunkStore):
 
     async def put(self, address: Address, data: Buffer, *, verify: bool = True) -> bool:
         if await self._is_held(address):
-            async with self._freeing:
+            async with self.freeing:
                 new = await self._store.put(address, data, verify=verify)
                 (was_held,) = await asyncio.to_thread(self.index.cancel_hold, [address])
         else:
             new, was_held = await self._store.put(address, data, verify=verify), False
         if new:
             self._arrived.setdefault(address, self.up_s)
+        self.changed.set()
         await self._record_if_root(address, data)
         return new or was_held
 
@@ -106,6 +110,7 @@ class DeletionHoldStore(ChunkStore):
         if any(await self._which_held([address for address, _ in chunks])):
             return await super().put_many(chunks, verify=verify)
         stored = await self._store.put_many(chunks, verify=verify)
+        self.changed.set()
         for address, data in compress(chunks, stored):
             self._arrived.setdefault(address, self.up_s)
             await self._record_if_root(address, data)
@@ -115,6 +120,7 @@ class DeletionHoldStore(ChunkStore):
         if await self._is_held(address):
             return await self.put(address, data)
         new = await self._store.put_unsynced(address, data)
+        self.changed.set()
         if new:
             self._arrived.setdefault(address, self.up_s)
             await self._record_if_root(address, data)
@@ -144,9 +150,15 @@ class DeletionHoldStore(ChunkStore):
 
     async def settle(self, addresses: Sequence[Address]) -> None:
         await self._store.settle(addresses)
+        self.changed.set()
 
     async def quarantine(self, address: Address) -> bool:
-        return not await self._is_held(address) and await self._store.quarantine(address)
+        if await self._is_held(address) or not await self._store.quarantine(address):
+            return False
+        with suppress(StoreError):  # the chunk is looked for again before the next receipt
+            await self.index.write_using_reserve(self.index.set_found, [address.digest], False)
+        self.changed.set()
+        return True
 
     # -- reading
 
@@ -244,6 +256,8 @@ class DeletionHoldStore(ChunkStore):
 
     async def recount(self) -> None:
         await self._store.recount()
+        self.recounts += 1
+        self.changed.set()
 
     async def close(self) -> None:
         try:
@@ -285,7 +299,7 @@ class DeletionHoldStore(ChunkStore):
             max(SAVE_INTERVAL_S_MIN, (up_s - self._up_before_s) / UPTIME_LOST_PART), SAVE_INTERVAL_S_MAX
         ):
             return True
-        return self.index.held.chunks > 0 and await asyncio.to_thread(self.index.next_due) <= up_s
+        return self.index.held.chunks > 0 and bool(await asyncio.to_thread(self.index.due, up_s, 1))
 
     async def save(self) -> None:
         """Save the running time and the arrival times of new chunks. Raises StoreError if the write fails."""
@@ -303,12 +317,13 @@ class DeletionHoldStore(ChunkStore):
 
         Raises StoreError if a deletion fails; the next call retries the remaining chunks.
         """
-        deleted = 0
+        deleted, from_s = 0, -math.inf
         while True:
-            async with self._freeing:
-                due = await asyncio.to_thread(self.index.due, self.up_s, FREE_BATCH_CHUNKS)
+            async with self.freeing:
+                due = await asyncio.to_thread(self.index.due, self.up_s, FREE_BATCH_CHUNKS, from_s)
                 if not due:
                     return deleted
-                await using_reserve(self.index.reserve, partial(self._store.delete_many, due))
-                await self.index.write_using_reserve(self.index.forget, due)
-            deleted += len(due)
+                await using_reserve(self.index.reserve, partial(self._store.delete_many, list(due)))
+                await self.index.write_using_reserve(self.index.forget, list(due))
+            self.changed.set()
+            deleted, from_s = deleted + len(due), max(due.values())

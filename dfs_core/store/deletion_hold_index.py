@@ -5,9 +5,12 @@ all its starts. The running time is saved periodically, so a vault that is kille
 jumps ahead. A hold can therefore last longer than configured, but never shorter. Wall clocks do not affect holds. The
 table `clock` samples the wall clock only so that a date given by the vault's owner can be converted to running time.
 
+A held chunk is freed when its hold has expired, unless a complete restore point needs it (`restore_point_index.py`).
+Its hold then begins again when the last such restore point is superseded.
+
 If this file is lost or damaged, no data is lost: the chunks are still in place. The cluster finds them, deletes them
-once more, and their hold starts again. The arrivals of catalog snapshots are also recorded in separate files
-(`snapshot_arrival_times.py`).
+once more, and their hold starts again. The leader offers the restore point again. The arrivals of catalog snapshots are
+also recorded in separate files (`snapshot_arrival_times.py`).
 """
 
 from __future__ import annotations
@@ -42,7 +45,21 @@ _SCHEMA = (
     "CREATE TABLE root (address BLOB PRIMARY KEY, size INTEGER NOT NULL, up_s REAL NOT NULL, wall_s REAL NOT NULL)"
     " STRICT, WITHOUT ROWID",
 )
+# Created whenever they are missing, so that the file keeps its version and older releases can still open it.
+_RESTORE_POINTS = (
+    "CREATE TABLE IF NOT EXISTS point (serial INTEGER PRIMARY KEY, is_complete INTEGER NOT NULL,"
+    " receipt BLOB NOT NULL) STRICT",
+    "CREATE INDEX IF NOT EXISTS point_complete ON point (is_complete, serial)",
+    "CREATE TABLE IF NOT EXISTS needed (address BLOB PRIMARY KEY, since INTEGER NOT NULL, until INTEGER NOT NULL,"
+    " found INTEGER NOT NULL) STRICT, WITHOUT ROWID",
+    "CREATE INDEX IF NOT EXISTS needed_not_found ON needed (since) WHERE found = 0",
+    # held chunks whose last restore point was superseded, and when
+    "CREATE TABLE IF NOT EXISTS superseded (address BLOB PRIMARY KEY, up_s REAL NOT NULL) STRICT, WITHOUT ROWID",
+)
+NEWEST_COMPLETE = "(SELECT ifnull(max(serial), 0) FROM point WHERE is_complete = 1)"
+IS_KEPT = f"EXISTS (SELECT 1 FROM needed WHERE needed.address = held.address AND since <= {NEWEST_COMPLETE})"
 _log = logging.getLogger(__name__)
+_SET_FOUND = "UPDATE needed SET found = ? WHERE address = ?"
 _BEFORE_START_S = -1.0  # earlier than any running time
 _RELEASED_S = -1e12  # so long ago that the hold has already expired
 _CLOCK_SAMPLE_S = 3600.0  # the wall clock is sampled at this interval …
@@ -74,12 +91,15 @@ class DeletionHoldIndex(SharedDatabase):
         """Open or create the file. Raises StoreError if it is unusable."""
         super().__init__(path, marker=MARKER, schema_version=SCHEMA_VERSION, schema=_SCHEMA)
         self.arrival_files = ArrivalFiles(path.parent)
+        with self.writing() as connection:
+            for statement in _RESTORE_POINTS:
+                connection.execute(statement)
         with self.reading() as connection:
             run = connection.execute
             self.up_s: float
             self.hold_s: float | None  # None if never set
             self.up_s, self.hold_s = run("SELECT up_s, hold_s FROM life").fetchone()
-            # the newest known snapshot, and the running time at which this vault learned of it
+            # the newest known snapshot, and the running time at which it was last known to be current
             self.snapshot, self.snapshot_s = run("SELECT snapshot, snapshot_s FROM life").fetchone()
             self.held = HeldCount(*run("SELECT count(*), ifnull(sum(size), 0) FROM held").fetchone())
 
@@ -119,7 +139,7 @@ class DeletionHoldIndex(SharedDatabase):
         rows = [(address.digest, at_s) for address, at_s in arrived.items()]
         with self._changing():
             run = self._connection.execute
-            run("UPDATE life SET up_s = ?", (up_s,))
+            run("UPDATE life SET up_s = ?, snapshot_s = ?", (up_s, self.snapshot_s))
             self._connection.executemany("INSERT OR IGNORE INTO arrived VALUES (?, ?)", rows)
             last = run("SELECT up_s, wall_s FROM clock ORDER BY up_s DESC LIMIT 1").fetchone()
             if last is None or up_s - last[0] >= _CLOCK_SAMPLE_S or abs(wall_s - last[1] - (up_s - last[0])) > JUMP_S:
@@ -180,46 +200,59 @@ class DeletionHoldIndex(SharedDatabase):
         if row is None:
             return False
         self._connection.execute("DELETE FROM held WHERE address = ?", (address.digest,))
+        self._connection.execute("DELETE FROM superseded WHERE address = ?", (address.digest,))
         deltas.append(HeldCount(-1, -row[0]))
         return True
 
-    def next_due(self) -> float:
-        """Return the running time at which the next hold expires, or infinity if no chunk is held."""
-        with self.reading():
-            (since_s,) = self._connection.execute("SELECT min(since_s) FROM held").fetchone()
-        return math.inf if since_s is None else float(since_s) + (self.hold_s or 0.0)
+    def due(self, up_s: float, limit: int, from_s: float = -math.inf) -> dict[Address, float]:
+        """Return up to `limit` chunks that may be freed at running time `up_s`, longest held first.
 
-    def due(self, up_s: float, limit: int) -> list[Address]:
-        """Return up to `limit` chunks whose hold has expired at running time `up_s`, longest held first."""
+        Each comes with the beginning of its hold. Passing the last one as `from_s` skips the kept chunks before it.
+        """
         with self.reading():
             rows = self._connection.execute(
-                "SELECT address FROM held WHERE since_s <= ? ORDER BY since_s LIMIT ?",
-                (up_s - (self.hold_s or 0.0), limit),
+                "SELECT address, since_s FROM held LEFT JOIN superseded USING (address) WHERE since_s BETWEEN ?1 AND ?2"
+                f" AND (since_s = ?3 OR (ifnull(up_s, since_s) <= ?2 AND NOT {IS_KEPT})) ORDER BY since_s LIMIT ?4",
+                (from_s, up_s - (self.hold_s or 0.0), _RELEASED_S, limit),
             ).fetchall()
-        return [Address(digest) for (digest,) in rows]
+        return {Address(digest): since_s for digest, since_s in rows}
 
     def forget(self, addresses: Sequence[Address]) -> None:
         """Remove all records of these chunks, after their bytes have been deleted."""
         with self._changing() as deltas:
             for address in addresses:
                 self._remove(address, deltas)
+                self._connection.execute(_SET_FOUND, (False, address.digest))
                 self._connection.execute("DELETE FROM arrived WHERE address = ?", (address.digest,))
                 delete_root = "DELETE FROM root WHERE address = ? RETURNING 1"
                 if self._connection.execute(delete_root, (address.digest,)).fetchall():
                     self.arrival_files.remove(address)
 
+    def set_found(self, addresses: Iterable[bytes], is_found: bool) -> None:
+        """Record whether the vault has these chunks. This matters only for those that a restore point needs."""
+        with self.writing() as connection:
+            connection.executemany(_SET_FOUND, [(is_found, address) for address in addresses])
+
     def count_matching(
-        self, deleted_s: float | None = None, arrived_s: float | None = None, *, release: bool = False
+        self,
+        deleted_s: float | None = None,
+        arrived_s: float | None = None,
+        *,
+        release: bool = False,
+        kept: bool = False,
     ) -> HeldCount:
         """Count the held chunks that were deleted after `deleted_s` and arrived after `arrived_s`.
 
         Both are running times; None means no limit. A chunk with an unknown arrival time counts as old. If `release` is
-        set, the hold on the matching chunks expires immediately.
+        set, the hold on the matching chunks expires immediately, even if a restore point needs them. If `kept` is set,
+        only such chunks match.
         """
         condition, times = "since_s > ?", [_BEFORE_START_S if deleted_s is None else max(deleted_s, _BEFORE_START_S)]
         if arrived_s is not None:
             condition += " AND address IN (SELECT address FROM arrived WHERE up_s > ?)"
             times.append(arrived_s)
+        if kept:
+            condition += f" AND {IS_KEPT}"
         with self._changing():
             run = self._connection.execute
             found = HeldCount(

@@ -13,12 +13,14 @@ from __future__ import annotations
 import os
 import shutil
 import tempfile
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from os.path import lexists
 from pathlib import Path
-from typing import Protocol
+from typing import Protocol, TypeVar
+
+import msgspec
 
 from dfs_core.clock import SystemClock
 from dfs_core.crypto.recovery import ROOT_MARKER
@@ -28,15 +30,20 @@ from dfs_core.disk.io_error_classification import is_damage, skip_damaged_file, 
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, StoreError
 from dfs_core.limits import SEALED_BYTES_MAX
 from dfs_core.model.ids import Address
+from dfs_core.model.receipt import Receipt
 from dfs_core.store.base import check_content
 from dfs_core.store.deletion_hold_index import HELD_NAME, SnapshotRoot, read_roots
 from dfs_core.store.object_url import ObjectUrl
 from dfs_core.store.packs import open_packs_read_only
+from dfs_core.store.restore_point_index import read_receipts
 from dfs_core.store.snapshot_arrival_times import ArrivalFiles
 
 _CONCURRENT_REQUESTS = 16
 _READ_ATTEMPTS = 3
 _SCAN_PAGE_CHUNKS = 256
+_RECEIPTS_NAME = "restore-points"  # in a bucket
+
+Record = TypeVar("Record")
 
 
 class VaultReader(Protocol):
@@ -60,6 +67,13 @@ class VaultReader(Protocol):
         """Return the roots of catalog snapshots with their arrival times, newest first.
 
         If the vault's record of arrivals is missing, all chunks are scanned, and their mtimes serve as arrival times.
+        """
+        ...
+
+    def restore_points(self) -> list[Receipt]:
+        """Return the receipts of the restore points that the vault keeps without a time limit, newest first.
+
+        The list is empty if the vault runs an older release, or its record is lost.
         """
         ...
 
@@ -137,17 +151,20 @@ class DirectoryVaultReader:
             return [lexists(self._path(address)) or self._is_packed(address) for address in addresses]
 
     def arrivals(self) -> list[SnapshotRoot]:
-        roots = self._recorded_roots()
+        roots = self._recorded(read_roots)
         if not roots or ArrivalFiles(self._data_dir).are_unfinished:
             known = {root.address for root in roots}
             roots += [root for root in self.scan_for_roots() if root and root.address not in known]
         return sorted(roots, key=lambda root: root.age_s)
 
-    def _recorded_roots(self) -> list[SnapshotRoot]:
-        """Return the snapshot roots recorded in `held.sqlite`, or an empty list if it cannot be read."""
+    def restore_points(self) -> list[Receipt]:
+        return self._recorded(read_receipts)
+
+    def _recorded(self, read: Callable[[Path], list[Record]]) -> list[Record]:
+        """Return what `read` finds in `held.sqlite`, or an empty list if that file cannot be read."""
         with suppress(StoreError), translate_os_errors(self._data_dir):
             check_file_type(self._data_dir / HELD_NAME)
-            return read_roots(self._data_dir / HELD_NAME)
+            return read(self._data_dir / HELD_NAME)
         # SQLite may need to create files next to the database, which this disk may not allow, so read a copy.
         with (
             suppress(StoreError, shutil.Error),
@@ -157,7 +174,7 @@ class DirectoryVaultReader:
             for end in ("", "-wal"):
                 if presence.exists(source := self._data_dir / f"{HELD_NAME}{end}"):
                     shutil.copy(source, Path(name, f"{HELD_NAME}{end}"))
-            return read_roots(Path(name, HELD_NAME))
+            return read(Path(name, HELD_NAME))
         return []
 
     def scan_for_roots(self) -> Iterator[SnapshotRoot | None]:
@@ -230,6 +247,14 @@ class BucketVaultReader:
     def arrivals(self) -> list[SnapshotRoot]:
         return sorted(filter(None, self.scan_for_roots()), key=lambda root: root.age_s)
 
+    def restore_points(self) -> list[Receipt]:
+        try:
+            return msgspec.msgpack.decode(
+                self._objects.get(_RECEIPTS_NAME, SEALED_BYTES_MAX) or b"", type=list[Receipt]
+            )
+        except (ValueError, msgspec.DecodeError):
+            return []
+
     def scan_for_roots(self) -> Iterator[SnapshotRoot | None]:
         """Yield the snapshot roots recorded under snapshots/. If there are none, scan all chunks for roots."""
         from dfs_core.store.object_backend import address_in, chunk_name, recorded_roots
@@ -257,6 +282,13 @@ class BucketVaultReader:
             return self._objects.get_range(name, 0, length)
         except ValueError:  # damaged
             return None
+
+
+def publish_receipts(location: str, receipts: Sequence[Receipt]) -> None:
+    """Write a vault's receipts into its bucket, for `BucketVaultReader`. Raises StoreError if it is unreachable."""
+    from dfs_core.store.object_backend import open_client
+
+    open_client(ObjectUrl.parse(location)).put(_RECEIPTS_NAME, msgspec.msgpack.encode(receipts))
 
 
 def _stat_if_root(entry: os.DirEntry[str]) -> os.stat_result | None:

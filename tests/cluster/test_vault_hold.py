@@ -10,6 +10,7 @@ from dfs_core.encoding.control_messages import ChangeSetting, CollectNow, Confir
 from dfs_core.errors import NotEnoughCopies, NotFound
 from dfs_core.limits import MIB
 from dfs_core.model.ids import Address
+from dfs_core.store import deletion_hold_index
 from dfs_core.store.deletion_hold_index import DeletionHoldIndex
 from tests.simulation.attacker import INT64_MAX, compromise_node
 from tests.simulation.attacks import FILES, TAKE_EFFECT_S, Baseline, attack, run_attack, stolen_laptop
@@ -56,8 +57,9 @@ async def lie_as_a_full_node(cluster: SimCluster, baseline: Baseline) -> None:
 
 
 @pytest.mark.parametrize("scenario", [steal_a_laptop, lie_as_a_full_node])
-def test_without_the_hold_files_are_lost(tmp_path, scenario):
+def test_without_the_hold_files_are_lost(tmp_path, scenario, monkeypatch):
     run_attack(1, tmp_path / "held", scenario)  # the original recovery sheet restores every file
+    monkeypatch.setattr(deletion_hold_index, "IS_KEPT", "0")
     with pytest.raises((AssertionError, NotFound), match="has lost"):
         run_attack(1, tmp_path / "off", scenario, hold="off")
 
@@ -106,13 +108,12 @@ def test_a_vault_filled_with_junk_keeps_held_chunks_and_frees_the_space_later(tm
         await baseline.check()
         old_held = held() & old
 
-        # The owner frees the junk. The other chunks are freed when their hold expires.
+        # The owner frees the junk. The other chunks are freed a hold after their restore point is superseded.
         await store.save()
         junk_held = store.index.count_matching(arrived_s=began_s, release=True)
         assert junk_held.chunks
         assert await store.free() == junk_held.chunks
         await baseline.check()
-        await asyncio.sleep(150.0)
-        assert not old_held & set(vault.store.chunks)
+        await cluster.until(lambda: not old_held & set(vault.store.chunks), "the files are freed", 300.0)
 
     run_attack(1, tmp_path, fill, hold="2m")

@@ -8,6 +8,7 @@ from typing import Self
 from unittest.mock import patch
 
 from dfs_core.crypto.recovery import RecoverySheet
+from dfs_core.model.ids import Address
 from dfs_core.server import Node
 from dfs_core.server.recovery.restore import restore
 from tests.support.virtual_time import advance_until
@@ -49,17 +50,26 @@ class LostCluster:
     def full_address(self) -> str:
         return str(self.full.ready_line["listen"])
 
+    @property
+    def chunks_of_full(self) -> dict[Address, bytes]:
+        return self._world.chunks[self.full.node_id].chunks
+
+    def pause(self, *names: str) -> None:
+        """Pause these workers on all present and future nodes."""
+        self._world.pause(*names)
+
     def resume(self, *names: str) -> None:
         """Run these workers on all present and future nodes."""
         self._world.resume(*names)
 
     async def take_snapshot(self) -> None:
         """Take a snapshot and wait until the vault has everything needed for a restore."""
-        parts, chunks = self.full.full.recovery, self._world.chunks[self.full.node_id].chunks
+        parts, chunks = self.full.full.recovery, self.chunks_of_full
         await parts.snapshot_worker.take()
         newest = self.full.full.catalog.snapshots()[-1].number
         await advance_until(lambda: parts.newest_snapshot_on(self.vault.node_id) >= newest)
         await advance_until(lambda: chunks.keys() <= self.vault_chunks.keys())
+        await advance_until(lambda: [each.number for each in self.vault.hold.points.receipts] == [newest])
 
     def fill_vault(self) -> None:
         """Make the vault refuse all further chunks. Uploads go on with one copy, as if there were more full nodes."""

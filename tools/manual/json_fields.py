@@ -281,6 +281,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "object_storage": "true if the node keeps its chunks in object storage",
     },
     HeldFound: {
+        "kept_chunks": "number of these chunks that a restore point needs, whose hold has not begun yet",
         "hold_s": "seconds for which the vault keeps chunks after the cluster has deleted them (the deletion hold)",
         "chunks": "number of deleted chunks that the vault still holds and that match the command's options",
         "bytes": "total size of the chunks counted in `chunks`",
@@ -608,8 +609,8 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
     },
     VaultCover: {
         "restorable": "true if the cluster could be restored from its vaults alone",
-        "until_ms": "time of the newest catalog snapshot on the vaults; 0 if there is none",
-        "newer": "number of files that were stored or removed after the vaults' newest catalog snapshot",
+        "until_ms": "time of the vaults' newest restore point; 0 if there is none",
+        "newer": "number of files that were stored or removed after that restore point",
         "vaults": "number of vaults",
         "missing_chunks": "number of chunks that no reachable vault has; -1 if they are not counted yet",
         "text": "a text that explains whether a restore would work; empty while that is unknown",
@@ -619,10 +620,15 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         ),
         "snapshot": "number of the cluster's newest catalog snapshot",
         "snapshot_on": (
-            "for each reachable vault's id, the number of the newest snapshot that is complete on that vault; 0 if"
-            " none is"
+            "for each reachable vault's id, the number of the snapshot in its restore point; 0 if that is damaged or"
+            " only in the deletion hold"
         ),
         "deleted": "number of versions that were purged or expired after the snapshot; `newer` includes them",
+        "receipts": (
+            "for each vault's id, its newest restore point: the snapshot's `number` and time (`taken_ms`), when the"
+            " vault completed it (`completed_ms`), its `chunks` there, whether they all still exist (`is_intact`), and"
+            " the `vaults` that have everything together (empty if this one alone does)"
+        ),
     },
     Repair: {
         "total": "number of copies that have been missing since the cluster last had all its copies",

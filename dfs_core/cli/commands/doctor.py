@@ -235,8 +235,10 @@ def _check_compression(settings: Mapping[str, int]) -> Iterator[Finding]:
 
 
 def _check_snapshots(status: NodeStatus) -> Iterator[Finding]:
-    """Yield a finding for each vault that lacks chunks of the newest catalog snapshot."""
+    """Quote the vaults' receipt, and yield a finding for each vault whose restore point is not the newest snapshot."""
     cover = status.vaults
+    if cover.vaults and cover.text:
+        yield Finding("vault backup", "ok" if cover.restorable else "note", cover.text)
     for peer in status.peers:
         complete = cover.snapshot_on.get(peer.node, cover.snapshot)
         if complete < cover.snapshot:

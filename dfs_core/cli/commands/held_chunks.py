@@ -63,6 +63,8 @@ async def held(
     found = await client.held(*after)
     if release and found.chunks:
         described = [f"{_amount(found)} will be deleted from this vault. Not even a recovery sheet can undo this."]
+        if found.kept_chunks:
+            described.append("Its restore point needs some of them, and is incomplete until the next one arrives.")
         status = await client.status()
         described += _last_snapshot_warning(status)
         if yes and not force and _risks_last_snapshot(status):
@@ -112,6 +114,8 @@ def _amount(found: HeldFound) -> str:
 def _show(found: HeldFound, *, chosen: bool) -> None:
     hold = format_duration(found.hold_s) if found.hold_s else "0 s"
     out(f"{_amount(found)} held, each for {hold} after the cluster deleted it")
+    if found.kept_chunks:
+        out(f"the restore point needs {found.kept_chunks:,} of them, whose hold begins only when it is superseded")
     if found.days and not chosen:
         rows = [
             (f"{format_duration(day.ago_s)} ago" if day.ago_s else "today", f"{day.chunks:,}", format_size(day.bytes),

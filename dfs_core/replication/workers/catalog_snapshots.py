@@ -38,7 +38,6 @@ from dfs_core.limits import (
     SNAPSHOTS_KEPT,
 )
 from dfs_core.model.fullness import has_room, log_room
-from dfs_core.model.health import LatestSnapshot
 from dfs_core.model.ids import Address, NodeId, VersionId, split_addresses
 from dfs_core.model.manifest import decode_page
 from dfs_core.model.snapshot_note import SnapshotNote
@@ -48,8 +47,8 @@ from dfs_core.replication.files.writer import FileWriter, Upload, UploadRequest
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.snapshot_content import FORMAT_DELTA, FORMAT_WHOLE, Root, combine
 from dfs_core.replication.snapshot_pointers import PointerRegistry
+from dfs_core.replication.vault_receipts import VaultReceipts
 from dfs_core.replication.workers.snapshot_base import Delta, DeltaMaker, addresses_in
-from dfs_core.replication.workers.snapshot_coverage import SnapshotCoverage
 from dfs_core.replication.workers.worker import WorkerStats
 from dfs_core.util.format import format_size
 
@@ -82,6 +81,7 @@ class _Copy(NamedTuple):
 
     info: SnapshotInfo
     deleted: int  # for its `SnapshotNote`
+    log_ms: int
     epoch: int
     delta: Delta | None
 
@@ -146,12 +146,16 @@ class SnapshotMaker:
             temp_path, delta_path = (self._data_dir / "tmp" / name for name in (_TEMP_NAME, _DELTA_NAME))
             try:
                 deleted = await asyncio.to_thread(self._catalog.deleted_versions)
+                cluster = await asyncio.to_thread(self._catalog.cluster)
+                log_ms = cluster.log_ms if cluster else 0
                 info = await asyncio.to_thread(_write_copy, self._data_dir / "catalog.sqlite", temp_path)
                 request = UploadRequest(SNAPSHOT_KEY, VersionId(self._token(VersionId.size)), info.size_bytes, 0, 0)
                 epoch, needed = self._writer.epoch, self._writer.write_quorum(request)
                 delta = await self._deltas.write(temp_path, delta_path, self._secrets(), epoch, needed)
                 with await asyncio.to_thread((delta.path if delta else temp_path).open, "rb") as file:
-                    number = await self._store(_Copy(info, deleted, epoch, delta), request.version_id, file, used)
+                    number = await self._store(
+                        _Copy(info, deleted, log_ms, epoch, delta), request.version_id, file, used
+                    )
             finally:
                 self._writer.chunks.pins.unpin(self)
                 await asyncio.to_thread(temp_path.unlink, missing_ok=True)
@@ -161,7 +165,7 @@ class SnapshotMaker:
 
     async def _store(self, copy: _Copy, snapshot_id: VersionId, file: BufferedReader, used: int) -> int:
         """Store `file`, which has the copy or its delta, and register the snapshot. Return its number."""
-        info, deleted, epoch, delta = copy
+        info, deleted, log_ms, epoch, delta = copy
         size = delta.size if delta else info.size_bytes
         chunk_bytes = min(self._writer.chunk_bytes(), snapshot_chunk_bytes(size))
         request = UploadRequest(SNAPSHOT_KEY, snapshot_id, size, 0, 0)
@@ -199,7 +203,7 @@ class SnapshotMaker:
             parity_page = ManifestPage(
                 last.number + 1, parity_addresses, parities[0].size, parities[-1].size, b"spares"
             )
-            note = SnapshotNote(root.taken_ms, deleted)
+            note = SnapshotNote(root.taken_ms, deleted, log_ms)
             base_pages = _renumbered(delta.pages if delta else (), last.number + 2)
             root_page = ManifestPage(
                 last.number + 2 + len(base_pages), address.digest, len(sealed), len(sealed), note.encode()
@@ -344,8 +348,8 @@ class SnapshotWorker:
 
     A snapshot is found through a *pointer*, a record that every node keeps and that a current full node must have
     signed. This node signs any that are missing. An old snapshot is deleted once there are enough newer ones and every
-    node that is not marked out has a newer pointer. Every pointer thus leads to chunks that exist. The newest
-    snapshot that a vault has completely is never deleted, because a full vault cannot store its successors.
+    node that is not marked out has a newer pointer. Every pointer thus leads to chunks that exist. The snapshot
+    of a vault's receipt stays. While a vault without a receipt may lack chunks, so do the oldest snapshots.
     """
 
     name = "snapshot"
@@ -358,18 +362,17 @@ class SnapshotWorker:
         maker: SnapshotMaker,
         pointers: PointerRegistry,
         known: Callable[[NodeId], int],
-        coverage: SnapshotCoverage,
+        receipts: VaultReceipts,
+        has_all: Callable[[NodeId], bool],
     ) -> None:
         """`known(node)` returns the number of the newest snapshot that `node` has a durable pointer to, or 0 if
-        unknown.
+        unknown. `has_all(vault)` returns whether the audit has found all of a vault's chunks on it.
         """
         self._consensus, self._catalog, self._members = context.consensus, context.catalog, context.members
         self._cluster, self._clock, self._token = context.cluster, context.clock, context.token
         self._identity, self.maker, self._pointers, self._known = identity, maker, pointers, known
-        self.coverage = coverage
+        self._receipts, self._has_all = receipts, has_all
         self._first_seen_at: float | None = None  # when a file was first seen while there was no snapshot
-        self._taken_ms: dict[int, int] = {}  # by snapshot number, for snapshots without a note
-        self.latest = LatestSnapshot()  # the newest snapshot that the vaults can restore, as of the last check
         self.stats = WorkerStats()
 
     async def step(self) -> bool:
@@ -384,14 +387,13 @@ class SnapshotWorker:
             return False
         kept = await asyncio.to_thread(self._catalog.snapshots)
         await self._sign(kept)
-        await self.coverage.check(kept)
         if await self._due(kept, cluster):
             taken = await self.maker.take(self._highest_known())
             await self._sign([taken])
             self.stats.done += 1
             self.stats.done_bytes += taken.size
             return True
-        old = self.droppable(kept)
+        old = await self.droppable(kept)
         if old is None:
             return False
         outcome = await self._consensus.propose(DropSnapshot(self._token(16), old))
@@ -438,41 +440,14 @@ class SnapshotWorker:
             return True
         if passed_ms < INTERVAL_MS_MIN:
             return False
-        changed = await self._stored_since(last) + await self._deleted_since(last)
+        if last.root == self._receipts.outdated:
+            return True
+        catalog = self._catalog
+        changed = await asyncio.to_thread(lambda: catalog.stored_since(last.taken_at) + catalog.deleted_since(last))
         counts = await asyncio.to_thread(self._catalog.counts)
         return (changed > 0 or len(kept) == 1) and passed_ms >= snapshot_interval_ms(
             last.size, changed, counts.versions
         )
-
-    async def update_latest(self) -> None:
-        """Update `latest`, which describes the newest snapshot that a vault knows of and how outdated it is.
-
-        Does nothing unless this node is the leader. This method is called even while the worker is paused.
-        """
-        cluster = await asyncio.to_thread(self._catalog.cluster) if self._consensus.leads else None
-        if cluster is None:
-            return
-        kept = await asyncio.to_thread(self._catalog.snapshots)
-        vaults = self._members.layout.vaults
-        known = max((self._known(vault) for vault in vaults), default=0)
-        counts = await asyncio.to_thread(self._catalog.counts)
-        newest = [snapshot for snapshot in kept if snapshot.number <= known][-1:]
-        if not newest:
-            self.latest = LatestSnapshot(files=counts.files)
-            return
-        (last,) = newest
-        deleted = await self._deleted_since(last)
-        newer = await self._stored_since(last) + deleted
-        self.latest = LatestSnapshot(await self.taken_ms(last, cluster.log_ms), newer, counts.files, deleted=deleted)
-
-    async def taken_ms(self, snapshot: KeptSnapshot, log_ms: int) -> int:
-        """Return the wall clock time at which `snapshot` was taken. `log_ms` is the current log time.
-
-        For a snapshot of an older release this is an estimate, which is too late by the length of any outage since.
-        """
-        if note := await asyncio.to_thread(self._catalog.snapshot_note, snapshot):
-            return note.taken_ms
-        return self._taken_ms.setdefault(snapshot.number, int(self._clock.wall() * 1000) - (log_ms - snapshot.log_ms))
 
     async def _has_files_for_long(self) -> bool:
         if not await asyncio.to_thread(self._catalog.newest_version):
@@ -481,20 +456,6 @@ class SnapshotWorker:
         if self._first_seen_at is None:
             self._first_seen_at = now
         return now - self._first_seen_at >= FIRST_AFTER_S
-
-    async def _stored_since(self, snapshot: KeptSnapshot) -> int:
-        """Return roughly how many versions and tombstones are newer than `snapshot`. Some may have been deleted
-        since.
-        """
-        return await asyncio.to_thread(self._catalog.stored_since, snapshot.taken_at)
-
-    async def _deleted_since(self, snapshot: KeptSnapshot) -> int:
-        """Return how many versions and tombstones were purged or have expired since `snapshot`, or 0 if unknown.
-
-        The snapshot may still list them, but their chunks leave the vaults.
-        """
-        note = await asyncio.to_thread(self._catalog.snapshot_note, snapshot)
-        return max(0, await asyncio.to_thread(self._catalog.deleted_versions) - note.deleted) if note else 0
 
     def _is_of_earlier_generation(self, snapshot: KeptSnapshot) -> bool:
         return self._catalog.generation(snapshot.log_index).number < self._catalog.generation().number
@@ -522,11 +483,15 @@ class SnapshotWorker:
             if self._pointers.lacks(pointer.rank):
                 self._pointers.add(pointer.signed(self._identity))
 
-    def droppable(self, kept: Sequence[KeptSnapshot]) -> int | None:
+    async def droppable(self, kept: Sequence[KeptSnapshot]) -> int | None:
         """Return the number of the oldest snapshot that is no longer needed, or None."""
-        unneeded = [each.number for each in kept[:-SNAPSHOTS_KEPT] if each.number not in self.coverage.needed]
-        if not unneeded:
+        if len(kept) <= SNAPSHOTS_KEPT:
             return None
-        nodes = [each.node for each in self._members.layout.members if each.is_node and each.state != "out"]
-        oldest = unneeded[0]
-        return oldest if all(self._known(node) > oldest for node in nodes) else None
+        receipts, layout = await asyncio.to_thread(self._receipts.current, kept), self._members.layout
+        recorded = await asyncio.to_thread(self._catalog.receipts)
+        named = {each.root for each in (*receipts.values(), *recorded.values())}
+        unneeded = [each.number for each in kept[:-SNAPSHOTS_KEPT] if each.root not in named]
+        if not all(vault in receipts or self._has_all(vault) for vault in layout.vaults):
+            del unneeded[:SNAPSHOTS_KEPT]  # these were the newest when that vault last had everything
+        nodes = [each.node for each in layout.members if each.is_node and each.state != "out"]
+        return unneeded[0] if unneeded and all(self._known(node) > unneeded[0] for node in nodes) else None

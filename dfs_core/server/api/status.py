@@ -97,6 +97,7 @@ class NodeInfo:
     gateways: list[str] = field(default_factory=list)  # addresses of the S3 gateways that are registered here
     gateway_alarm: str = ""  # why the S3 gateway of the setting `s3` is not running
     past_ms: int = 0  # as in NodeReport
+    restore_points: int = 0  # as in NodeReport
     alerts: str = ""  # as in NodeReport
     operators: dict[NodeId, float] = field(default_factory=dict)  # wall-clock time of each one's last request
     folders: list[WatchedFolder] = field(default_factory=list)  # folders that clients are currently syncing
@@ -274,6 +275,7 @@ class StatusSource:
             ],
             digests=self._digests(),
             past_ms=info.past_ms,
+            restore_points=info.restore_points,
             alerts=info.alerts,
             detours=[node.digest for node in self._mesh.relayed_peers()],
             load=info.load,

@@ -54,6 +54,8 @@ from dfs_core.transport.exchange import Exchange
 
 # Keys in `NodeState`. Only ALERT_STATE is shared with peers.
 ALERT_STATE, COMMANDS, PENDING = "alerts", "alert commands", "alerts owed"
+BACKUP_BEHIND_S = 86_400.0  # a vault that is filling or switched off at night needs no alert
+
 CHECK_INTERVAL_S = 2.0
 SUSPEND_GAP_S = 30.0  # a longer gap between checks means that this machine slept, and its view of the peers is stale
 AT_RISK_S = 120.0  # longer than a congested network link or a leader election lasts
@@ -225,7 +227,11 @@ class Alerts:
             text = with_advice(f"a synced folder on {machine} is waiting for confirmation", SEE_FOLDERS(which="that"))
             over = f"no synced folder on {machine} is waiting for confirmation any more, or the machine is off"
             found[name] = Problem(text, out_s, over)
-        drilled = seen.report.vaults.drilled
+        cover = seen.report.vaults
+        is_behind = cover.newer and self._clock.wall() - cover.until_ms / 1000 > BACKUP_BEHIND_S
+        if cover.vaults and (not cover.restorable or is_behind):
+            found["backup"] = Problem(f"vault backup: {cover.text}", BACKUP_BEHIND_S, "the vault backup is up to date")
+        drilled = cover.drilled
         if drilled.at_ms and not drilled.ok:
             text = f"the weekly restore test failed: {drilled.text}"
             found["drill"] = Problem(text, 0.0, "the restore test succeeds again")

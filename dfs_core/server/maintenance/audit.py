@@ -60,6 +60,7 @@ class AuditService:
         """
         self._consensus, self._catalog = context.consensus, context.catalog
         self._members, self._peers, self._clock = context.members, context.peers, context.clock
+        self._without_space = chunk_service.without_space
         reports = InventoryReports(
             node=context.node, inventory=chunk_service.inventory, store=chunk_service.store, peers=context.peers
         )
@@ -91,6 +92,13 @@ class AuditService:
             without_space=chunk_service.without_space,
             grace=grace,
         )
+
+    def has_all(self, node: NodeId) -> bool:
+        """Return whether `node` has all chunks that belong on it, as far as the leader's audit knows."""
+        if node not in self.audit.counted_nodes() or node in self._without_space():
+            return False
+        totals = self.audit.totals()
+        return not totals.uncounted_partitions and node not in totals.left_on
 
     @answers(AskItems)
     async def _ask_items(self, exchange: Exchange, request: AskItems) -> None:

@@ -13,7 +13,7 @@ import msgspec
 
 from dfs_core.advice import INVITE, RESTORE, START, with_advice
 from dfs_core.encoding.admin_messages import GetHealth, HealthChanged, HealthFound, HealthReport, ShareHealth
-from dfs_core.encoding.control_messages import Drilled, Repair, VaultCover
+from dfs_core.encoding.control_messages import Drilled, Repair, VaultCover, VaultReceipt
 from dfs_core.limits import SHARE_PACKET_S
 from dfs_core.model.health import (
     HEALTHY,
@@ -29,12 +29,14 @@ from dfs_core.model.health import (
     with_storage_reasons,
 )
 from dfs_core.model.ids import NodeId
+from dfs_core.model.receipt import Receipt
 from dfs_core.model.storage_state import SLOW
 from dfs_core.model.surplus_copies import OLDER_LEADER_TEXT
 from dfs_core.replication.log.node_context import FullContext, NodeContext
 from dfs_core.replication.workers.audit import Audit, RepairProgress
 from dfs_core.server.api.dispatch import answers
 from dfs_core.transport.exchange import Exchange
+from dfs_core.util.format import format_duration
 
 SHARE_S = 1.0  # the minimum time between two reports
 
@@ -91,6 +93,9 @@ class HealthBoard:
         if report.surplus_copies:
             wait = self._events.name_nodes(report.surplus_wait or OLDER_LEADER_TEXT)
             report = msgspec.structs.replace(report, surplus_wait=wait)
+        if report.vaults.receipts:
+            cover = msgspec.structs.replace(report.vaults, text=self._events.name_nodes(report.vaults.text))
+            report = msgspec.structs.replace(report, vaults=cover)
         if waits_for := [*map(self._events.name_nodes, report.repair.waits_for)]:
             report = msgspec.structs.replace(report, repair=msgspec.structs.replace(report.repair, waits_for=waits_for))
         return HealthFound(report, state, reasons, age_s if has_report else -1.0)
@@ -266,7 +271,9 @@ class HealthSharer:
         layout, sealed = self._members.layout, self._sealed()
         full = sum(each.holds_secrets for each in layout.members)
         missing = -1 if totals.uncounted_partitions else totals.off_vaults
-        answer, text = restorable(len(layout.vaults), full, missing, sealed)
+        age_s = self._clock.wall() - sealed.taken_ms / 1000
+        age = format_duration(age_s) if age_s >= 60 else "under a minute"
+        answer, text = restorable(len(layout.vaults), full, missing, sealed, age)
         drilled, vaults = self._drilled(), len(layout.vaults)
         if drilled.at_ms and vaults:
             text += f"; {describe_drill(drilled)}"
@@ -282,4 +289,12 @@ class HealthSharer:
             sealed.current,
             complete_on,
             sealed.deleted,
+            {str(vault): _shown(receipt) for vault, receipt in sealed.receipts.items()},
         )
+
+
+def _shown(receipt: Receipt) -> VaultReceipt:
+    vaults = [each.hex() for each in receipt.vaults]
+    return VaultReceipt(
+        receipt.number, receipt.taken_ms, receipt.completed_ms, receipt.chunks, receipt.is_intact, vaults
+    )

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterator, Mapping
 
-from dfs_core.advice import ADD_VAULT, FIT_CAPACITY, HOLD, SEE_HELD, with_advice
+from dfs_core.advice import ADD_VAULT, FIT_CAPACITY, SEE_HELD, with_advice
 from dfs_core.clock import Clock
 from dfs_core.encoding.admin_messages import FindHeld, HeldDay, HeldFound
 from dfs_core.encoding.peer_messages import Arrival, ArrivalsTold, AskArrivals
@@ -23,7 +23,8 @@ from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.workers.catalog_snapshots import BYTES_S
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.status import NodeInfo
-from dfs_core.server.config import CONFIG_NAME, NodeConfig
+from dfs_core.server.config import NodeConfig
+from dfs_core.server.maintenance.restore_points import RestorePoints
 from dfs_core.store.base import ChunkStore
 from dfs_core.store.data_dir import FORMAT_DELETION_HOLD, DataDir
 from dfs_core.store.deletion_hold import DeletionHoldStore
@@ -44,11 +45,11 @@ _END = object()
 
 
 async def with_hold(store: ChunkStore, data_dir: DataDir, config: NodeConfig, clock: Clock) -> ChunkStore:
-    """Wrap `store` in a `DeletionHoldStore` if this node is a vault with a deletion hold; otherwise return it as is.
+    """Wrap `store` in a `DeletionHoldStore` if this node is a vault; otherwise return it as is.
 
-    New vaults have a hold. A vault created by an older release gets one through the setting `hold`. Nodes without a
-    hold ignore the setting `capacity`, because DFS_CAPACITY may still be set from their 'init' or 'join'. Raises
-    ConfigError if `hold` is set on a node that is not a vault.
+    New vaults have a hold. A vault created by an older release keeps only its restore point, until the setting `hold`
+    gives it one. Nodes without a hold ignore the setting `capacity`, because DFS_CAPACITY may still be set from their
+    'init' or 'join'. Raises ConfigError if `hold` is set on a node that is not a vault.
     """
     marker = data_dir.marker
     if marker.role != "vault":
@@ -57,10 +58,12 @@ async def with_hold(store: ChunkStore, data_dir: DataDir, config: NodeConfig, cl
                 f"{data_dir.path}: the setting 'hold' is only for vaults, and this is a {marker.role} node"
             )
         return store
-    if marker.format < FORMAT_DELETION_HOLD and not config.hold_s:
-        return store
-    await asyncio.to_thread(data_dir.enable_deletion_hold)
+    has_hold = marker.format >= FORMAT_DELETION_HOLD or bool(config.hold_s)
+    if has_hold:
+        await asyncio.to_thread(data_dir.enable_deletion_hold)
     index = await asyncio.to_thread(open_hold_index, data_dir.path / HELD_NAME)
+    if not has_hold:
+        return DeletionHoldStore(store, index, clock)
     hold_s = HOLD_S_DEFAULT if index.hold_s is None else index.hold_s  # the hold must survive a lost config file
     await asyncio.to_thread(index.set_hold, hold_s if config.hold_s is None else config.hold_s)
     ceiling_bytes = marker.capacity if config.capacity_bytes is None else config.capacity_bytes
@@ -77,7 +80,8 @@ class VaultHold:
         self._events, self._clock, self._members = context.events, context.clock, context.members
         self._peers, self._full_node_seen_at = context.peers, context.clock.now()
         self._alarms: dict[str, str] = {}
-        info.hold_s = self._index.hold_s or 0.0
+        self.points = RestorePoints(store, context.clock, info)
+        info.hold_s = -1.0 if self._index.hold_s is None else self._index.hold_s
 
     def alarms(self) -> list[str]:
         return list(self._alarms.values())
@@ -95,9 +99,10 @@ class VaultHold:
                 await asyncio.to_thread(self._index.add_root, root, size_bytes, *now)
 
     async def run(self) -> None:
-        """Expire held chunks, update the alarms and search for unrecorded snapshot roots, until cancelled."""
+        """Complete restore points, free held chunks, update the alarms and search for roots, until cancelled."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self.store.run(self._freed))
+            group.create_task(self.points.run())
             group.create_task(self._watch())
             if not self._index.arrival_files.are_complete:
                 group.create_task(self._find_roots())
@@ -156,7 +161,7 @@ class VaultHold:
         if any(member is not None and member.role == "full" for member in linked):
             self._full_node_seen_at = now
         own = self._members.member(self._info.node)
-        offered, ceiling = own.capacity if own else 0, self.store.ceiling_bytes or 0
+        offered, ceiling = own.capacity if own else 0, self.store.ceiling_bytes
         whole = usage.stored_bytes + usage.held_bytes
         found = {
             "deleted": f"{gone.size_bytes * 100 // whole}% of this vault's data was deleted by the cluster within a day"
@@ -172,7 +177,7 @@ class VaultHold:
             if now - self._full_node_seen_at > ISOLATED_S
             else "",
         }
-        if offered > ceiling:
+        if ceiling is not None and offered > ceiling:
             found["capacity"] = with_advice(
                 f"the layout gives this vault a capacity of {offered >> 20:,} MiB, but the vault's own"
                 f" configuration allows only {ceiling >> 20:,} MiB",
@@ -190,23 +195,15 @@ class HoldApi:
     def __init__(self, store: ChunkStore, data_dir: DataDir, events: EventBus) -> None:
         self._store = store if isinstance(store, DeletionHoldStore) else None
         self._data_dir, self._events = data_dir.path, events
-        self._is_vault = data_dir.marker.role == "vault"
 
     @answers(FindHeld)
     async def _find(self, exchange: Exchange, request: FindHeld) -> None:
-        if not self._is_vault:
+        if self._store is None:
             raise NotAllowed(
                 with_advice(
                     "this is a full node, and only vaults have a deletion hold",
                     "run this command on the machine of a vault",
                     ADD_VAULT(),
-                )
-            )
-        if self._store is None:
-            raise NotAllowed(
-                with_advice(
-                    "this vault has no deletion hold and deletes chunks immediately",
-                    HOLD(file=self._data_dir / CONFIG_NAME),
                 )
             )
         await self._store.save()
@@ -234,9 +231,10 @@ def _find_held(index: DeletionHoldIndex, request: FindHeld) -> HeldFound:
         index.running_time_at(wall_ms / 1000) if wall_ms else None
         for wall_ms in (request.deleted_after_ms, request.arrived_after_ms)
     )
+    kept = index.count_matching(deleted_s, arrived_s, kept=True)
     found = index.count_matching(deleted_s, arrived_s, release=request.release)
     days = [
         HeldDay(day * DAY_S, max(0.0, hold_s - day * DAY_S), held.chunks, held.size_bytes)
         for day, held in index.by_day()
     ]
-    return HeldFound(hold_s, found.chunks, found.size_bytes, days)
+    return HeldFound(hold_s, found.chunks, found.size_bytes, days, kept.chunks)

@@ -13,7 +13,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import ssl
-from collections.abc import Coroutine, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -51,8 +51,9 @@ from dfs_core.model.member import split_host_port
 from dfs_core.replication.files.writer import FileWriter
 from dfs_core.replication.log.node_context import FullContext, NodeContext
 from dfs_core.replication.snapshot_pointers import PointerRegistry
+from dfs_core.replication.vault_backup import VaultBackup
+from dfs_core.replication.vault_receipts import VaultReceipts
 from dfs_core.replication.workers.catalog_snapshots import SnapshotMaker, SnapshotWorker
-from dfs_core.replication.workers.snapshot_coverage import SnapshotCoverage
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.status import NodeInfo
 from dfs_core.server.recovery.abandoned_files import AbandonedFiles
@@ -229,12 +230,14 @@ class RecoveryService:
         writer: FileWriter,
         info: NodeInfo,
         abandoned_files: AbandonedFiles,
+        receipts: VaultReceipts,
+        has_all: Callable[[NodeId], bool],
         introduces: bool,
     ) -> None:
         """Build the components and load the secret epochs from the catalog. Does blocking I/O.
 
-        If `introduces` is set, the member list is sent over TLS to vaults that know no current full node. Raises
-        StoreError if this node's secrets belong to another cluster.
+        `has_all` is as for `SnapshotWorker`. If `introduces` is set, the member list is sent over TLS to vaults that
+        know no current full node. Raises StoreError if this node's secrets belong to another cluster.
         """
         self.keyring, self.pointers, self.abandoned_files = keyring, pointers, abandoned_files
         self._context, self._catalog, self._info, self._writer = context, context.catalog, info, writer
@@ -248,8 +251,10 @@ class RecoveryService:
             maker=maker,
             pointers=pointers,
             known=self.newest_snapshot_on,
-            coverage=SnapshotCoverage(context),
+            receipts=receipts,
+            has_all=has_all,
         )
+        self._receipts, self.backup = receipts, VaultBackup(context, receipts, self.newest_snapshot_on)
         self.introducer = Introducer(context, keyring, info.config.bootstrap)
         self._taken_at = -OPERATORS_PAUSE_S  # when an operator last took a snapshot
         self._changed = asyncio.Event()
@@ -277,7 +282,7 @@ class RecoveryService:
 
     def tasks(self) -> list[Coroutine[Any, Any, None]]:
         """Return the coroutines that run as long as the node does."""
-        own = [self._run(), self._share(), self.rotation.run(), self.abandoned_files.run()]
+        own = [self._run(), self._share(), self.rotation.run(), self.abandoned_files.run(), self._receipts.run()]
         return [*own, self.introducer.run()] if self._introduces else own
 
     async def refresh(self) -> None:
@@ -316,7 +321,7 @@ class RecoveryService:
                 notified = {(node, newest) for node in self._peers.alive()}
             for node in sorted(behind):
                 self._peers.notify(node, message)
-            await self.snapshot_worker.update_latest()
+            await self.backup.update()
             await self._context.clock.sleep(SHARE_PAUSE_S)
 
     def newest_snapshot_on(self, node: NodeId) -> int:
@@ -416,8 +421,6 @@ class RecoveryService:
     async def _snapshots(self) -> SnapshotsListed:
         stale = not await self._context.consensus.catch_up()
         snapshots = await asyncio.to_thread(self._catalog.snapshots)
-        cluster = await asyncio.to_thread(self._catalog.cluster)
-        log_ms = cluster.log_ms if cluster is not None else 0
         nodes = [member.node for member in self._members.layout.members if member.is_node]
         listed = [
             SnapshotEntry(
@@ -425,7 +428,7 @@ class RecoveryService:
                 taken_at=each.taken_at,
                 epoch=each.epoch,
                 size=each.size,
-                age_s=max(0.0, self._context.clock.wall() - await self.snapshot_worker.taken_ms(each, log_ms) / 1000),
+                age_s=max(0.0, self._context.clock.wall() - await asyncio.to_thread(self.backup.taken_ms, each) / 1000),
                 known=sum(self.newest_snapshot_on(node) >= each.number for node in nodes),
             )
             for each in snapshots

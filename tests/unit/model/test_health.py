@@ -409,7 +409,7 @@ SEALED = LatestSnapshot(1_700_000_000_000, 0, 1_204)
         (1, 3, 1, SEALED, False, "no: 1 chunk is not on any reachable vault"),
         (1, 3, 2, LatestSnapshot(1, 0, 9, "level 1 waits for n2"), False, "reachable vault; level 1 waits for n2"),
         (1, 3, -1, SEALED, False, "counted"),
-        (1, 3, 0, LatestSnapshot(), False, "no vault knows of a catalog snapshot"),
+        (1, 3, 0, LatestSnapshot(), False, "no vault has completed a restore point"),
         (0, 3, 0, SEALED, False, "losing all 3 full nodes would lose all 1,204 files → 'dfs-core invite --role vault'"),
         (0, 3, 0, LatestSnapshot(), False, "there is no vault → 'dfs-core invite"),
         (0, 1, 0, LatestSnapshot(0, 0, 1), False, "losing the only full node would lose 1 file"),

@@ -14,7 +14,7 @@ from dfs_core.crypto.identity import Identity
 from dfs_core.crypto.recovery import RecoverySheet, SnapshotPointer
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.encoding.admin_messages import HealthFound, HealthReport
-from dfs_core.encoding.commands import DropSnapshot, SetMember
+from dfs_core.encoding.commands import DropSnapshot
 from dfs_core.encoding.control_messages import Drilled
 from dfs_core.encoding.peer_messages import MemberRecord, MembersKnown
 from dfs_core.errors import ChunkNotFound, DfsError, InvalidInput, NotFound, PeerUnreachable, StoreError
@@ -291,11 +291,12 @@ async def test_purged_files_that_the_vault_has_released_are_later_changes_and_no
     async with Client.connect(str(cluster.full.ready_line["control"])) as client:
         await client.remove("purged", purge=True)
         await advance_until(client.status, lambda it: (it.vaults.newer, it.vaults.deleted) == (1, 1))
-        await advance_until(client.status, lambda it: it.vaults.text.startswith("yes, the remaining files"))
+        await advance_until(client.status, lambda it: it.vaults.text.startswith("yes, everything"))
         await client.free("deleted")
     await advance_until(cluster.vault.status, lambda it: it.vaults.deleted and it.vaults.snapshot_on)
     await advance_until(cluster.vault.chunk_service.store.usage, lambda it: it.held_chunks == len(released))
     assert "'dfs-core recovery snapshot'" in (await cluster.run_on_vault("held", "--release", "--yes"))[1]
+    await advance_until(cluster.full.status, lambda it: it.vaults.text.startswith("yes, the remaining files"))
     assert not (await rehearsed(cluster)).ok, "the vault alone cannot know of the purge"
     code, output = await cluster.run("recovery", "drill", *cluster.sheet.text().split())
     assert (code, "1 version not counted" in output, "can restore 1 file" in output) == (0, True, True), output
@@ -331,45 +332,12 @@ async def test_the_last_snapshot_of_a_full_vault_is_kept_named_and_restored(clus
         assert (found.snapshot.number, len(found.snapshot.passed_over)) == (1, SNAPSHOTS_KEPT)
 
 
-async def test_a_snapshot_that_is_dropped_during_the_check_does_not_replace_the_last_one_of_a_full_vault(cluster):
-    """The drop may have been proposed by the previous leader."""
-    parts = cluster.full.full
-    cluster.fill_vault()
-    for _ in range(SNAPSHOTS_KEPT):
-        await parts.recovery.snapshot_worker.take()
-    before_the_drop = parts.catalog.snapshots()
-    await parts.recovery.snapshot_worker.take()
-    await parts.consensus.propose(DropSnapshot(bytes(16), 2))
-    coverage = parts.recovery.snapshot_worker.coverage
-    await coverage.check(before_the_drop)
-    assert (coverage.needed, coverage.complete_on) == ({1}, {cluster.vault.node_id: 1})
-
-
 async def old_snapshots_after_cleanup(node):
     """Drop the snapshots that are not needed, and return the numbers of the rest without the newest ones."""
     parts = node.full
     worker = parts.recovery.snapshot_worker
-    await advance_until(worker.step, lambda worked: not worked and not worker.droppable(parts.catalog.snapshots()))
+    await advance_until(lambda: worker.droppable(parts.catalog.snapshots()), lambda number: number is None)
     return [each.number for each in parts.catalog.snapshots()[:-SNAPSHOTS_KEPT]]
-
-
-async def test_the_last_snapshot_of_a_full_vault_is_kept_while_the_vault_is_marked_out(cluster):
-    await cluster.take_snapshot()
-    cluster.fill_vault()
-    worker = cluster.full.full.recovery.snapshot_worker
-    await advance_until(worker.step, lambda _: worker.coverage.complete_on == {cluster.vault.node_id: 2})
-    await cluster.stop(cluster.vault)
-    vault, context = cluster.vault.node_id, cluster.full.full.context
-    await advance_until(lambda: vault not in context.peers.alive())
-    await context.consensus.propose(SetMember(bytes(16), vault.digest, state="out", expects="joined"))
-    await advance_until(lambda: context.members.member(vault).state == "out")
-    for _ in range(SNAPSHOTS_KEPT + 1):
-        await worker.take()
-    assert await old_snapshots_after_cleanup(cluster.full) == [2]
-    await cluster.stop(cluster.full)
-    restarted = await cluster.start("n1")
-    await advance_until(lambda: restarted.full.consensus.leads)
-    assert await old_snapshots_after_cleanup(restarted) == [2], "also by a leader that has never seen the vault"
 
 
 async def test_the_last_snapshot_of_a_full_vault_is_kept_after_losing_a_chunk_that_parity_replaces(cluster):
@@ -379,38 +347,6 @@ async def test_the_last_snapshot_of_a_full_vault_is_kept_after_losing_a_chunk_th
     del cluster.vault_chunks[Address(lost)]
     await snapshots_that_the_vault_cannot_store(cluster)
     assert await old_snapshots_after_cleanup(cluster.full) == [1]
-    found = await rehearsed(cluster)
-    assert (found.ok, found.snapshot.number) == (True, 1)
-
-
-async def snapshots_that_only_another_vault_stores(cluster, other):
-    worker = cluster.full.full.recovery.snapshot_worker
-    await snapshots_that_the_vault_cannot_store(cluster)
-    newest = cluster.full.full.catalog.snapshots()[-1].number
-    await advance_until(worker.step, lambda _: worker.coverage.complete_on.get(other.node_id) == newest)
-    # Nothing is dropped before every node has reported a newer snapshot.
-    await advance_until(lambda: cluster.full.full.recovery.newest_snapshot_on(other.node_id) == newest)
-
-
-async def test_the_last_snapshot_of_a_full_vault_is_kept_between_its_return_and_being_marked_in(cluster):
-    other, vault, context = await cluster.add_vault(), cluster.vault.node_id, cluster.full.full.context
-    await snapshots_that_only_another_vault_stores(cluster, other)
-    async with Client.connect(str(cluster.full.ready_line["control"])) as client:
-        await client.set_worker("absence", "pause")  # so that the vault stays out although it is connected
-    await context.consensus.propose(SetMember(bytes(16), vault.digest, state="out", expects="joined"))
-    await advance_until(lambda: context.members.member(vault).state == "out")
-    assert await old_snapshots_after_cleanup(cluster.full) == [1]
-    assert vault not in cluster.full.full.recovery.snapshot_worker.coverage.complete_on
-
-
-async def test_a_full_vault_that_has_lost_a_chunk_keeps_its_snapshot_although_another_vault_has_newer_ones(cluster):
-    other, catalog = await cluster.add_vault(), cluster.full.full.catalog
-    cluster.fill_vault()  # so that the chunk is not repaired
-    lost, _ = next(catalog.chunks_of(catalog.snapshots()[0].snapshot_id))
-    del cluster.vault_chunks[Address(lost)]
-    await snapshots_that_only_another_vault_stores(cluster, other)
-    assert await old_snapshots_after_cleanup(cluster.full) == [1]
-    await cluster.stop(other)
     found = await rehearsed(cluster)
     assert (found.ok, found.snapshot.number) == (True, 1)
 
@@ -429,7 +365,8 @@ async def test_the_snapshot_of_a_restore_is_kept_for_a_full_vault_and_restored_a
     await cluster.come_back()
     catalog = cluster.full.full.catalog
     (listed,) = [each for each in catalog.snapshots() if each.root == used.root]
-    assert (list(catalog.chunks_of(listed.snapshot_id)), catalog.snapshot_note(listed)) == (chunks, note)
+    assert list(catalog.chunks_of(listed.snapshot_id)) == chunks
+    assert catalog.snapshot_note(listed).taken_ms == note.taken_ms
     assert catalog.generation(listed.log_index).number == 0, "or its pointer would outrank those of newer snapshots"
     assert (await cluster.run("recovery", "lift"))[0] == 0
     await snapshots_that_the_vault_cannot_store(cluster)

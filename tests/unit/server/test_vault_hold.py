@@ -35,7 +35,7 @@ def made(path, format_, role="vault"):
 
 
 async def held_for(path, clock=None, **settings):
-    """The hold in seconds after a start with these settings; None: there is none."""
+    """The hold in seconds after a start with these settings; None: it has never had one."""
     with DataDir.open(path) as folder:
         store = await with_hold(MemoryChunkStore(), folder, NodeConfig(path, **settings), clock or ManualClock())
         await store.close()

@@ -87,7 +87,7 @@ async def test_storing_a_held_chunk_cancels_its_hold_and_the_next_deletion_start
     await vault.run(store, HOLD_S - 1)
     assert await store.put(TEA, b"tea"), "for the cluster it is new"
     assert not await store.put(TEA, b"tea")
-    assert store.index.next_due() == math.inf, "the last one may be taken back at the moment of the look"
+    assert not store.index.due(math.inf, 1), "the last one may be taken back at the moment of the look"
     await vault.run(store, HOLD_S)
     assert await store.get(TEA) == b"tea"
     await store.delete(TEA)

@@ -17,7 +17,10 @@ VAULT = (
 )
 SECRETS = {"hold_secret", "ask_secret", "share_recovery"}
 RECOVERY = {"ask_members", "ask_recovery", "ask_arrivals", "ask_chunks", "fetch_chunk", "introduce", "invite"}
-RECOVERY |= {"list_keys"}  # for `recovery files`; with "invite", the sheet gives access to all files anyway
+RECOVERY |= {
+    "ask_receipts",
+    "list_keys",
+}  # for `recovery files`; with "invite", the sheet gives access to all files anyway
 
 
 def sent_by(role: str) -> set[str]:

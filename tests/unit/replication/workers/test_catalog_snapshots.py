@@ -7,7 +7,6 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from random import Random
 from types import SimpleNamespace
-from unittest.mock import AsyncMock
 
 import apsw
 import msgspec
@@ -21,7 +20,6 @@ from dfs_core.encoding.commands import AnyCommand, DropSnapshot, Outcome
 from dfs_core.encoding.peer_messages import MembersKnown
 from dfs_core.errors import ChunkNotFound, InvalidInput, SealBroken
 from dfs_core.limits import PAGE_CHUNKS_MAX, SNAPSHOTS_KEPT
-from dfs_core.model.health import LatestSnapshot
 from dfs_core.model.ids import Address, ClusterId, NodeId
 from dfs_core.model.snapshot_note import SnapshotNote
 from dfs_core.replication.log.member_list import MemberList
@@ -100,22 +98,17 @@ async def test_a_sealed_snapshot_round_trips_even_if_one_chunk_of_a_group_is_mis
         await content_of(node, kept)
 
 
-async def test_the_time_of_a_snapshot_does_not_depend_on_log_time_which_stops_in_an_outage(node):
-    kept = await taken(node)
-    worker, taken_ms = node.full.recovery.snapshot_worker, (await root_of(node, kept)).taken_ms
-    assert [await worker.taken_ms(kept, kept.log_ms + passed_ms) for passed_ms in (DAY_MS, 0)] == [taken_ms] * 2
-
-
 async def test_a_snapshot_on_request_during_the_workers_check_causes_no_further_one(node, monkeypatch):
     worker, test = node.full.recovery.snapshot_worker, asyncio.current_task()
     await taken(node)
 
     async def take_meanwhile(kept):
         if asyncio.current_task() is test:  # the node runs the same worker in the background
+            monkeypatch.undo()
             await worker.take()
             await advance_until(lambda: node.full.recovery.newest_snapshot_on(node.node_id) == 2)
 
-    monkeypatch.setattr(worker.coverage, "check", take_meanwhile)
+    monkeypatch.setattr(worker, "_sign", take_meanwhile)
     await worker.step()
     assert [each.number for each in node.full.catalog.snapshots()] == [1, 2]
 
@@ -182,6 +175,7 @@ class Bench:
     versions: list[int] = field(default_factory=list)  # the log index of each
     notes: dict[int, SnapshotNote] = field(default_factory=dict)
     deleted: int = 0
+    has_all: bool = True
     recovered_at: float = math.inf  # log index
 
     def __post_init__(self):
@@ -194,7 +188,8 @@ class Bench:
             maker=self,
             pointers=self,
             known=lambda node: self.newest_of.get(node, 0),
-            coverage=AsyncMock(needed=frozenset()),
+            receipts=SimpleNamespace(current=lambda kept: {}, outdated=b""),
+            has_all=lambda vault: self.has_all,
         )
 
     def cluster(self):
@@ -218,11 +213,11 @@ class Bench:
     def snapshots(self):
         return self.kept
 
-    def snapshot_note(self, snapshot):
-        return self.notes.get(snapshot.number)
+    def receipts(self):
+        return {}
 
-    def deleted_versions(self):
-        return self.deleted
+    def deleted_since(self, snapshot):
+        return self.deleted - self.notes[snapshot.number].deleted if snapshot.number in self.notes else 0
 
     async def take(self, used=0):
         self.kept.append(snapshot(len(self.kept) + 1, self.log_ms))
@@ -337,14 +332,8 @@ async def test_the_oldest_snapshot_is_kept_while_a_node_that_is_not_out_lacks_a_
     assert await many.upkeep.step()
 
 
-async def test_the_time_that_the_vaults_can_restore_is_reported():
-    bench = Bench(kept=[snapshot(1, 1_000), snapshot(2, 61_000)], versions=[5, 21, 22], log_ms=71_000)
-    await bench.upkeep.update_latest()
-    assert bench.upkeep.latest == LatestSnapshot(0, 0, 7), "no vault leads to one"
-    bench.newest_of = {FULL: 2, VAULT: 1}
-    wall_ms = int(bench.clock.wall() * 1000)
-    await bench.upkeep.update_latest()
-    assert bench.upkeep.latest == LatestSnapshot(wall_ms - 70_000, 2, 7)
-    bench.newest_of[VAULT] = 2
-    await bench.upkeep.update_latest()
-    assert bench.upkeep.latest == LatestSnapshot(wall_ms - 10_000, 2, 7)
+async def test_the_oldest_snapshots_stay_while_a_vault_without_a_receipt_may_lack_chunks(many):
+    many.has_all = False
+    many.kept = [snapshot(number) for number in range(1, 2 * SNAPSHOTS_KEPT + 2)]
+    many.newest_of = dict.fromkeys(many.newest_of, 99)
+    assert [await many.upkeep.droppable(kept) for kept in (many.kept, many.kept[:-1])] == [SNAPSHOTS_KEPT + 1, None]

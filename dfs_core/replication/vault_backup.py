@@ -1,0 +1,87 @@
+"""Describe what the vaults could restore, for the leader's health report. `status` shows it as "vault backup"."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import replace
+
+from dfs_core.catalog.query import KeptSnapshot
+from dfs_core.model.health import LatestSnapshot
+from dfs_core.model.ids import NodeId
+from dfs_core.model.receipt import Receipt, has_partners
+from dfs_core.replication.log.node_context import FullContext
+from dfs_core.replication.vault_receipts import VaultReceipts
+
+
+class VaultBackup:
+    """Chooses the receipt to quote, and counts the changes since its restore point."""
+
+    def __init__(self, context: FullContext, receipts: VaultReceipts, known: Callable[[NodeId], int]) -> None:
+        """`known(node)` returns the number of the newest snapshot that `node` has a pointer to."""
+        self._context, self._catalog, self._receipts, self._known = context, context.catalog, receipts, known
+        self._chunks: tuple[Sequence[KeptSnapshot], frozenset[bytes]] = ([], frozenset())
+        self._estimated_ms: dict[int, int] = {}  # by snapshot number, for snapshots without a note
+        self.latest = LatestSnapshot()
+
+    async def update(self) -> None:
+        """Update `latest`. Does nothing unless this node is the leader."""
+        context = self._context
+        if context.consensus.leads:
+            self.latest = await asyncio.to_thread(self._describe, context.usable_nodes(), context.failed_nodes())
+
+    def _describe(self, usable: frozenset[NodeId], failed: Collection[NodeId]) -> LatestSnapshot:
+        catalog, vaults = self._catalog, self._context.members.layout.vaults
+        kept = catalog.snapshots()
+        if kept != self._chunks[0]:
+            self._chunks = kept, frozenset(each for one in kept for each, _ in catalog.chunks_of(one.snapshot_id))
+        receipts = {node: each for node, each in self._receipts.current(kept).items() if node in vaults}
+        receipts |= {node: receipts[node].damaged() for node in failed if node in receipts}
+        numbers = {each.root: each.number for each in kept}
+        found = LatestSnapshot(
+            files=catalog.counts().files,
+            current=kept[-1].number if kept else 0,
+            complete_on={
+                node: numbers.get(receipts[node].root, 0) if node in receipts and receipts[node].is_intact else 0
+                for node in sorted(vaults & usable)
+                if self._receipts.issues_receipts(node)
+            },
+            chunks=self._chunks[1],
+            receipts=receipts,
+        )
+        # An older vault has the snapshot that it knows of, provided that the audit finds no chunk missing.
+        known = max((self._known(node) for node in vaults if not self._receipts.issues_receipts(node)), default=0)
+        of_older = next((each for each in reversed(kept) if each.number <= known), None)
+        if receipts:
+            issuer = max(sorted(receipts), key=lambda node: (*_state(node, receipts, usable), receipts[node].taken_at))
+            quoted, (is_intact, is_reachable) = receipts[issuer], _state(issuer, receipts, usable)
+            if (is_intact and is_reachable) or of_older is None:
+                issuers = tuple(map(NodeId, quoted.vaults)) or (issuer,)
+                found = replace(found, issuers=issuers, is_intact=is_intact, is_reachable=is_reachable)
+                snapshot = next((each for each in kept if each.root == quoted.root), None)
+                return self._since(replace(found, taken_ms=quoted.taken_ms), quoted.taken_at, snapshot)
+        if of_older is not None:
+            return self._since(replace(found, taken_ms=self.taken_ms(of_older)), of_older.taken_at, of_older)
+        return found
+
+    def _since(self, found: LatestSnapshot, taken_at: int, snapshot: KeptSnapshot | None) -> LatestSnapshot:
+        deleted = self._catalog.deleted_since(snapshot) if snapshot else 0
+        return replace(found, newer=self._catalog.stored_since(taken_at) + deleted, deleted=deleted)
+
+    def taken_ms(self, snapshot: KeptSnapshot) -> int:
+        """Return the wall clock time at which `snapshot` was taken. Does blocking I/O.
+
+        For a snapshot of an older release this is an estimate, which is too late by the length of any outage since.
+        """
+        if note := self._catalog.snapshot_note(snapshot):
+            return note.taken_ms
+        cluster = self._catalog.cluster()
+        passed_ms = cluster.log_ms - snapshot.log_ms if cluster else 0
+        return self._estimated_ms.setdefault(snapshot.number, int(self._context.clock.wall() * 1000) - passed_ms)
+
+
+def _state(vault: NodeId, receipts: Mapping[NodeId, Receipt], usable: frozenset[NodeId]) -> tuple[bool, bool]:
+    """Return whether the restore point of `vault` is intact, and whether it is reachable, with all its partners."""
+    receipt = receipts[vault]
+    is_intact = receipt.is_intact and has_partners(receipt, {node: [each] for node, each in receipts.items()})
+    return is_intact, usable.issuperset([vault, *map(NodeId, receipt.vaults)])

@@ -1,0 +1,194 @@
+"""A vault's side of restore points: accept offers, complete them, and issue receipts.
+
+A restore point is complete only when this vault has looked for each of its chunks and found it. The deletion hold then
+keeps these chunks (`store/deletion_hold_index.py`). No request can end that for the newest restore point, and none can
+shorten the hold of an earlier one. docs/internals/restore-points.md describes the design.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Sequence
+
+from blake3 import blake3
+
+from dfs_core.clock import Clock
+from dfs_core.encoding.peer_messages import (
+    AskListSums,
+    AskReceipts,
+    ListSumsTold,
+    OfferRestorePoint,
+    ReceiptsTold,
+    ReplaceListed,
+    SupersedeRestorePoints,
+)
+from dfs_core.errors import DfsError, InvalidInput, Refused, StoreFull
+from dfs_core.limits import KIB, LIST_PREFIXES_MAX
+from dfs_core.model.address_prefixes import sums_of_children
+from dfs_core.model.ids import Address, NodeId, split_addresses
+from dfs_core.model.receipt import Receipt
+from dfs_core.server.api.dispatch import answers
+from dfs_core.server.api.status import NodeInfo
+from dfs_core.store.deletion_hold import DeletionHoldStore
+from dfs_core.store.restore_point_index import PENDING_MAX, RestorePointIndex
+from dfs_core.store.vault_reader import publish_receipts
+from dfs_core.transport.exchange import Exchange
+
+_log = logging.getLogger(__name__)
+
+PAUSE_S = 0.25  # between two checks, while chunks arrive
+RETRY_S = 10.0
+CHECK_CHUNKS = 256
+# An attacker must not fill the disk with lists. Real chunks are much larger than this, and a row is much smaller.
+CAPACITY_BYTES_PER_ROW = KIB
+ROWS_ALLOWED = 100_000  # however small the vault is
+OFFER_VAULTS_MAX = 1024
+
+
+class RestorePoints:
+    """Handles the requests about this vault's restore points. Keep `run` running, or none is completed."""
+
+    def __init__(self, store: DeletionHoldStore, clock: Clock, info: NodeInfo) -> None:
+        self._store, self._clock, self._info = store, clock, info
+        self._points, self._write = RestorePointIndex(store.index), store.index.write_using_reserve
+        self._editing = asyncio.Lock()  # of the open list
+        self._completing = asyncio.Lock()
+        self._rows = -1  # an upper bound of the index's size; -1 if it was not counted yet
+        self._recounts = -1  # of the chunk store, when all chunks were last looked for
+        self._published: list[Receipt] = []
+        self.receipts: list[Receipt] = []  # as of the last check, newest first
+
+    async def run(self) -> None:
+        """Check the restore points whenever a chunk arrives or leaves, until cancelled."""
+        while True:
+            self._store.changed.clear()
+            try:
+                async with self._completing:
+                    await self._check()
+                await self._publish()
+            except DfsError as error:
+                _log.warning("cannot check this vault's restore points; will retry: %s", error)
+                await self._clock.sleep(RETRY_S)
+                continue
+            await self._clock.sleep(PAUSE_S)
+            await self._store.changed.wait()
+
+    async def _check(self) -> None:
+        points, recounts = self._points, self._store.recounts
+        if complete := await asyncio.to_thread(points.newest_complete):
+            if recounts != self._recounts:
+                await self._look_for_all(complete)
+            await self._first_incomplete(complete)
+        self._recounts = recounts
+        serial = await asyncio.to_thread(points.newest_pending)
+        while serial:
+            if first := await self._first_incomplete(serial):
+                serial = await asyncio.to_thread(points.newest_pending, first)
+                continue
+            await self._look_for_all(serial)
+            async with self._store.freeing:  # a chunk that is being freed still counts as found
+                if await self._write(points.complete, serial, int(self._clock.wall() * 1000)):
+                    break
+        await self._reload()
+
+    async def _first_incomplete(self, serial: int) -> int:
+        """Look for the chunks of a restore point that were not found before. Return 0 if they are all here now.
+
+        Otherwise return the first restore point that needs one of the missing chunks, as all up to `serial` do.
+        """
+        while wanted := await asyncio.to_thread(self._points.not_found, serial, CHECK_CHUNKS):
+            lacking = await self._lacking(list(wanted))
+            if found := wanted.keys() - set(lacking):
+                await self._write(self._store.index.set_found, sorted(found), True)
+            if lacking:
+                return min(wanted[address] for address in lacking)
+        return 0
+
+    async def _look_for_all(self, serial: int) -> None:
+        pages = self._points.pages(serial=serial)
+        while page := await asyncio.to_thread(next, pages, None):
+            if lacking := await self._lacking(page):
+                await self._write(self._store.index.set_found, lacking, False)
+
+    async def _lacking(self, addresses: Sequence[bytes]) -> list[bytes]:
+        """Return those of `addresses` that this vault does not have, not even in its deletion hold."""
+        here = await self._store.which_here([Address(address) for address in addresses])
+        return [address for address, is_here in zip(addresses, here, strict=True) if not is_here]
+
+    async def _reload(self) -> None:
+        receipts = await asyncio.to_thread(self._points.receipts)
+        if receipts != self.receipts:
+            self.receipts = receipts
+            self._info.restore_points += 1
+
+    async def _publish(self) -> None:
+        """Copy the receipts to the vault's bucket, which may outlive this machine."""
+        if (receipts := self.receipts) != self._published and self._info.config.chunks:
+            await asyncio.to_thread(publish_receipts, self._info.config.chunks, receipts)
+            self._published = receipts
+
+    # -- requests
+
+    @answers(AskReceipts)
+    async def _ask_receipts(self, exchange: Exchange, _: AskReceipts) -> None:
+        told = await asyncio.to_thread(lambda: ReceiptsTold(self._points.receipts(), self._points.last_offer()))
+        await exchange.respond(told)
+
+    @answers(AskListSums)
+    async def _ask_sums(self, exchange: Exchange, request: AskListSums) -> None:
+        _check_count(request.prefixes)
+        sums = (each for prefix in request.prefixes for each in sums_of_children(prefix, self._points.pages(prefix)))
+        await exchange.respond(ListSumsTold(await asyncio.to_thread(b"".join, sums)))
+
+    @answers(ReplaceListed)
+    async def _replace(self, _: Exchange, request: ReplaceListed) -> None:
+        _check_count(request.prefixes)
+        if len(request.addresses) % Address.size:
+            raise InvalidInput("malformed request: the list of chunks has an incomplete address")
+        addresses = sorted(split_addresses(request.addresses))
+        async with self._editing:
+            await self._make_room(len(addresses))
+            await self._write(self._points.replace, request.prefixes, addresses)
+
+    @answers(OfferRestorePoint)
+    async def _offer(self, _: Exchange, request: OfferRestorePoint) -> None:
+        offer = request.offer
+        ids = [Address(offer.root), *map(NodeId, offer.vaults)]
+        if len(ids) > OFFER_VAULTS_MAX:
+            raise InvalidInput("malformed request: a restore point names too many vaults")
+        async with self._editing:
+            await self._make_room(len(ids))
+            if await asyncio.to_thread(self._hash_of_list) != request.list_hash:
+                raise Refused("list", "the restore point was refused: this vault has another list of its chunks")
+            await self._write(self._points.add_offer, offer)
+        self._store.changed.set()
+
+    def _hash_of_list(self) -> bytes:
+        whole = blake3()
+        for page in self._points.pages():
+            whole.update(b"".join(page))
+        return whole.digest()
+
+    async def _make_room(self, rows: int) -> None:
+        """Account for `rows` more rows. If there are too many, discard the pending offers and raise StoreFull."""
+        allowed = ROWS_ALLOWED + (await self._store.usage()).capacity_bytes // CAPACITY_BYTES_PER_ROW
+        if self._rows < 0 or self._rows + rows > allowed:
+            self._rows = await asyncio.to_thread(self._points.size)
+        if self._rows + rows > allowed or await asyncio.to_thread(self._points.count_pending) >= PENDING_MAX:
+            async with self._completing:
+                await self._write(self._points.discard_pending)
+            raise StoreFull("this vault has no room for the list of another restore point")
+        self._rows += rows
+
+    @answers(SupersedeRestorePoints)
+    async def _supersede(self, _: Exchange, request: SupersedeRestorePoints) -> None:
+        await self._write(self._points.supersede_before, (request.root, request.revision), self._store.up_s)
+        if request.is_current:
+            self._store.index.snapshot_s = self._store.up_s
+        self._store.changed.set()
+
+
+def _check_count(prefixes: Sequence[str]) -> None:
+    if len(prefixes) > LIST_PREFIXES_MAX:
+        raise InvalidInput(f"malformed request: it may name at most {LIST_PREFIXES_MAX} parts of the list of chunks")

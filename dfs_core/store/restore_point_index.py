@@ -1,0 +1,179 @@
+"""A vault's record of its restore points, and of the chunks that they need. It is a part of `held.sqlite`.
+
+Restore points are numbered in the order in which they were offered (`serial`). Consecutive ones share nearly all their
+chunks, so a chunk has one row, with the range of restore points that need it: from `since` up to but excluding `until`.
+The rows without an end are the *open list*. Full nodes edit it, and an offer makes it the list of a new restore point.
+An edit therefore never changes what an earlier restore point needs.
+
+`found` says whether the vault has the chunk. A restore point is intact if it has no row without it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import closing
+from pathlib import Path
+
+import msgspec
+
+from dfs_core.db.connection import Connection, open_readonly, translate_errors
+from dfs_core.model.address_prefixes import bounds, with_prefix
+from dfs_core.model.receipt import Receipt
+from dfs_core.store.deletion_hold_index import MARKER, NEWEST_COMPLETE, SCHEMA_VERSION, DeletionHoldIndex
+
+RECEIPTS_MAX = 256  # in one listing; there are more only while a partner vault is far behind
+PENDING_MAX = 4096  # a full vault completes nothing, so its offers are discarded when there are this many
+PAGE_ROWS = 4096
+_OPEN = 1 << 62
+_IN_POINT = "since <= ?1 AND until > ?1"
+_NEXT_SERIAL = "SELECT ifnull(max(serial), 0) + 1 FROM point"
+# A chunk that is not held yet gets its whole hold when the cluster deletes it.
+RESTART_HOLD = (
+    "INSERT OR REPLACE INTO superseded SELECT address, ?2 FROM needed JOIN held USING (address) WHERE until <= ?1"
+)
+
+
+class RestorePointIndex:
+    """Reads and writes the restore points. All methods do blocking I/O, and raise as those of `DeletionHoldIndex`."""
+
+    def __init__(self, index: DeletionHoldIndex) -> None:
+        self._index = index
+
+    def receipts(self) -> list[Receipt]:
+        """Return the receipts of the complete restore points that are not superseded, newest first."""
+        with self._index.reading() as connection:
+            return _receipts(connection)
+
+    def last_offer(self) -> Receipt | None:
+        """Return the restore point that was offered last, complete or not."""
+        with self._index.reading() as connection:
+            row = connection.execute("SELECT receipt FROM point ORDER BY serial DESC LIMIT 1").fetchone()
+        return msgspec.msgpack.decode(row[0], type=Receipt) if row else None
+
+    def size(self) -> int:
+        """Return the number of rows."""
+        with self._index.reading() as connection:
+            query = "SELECT (SELECT count(*) FROM needed) + (SELECT count(*) FROM point)"
+            return int(connection.execute(query).fetchone()[0])
+
+    # -- the open list
+
+    def pages(self, prefix: str = "", serial: int = _OPEN - 1) -> Iterator[list[bytes]]:
+        """Yield the addresses with `prefix` that a restore point needs, in order; by default those of the open list."""
+        first, last = bounds(prefix)
+        query = f"SELECT address FROM needed WHERE address BETWEEN ?2 AND ?3 AND {_IN_POINT} ORDER BY address LIMIT ?4"
+        while True:
+            with self._index.reading() as connection:
+                page = [address for (address,) in connection.execute(query, (serial, first, last, PAGE_ROWS))]
+            yield page
+            if len(page) < PAGE_ROWS:
+                return
+            first = page[-1] + b"\0"
+
+    def replace(self, prefixes: Sequence[str], addresses: Sequence[bytes]) -> None:
+        """Replace the parts `prefixes` of the open list by the sorted `addresses`."""
+        with self._index.writing() as connection:
+            (serial,) = connection.execute(_NEXT_SERIAL).fetchone()
+            for prefix in prefixes:
+                added = set(with_prefix(addresses, prefix))
+                for page in self.pages(prefix):
+                    removed = [(address, serial) for address in page if address not in added]
+                    connection.executemany("DELETE FROM needed WHERE address = ? AND since = ?", removed)
+                    connection.executemany("UPDATE needed SET until = ?2 WHERE address = ?1", removed)
+                    added.difference_update(page)
+                connection.executemany(
+                    f"INSERT INTO needed VALUES (?, ?, {_OPEN}, 0) ON CONFLICT DO UPDATE SET until = {_OPEN}",
+                    [(address, serial) for address in sorted(added)],
+                )
+
+    def add_offer(self, offer: Receipt) -> None:
+        """Add a pending restore point, which needs the chunks of the open list."""
+        with self._index.writing() as connection:
+            connection.execute(f"INSERT INTO point VALUES (({_NEXT_SERIAL}), 0, ?)", (msgspec.msgpack.encode(offer),))
+
+    def count_pending(self) -> int:
+        with self._index.reading() as connection:
+            return int(connection.execute("SELECT count(*) FROM point WHERE NOT is_complete").fetchone()[0])
+
+    def discard_pending(self) -> None:
+        """Delete the pending restore points, and reset the open list to that of the newest complete one."""
+        with self._index.writing() as connection:
+            connection.execute("DELETE FROM point WHERE NOT is_complete")
+            connection.execute(f"DELETE FROM needed WHERE since > {NEWEST_COMPLETE}")
+            connection.execute(f"UPDATE needed SET until = {_OPEN} WHERE until > {NEWEST_COMPLETE} AND until < {_OPEN}")
+
+    # -- completing and superseding
+
+    def newest_pending(self, below: int = _OPEN) -> int:
+        """Return the highest serial number of a pending restore point that is less than `below`, or 0."""
+        query = "SELECT ifnull(max(serial), 0) FROM point WHERE NOT is_complete AND serial < ?"
+        with self._index.reading() as connection:
+            return int(connection.execute(query, (below,)).fetchone()[0])
+
+    def newest_complete(self) -> int:
+        """Return the serial number of the newest complete restore point, or 0."""
+        with self._index.reading() as connection:
+            return int(connection.execute(f"SELECT {NEWEST_COMPLETE}").fetchone()[0])
+
+    def not_found(self, serial: int, limit: int) -> dict[bytes, int]:
+        """Return chunks of a restore point that were not found yet, each with the first restore point that needs it."""
+        query = f"SELECT address, since FROM needed WHERE found = 0 AND {_IN_POINT} ORDER BY since LIMIT ?2"
+        with self._index.reading() as connection:
+            return dict(connection.execute(query, (serial, limit)).fetchall())
+
+    def complete(self, serial: int, wall_ms: int) -> bool:
+        """Complete a pending restore point, and discard the pending ones before it. Return whether it is intact."""
+        with self._index.writing() as connection:
+            if not _is_intact(connection, serial):
+                return False
+            (data,) = connection.execute("SELECT receipt FROM point WHERE serial = ?", (serial,)).fetchone()
+            receipt = msgspec.structs.replace(msgspec.msgpack.decode(data, type=Receipt), completed_ms=wall_ms)
+            connection.execute("REPLACE INTO point VALUES (?, 1, ?)", (serial, msgspec.msgpack.encode(receipt)))
+            connection.execute("DELETE FROM point WHERE NOT is_complete AND serial < ?", (serial,))
+        return True
+
+    def supersede_before(self, offer: tuple[bytes, int], up_s: float) -> None:
+        """Give up the restore points before the complete one `offer`, whose hold begins at running time `up_s`."""
+        with self._index.writing() as connection:
+            points = _complete_points(connection)
+            serial = next((serial for serial, receipt in points if receipt.offer == offer), 0)
+            if serial and serial > points[-1][0]:
+                connection.execute(RESTART_HOLD, (serial, up_s))
+                connection.execute("DELETE FROM needed WHERE until <= ?", (serial,))
+                connection.execute("DELETE FROM point WHERE serial < ?", (serial,))
+
+
+def _complete_points(connection: Connection) -> list[tuple[int, Receipt]]:
+    """Return the newest complete restore points, newest first, and the oldest: all partner vaults have that one."""
+    rows = connection.execute(
+        "SELECT * FROM (SELECT serial, receipt FROM point WHERE is_complete ORDER BY serial DESC LIMIT ?)"
+        " UNION SELECT * FROM (SELECT serial, receipt FROM point WHERE is_complete ORDER BY serial LIMIT 1)"
+        " ORDER BY serial DESC",
+        (RECEIPTS_MAX - 1,),
+    ).fetchall()
+    return [(serial, msgspec.msgpack.decode(data, type=Receipt)) for serial, data in rows]
+
+
+def _is_intact(connection: Connection, serial: int) -> bool:
+    query = f"SELECT 1 FROM needed WHERE found = 0 AND {_IN_POINT} LIMIT 1"
+    return not connection.execute(query, (serial,)).fetchall()
+
+
+def _receipts(connection: Connection) -> list[Receipt]:
+    return [
+        msgspec.structs.replace(receipt, is_intact=_is_intact(connection, serial))
+        for serial, receipt in _complete_points(connection)
+    ]
+
+
+def read_receipts(path: Path) -> list[Receipt]:
+    """Return `RestorePointIndex.receipts` from the `held.sqlite` at `path`. A running node may have the file open.
+
+    Raises StoreError if the file cannot be read.
+    """
+    with (
+        closing(open_readonly(path, marker=MARKER, schema_version=SCHEMA_VERSION)) as connection,
+        translate_errors(path),
+    ):
+        is_old = not connection.execute("SELECT 1 FROM sqlite_schema WHERE name = 'point'").fetchall()
+        return [] if is_old else _receipts(connection)
