@@ -8,7 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from dfs_core.encoding.admin_messages import ForgetVersion, MarkKeyRemoved
+from dfs_core.encoding.admin_messages import FindAccess, FindLock, ForgetVersion, MarkKeyRemoved
+from dfs_core.encoding.batch_lookup_messages import FindFiles
 from dfs_core.encoding.codec import MsgpackCodec
 from dfs_core.encoding.control_messages import (
     CollectNow,
@@ -34,6 +35,9 @@ FORWARDED = (
     GetHistory,
     ListDeleted,
     StatKey,
+    FindFiles,
+    FindAccess,
+    FindLock,
     RemoveKeys,
     CopyKey,
     MarkKeyRemoved,

@@ -2,10 +2,11 @@
 
 import os
 import re
+from unittest.mock import patch
 
 import pytest
 
-from dfs_core.errors import NotEnoughCopies
+from dfs_core.errors import NotEnoughCopies, StoreFull
 from dfs_core.server.log_space import LogSpace
 from tests.support.virtual_time import advance_until
 from tests.unit.gateway.conftest import answer
@@ -72,3 +73,17 @@ async def test_only_a_majority_of_the_voters_needs_room(own_world, monkeypatch):
     await own_world.join("full")  # it takes over a vote
     await advance_until(clients[2].status, lambda status: "no files can be added" not in str(status.alarms))
     await clients[2].store("letter", b"x")
+
+
+async def test_s3_deletes_through_a_node_that_has_fallen_behind(own_world, client, answer):
+    await client.create_access("owner", key_id="owner", secret="secret")
+    assert (await answer("PUT", "/box")).status == 200
+    other, _ = [await own_world.client_of(await own_world.join("full")) for _ in range(2)]
+    await advance_until(lambda: len(own_world.node.voters) == 3)
+    with patch.object(own_world.node.full.applier, "apply", side_effect=StoreFull("the disk is full")):
+        await other.store("box/k", b"x")
+        await advance_until(client.status, lambda status: "through this node" in str(status.alarms))
+        await advance_until(other.status, lambda status: status.leader not in ("", str(own_world.node.node_id)))
+        assert (await answer("PUT", "/box/new", b"x")).status == 507
+        assert (await answer("DELETE", "/box/k")).status == 204
+        assert not (await other.page_keys("box/k")).entries
