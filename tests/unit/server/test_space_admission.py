@@ -76,6 +76,7 @@ async def test_only_a_majority_of_the_voters_needs_room(own_world, monkeypatch):
 
 
 async def test_s3_deletes_through_a_node_that_has_fallen_behind(own_world, client, answer):
+    await client.gather()  # as the process of a gateway does
     await client.create_access("owner", key_id="owner", secret="secret")
     assert (await answer("PUT", "/box")).status == 200
     other, _ = [await own_world.client_of(await own_world.join("full")) for _ in range(2)]
