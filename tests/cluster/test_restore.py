@@ -137,6 +137,7 @@ def test_a_restore_has_the_newest_intact_version_of_each_file_and_names_the_earl
         await client.remove(["removed", "deleted"])
         for name in ("replaced 2", "replaced 3", "purged 2", "removed 2", "renamed 2", "temporary 2", "thinned 2"):
             await client.store(name.split()[0], content(name))
+        await client.store("new", content("new 2"))
         await client.move("renamed", "new name")
         await client.move("temporary", "saved")
         _, thinned, _ = [each.version async for each in client.history("thinned")]
@@ -149,15 +150,18 @@ def test_a_restore_has_the_newest_intact_version_of_each_file_and_names_the_earl
         await lose_full_nodes_while_the_vault_lags(cluster, change)
         new = await cluster.restore(sheet, [vault])
         assert {each.key for each in cluster.restored.earlier} == earlier.keys()
-        assert not any(each.current for each in cluster.restored.lost_files)
+        assert [each.key for each in cluster.restored.lost_files if each.current] == ["new"]
         await cluster.start(new)
-        await asyncio.sleep(HOLD_S + 15.0)
+        await asyncio.sleep(15.0)
         wanted = earlier | {"arrived": "arrived 2", "added": "added 2", "kept": "kept 1"}
         assert new.ready.full.catalog.names("", "", 100) == sorted(wanted)
         for key, name in wanted.items():
             assert await cluster.ask(new, new.ready.retrieve(key)) == content(name), key
+        assert cluster.restored.keys == len(wanted)
         assert new.ready.health.state != "LOST"
-        new.ready.full.catalog.check()
+        await cluster.kill(new, silently=False)
+        await cluster.restore(sheet, [vault], at_ms=cluster.restored.restore_point_ms)
+        assert (cluster.restored.keys, cluster.restored.earlier, cluster.restored.lost_files) == (9, (), ())
 
     simulated(tmp_path, scenario, nodes=2, copies=3)
 

@@ -21,7 +21,7 @@ import click
 from dfs_core.cli.commands.force_quorum import REPEAT_REVOCATIONS, force_majority, lift
 from dfs_core.cli.commands.node import capacity_option, data_dir_option, how_to_start, listen_option, zone_option
 from dfs_core.cli.commands.recovery_chunks import import_chunks, rejoin
-from dfs_core.cli.commands.recovery_files import earlier_version_text, files, last_ms
+from dfs_core.cli.commands.recovery_files import earlier_version_text, files, last_ms, restore_point_text
 from dfs_core.cli.data_dir_access import enter_data_dir
 from dfs_core.cli.options import (
     PATH,
@@ -481,6 +481,8 @@ def _describe_snapshot(found: SnapshotSummary) -> list[str]:
             " restore undoes; to restore the newest snapshot instead, add --at 1s"
         )
     lines += [*map(earlier_version_text, found.earlier), *_lost_files(found)]
+    if found.restore_point_ms and (found.earlier or found.lost_files):
+        lines.append(restore_point_text(found.restore_point_ms))
     lines.append(
         f"{counted(len(found.vaults), 'node')} responded: {', '.join(short_id(node) for node in found.vaults)}"
     )

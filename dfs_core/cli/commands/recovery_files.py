@@ -218,6 +218,16 @@ async def _use_earlier_versions(
         await asyncio.to_thread(drop_missing_versions, catalog, found.missing, found.copies)
     for each in found.earlier:
         say(earlier_version_text(each))
+    if incomplete and (point := snapshots.restore_point_before(snapshot.root, at_ms)):
+        say(restore_point_text(point.since_ms))
+
+
+def restore_point_text(since_ms: int) -> str:
+    """Return the line that offers the newest restore point, which reached a vault at `since_ms`, by itself."""
+    at = f"{_local_time(since_ms)}.{since_ms % 1000:03}"
+    return (
+        f"this is the newest complete restore point with the later changes that are intact; without them: --at '{at}'"
+    )
 
 
 def earlier_version_text(earlier: EarlierVersion) -> str:
@@ -327,6 +337,7 @@ def _row(each: SnapshotComparison, arrived: str, note: str) -> tuple[str, ...]:
         ", ".join(changes),
         each.state.source and f"({printable(each.state.source)})",
         note,
+        "(complete restore point)" * each.state.is_restore_point,
         LOOK_HERE * each.is_mass_change,
     )
     text = "  ".join(filter(None, notes))

@@ -32,7 +32,7 @@ import msgspec
 from blake3 import blake3
 
 from dfs_core.catalog.missing_versions import drop_missing_versions
-from dfs_core.catalog.query import CatalogReader
+from dfs_core.catalog.query import VERSION_MAX, CatalogReader
 from dfs_core.catalog.snapshot import (
     SnapshotInfo,
     begin_log,
@@ -71,7 +71,7 @@ from dfs_core.errors import (
 )
 from dfs_core.limits import ASK_CHUNKS_MAX, FILE_BYTES_MAX, SNAPSHOTS_KEPT
 from dfs_core.model.file_version import Version
-from dfs_core.model.ids import Address, NodeId
+from dfs_core.model.ids import Address, NodeId, is_hidden
 from dfs_core.model.layout import FEATURE_LEVEL, Layout
 from dfs_core.model.member import check_listen, check_zone
 from dfs_core.model.raft_types import COMMAND, CONFIGURATION, Configuration, LogEntry
@@ -249,6 +249,7 @@ class SnapshotSummary:
     removed_later: int = 0  # if the newest snapshot differs from this one only by removed files, their number
     silent: tuple[str, ...] = ()  # vaults that did not respond, and may have the missing chunks
     earlier: tuple[EarlierVersion, ...] = ()  # the files that get an earlier version; they are not in `lost_files`
+    restore_point_ms: int = 0  # if the newest restore point is an older snapshot, the time that selects it
 
 
 @dataclass(frozen=True, slots=True)
@@ -441,20 +442,47 @@ async def restore_catalog(
             else:
                 candidates = await _snapshots_until(snapshots, request)
                 rescued, removed = await rescue_catalog(sheet, candidates, survivors, temporary, catalog), 0
-            search = EarlierVersionSearch(sheet, snapshots, catalog, rescued.root.epoch)
-            with closing(await asyncio.to_thread(CatalogReader, catalog)) as reader:
-                lost = await lost_versions(reader, survivors.lacking)
-                older = snapshots.before(rescued.pointer.root, request.at_ms)
-                replacements = await search.run([each.key for each in lost if each.current], older)
-                vaults, silent = tuple(str(each.node) for each in survivors.found), _silent_vaults(survivors)
-                if silent and len(silent) >= (await asyncio.to_thread(reader.layout)).copies_by_kind()[0]:
-                    replacements = Replacements()  # the missing chunks may be just where they belong
-                lost = tuple(each for each in lost if (each.key, each.number) not in replacements.missing)
-                found = await asyncio.to_thread(summarize, reader, rescued, vaults, lost)
-        found = replace(found, removed_later=removed, silent=silent, earlier=tuple(replacements.earlier))
+            found, replacements = await _complete(sheet, survivors, snapshots, rescued, catalog, request.at_ms)
+        found = replace(found, removed_later=removed)
         index, term = max(survivors.revision, rescued.snapshot.index), rescued.snapshot.term
         is_chosen = request.at_ms is not None
         return InstalledSnapshot(found, rescued, index, term, survivors.generation, is_chosen, replacements)
+
+
+async def _complete(
+    sheet: RecoverySheet,
+    survivors: Survivors,
+    snapshots: VaultSnapshots,
+    rescued: RescuedCatalog,
+    catalog: Path,
+    at_ms: int | None,
+) -> tuple[SnapshotSummary, Replacements]:
+    """Decide what becomes of the incomplete versions in the installed `catalog`, and summarize the result.
+
+    Files get an earlier version if there is one, and versions from after the restore point are left out. Any other
+    incomplete version stays, since it may only have lost a chunk, which its original or an old disk can supply.
+    """
+    root, search = rescued.pointer.root, EarlierVersionSearch(sheet, snapshots, catalog, rescued.root.epoch)
+    point = snapshots.restore_point_before(root, at_ms)
+    with closing(await asyncio.to_thread(CatalogReader, catalog)) as reader:
+        lost = await lost_versions(reader, survivors.lacking)
+        replacements = await search.run([each.key for each in lost if each.current], snapshots.before(root, at_ms))
+        silent = _silent_vaults(survivors)
+        if silent and len(silent) >= (await asyncio.to_thread(reader.layout)).copies_by_kind()[0] and not point:
+            replacements = Replacements()  # the missing chunks may be just where they belong
+        lost = tuple(each for each in lost if (each.key, each.number) not in replacements.missing)
+        last = await asyncio.to_thread(reader.newest_version, point.taken_at) if point else VERSION_MAX
+        left_out = [each for each in lost if each.number > last]
+        vaults = tuple(str(survivor.node) for survivor in survivors.found)
+        found = await asyncio.to_thread(summarize, reader, rescued, vaults, lost)
+    replacements.missing.update((each.key, each.number) for each in left_out)
+    return replace(
+        found,
+        keys=found.keys - sum(each.current and not is_hidden(each.key) for each in left_out),
+        silent=silent,
+        earlier=tuple(replacements.earlier),
+        restore_point_ms=point.since_ms if point else 0,
+    ), replacements
 
 
 async def _rescue_default(

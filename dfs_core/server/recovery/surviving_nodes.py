@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Self
 
@@ -16,18 +17,21 @@ from dfs_core.encoding.peer_messages import (
     AskArrivals,
     AskChunks,
     AskMembers,
+    AskReceipts,
     AskRecovery,
     ChunkFollows,
     ChunksHeld,
     FetchChunk,
     MemberRecord,
     MembersKnown,
+    ReceiptsTold,
     RecoveryKept,
 )
 from dfs_core.errors import ChunkNotFound, DfsError, InvalidInput, NotFound, PeerUnreachable, RemoteProtocolError
 from dfs_core.limits import SEALED_BYTES_MAX
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.member import split_host_port
+from dfs_core.model.receipt import Receipt
 from dfs_core.server.recovery.vault_sources import Arrival
 from dfs_core.transport.hello import Hello, HelloFields
 from dfs_core.transport.link import Link, connect_tls
@@ -270,6 +274,17 @@ class Survivors:
         response = await survivor.link.call(AskArrivals(skip), timeout_s=REQUEST_TIMEOUT_S)
         assert isinstance(response, ArrivalsTold)
         return response.arrivals
+
+    async def receipts(self) -> list[Receipt]:
+        """Return the receipts of the restore points on these nodes. Vaults of older releases have none."""
+        found: list[Receipt] = []
+        for survivor in self.found:
+            if survivor.role == "vault":
+                with suppress(DfsError):
+                    told = await survivor.link.call(AskReceipts(), timeout_s=REQUEST_TIMEOUT_S)
+                    assert isinstance(told, ReceiptsTold)
+                    found += told.receipts
+        return found
 
     async def fetch(self, address: Address, *, verify: bool = True) -> bytes | bytearray:
         """Fetch one encrypted chunk and verify it against its address.

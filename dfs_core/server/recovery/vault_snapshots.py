@@ -16,7 +16,7 @@ from __future__ import annotations
 import asyncio
 import shutil
 import struct
-from collections import OrderedDict
+from collections import Counter, OrderedDict
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -30,6 +30,7 @@ from dfs_core.catalog.untrusted_snapshot import Difference, Totals, check_untrus
 from dfs_core.crypto.recovery import ROOT_MARKER, RecoverySheet, number_of_root
 from dfs_core.errors import ChunkNotFound, DfsError, IntegrityError, NotFound, StoreFull
 from dfs_core.model.ids import Address
+from dfs_core.model.receipt import Receipt
 from dfs_core.replication.snapshot_content import Root, fetch_snapshot, open_snapshot_root
 from dfs_core.server.recovery.directory_catalogs import copy_catalog
 from dfs_core.server.recovery.vault_sources import Arrival, VaultSource
@@ -60,6 +61,8 @@ class VaultSnapshot:
     since_ms: int  # when its root arrived; if that is unknown, when it was taken, by the clock of the node that took it
     taken_ms: int  # when it was taken, by the clock of the node that took it; unlike `since_ms`, this can be forged
     source: str = ""  # if it is a catalog in a data directory: its path. `since_ms` is then its newest version's time
+    taken_at: int = 0  # log index
+    is_restore_point: bool = False  # the vaults have issued receipts for it, and keep it without a time limit
 
     def __str__(self) -> str:
         return self.source or f"snapshot {self.number}"
@@ -116,6 +119,15 @@ class VaultSources:
             except DfsError:
                 return set()
         return left
+
+    async def complete_roots(self) -> set[bytes]:
+        """Return the roots of the restore points of which the sources have every part, according to their receipts."""
+        intact: list[Receipt] = []
+        for source in self._sources:
+            with suppress(DfsError):
+                intact += [each for each in await source.receipts() if each.is_intact]
+        parts = Counter(each.offer for each in intact)
+        return {each.root for each in intact if parts[each.offer] >= len(each.vaults)}
 
     async def arrivals(self) -> list[Arrival]:
         """Return the root chunks of all snapshots, oldest first, each with the time when it first reached any vault."""
@@ -191,8 +203,12 @@ class VaultSnapshots:
                 last = number if number < NUMBERS_MAX else last
                 since_ms = arrival.arrived_ms or content.taken_ms
                 taken_ms = min(content.taken_ms or since_ms, since_ms)
-                self.snapshots.append(VaultSnapshot(arrival.root, number, epoch, content.size, since_ms, taken_ms))
-        arrived = _with_unique_times([*self.snapshots, *self._copied])
+                self.snapshots.append(
+                    VaultSnapshot(arrival.root, number, epoch, content.size, since_ms, taken_ms, "", content.taken_at)
+                )
+        complete = await self.sources.complete_roots() if self.snapshots else set()
+        marked = (replace(state, is_restore_point=state.root.digest in complete) for state in self.snapshots)
+        arrived = _with_unique_times([*marked, *self._copied])
         self._copied = {arrived[state]: path for state, path in self._copied.items()}
         self.snapshots = _in_order_taken(arrived.values())
         if not self.snapshots:
@@ -271,13 +287,18 @@ class VaultSnapshots:
         return path
 
     def before(self, root: Address, at_ms: int | None) -> list[VaultSnapshot]:
-        """Return a few of the snapshots that were taken before the one with this `root`, newest first.
+        """Return a selection of the snapshots from before the one with this `root`, newest first.
 
         With `at_ms`, only those that had arrived by then are considered.
         """
         older = list(takewhile(lambda state: state.root != root, self.snapshots))
         older = [state for state in older if not state.source and (at_ms is None or state.since_ms <= at_ms)]
-        return [older[at] for at in reversed(overview_indexes(len(older)))]
+        return _selection(older)[::-1]
+
+    def restore_point_before(self, root: Address, at_ms: int | None) -> VaultSnapshot | None:
+        """Return the newest restore point, unless it is the snapshot with this `root`, or `before` does not list it."""
+        newest = next((state for state in reversed(self.snapshots) if state.is_restore_point), None)
+        return newest if newest in self.before(root, at_ms) else None
 
     async def compare(self, state: VaultSnapshot, earlier: VaultSnapshot | None) -> SnapshotComparison:
         """Count the files in snapshot `state`, and the changes since `earlier`.
@@ -301,8 +322,7 @@ class VaultSnapshots:
         """
         found: list[SnapshotComparison] = []
         usable = list(self.snapshots)
-        shown = overview_indexes(len(usable))
-        waiting = [state for at, state in enumerate(usable) if at in shown or state.source]
+        waiting = _selection(usable)
         for reading in range(CATALOG_READS_MAX):
             if not waiting:
                 break
@@ -379,6 +399,13 @@ def _in_order_taken(arrived: Iterable[VaultSnapshot]) -> list[VaultSnapshot]:
             place -= 1
         ordered.insert(place, state)
     return ordered
+
+
+def _selection(states: Sequence[VaultSnapshot]) -> list[VaultSnapshot]:
+    """Return the snapshots of `overview_indexes`, the newest restore point, and the catalogs from data directories."""
+    points = [at for at, state in enumerate(states) if state.is_restore_point]
+    chosen = {*overview_indexes(len(states)), *points[-1:]}
+    return [state for at, state in enumerate(states) if at in chosen or state.source]
 
 
 def overview_indexes(count: int) -> list[int]:

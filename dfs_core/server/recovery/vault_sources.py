@@ -13,6 +13,7 @@ from typing import Protocol
 from dfs_core.disk import presence
 from dfs_core.errors import InvalidInput, StoreError
 from dfs_core.model.ids import Address, ClusterId
+from dfs_core.model.receipt import Receipt
 from dfs_core.server.config import CONFIG_NAME, OBJECTS_NAME, chunks_setting
 from dfs_core.store.data_dir import marker_of
 from dfs_core.store.object_url import ObjectUrl
@@ -40,6 +41,7 @@ class VaultSource(Protocol):
     async def fetch(self, address: Address, *, verify: bool = True) -> bytes | bytearray: ...
     async def lacking(self, addresses: Sequence[bytes]) -> set[bytes]: ...
     async def arrivals(self) -> Sequence[Arrival]: ...
+    async def receipts(self) -> Sequence[Receipt]: ...
 
 
 class DirectVaultSource:
@@ -77,6 +79,10 @@ class DirectVaultSource:
         """Return the snapshot roots that this vault has received, with their arrival times."""
         found = await asyncio.to_thread(self._reader.arrivals)
         return [Arrival(root.address, int(root.wall_s * 1000)) for root in found]
+
+    async def receipts(self) -> Sequence[Receipt]:
+        """Return the receipts of the vault's restore points. A vault of an older release has none."""
+        return await asyncio.to_thread(self._reader.restore_points)
 
 
 def _wrong_cluster(location: str, owner: str, cluster: ClusterId) -> InvalidInput:
