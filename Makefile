@@ -15,7 +15,7 @@ unexport PYTEST_ADDOPTS PYTEST_PLUGINS PYTEST_DISABLE_PLUGIN_AUTOLOAD PYTHONPATH
 # Without .pyc files, every node and command recompiles the whole program, which doubles a node's startup time.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help build packages test-packages run test integration models search quick check newest lowest lint docs moving emergencies systemd simulate recoveries months dashboards space ablation mutants thrash bench screenshots wheel clean
+.PHONY: help build packages test-packages run test integration models search quick check newest lowest lint docs moving emergencies systemd simulate recoveries vaults months dashboards space ablation mutants thrash bench screenshots wheel clean
 
 help:
 	@echo "make run          start three local nodes and open the dashboard"
@@ -40,6 +40,7 @@ help:
 	@echo "make simulate     simulate SEEDS=1000 clusters in virtual time: crashes, network cuts, data loss, bad disks;"
 	@echo "                  with LOG=seeds.txt, an interrupted run resumes where it stopped"
 	@echo "make recoveries   simulate emergencies and their documented recovery on SEEDS=1000 clusters; also takes LOG"
+	@echo "make vaults       restore from copies of the vaults of SEEDS=1000 simulated clusters; also takes LOG"
 	@echo "make months       simulate people who work in a synced folder, SEEDS=1000 times"
 	@echo "make dashboards   compare the dashboard with the command line on real nodes, SEEDS=20 times (a minute each)"
 	@echo "make space        add and delete data on small disks, and check the space account, SEEDS=20 times (two minutes each)"
@@ -167,6 +168,9 @@ simulate: $(INSTALLED_TEST)
 
 recoveries: $(INSTALLED_TEST)
 	$(BIN)/python -m tests.simulation.seeds 1-$(SEEDS) --recovery $(if $(LOG),--log $(LOG))
+
+vaults: $(INSTALLED_TEST)
+	$(BIN)/python -m tests.simulation.seeds 1-$(SEEDS) --vaults $(if $(LOG),--log $(LOG))
 
 months: $(INSTALLED_TEST)
 	$(BIN)/python -m tests.sync_model 1-$(SEEDS) $(if $(LOG),--log $(LOG))

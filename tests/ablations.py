@@ -143,6 +143,10 @@ tests/simulation/test_witness.py::test_without_each_rule_of_the_witness_some_see
     witness: it transfers leadership to a full node
 tests/unit/replication/test_member_list.py::test_without_the_liveness_check_a_change_of_voters_stops_the_cluster
     a voter is demoted only if a majority of the others is reachable
+tests/simulation/test_vault_copies.py::test_without_each_rule_a_restore_point_is_incomplete
+    restore points: a vault completes one only when it has all chunks
+    restore points: the newest is kept without a time limit
+    restore points: the hold of an earlier one begins when it is superseded
 tests/cluster/test_vault_hold.py::test_without_the_hold_files_are_lost
     a vault keeps deleted chunks in its deletion hold
 tests/cluster/test_vault_hold.py::test_if_a_vault_recorded_only_the_newest_snapshot_files_would_be_lost

@@ -155,6 +155,15 @@ class RecoveryCluster(SimCluster):
 
         return put_back
 
+    def adopt(self, copies: Sequence[SimNode], offset: int) -> None:
+        """Use stopped copies of another cluster's machines instead of calling `found`.
+
+        `offset` keeps the processes and new machines apart from those of all other clusters in the loop.
+        """
+        self.nodes, self._last_number = list(copies), offset
+        for node in copies:
+            node.starts = offset
+
     def copy_machine(self, node: SimNode) -> SimNode:
         """Add a stopped machine with a copy of the data directory and the chunks of `node`."""
         self._last_number += 1

@@ -3,6 +3,7 @@
     python -m tests.simulation.seeds 7                          run one seed and print its trace and statistics
     python -m tests.simulation.seeds 1-20000 --log seeds.txt    run the seeds that `seeds.txt` does not list yet
     python -m tests.simulation.seeds 1-2000 --recovery          simulate emergencies and their recovery instead
+    python -m tests.simulation.seeds 1-500 --vaults             restore from copies of the vaults instead
 
 The exit code is 1 if a seed fails.
 """
@@ -25,6 +26,7 @@ from dfs_core.errors import DfsError
 from tests.simulation.attacks import attack
 from tests.simulation.emergencies import simulate_recovery
 from tests.simulation.simulation import simulate
+from tests.simulation.vault_copies import simulate_vaults
 
 _FAILURES = (AssertionError, DfsError, ExceptionGroup, RuntimeError, LookupError, TypeError, ValueError, OSError)
 _PROGRESS_EVERY = 100  # seeds between two progress lines
@@ -42,13 +44,14 @@ class SeedResult:
 
 
 def try_seed(seed: int, fault_phase_s: float | None = None, *, kind: str = "faults") -> SeedResult:
-    """Run one seed and return a failure instead of raising it. `kind` is "faults", "attack" or "recovery"."""
+    """Run one seed and return a failure instead of raising it. `kind` is "faults", "attack", "recovery" or "vaults"."""
     began = time.process_time()
     try:
         if kind == "attack":
             trace = attack(seed)
             return SeedResult(seed, "", time.process_time() - began, trace[:16])
-        stats, trace = simulate_recovery(seed) if kind == "recovery" else simulate(seed, fault_phase_s=fault_phase_s)
+        others = {"recovery": simulate_recovery, "vaults": simulate_vaults}
+        stats, trace = others[kind](seed) if kind in others else simulate(seed, fault_phase_s=fault_phase_s)
     except _FAILURES:
         return SeedResult(seed, traceback.format_exc(), time.process_time() - began)
     return SeedResult(seed, "", time.process_time() - began, f"{trace[:16]} {stats}")
@@ -122,7 +125,11 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.simulation.seeds")
     parser.add_argument("seeds", help="a seed, or a range such as 1-20000")
     parser.add_argument("--storm", type=float, metavar="SECONDS", help="duration of the faults, in virtual time")
-    for kind, what in (("attack", "an attacker's requests"), ("recovery", "emergencies and their recovery")):
+    for kind, what in (
+        ("attack", "an attacker's requests"),
+        ("recovery", "emergencies and their recovery"),
+        ("vaults", "restores from copies of the vaults"),
+    ):
         parser.add_argument(f"--{kind}", dest="kind", action="store_const", const=kind, help=f"simulate {what}")
     parser.set_defaults(kind="faults")
     parser.add_argument("--cores", type=int, default=os.cpu_count() or 1)

@@ -29,6 +29,7 @@ from dfs_core.limits import (
     LOG_KEPT_BYTES,
     SEAL_OVERHEAD_BYTES,
 )
+from dfs_core.model.file_version import Version
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.layout import LEVEL_COMPRESSION
 from dfs_core.model.placement import holders
@@ -114,6 +115,11 @@ async def restore_with_sheet(sheet, newest_first, survivors):
 
     Only the chunks of `survivors` are read, so the nodes need not be running.
     """
+    return {version.key: version.number for version, _ in await restored_files(sheet, newest_first, survivors)}
+
+
+async def restored_files(sheet, newest_first, survivors) -> list[tuple[Version, bytes]]:
+    """Restore like `restore_with_sheet`, and return each current version with its content."""
     source = SurvivingChunks([node.store.chunks for node in survivors])
     with tempfile.TemporaryDirectory(prefix="dfs-disaster-") as name:
         folder = Path(name)
@@ -123,12 +129,13 @@ async def restore_with_sheet(sheet, newest_first, survivors):
             lost = await lost_versions(catalog, source.lacking)
             assert not lost, f"cannot be restored from nodes {[node.number for node in survivors]}: {lost}"
             files = FileReader(cluster=sheet.cluster, secrets=lambda: sheet.secrets, chunks=source, catalog=catalog)
-            found = {}
+            found = []
             for listed in await asyncio.to_thread(catalog.list, limit=100_000):
                 version = catalog.current(listed.key)
                 assert version is not None
                 await check_file(files, version)
-                found[version.key] = version.number
+                parts = files.stream(await files.open(version), 0, None)
+                found.append((version, b"".join([bytes(part) async for part in parts])))
             return found
         finally:
             catalog.close()
