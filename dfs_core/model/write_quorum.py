@@ -30,6 +30,11 @@ class WriteQuorum:
         return len(self._holding) >= self.needed
 
     @property
+    def has_spare_node(self) -> bool:
+        """Whether the quorum could still be reached if one more node failed."""
+        return len(self._holding) + len(self._in_progress) + len(self._untried) > self.needed
+
+    @property
     def holding(self) -> tuple[NodeId, ...]:
         """The nodes that have the chunk on disk."""
         return tuple(self._holding)

@@ -48,6 +48,7 @@ def crash_during_an_upload(free: Callable[[SimCluster], Awaitable[None]], *, of_
         crashing = leader if of_leader else follower
         _, lost = await until_commit(cluster, crashing, LOST)
         gate, running = await until_commit(cluster, other, RUNNING)
+        await asyncio.sleep(1.0)  # for the copies beyond the write quorum
         await cluster.kill(crashing, silently=False)
         await asyncio.gather(lost, return_exceptions=True)
         await cluster.start(crashing)

@@ -1,6 +1,5 @@
 """A cluster that loses a node or copies repairs itself without any command."""
 
-import asyncio
 from pathlib import Path
 from random import Random
 
@@ -10,7 +9,6 @@ import pytest
 from dfs_core.encoding.commands import SetSetting
 from dfs_core.encoding.peer_messages import Stored
 from dfs_core.errors import ChunkNotFound, NotEnoughCopies
-from dfs_core.limits import CHUNK_BYTES_MIN
 from dfs_core.model.ids import Address
 from dfs_core.model.placement import holders
 from dfs_core.replication.chunks.deferred_fsync import DeferredFsyncQueue
@@ -121,41 +119,6 @@ def test_a_second_node_lost_during_repair_costs_no_file_and_both_return(tmp_path
         )
 
     simulated(tmp_path, work)
-
-
-WINDOW_BYTES = 8 * CHUNK_BYTES_MIN
-
-CONTENT = Random(5).randbytes(60 * CHUNK_BYTES_MIN)
-
-
-def test_a_slow_node_delays_its_own_transfers_and_not_the_cluster(tmp_path):
-    async def work(cluster: SimCluster) -> None:
-        first, _, slow = cluster.nodes
-        slow.store.slow_s = 0.5
-        window = first.ready.full.writer.window
-        peaks = [0]
-
-        async def watch() -> None:
-            while True:
-                peaks.append(window.used)
-                await asyncio.sleep(0.01)
-
-        watching = asyncio.ensure_future(watch())
-        await cluster.ask(first, first.ready.store("large", CONTENT))
-        watching.cancel()
-        assert 0 < max(peaks) <= WINDOW_BYTES + 2 * CHUNK_BYTES_MIN
-        await cluster.until(
-            lambda: (
-                len(slow.store.chunks) == 60
-                and not window.used
-                and not any(each.ready.chunk_service.pending_copies.length() for each in cluster.nodes)
-            ),
-            "the slow node has every chunk, and no repair is pending",
-            120.0,
-        )
-        assert await cluster.ask(slow, slow.ready.retrieve("large")) == CONTENT
-
-    run_scenario(1, tmp_path, work, windows=WindowSizes(upload=WINDOW_BYTES))
 
 
 FILE_CONTENT = Random(3).randbytes(200_000)

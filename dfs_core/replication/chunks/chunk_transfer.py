@@ -2,12 +2,15 @@
 
 Write path: an upload (`files/chunk_batch.py`) calls `held_by_targets` to find out which chunks their holders already
 have, and then `replicate` to send the rest. `send_plans` chooses the nodes, a `WriteQuorum` counts the copies of each
-chunk, and the future `OutgoingChunk.durable` resolves when the quorum is reached. An unreachable holder is replaced by
-the next node in the chunk's placement order.
+chunk, and the future `OutgoingChunk.durable` resolves when the quorum is reached. A holder that is unreachable or has
+fallen behind (`lagging_holders.py`) is replaced by the next node in the chunk's placement order.
 
 Read path: `fetch` reads the local copy if there is one, and otherwise tries the holders, nearest first. If a copy is
 damaged or missing, it moves on to the next holder and has the first one check its copy. It returns correct data or
-raises. A node that should hold the chunk keeps what it has fetched (`arrivals.py`).
+raises. If a holder or the local disk is slow, the next holder is queried as well. A node that should hold the chunk
+keeps what it has fetched (`arrivals.py`).
+
+A call of the local chunk store does not end when it is cancelled. Neither path may wait for one that it has given up.
 
 Chunks are immutable and can be verified against their address. All copies are therefore equivalent, and neither path
 needs consensus.
@@ -17,11 +20,22 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import (
+    AsyncGenerator,
+    Awaitable,
+    Callable,
+    Collection,
+    Coroutine,
+    Iterable,
+    Iterator,
+    Mapping,
+    Sequence,
+)
 from contextlib import aclosing, suppress
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import accumulate
-from typing import NamedTuple, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 from dfs_core.encoding.message_base import Message
 from dfs_core.encoding.peer_messages import (
@@ -42,7 +56,9 @@ from dfs_core.errors import (
     DfsError,
     NotEnoughCopies,
     PeerError,
+    PeerTimeout,
     PeerUnreachable,
+    StoreError,
     StoreFull,
 )
 from dfs_core.limits import ASK_CHUNKS_MAX, KIB, RECONNECT_WAIT_S, SEALED_BYTES_MAX
@@ -54,6 +70,7 @@ from dfs_core.model.write_quorum import WriteQuorum
 from dfs_core.replication.chunks.arrivals import Arrivals, Claim, ReadCopyWriter
 from dfs_core.replication.chunks.deferred_fsync import DeferredCopyTracker, query_held
 from dfs_core.replication.chunks.gc_fence import GcFence
+from dfs_core.replication.chunks.lagging_holders import SAMPLE_S, LaggingHolders, Urgency
 from dfs_core.replication.chunks.local_copies import which_intact
 from dfs_core.replication.chunks.pins import ChunkPins
 from dfs_core.replication.chunks.reported_space import ReportedSpace
@@ -93,6 +110,7 @@ RECONNECT_POLL_S = 0.2  # between checks whether a node has reconnected
 
 
 DamagedCallback = Callable[[NodeId, Address, str], None]
+Batch = dict[Address, bytes | memoryview]
 
 
 class ReconnectWait:
@@ -202,7 +220,9 @@ class ChunkManager:
             referenced=referenced,
             restored=restored,
         )
-        self._checks: set[asyncio.Task[None]] = set()
+        self.lagging = LaggingHolders(self.reachable, self.distance)
+        self._background: set[asyncio.Task[Any]] = set()
+        self._overtaken_reads: set[asyncio.Task[Any]] = set()  # of the local disk, which have still not ended
         self._slow_until: dict[NodeId, float] = {}  # holders that lost a hedged read, and until when to avoid them
 
     def reachable(self) -> frozenset[NodeId]:
@@ -226,33 +246,79 @@ class ChunkManager:
         `settle`, peers first flush copies that an interrupted upload left without fsync, so that these count and are
         not sent again. With `verify`, each node reads its copies, and a damaged one is replaced instead of counted.
         """
-        targets = sorted(set(nodes))
-        responses = await asyncio.gather(
-            *(self._query_node(each, addresses, as_of, settle, verify) for each in targets)
-        )
-        return {node: response for node, response in zip(targets, responses, strict=True) if response is not None}
+        held: dict[NodeId, set[Address]] = {}
+
+        async def query(node: NodeId) -> None:
+            querying = self._query_node(node, addresses, as_of, settle, verify)
+            with suppress(DfsError):
+                held[node] = await (self.unless_disk_hangs(querying) if node == self.node else querying)
+
+        await asyncio.gather(*map(query, sorted(set(nodes))))
+        return dict(sorted(held.items()))
+
+    async def unless_disk_hangs(self, work: Coroutine[Any, Any, Item]) -> Item:
+        """Return the result of `work` on the local chunk store. Raises StoreError if this node falls behind first."""
+        task = self._in_background(asyncio.create_task(work))
+        self.lagging.track(self.node, task, partial(self._need_of_one, 1))
+        while not (await asyncio.wait([task], timeout=ASK_TIMEOUT_S))[0]:
+            if self.lagging.is_behind(self.node):
+                raise StoreError("this node's disk does not respond")
+        return task.result()
+
+    async def held_for_upload(
+        self,
+        addresses: Sequence[Address],
+        nodes: Iterable[NodeId],
+        as_of: int,
+        *,
+        needed: int,
+        spare: int,
+        verify: bool,
+    ) -> dict[NodeId, set[Address]]:
+        """Query nodes like `held_by` with `settle`, but omit those that are or fall behind.
+
+        `needed` is the upload's write quorum, which it can reach without any `spare` of `nodes`.
+        """
+        nodes, is_behind = set(nodes), self.lagging.is_behind
+        queries = {
+            node: asyncio.create_task(self._query_node(node, addresses, as_of, True, verify))
+            for node in sorted(nodes)
+            if not is_behind(node)
+        }
+
+        def need() -> Urgency:
+            is_extra = len(nodes) - sum(query.done() for query in queries.values()) <= spare
+            return Urgency.EXTRA if is_extra else self._need_of_one(needed)
+
+        for node, query in queries.items():
+            self.lagging.track(node, query, need)
+        with self.lagging.waiting():
+            while awaited := [query for node, query in queries.items() if not query.done() and not is_behind(node)]:
+                await asyncio.wait(awaited, timeout=SAMPLE_S)
+        ended = ((node, query) for node, query in queries.items() if query.done())
+        return {node: query.result() for node, query in ended if not isinstance(query.exception(), DfsError)}
+
+    def _need_of_one(self, needed: int) -> Urgency:
+        return Urgency.REPLACEABLE if len(self.reachable()) > needed else Urgency.REQUIRED
 
     async def _query_node(
-        self, node: NodeId, addresses: Sequence[Address], as_of: int, settle: bool, verify: bool = False
-    ) -> set[Address] | None:
+        self, node: NodeId, addresses: Sequence[Address], as_of: int, settle: bool, verify: bool
+    ) -> set[Address]:
         held: set[Address] = set()
         timeout_s = FETCH_TIMEOUT_S if verify else ASK_TIMEOUT_S
-        try:
-            if node == self.node:
-                await self.fence.wait_for(as_of)
-            for start in range(0, len(addresses), ASK_CHUNKS_MAX):
-                part = addresses[start : start + ASK_CHUNKS_MAX]
-                if node != self.node:
-                    response = await query_held(
-                        self.peers, node, part, as_of, settle=settle, verify=verify, timeout_s=timeout_s
-                    )
-                elif verify:
-                    response = await which_intact(self.store, part, self._damaged_here)
-                else:
-                    response = await self.store.which(part)
-                held.update(address for address, has in zip(part, response, strict=False) if has)
-        except DfsError:
-            return None
+        if node == self.node:
+            await self.fence.wait_for(as_of)
+        for start in range(0, len(addresses), ASK_CHUNKS_MAX):
+            part = addresses[start : start + ASK_CHUNKS_MAX]
+            if node != self.node:
+                response = await query_held(
+                    self.peers, node, part, as_of, settle=settle, verify=verify, timeout_s=timeout_s
+                )
+            elif verify:
+                response = await which_intact(self.store, part, self._damaged_here)
+            else:
+                response = await self.store.which(part)
+            held.update(address for address, has in zip(part, response, strict=False) if has)
         return held
 
     async def _damaged_here(self, address: Address, text: str) -> None:
@@ -271,12 +337,13 @@ class ChunkManager:
         """
         plans = self.send_plans(addresses, needed, copies)
         targets = {node for order, count in plans.values() for node in order[:count]}
+        spare = min(len(order[:count]) for order, count in plans.values()) - needed
         if self.node in targets and (size_bytes <= SKIP_QUERY_BYTES or not any(map(self.distance, targets))):
-            local = await self._query_node(self.node, addresses, as_of, settle=True)
-            if local is not None and not local:
+            local = await self.held_for_upload(addresses, [self.node], as_of, needed=needed, spare=spare, verify=False)
+            if local.get(self.node) == set():
                 return {}
         self.peers.prepare(filter(self.distance, targets))
-        return await self.held_by(addresses, targets, as_of, settle=True, verify=True)
+        return await self.held_for_upload(addresses, targets, as_of, needed=needed, spare=spare, verify=True)
 
     def prepare(self, count: int) -> None:
         """Open extra data connections to high-latency nodes early, while `count` chunks are still being encrypted.
@@ -349,12 +416,13 @@ class ChunkManager:
         copies: int = 0,
         contiguous: memoryview | None = None,
         fsync_all: bool = True,
+        left_behind: Callable[[asyncio.Task[bool]], None] = lambda _: None,
     ) -> None:
-        """Send distinct chunks to their holders in parallel, and return when all sends have ended.
+        """Send distinct chunks to their holders in parallel, and return when the sends have ended or were given up.
 
-        Chunks for the same holder share a message. A holder that fails is replaced by the next node in placement order.
-        Holders that end up without a copy are reported to `on_missing`. The chunks' data must not change until this
-        returns.
+        Chunks for the same holder share a message. A holder that fails or falls behind is replaced by the next node in
+        placement order. Holders that end up without a copy are reported to `on_missing`. The chunks' data must not
+        change until this returns, and until each send that it has passed to `left_behind` has ended.
 
         Each chunk's `durable` future resolves as soon as `needed` copies are durable. It fails with NotEnoughCopies if
         all sends have ended without that and no unreachable node reconnects in time.
@@ -366,7 +434,7 @@ class ChunkManager:
         - If `fsync_all` is false, holders may defer the fsync of copies beyond `needed`. `ChunkPlacement.deferred`
           names these holders, and the caller must pass them to `self.deferred.expect`.
         """
-        await _Replication(self, outgoing, known, needed, as_of, copies, contiguous).run(fsync_all=fsync_all)
+        await _Replication(self, outgoing, known, needed, as_of, copies, contiguous).run(fsync_all, left_behind)
 
     async def replicate_one(
         self, address: Address, data: memoryview | bytes, needed: int, as_of: int, *, copies: int = 0
@@ -413,41 +481,89 @@ class ChunkManager:
                 if not await reconnect.wait_for_any(frozenset(lost)):
                     raise
 
-    async def fetch_many(self, sizes: Mapping[Address, int]) -> dict[Address, bytes | memoryview]:
+    async def fetch_many(self, sizes: Mapping[Address, int]) -> Batch:
         """Fetch many small chunks with one read from the local chunk store and one request per holder.
 
         `sizes` maps each address to the chunk's encrypted size. The data is not verified. Chunks that could not be
         fetched this way are left out of the result; call `fetch` for those, which tries all nodes and raises a specific
         error.
         """
-        addresses = list(sizes)
-        try:
-            own = await self.store.get_many(addresses)
-            found: dict[Address, bytes | memoryview] = {
-                address: data for address, data in zip(addresses, own, strict=True) if data is not None
-            }
-            rest = [address for address in addresses if address not in found]
-            here = await self.store.which(rest) if rest else []
-        except DfsError:  # a local disk error; `fetch` will try the other nodes
-            return {}
-        absent = [address for address, is_here in zip(rest, here, strict=True) if not is_here]
+        if self._avoids_own_disk() or self.node not in self.reachable():
+            return await self._fetch_batches(sizes, frozenset())
+        reading = asyncio.create_task(self._get_many_here(list(sizes)))
+        if (from_others := await self._hedge_batch(self.node, reading, sizes, frozenset())) is not None:
+            return from_others
+        found, absent = reading.result()
         if not absent:
             return found
         copies, layout = await self.target_copies.for_chunks(absent), self.layout()
         absent = [address for address in absent if self.arrivals.get(address) is None]  # `fetch` waits for the others
         missing = [each for each in absent if self.node in holders(each.digest, layout, copies.get(each, 0))]
         with self.arrivals.claimed(missing) as claims:
-            responses = await asyncio.gather(
-                *(
-                    self._get_many(node, part, sum(map(sizes.__getitem__, part)))
-                    for node, addresses in self._group_by_nearest(absent, copies).items()
-                    for part in _message_batches(addresses, sizes.__getitem__)
-                )
+            fetched = await self._request_batches(self._group_by_nearest(absent, copies), sizes, frozenset())
+            self._read_copies.keep(fetched, claims)
+        return found | fetched
+
+    async def _get_many_here(self, addresses: Sequence[Address]) -> tuple[Batch, list[Address]]:
+        """Return the small chunks that the local chunk store has, and the addresses of which it has no copy."""
+        try:
+            own = await self.store.get_many(addresses)
+            found: Batch = {address: data for address, data in zip(addresses, own, strict=True) if data is not None}
+            rest = [address for address in addresses if address not in found]
+            here = await self.store.which(rest) if rest else []
+        except DfsError:  # a local disk error; `fetch` will try the other nodes
+            return {}, []
+        return found, [address for address, is_here in zip(rest, here, strict=True) if not is_here]
+
+    async def _fetch_batches(self, sizes: Mapping[Address, int], slow: frozenset[NodeId]) -> Batch:
+        """Fetch small chunks from the nearest peers other than the `slow` ones, which are still being waited for."""
+        addresses = list(sizes)
+        by_holder = self._group_by_nearest(addresses, await self.target_copies.for_chunks(addresses), slow)
+        if slow and any(map(self.distance, by_holder)):
+            await asyncio.sleep(HEDGE_NEAR_TO_FAR_S - HEDGE_NEAR_S)
+        return await self._request_batches(by_holder, sizes, slow)
+
+    async def _request_batches(
+        self, by_holder: Mapping[NodeId, Sequence[Address]], sizes: Mapping[Address, int], slow: frozenset[NodeId]
+    ) -> Batch:
+        async def request(node: NodeId, part: Mapping[Address, int]) -> Mapping[Address, bytes | memoryview]:
+            fetching = self._get_many(node, list(part), sum(part.values()))
+            if self.distance(node):  # a batch may take long on a slow network link, which should not carry it twice
+                return await fetching
+            from_others = await self._hedge_batch(node, task := asyncio.create_task(fetching), part, slow)
+            return task.result() if from_others is None else from_others
+
+        responses = await asyncio.gather(
+            *(
+                request(node, {address: sizes[address] for address in part})
+                for node, addresses in by_holder.items()
+                for part in _message_batches(addresses, sizes.__getitem__)
             )
-            for response in responses:
-                found.update(response)
-                self._read_copies.keep(response, claims)
-        return found
+        )
+        return {address: data for response in responses for address, data in response.items()}
+
+    async def _hedge_batch(
+        self, node: NodeId, request: asyncio.Task[Any], sizes: Mapping[Address, int], slow: frozenset[NodeId]
+    ) -> Batch | None:
+        """Wait for a `request` for small chunks to the nearby `node`, and query other holders too if it is slow.
+
+        Returns None if the request has ended, and otherwise the chunks that the other holders have delivered.
+        """
+        hedge = None
+        try:
+            await asyncio.wait([request], timeout=HEDGE_NEAR_S)
+            if not request.done():
+                hedge = asyncio.create_task(self._fetch_batches(sizes, slow | {node}))
+                await asyncio.wait([request, hedge], return_when=asyncio.FIRST_COMPLETED)
+                if not request.done() and len(hedge.result()) < len(sizes):  # single requests would be slower still
+                    await asyncio.wait([request], timeout=HEDGE_NEAR_TO_FAR_S)
+                if not request.done():
+                    winners = self._group_by_nearest(list(hedge.result()), {}, slow | {node})
+                    self._avoid(node, request, winners)
+                    return hedge.result()
+            return None
+        finally:
+            self._give_up([request, hedge] if hedge else [request])
 
     async def fetch_small(self, addresses: Sequence[Address], size_max: int) -> dict[Address, Buffer]:
         """Fetch and verify small chunks of unknown size from other nodes, with one request per holder.
@@ -467,13 +583,13 @@ class ChunkManager:
         return {address: part for address, part in zip(found, parts, strict=True) if part}
 
     def _group_by_nearest(
-        self, addresses: Sequence[Address], target_copies: Mapping[Address, int]
+        self, addresses: Sequence[Address], target_copies: Mapping[Address, int], excluded: Collection[NodeId] = ()
     ) -> dict[NodeId, list[Address]]:
-        """Group `addresses` by the nearest reachable node that should have each chunk.
+        """Group `addresses` by the nearest reachable peer, other than the `excluded`, that should have each chunk.
 
         A chunk is left out if no node is reachable, or if its node runs a release without batch requests.
         """
-        alive = self.peers.alive()
+        alive = self.peers.alive().difference(excluded)
         by_holder: dict[NodeId, list[Address]] = {}
         for address in addresses:
             order = self._read_order(address, target_copies.get(address, 0))
@@ -486,7 +602,9 @@ class ChunkManager:
         request = FetchChunks(b"".join(address.digest for address in addresses), size)
         try:
             reply, data = await self.peers.fetch_bytes(node, request, size_max=size, timeout_s=FETCH_TIMEOUT_S)
-        except DfsError:
+        except DfsError as error:
+            if isinstance(error, PeerTimeout):
+                self._mark_slow(node)
             return {}
         assert isinstance(reply, ChunksFollow)
         whole, ends = memoryview(data), accumulate(reply.sizes)
@@ -527,7 +645,7 @@ class ChunkManager:
         other = next((node for node in sources if node != source), None)
         if await self.arrivals.wait(claim, self._hedge_delay_s([source], other or source)):
             return True
-        self._slow_until[source] = asyncio.get_running_loop().time() + AVOID_SLOW_HOLDER_S
+        self._mark_slow(source)
         return False
 
     async def _fetch(
@@ -589,27 +707,56 @@ class ChunkManager:
         Requests are hedged: if a node is slow to respond, the next one is queried as well. If that one responds first,
         the slow node is avoided for a while.
         """
-        left, pending = deque(order), dict[asyncio.Future[bytes | bytearray], NodeId]()
+        left, pending = deque(order), dict[asyncio.Task[bytes | bytearray], NodeId]()
+        is_overdue = False
         try:
             while left or pending:
-                if not pending and left[0] == self.node:
-                    yield self.node, self._get(left.popleft(), address, verify)
-                    continue
-                if left and len(pending) < 2:
+                if left and (len(pending) < 2 or is_overdue):
                     node = left.popleft()
-                    pending[asyncio.ensure_future(self._get(node, address, verify))] = node
-                delay_s = self._hedge_delay_s(pending.values(), left[0]) if left and len(pending) < 2 else None
+                    pending[asyncio.create_task(self._get(node, address, verify))] = node
+                delay_s = self._hedge_delay_s(pending.values(), left[0]) if left else None
+                if left and len(pending) > 1:  # two disks rarely hang together, and a slow link gains nothing
+                    delay_s = None if any(map(self.distance, pending.values())) else HEDGE_NEAR_TO_FAR_S
                 done, _ = await asyncio.wait(pending, timeout=delay_s, return_when=asyncio.FIRST_COMPLETED)
-                for response in done:
-                    node = pending.pop(response)
+                is_overdue = not done
+                for response in [each for each in pending if each in done]:
                     if response.exception() is None:
-                        avoided_until = asyncio.get_running_loop().time() + AVOID_SLOW_HOLDER_S
-                        self._slow_until |= {pending[slow]: avoided_until for slow in pending.keys() - done}
-                    yield node, response
+                        for earlier in list(pending)[: list(pending).index(response)]:
+                            self._avoid(pending[earlier], earlier, [pending[response]])
+                    yield pending.pop(response), response
         finally:
-            for response in pending:
-                response.cancel()
-            await asyncio.gather(*pending, return_exceptions=True)
+            self._give_up(pending)
+
+    def _avoid(self, node: NodeId, request: asyncio.Task[Any], faster: Iterable[NodeId]) -> None:
+        """Prefer other holders to `node` for a while, because the `faster` ones have overtaken its `request`."""
+        if node == self.node:
+            self._overtaken_reads.add(request)
+            request.add_done_callback(self._overtaken_reads.discard)
+            if all(map(self.distance, faster)):  # a disk that was only asleep should not cost a minute of traffic
+                return
+        self._mark_slow(node)
+
+    def _mark_slow(self, node: NodeId) -> None:
+        self._slow_until[node] = asyncio.get_running_loop().time() + AVOID_SLOW_HOLDER_S
+
+    def _avoids_own_disk(self) -> bool:
+        return bool(self._overtaken_reads) or self._slow_until.get(self.node, 0.0) > asyncio.get_running_loop().time()
+
+    def _give_up(self, requests: Iterable[asyncio.Task[Any]]) -> None:
+        for request in requests:
+            self._in_background(request).cancel()
+
+    def _in_background(self, task: asyncio.Task[Item]) -> asyncio.Task[Item]:
+        """Let `task` outlive its caller until `close`. Its error is not logged."""
+
+        def forget(_: object) -> None:
+            self._background.discard(task)
+            if not task.cancelled():
+                task.exception()
+
+        self._background.add(task)
+        task.add_done_callback(forget)
+        return task
 
     def _hedge_delay_s(self, pending: Iterable[NodeId], next_node: NodeId) -> float:
         """Return how many seconds to wait for the `pending` nodes before also requesting the chunk from `next_node`."""
@@ -620,9 +767,9 @@ class ChunkManager:
     def _read_order(self, address: Address, copies: int) -> list[NodeId]:
         """Return the nodes from which to try reading a chunk, best first.
 
-        This node comes first. Then come the chunk's holders, nearest first and recently slow ones last; the nodes that
-        substitute for unreachable holders, in placement order; and all other nodes that may have a copy. A node whose
-        storage has failed is tried last.
+        This node comes first, unless its disk is slow. Then come the chunk's holders, nearest first and recently slow
+        ones last; the nodes that substitute for unreachable holders, in placement order; and all other nodes that may
+        have a copy. A node whose storage has failed is tried last.
         """
         layout, now = self.layout(), asyncio.get_running_loop().time()
         order, count = ranked(address.digest, layout, copies), layout.target_copies(copies)
@@ -630,8 +777,10 @@ class ChunkManager:
             order[:count], key=lambda node: (self._slow_until.get(node, now) > now, self.distance(node))
         )
         others = sorted(self.peers.alive() | layout.possible_holders)
+        nodes = [node for node in dict.fromkeys((*near_first, *order[count:], *others)) if node != self.node]
+        nodes.insert(count if self._avoids_own_disk() else 0, self.node)
         failed = (self.peers.alive() | {self.node}) - self.reachable()
-        return sorted(dict.fromkeys((self.node, *near_first, *order[count:], *others)), key=failed.__contains__)
+        return sorted(nodes, key=failed.__contains__)
 
     async def _get(self, node: NodeId, address: Address, verify: bool) -> bytes | bytearray:
         if node == self.node:
@@ -649,9 +798,8 @@ class ChunkManager:
         """
         for node in nodes:
             if node != self.node:
-                task = asyncio.create_task(self._request_check(node, address, repair), name=f"check-{str(address)[:8]}")
-                self._checks.add(task)
-                task.add_done_callback(self._checks.discard)
+                checking = self._request_check(node, address, repair)
+                self._in_background(asyncio.create_task(checking, name=f"check-{str(address)[:8]}"))
             elif repair:
                 self.on_missing(address, node)
 
@@ -667,12 +815,13 @@ class ChunkManager:
             self.on_missing(address, node)
 
     async def close(self) -> None:
-        """Cancel the background requests for copy checks and deferred fsyncs, and finish writing kept chunks."""
+        """Cancel the requests that continue in the background, and finish writing kept chunks."""
         await self._read_copies.close()
         await self.deferred.close()
-        for task in list(self._checks):
+        await self.lagging.close()
+        for task in list(self._background):
             task.cancel()
-        await asyncio.gather(*self._checks, return_exceptions=True)
+        await asyncio.gather(*self._background, return_exceptions=True)
 
 
 class _ChunkTransfer:
@@ -684,10 +833,25 @@ class _ChunkTransfer:
         self.placement = ChunkPlacement(self.address, len(self.data), as_of=as_of)
         self.deferred: set[NodeId] = set()  # holders that deferred the fsync of their copy
         self.forwarder: NodeId | None = None  # the holder that forwards the chunk to the remaining holders
+        self.postponed: set[NodeId] = set()  # holders that were not sent the chunk because they are behind
+        self.lacks_a_holder = False  # one of its holders is or was behind
 
     @property
     def has_quorum(self) -> bool:
         return self.quorum.is_reached
+
+    def need(self) -> Urgency:
+        """Return how much the chunk needs one more durable copy."""
+        if self.has_quorum:
+            return Urgency.EXTRA
+        if len(self.quorum.holding) + len(self.deferred) >= self.quorum.needed:
+            return Urgency.COVERED
+        return Urgency.REPLACEABLE if self.quorum.has_spare_node else Urgency.REQUIRED
+
+    def replace(self, node: NodeId) -> None:
+        """Let the next node take the place of a holder that is behind. Its copy counts if it still arrives."""
+        self.quorum.fail(node, PeerUnreachable(str(node), "it has not completed its earlier writes"))
+        self.lacks_a_holder = True
 
     def count_copies(self) -> None:
         """Update the set of durable holders, and resolve the chunk's future once the write quorum is reached."""
@@ -723,6 +887,9 @@ class _Replication:
                 self._pass_over(full, chunk, quorum, spare_nodes=len(order) - needed)
             self._transfers.append(_ChunkTransfer(chunk, quorum, as_of))
         self._sends: dict[asyncio.Task[bool], tuple[NodeId, Sequence[_ChunkTransfer]]] = {}
+        self._replaced: set[asyncio.Task[bool]] = set()  # the sends to holders that have fallen behind
+        self._responded_at = asyncio.get_running_loop().time()
+        self._has_ended = False
 
     def _pass_over(self, full: Sequence[NodeId], chunk: OutgoingChunk, quorum: WriteQuorum, spare_nodes: int) -> None:
         """Exclude those of the `full` nodes that have no room for `chunk`, unless the write quorum needs them.
@@ -738,22 +905,26 @@ class _Replication:
             for node in lacking:
                 quorum.fail(node, StoreFull(f"{node.short} has reported no room for the chunk"))
 
-    async def run(self, *, fsync_all: bool) -> None:
-        """Send the chunks until all sends have ended and each chunk has its write quorum or no node is left to try."""
+    async def run(self, fsync_all: bool, left_behind: Callable[[asyncio.Task[bool]], None]) -> None:
+        """Send until each chunk has its write quorum or no node is left to try, and only lagging holders are busy."""
         chunks = self._chunks
         reconnect = ReconnectWait(chunks.peers)
         try:
             while True:
+                self._replace_lagging_holders()
                 self._send(fsync_all=fsync_all)
                 fsync_all = True  # later sends replace failed ones, so they may be needed for the quorum
                 for each in self._transfers:
                     each.count_copies()
-                if self._sends:
+                below_quorum = [each for each in self._transfers if not each.has_quorum]
+                is_stalled = asyncio.get_running_loop().time() - self._responded_at >= FORCE_FSYNC_AFTER_S
+                self._force_fsync(
+                    [each for each in below_quorum if is_stalled or not self._sends or each.lacks_a_holder]
+                )
+                if self._sends.keys() - self._replaced or self._needs_lagging_holder(below_quorum):
                     await self._process_responses()
-                elif not (below_quorum := [each for each in self._transfers if not each.has_quorum]):
+                elif not below_quorum:
                     break
-                elif any(each.deferred for each in below_quorum):
-                    self._force_fsync(below_quorum)
                 elif await reconnect.wait_for_any(frozenset().union(*map(self._retry_candidates, below_quorum))):
                     for each in below_quorum:
                         order = chunks.candidates_by_chunk([each.address], self._requested_copies)[each.address]
@@ -761,13 +932,47 @@ class _Replication:
                         each.quorum.retry(again)
                 else:
                     break
-        finally:
+        except BaseException:
+            self._has_ended = True
             for task in self._sends:
                 task.cancel()
-            # The sends use the caller's buffer until they end.
-            await finish_future(asyncio.gather(*self._sends, return_exceptions=True))
+            await finish_future(asyncio.ensure_future(self._wait_for_prompt_sends()))
+            raise
+        finally:
+            for task in self._sends:
+                left_behind(task)
         for each in self._transfers:
             self._finish(each)
+
+    async def _wait_for_prompt_sends(self) -> None:
+        is_behind = self._chunks.lagging.is_behind
+        while awaited := [task for task, (node, _) in self._sends.items() if not task.done() and not is_behind(node)]:
+            await asyncio.wait(awaited, timeout=SAMPLE_S)
+
+    def _replace_lagging_holders(self) -> None:
+        """Replace the holders that have fallen behind, and offer the chunks again to those that have caught up."""
+        is_behind = self._chunks.lagging.is_behind
+        for task, (node, transfers) in self._sends.items():
+            if task not in self._replaced and is_behind(node):
+                self._replaced.add(task)
+                for each in transfers:
+                    each.replace(node)
+        for each in self._transfers:
+            if each.postponed:
+                caught_up = sorted(node for node in each.postponed if not is_behind(node))
+                each.postponed.difference_update(caught_up)
+                each.quorum.retry(caught_up)
+
+    def _needs_lagging_holder(self, below_quorum: Sequence[_ChunkTransfer]) -> bool:
+        """Return whether a holder that is behind may still complete the write quorum of one of these chunks."""
+        if not below_quorum:
+            return False
+        chunks, reachable = self._chunks, self._chunks.reachable()
+        return any(each.postponed & reachable for each in below_quorum) or any(
+            (node != chunks.node or node in reachable)  # a write to a failed local disk has no timeout
+            and not all(each.has_quorum for each in transfers)
+            for node, transfers in self._sends.values()
+        )
 
     def _finish(self, transfer: _ChunkTransfer) -> None:
         placed = transfer.placement
@@ -788,7 +993,7 @@ class _Replication:
         """
         by_target: dict[tuple[NodeId, bool, bool], list[_ChunkTransfer]] = {}
         for each in self._transfers:
-            taken = each.quorum.take()
+            taken = self._take_prompt_nodes(each)
             if taken and each.quorum.copies < self._copies:
                 each.forwarder = next((node for node in reversed(taken) if self._can_forward(node, each)), None)
             later = () if fsync_all else sorted(taken, key=lambda node: node != self._chunks.node)[self._needed :]
@@ -800,8 +1005,26 @@ class _Replication:
                     by_target.setdefault((node, node in later, node == each.forwarder), []).append(each)
         for (node, is_later, forwards), transfers in by_target.items():
             for part in self._batches_for(node, transfers, later=is_later):
-                sending = asyncio.create_task(self._put(node, part, later=is_later, pass_on=forwards))
-                self._sends[sending] = node, part
+                self._start(node, part, self._put(node, part, later=is_later, pass_on=forwards))
+
+    def _take_prompt_nodes(self, transfer: _ChunkTransfer) -> list[NodeId]:
+        """Return the next nodes to send the chunk to, after replacing those that are behind."""
+        prompt = []
+        while taken := transfer.quorum.take():
+            for node in taken:
+                if self._chunks.lagging.is_behind(node) and transfer.address not in self._known.get(node, ()):
+                    transfer.replace(node)
+                    transfer.postponed.add(node)
+                else:
+                    prompt.append(node)
+        return prompt
+
+    def _start(self, node: NodeId, transfers: Sequence[_ChunkTransfer], request: Coroutine[Any, Any, bool]) -> None:
+        task = asyncio.create_task(request)
+        self._sends[task] = node, transfers
+        self._chunks.lagging.track(
+            node, task, lambda: Urgency.EXTRA if self._has_ended else max(each.need() for each in transfers)
+        )
 
     def _can_forward(self, node: NodeId, transfer: _ChunkTransfer) -> bool:
         peers = self._chunks.peers
@@ -821,13 +1044,13 @@ class _Replication:
         return _message_batches(transfers, lambda transfer: len(transfer.data))
 
     async def _process_responses(self) -> None:
-        needs_more = [each for each in self._transfers if each.deferred and not each.has_quorum]
-        done, _ = await asyncio.wait(
-            self._sends, return_when=asyncio.FIRST_COMPLETED, timeout=FORCE_FSYNC_AFTER_S if needs_more else None
-        )
-        if not done:
-            self._force_fsync(needs_more)
+        """Wait briefly for sends to end, and count their results."""
+        if not self._sends:
+            await asyncio.sleep(SAMPLE_S)
+            return
+        done, _ = await asyncio.wait(self._sends, return_when=asyncio.FIRST_COMPLETED, timeout=SAMPLE_S)
         for task in done:
+            self._responded_at = asyncio.get_running_loop().time()
             node, transfers = self._sends.pop(task)
             error = task.exception()
             if error is not None and not isinstance(error, DfsError):
@@ -881,7 +1104,7 @@ class _Replication:
 
         for transfer in transfers:
             for node in sorted(transfer.deferred):
-                self._sends[asyncio.create_task(settle(node, transfer))] = node, [transfer]
+                self._start(node, [transfer], settle(node, transfer))
             transfer.deferred.clear()
 
     def _retry_candidates(self, transfer: _ChunkTransfer) -> frozenset[NodeId]:

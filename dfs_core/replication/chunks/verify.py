@@ -110,7 +110,7 @@ class Verifier:
         """
         try:
             if node == self._node:
-                return await reread(self._store, address, self._on_damaged)
+                return await self._chunks.unless_disk_hangs(reread(self._store, address, self._on_damaged))
             response = await self._peers.call(node, CheckChunk(address.digest), timeout_s=CHECK_TIMEOUT_S)
         except DfsError:
             return None

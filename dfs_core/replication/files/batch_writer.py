@@ -79,7 +79,8 @@ async def write_batch(writer: FileWriter, files: Sequence[NewFile]) -> list[File
     size = sum(file.request.size for file in files)
     copies = await writer.chunks.target_copies.for_keys([file.request.key for file in files])
     needed = writer.write_quorum(files[0].request, copies)
-    await writer.window.acquire(size)
+    with writer.chunks.lagging.waiting():
+        await writer.window.acquire(size)
     batch = ChunkBatch(writer, file_batch.sealed_bytes, needed, partial(writer.window.release, size), copies=copies)
     try:
         await file_batch.choose_encodings(batch, needed, copies)

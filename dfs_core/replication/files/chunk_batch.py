@@ -89,7 +89,7 @@ class ChunkBatch:
 
         - `size_bytes` is the size of the buffer: the sum of `sealed_size` over all chunks.
         - `needed` is the write quorum.
-        - `on_freed()` is called when the buffer has been freed.
+        - `on_freed()` is called when the buffer has been freed, or only holders that are behind still use it.
         - `in_flight` maps each chunk that is being sent to its batch. All batches of a file share it, so that a chunk
           that occurs twice is not sent twice concurrently.
         - `copies` is the target number of copies, or 0 for the cluster's setting.
@@ -97,7 +97,7 @@ class ChunkBatch:
         self._writer, self.needed, self._copies = writer, needed, copies
         self._in_flight = {} if in_flight is None else in_flight
         self._memory = ExitStack()
-        self._memory.callback(on_freed)
+        self._on_freed: Callable[[], None] | None = on_freed
         self._buffer = self._memory.enter_context(writer.buffers.borrow(size_bytes))
         self._used = 0
         self._planned = 0  # what `_used` would be without compression; this limits the number of chunks
@@ -107,6 +107,7 @@ class ChunkBatch:
         self._placements: dict[Address, asyncio.Future[ChunkPlacement]] = {}
         self._followers: list[ChunkBatch] = []  # other batches that wait for a chunk that this batch sends
         self._sending: set[asyncio.Task[None]] = set()
+        self._left_behind: set[asyncio.Task[bool]] = set()  # the sends that nothing waits for any more
         self._is_released = False
         self.refs: list[ChunkRef] = []  # one for each call of `seal`, in order
         self.own_addresses: list[Address] = []  # the chunks that this batch sends itself; set by `send`
@@ -257,7 +258,14 @@ class ChunkBatch:
             known = await chunks.held_by_targets(addresses, needed, as_of, size, copies=self._copies)
             whole = self._buffer[:size] if size == self._used else None
             await chunks.replicate(
-                outgoing, known, needed, as_of, copies=self._copies, contiguous=whole, fsync_all=fsync_all
+                outgoing,
+                known,
+                needed,
+                as_of,
+                copies=self._copies,
+                contiguous=whole,
+                fsync_all=fsync_all,
+                left_behind=self._keep_buffer_for,
             )
         except DfsError as error:
             for chunk in outgoing:
@@ -288,11 +296,24 @@ class ChunkBatch:
         self._report_with_followers()
         self._free_if_done()
 
+    def _keep_buffer_for(self, send: asyncio.Task[bool]) -> None:
+        self._left_behind.add(send)
+        send.add_done_callback(self._on_late_send_ended)
+
+    def _on_late_send_ended(self, send: asyncio.Task[bool]) -> None:
+        self._left_behind.discard(send)
+        self._free_if_done()
+
     def _free_if_done(self) -> None:
-        if self._is_released and not self._sending:
+        if not self._is_released or self._sending:
+            return
+        if not self._left_behind:
             self._buffer = memoryview(b"")
             self._data.clear()
             self._memory.close()
+        on_freed, self._on_freed = self._on_freed, None
+        if on_freed is not None:
+            on_freed()
 
     def _report_with_followers(self) -> None:
         for batch in (self, *self._followers):

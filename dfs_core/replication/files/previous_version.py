@@ -48,7 +48,7 @@ VERIFY_AHEAD_BYTES = 16 * MIB  # old chunks that are verified along with the one
 
 
 class _Copies(NamedTuple):
-    """The copies of a chunk that has its write quorum. It `is_complete` if no reachable holder lacks it."""
+    """The copies of a chunk that has its write quorum. It `is_complete` if every prompt holder has it."""
 
     placement: ChunkPlacement
     is_complete: bool
@@ -84,15 +84,16 @@ class CopyCounter:
         target = chunks.layout().target_copies(self._copies)
         orders = chunks.candidates_by_chunk(addresses, self._copies)
         expected = {address: order[: max(self._needed, target)] for address, order in orders.items()}
-        held = await chunks.held_by(
-            addresses, chain.from_iterable(expected.values()), as_of, settle=True, verify=verify
-        )
+        spare = min(map(len, expected.values())) - self._needed
+        asked = chain.from_iterable(expected.values())
+        held = await chunks.held_for_upload(addresses, asked, as_of, needed=self._needed, spare=spare, verify=verify)
         found = {}
         for address, nodes in expected.items():
             holders = {node for node in nodes if address in held.get(node, ())}
             if len(holders) >= self._needed:
                 placement = ChunkPlacement(address, 0, holders, as_of=as_of, fully_replicated=len(holders) >= target)
-                found[address] = _Copies(placement, len(holders) == len(nodes))
+                is_complete = all(node in holders or chunks.lagging.is_behind(node) for node in nodes)
+                found[address] = _Copies(placement, is_complete)
         return [found] * len(requests)
 
 

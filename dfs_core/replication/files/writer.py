@@ -15,7 +15,7 @@ Invariant: the log never references a chunk before the chunk has reached its wri
 leaves only unreferenced chunks, which are deleted later, and the references from its `Refer` commands, which `Abandon`
 drops.
 
-The amount of data in flight is bounded, so a slow holder slows uploads down instead of increasing memory use.
+The amount of data in flight is bounded. A holder that would slow uploads down falls behind (`lagging_holders.py`).
 """
 
 from __future__ import annotations
@@ -267,7 +267,8 @@ class Upload:
                     PAGE_CHUNKS_MAX - in_page,
                 ),
             )
-        await self._memory.acquire(batch_bytes)
+        with self._writer.chunks.lagging.waiting():
+            await self._memory.acquire(batch_bytes)
         on_freed = partial(self._memory.release, batch_bytes)
         self._open_batch = ChunkBatch(
             self._writer, batch_bytes, self._needed, on_freed, self._in_flight, copies=self._copies
