@@ -133,18 +133,22 @@ def _fit(layout: Layout, spaces: tuple[tuple[NodeId, NodeSpace], ...], copies: i
         free[disk] = min(free.get(disk, float(space.disk_bytes)), float(space.disk_bytes))
     least = {each: max(1.0, left * _FULL_FRACTION) for each, left in free.items()}
     indexes = {node: index for index, (node, _) in enumerate(spaces)}
-    orders = [[indexes[node] for node in order if node in indexes] for order in _orders(layout, number)]
+    if len(spaces) <= wanted:  # each node gets every chunk, whatever its order
+        orders = [(list(nodes), 1.0)]
+    else:
+        sample = _orders(layout, number).items()
+        orders = [([indexes[node] for node in order if node in indexes], fraction) for order, fraction in sample]
     stored = 0.0
     while True:
         is_open = [free[index] >= least[index] and free[disks[index]] >= least[disks[index]] for index in nodes]
         if not needed or sum(is_open) < needed:
             break
-        orders = [[index for index in order if is_open[index]] for order in orders]
+        orders = [([index for index in order if is_open[index]], fraction) for order, fraction in orders]
         shares: dict[int | str, float] = {}
-        for order in orders:
+        for order, fraction in orders:
             for index in order[:wanted]:
                 for each in (index, disks[index]):
-                    shares[each] = shares.get(each, 0.0) + 1 / len(orders)
+                    shares[each] = shares.get(each, 0.0) + fraction
         step = min(free[each] / share for each, share in shares.items())
         stored += step
         for each, share in shares.items():
@@ -157,7 +161,8 @@ def _fit(layout: Layout, spaces: tuple[tuple[NodeId, NodeSpace], ...], copies: i
 
 
 @lru_cache(maxsize=8)
-def _orders(layout: Layout, copies: int) -> tuple[tuple[NodeId, ...], ...]:
-    """Return the placement orders of a fixed sample of chunk addresses."""
+def _orders(layout: Layout, copies: int) -> Mapping[tuple[NodeId, ...], float]:
+    """Return the placement orders of a fixed sample of chunk addresses, each with its fraction of the sample."""
     count = min(_ORDERS_MAX, _ORDERS_OF_ALL // max(1, len(layout.storing())))
-    return tuple(ranked(Address.of(number.to_bytes(8, "big")).digest, layout, copies) for number in range(count))
+    found = Counter(ranked(Address.of(number.to_bytes(8, "big")).digest, layout, copies) for number in range(count))
+    return {order: times / count for order, times in found.items()}
