@@ -6,7 +6,7 @@ import os
 import re
 from collections.abc import Iterable
 from contextlib import suppress
-from functools import cache
+from functools import cache, lru_cache
 from pathlib import Path
 from typing import NamedTuple
 
@@ -257,6 +257,7 @@ def _linux_table() -> list[Mount] | None:
         return None
 
 
+@lru_cache(maxsize=1024)  # a sync reads the table several times in each pass
 def _parse(line: bytes) -> Mount:
     before, _, after = line.partition(b" - ")
     _, _, device, _, path, mount_options = before.split(b" ")[:6]
