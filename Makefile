@@ -27,7 +27,7 @@ help:
 	@echo "For work on dfs itself (DEVELOPERS.md, tests/README.md):"
 	@echo "make quick        run the tests closest to the changes since the last commit, or since BASE=main (30 s)"
 	@echo "make check        run the linters and the tests"
-	@echo "make models       run the simulations and model tests with their fixed seeds"
+	@echo "make models       run the simulations and model tests with their fixed seeds, and the ablations"
 	@echo "make search       run the property tests with new random examples"
 	@echo "make newest       run a selection of tests on the newest Python; WITH=3.13 picks one, and TESTS=tests runs all"
 	@echo "make lowest       run the same tests with the oldest Python and dependencies that pyproject.toml allows"

@@ -3,7 +3,7 @@
     python -m tests.ablations             print the list
     python -m tests.ablations --search    first find new seeds and record them in ablation_seeds.json (`make ablation`)
 
-`make test` and `make models` run these tests. Each removes one safeguard and provokes the failure with a recorded
+`make models` runs these tests. Each removes one safeguard and provokes the failure with a recorded
 seed, a crash point or a scripted scenario. It names the expected failure, and also runs with the safeguard in place. A
 safeguard that can be removed without failing a test is untested.
 """

@@ -17,7 +17,9 @@ from typing import Any
 import pytest
 import uvloop
 from hypothesis import HealthCheck, settings
+from hypothesis.internal.conjecture import providers
 
+from tests import ablations
 from tests.support import isolation
 from tests.support.programs import MISSING, needs_of, require
 from tests.support.virtual_time import VirtualTimeLoop, virtual_time
@@ -28,6 +30,9 @@ _UNHURRIED = {"deadline": None, "suppress_health_check": [HealthCheck.too_slow],
 settings.register_profile("fixed", max_examples=40, derandomize=True, **_UNHURRIED)
 settings.register_profile("search", max_examples=200, derandomize=False, print_blob=True, **_UNHURRIED)
 settings.load_profile("search" if os.environ.get("DFS_TEST_SEARCH") else "fixed")
+if not os.environ.get("DFS_TEST_SEARCH"):
+    # Hypothesis also draws the constants of all imported modules, so the examples would change with every edit.
+    providers._get_local_constants = lambda: providers._local_constants
 
 TESTS = Path(__file__).parent
 GROUP_SIZE = (
@@ -36,6 +41,8 @@ GROUP_SIZE = (
 # The tests of these directories start real processes, and wait for them two thirds of the time.
 WITH_PROCESSES = ("process", "released", "browser", "moving", "emergencies", "packages", "systemd")
 LONG = ("test_survival", "test_readme", "test_guides", "test_terminal_dashboard", "test_space")
+GC_THRESHOLDS = (150_000, 10, 10)  # most of a test's objects are freed before the first scan
+ABLATIONS = {line for line in ablations.BY_HAND.splitlines() if line.startswith("tests/")}
 _HAS_FAILED = pytest.StashKey[bool]()
 
 
@@ -80,7 +87,9 @@ def pytest_runtest_protocol(item: pytest.Function) -> Iterator[None]:
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
-    """Mark the tests of `make integration`: all that need more than Python, and most of those with real processes."""
+    """Mark the ablations, and the tests of `make integration`: all that need more than Python, most with processes."""
+    if item.nodeid.partition("[")[0] in ABLATIONS:
+        item.add_marker(pytest.mark.model)
     has_processes = _directory(item) in WITH_PROCESSES and not item.get_closest_marker("smoke")
     if has_processes or needs_of(item) - {"linux"}:
         item.add_marker(pytest.mark.integration)
@@ -176,7 +185,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 def pytest_collection_finish() -> None:
     """Freeze all objects created during collection. Scanning them for garbage took a third of some tests' time."""
     gc.freeze()
-    gc.set_threshold(50_000, 10, 10)  # most of a test's objects are freed before a second scan
+    gc.set_threshold(*GC_THRESHOLDS)
     gc.enable()
 
 
@@ -204,6 +213,7 @@ def pytest_runtest_teardown() -> Iterator[None]:
         return (yield)
     finally:
         sys.setrecursionlimit(limit)
+        gc.set_threshold(*GC_THRESHOLDS)  # a command that ran in this process has set its own
         # A closed uvloop keeps its handlers: a later test, or a forked process, would not notice these signals.
         signal.signal(signal.SIGTERM, signal.SIG_DFL)
         signal.signal(signal.SIGINT, signal.default_int_handler)

@@ -43,6 +43,7 @@ from dfs_core.server.maintenance import chunk_worker_setup
 from dfs_core.server.maintenance.chunk_worker_setup import OVERDUE_SHOWN
 from dfs_core.server.node_dependencies import Environment
 from dfs_core.store.base import ChunkStore, Durability
+from dfs_core.store.durable_io import DiskReserve
 from dfs_core.store.memory import MemoryChunkStore
 from dfs_core.transport.exchange import Exchange, Handler
 from dfs_core.transport.link import Link, connect_local
@@ -50,6 +51,9 @@ from tests.support.virtual_time import WITHIN_S, advance_until
 
 CHUNK = CHUNK_BYTES_MIN  # the size of chunks in this cluster
 CHUNK_WORKERS = ("snapshot", "collect", "expire", "resync", "rebalance")  # they add or delete chunks
+_small_reserve = partial(
+    DiskReserve, size_bytes=MIB // 4
+)  # allocating the real size is half the cost of a node's start
 
 
 async def recorded(watcher: Subscription, part: str) -> str:
@@ -129,7 +133,7 @@ class World:
         async def opened(place: Path, *, capacity_bytes: int | None, durability: Durability) -> ChunkStore:
             return store
 
-        environment = Environment(random=Random(name), local_requests=self._with_faults)
+        environment = Environment(random=Random(name), local_requests=self._with_faults, reserve=_small_reserve)
         if name in self.machines:
             environment = replace(environment, kernel_id=lambda: self.machines[name])
         if name not in self.on_disk:

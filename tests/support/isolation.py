@@ -2,6 +2,7 @@
 
 import os
 import shutil
+import sys
 import tempfile
 import time
 from pathlib import Path
@@ -29,7 +30,7 @@ def isolate() -> Path:
         DFS_SYSTEM_ROOT=str(place / "system"),  # hides the system node of this machine
         DFS_MDNS="off",
         AWS_EC2_METADATA_DISABLED="true",
-        HYPOTHESIS_STORAGE_DIRECTORY=str(place / "hypothesis"),
+        HYPOTHESIS_STORAGE_DIRECTORY=str(Path(sys.prefix, "hypothesis")),  # its table of characters takes 3 s to build
         LANG="C.UTF-8",
         TERM="xterm",
         TZ="UTC",

@@ -6,11 +6,10 @@ the screen as text. Keys and frames take no time.
 
 import asyncio
 import time
-from contextlib import asynccontextmanager, nullcontext
+from contextlib import asynccontextmanager, contextmanager, nullcontext
 from dataclasses import dataclass
 from unittest import mock
 
-from rich.console import Console
 from textual import events, screen
 from textual.app import App
 from textual.pilot import Pilot
@@ -35,8 +34,9 @@ KEY_NAMES |= {":": "colon", "\r": "enter"}
 
 def screen_lines(app):
     """Return the text on screen, one string per row."""
-    with mock.patch.object(Console, "export_svg", lambda console, **_: console.export_text()):
-        return [line.rstrip() for line in App.export_screenshot(app).splitlines()]
+    with app._context():
+        update = app.screen._compositor.render_update(full=True, screen_stack=app._background_screens)
+        return ["".join(strip.text for strip in line).rstrip() for line in update.strips]
 
 
 @dataclass
@@ -162,8 +162,9 @@ class Drive:
         await self.until(lambda: text in self.text, what=repr(text))
 
 
+@contextmanager
 def unpainted():
-    """Return a context manager in which apps skip painting, which is a third of a small app's run time.
+    """Within the block, apps skip painting and the conversion of colours, which are a third of their run time.
 
     `screen_lines` still works inside it.
     """
@@ -172,7 +173,11 @@ def unpainted():
     def render_if_full(compositor, *, full=False, **how):
         return render(compositor, full=True, **how) if full else None
 
-    return mock.patch.object(screen.Compositor, "render_update", render_if_full)
+    with (
+        mock.patch.object(screen.Compositor, "render_update", render_if_full),
+        mock.patch.object(App, "get_line_filters", lambda _: ()),
+    ):
+        yield
 
 
 def keys_of(text):
