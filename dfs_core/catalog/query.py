@@ -288,7 +288,7 @@ class CatalogReader:
         with self._borrowed() as connection:
             if not connection.execute("SELECT 1 FROM snapshot WHERE root = ?", (snapshot.root,)).fetchall():
                 return None
-            since_ms = note.log_ms if _deleted_versions(connection) != note.deleted else None
+            since_ms = note.log_ms if count_deleted_versions(connection) != note.deleted else None
             addresses = chunks_between(connection, snapshot.number, first, last, since_ms)
         return SnapshotChunks(addresses, since_ms is not None)
 
@@ -333,7 +333,7 @@ class CatalogReader:
     def deleted_versions(self) -> int:
         """Return how many versions and tombstones have ever been purged or have expired."""
         with self._borrowed() as connection:
-            return _deleted_versions(connection)
+            return count_deleted_versions(connection)
 
     def deleted_since(self, snapshot: KeptSnapshot) -> int:
         """Return how many versions and tombstones were purged or have expired since `snapshot`, or 0 if unknown."""
@@ -1026,7 +1026,8 @@ class ClusterInfo:
     log_ms: int  # log time since the cluster was created
 
 
-def _deleted_versions(connection: Connection) -> int:
+def count_deleted_versions(connection: Connection) -> int:
+    """Return `CatalogReader.deleted_versions` within the caller's transaction."""
     known: dict[str, int] = dict(connection.execute("SELECT name, value FROM counter"))
     newest = known.get("version", 0)
     skipped = sum(lost.last + 1 - lost.first for lost in _lost_versions(known) if lost.first <= newest)

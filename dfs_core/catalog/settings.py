@@ -88,7 +88,7 @@ SETTINGS: Mapping[str, Setting] = {
         _DAY_MS,
         1_000,
         _YEARS_MS,
-        "longest time between two snapshots (backups) of the catalog, in log time",
+        "longest time from a change to the next snapshot (backup) of the catalog, in log time",
         _MINUTE_MS,
     ),
     "upload_silence_ms": Setting(

@@ -24,6 +24,7 @@ from dfs_core.catalog.apply_cluster import keep_snapshot
 from dfs_core.catalog.apply_context import ApplyContext, Outcomes
 from dfs_core.catalog.apply_rollback import first_version_after_gap, skip_versions
 from dfs_core.catalog.log import LogStore, open_log_for_writing
+from dfs_core.catalog.query import count_deleted_versions, counter
 from dfs_core.catalog.schema import References, Rows, check_rows, open_catalog, open_catalog_for_writing
 from dfs_core.catalog.untrusted_snapshot import add_checksums
 from dfs_core.db.connection import (
@@ -34,6 +35,7 @@ from dfs_core.db.connection import (
     transaction,
     translate_errors,
 )
+from dfs_core.db.page_usage import page_usage
 from dfs_core.encoding.commands import BeginGeneration, KeepSnapshot
 from dfs_core.errors import IntegrityError, StoreError
 from dfs_core.model.raft_types import Configuration, HardState, LogEntry, SnapshotPlace
@@ -47,6 +49,23 @@ class SnapshotInfo:
     term: int
     digest: bytes  # equals `Applier.digest` of every node that has applied the log up to `index`
     size_bytes: int  # of the file
+
+
+@dataclass(frozen=True, slots=True)
+class CatalogState(SnapshotInfo):
+    """The state of a catalog at one log index. `size_bytes` is about the size that a snapshot of it would have."""
+
+    log_ms: int
+    deleted: int  # `CatalogReader.deleted_versions`
+
+
+def catalog_state(path: Path) -> CatalogState:
+    """Read the state of a catalog, which may be in use. Raises StoreError if it cannot be read."""
+    with closing(open_catalog(path)) as connection, translate_errors(path), snapshot(connection):
+        info = _read_info(connection, path)
+        size_bytes = page_usage(connection, path).used_bytes
+        log_ms, deleted = counter(connection, "log_ms"), count_deleted_versions(connection)
+    return CatalogState(info.index, info.term, info.digest, size_bytes, log_ms, deleted)
 
 
 def write_snapshot(catalog: Path, target: Path) -> SnapshotInfo:

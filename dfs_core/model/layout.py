@@ -150,6 +150,7 @@ LEVEL_COMPRESSION = 9  # the setting `compress`, and manifest pages with compres
 LEVEL_ACCESS_RULES = 9  # access keys with several buckets, write-only keys, and key policies; raised on first use
 LEVEL_LOCKED_COMMITS = 9  # `CommitLocked`; raised, if possible, by the first upload that comes with a lock
 LEVEL_RECEIPTS = 10  # the log records the vaults' receipts; raised, if possible, by the first one
+LEVEL_LOG_SEGMENTS = 10  # snapshots made of a base and log entries; raised, if possible, by the first one
 FEATURE_LEVEL = LEVEL_RECEIPTS
 
 

@@ -15,8 +15,9 @@ class SnapshotNote(msgspec.Struct, frozen=True):
     """Facts about a catalog snapshot that every full node can read without fetching a chunk."""
 
     taken_ms: int  # by the clock of the node that took it; log time cannot tell this, since it stops in an outage
-    deleted: int  # `CatalogReader.deleted_versions` just before it was taken
-    log_ms: int = 0  # the log time just before it was taken; 0 from an older release
+    deleted: int  # its `CatalogReader.deleted_versions`
+    log_ms: int = 0  # its log time; 0 if unknown
+    base: tuple[int, int] | None = None  # `taken_ms` and `deleted` of its base, if it has one
 
     def encode(self) -> bytes:
         return _MARKER + msgspec.msgpack.encode(self)

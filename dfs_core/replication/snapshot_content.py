@@ -10,10 +10,12 @@ the recovery sheet are enough to restore the catalog.
                             spares: [address, secret, length] of each parity chunk, group: chunks per parity chunk,
                             taken_ms: the creation time, by the creating node's clock
 
-From feature level 9 on, a root may have format 2. Its chunks then hold a delta (`snapshot_delta.py`), and the further
-field `base` has the root of the whole snapshot that the delta needs. `size` and `hash` are always those of the catalog.
+From feature level 10 on, a root may have format 3. Its chunks then hold a segment of the log (`snapshot_segments.py`).
+The further field `base` has the root of a whole snapshot, and `segments` has those of the segments in between. `hash`
+is then the digest of the catalog's rows, and `size` an estimate of its size. In format 2, which release 0.10.0 wrote,
+the chunks hold a delta against `base` (`snapshot_delta.py`).
 
-The vaults may have only one copy of each chunk, and all deltas share the chunks of their base, so one bad sector
+The vaults may have only one copy of each chunk, and many snapshots share the chunks of a base, so one bad sector
 could damage every snapshot. Each group of consecutive chunks therefore has a parity chunk (a *spare* in the root), from
 which any one lost chunk of the group can be reconstructed. It is the XOR of the group with all bits inverted, so that
 the parity of a single chunk differs from that chunk.
@@ -25,20 +27,24 @@ import asyncio
 from bisect import bisect_left, bisect_right
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from itertools import accumulate
-from typing import Protocol
+from pathlib import Path
+from typing import BinaryIO
 
 import msgspec
 from blake3 import blake3
 
+from dfs_core.catalog.apply import Applier
+from dfs_core.catalog.untrusted_snapshot import check_untrusted, delete_catalog
 from dfs_core.crypto.recovery import open_root
 from dfs_core.crypto.seal import open_chunk
 from dfs_core.crypto.secrets import ClusterSecrets
-from dfs_core.errors import DfsError, IntegrityError, InvalidInput
+from dfs_core.errors import CatalogHalted, DfsError, IntegrityError, InvalidInput
 from dfs_core.model.ids import Address, ClusterId, split_addresses
 from dfs_core.model.manifest import ChunkRef, Page, decode_page
 from dfs_core.replication.snapshot_delta import decode_delta
+from dfs_core.replication.snapshot_segments import decode_entries
 
-FORMAT_WHOLE, FORMAT_DELTA = 1, 2
+FORMAT_WHOLE, FORMAT_DELTA, FORMAT_SEGMENT = 1, 2, 3
 
 
 def combine(blocks: Iterable[bytes | bytearray | memoryview], length: int) -> bytes:
@@ -70,7 +76,8 @@ class Root(msgspec.Struct, frozen=True, omit_defaults=True):
     spares: list[tuple[bytes, bytes, int]] = []  # the address, secret and length of each parity chunk
     group: int = 0  # the number of consecutive chunks that share a parity chunk
     taken_ms: int = 0  # the creation time, by the creating node's clock
-    base: Root | None = None  # only in a delta
+    base: Root | None = None  # unless the snapshot is whole
+    segments: list[Root] = []  # between the base and its own segment, oldest first
 
     def chunks(self) -> list[tuple[Page, ChunkRef]]:
         """Return the snapshot's chunks in order, each with its manifest page. Raises InvalidInput if a page is
@@ -82,18 +89,16 @@ class Root(msgspec.Struct, frozen=True, omit_defaults=True):
             found += [(page, ref) for ref in page.refs]
         return found
 
+    def stored_bytes(self) -> int:
+        """Return the size of the content of its own chunks."""
+        return sum(ref.length for _, ref in self.chunks())
+
 
 _decoder = msgspec.msgpack.Decoder(Root)
 
 
 # Fetches an encrypted chunk and verifies it against its address. Raises ChunkNotFound or PeerError if it cannot.
 Fetch = Callable[[Address], Awaitable[bytes | bytearray]]
-
-
-class Target(Protocol):
-    """A writable binary file that receives a downloaded snapshot."""
-
-    def write(self, data: bytes | memoryview, /) -> int: ...
 
 
 def open_snapshot_root(sealed: bytes | bytearray, *, secrets: ClusterSecrets, cluster: ClusterId, number: int) -> Root:
@@ -106,17 +111,38 @@ def open_snapshot_root(sealed: bytes | bytearray, *, secrets: ClusterSecrets, cl
         root = _decoder.decode(plain)
     except (msgspec.DecodeError, RecursionError) as error:
         raise InvalidInput("the root chunk of a catalog snapshot is malformed") from error
-    if root.format != (FORMAT_DELTA if root.base else FORMAT_WHOLE):
+    if root.format not in ((FORMAT_DELTA, FORMAT_SEGMENT) if root.base else (FORMAT_WHOLE,)):
         raise InvalidInput("this catalog snapshot was made by a newer dfs: upgrade dfs on this machine")
     return root
 
 
-async def fetch_snapshot(root: Root, fetch: Fetch, target: Target, *, cluster: ClusterId) -> None:
-    """Download the snapshot that `root` describes and write it to `target`, verifying each chunk and the whole file.
+async def unpack_snapshot(root: Root, fetch: Fetch, path: Path, *, cluster: ClusterId) -> None:
+    """Download the snapshot that `root` describes into the catalog file `path`, verifying each chunk and the result.
 
     A missing chunk is reconstructed from its parity chunk and the rest of its group. Raises ChunkNotFound or PeerError
     if several chunks of one group are unavailable, and SealBroken or IntegrityError if the data is corrupt.
     """
+    base = root.base if root.format == FORMAT_SEGMENT else None
+    await asyncio.to_thread(delete_catalog, path)
+    with await asyncio.to_thread(path.open, "wb") as file:
+        await _fetch_file(base or root, fetch, file, cluster)
+    if base is None:
+        return
+    await asyncio.to_thread(check_untrusted, path)  # writing to it would run any trigger that an attacker has added
+    applier = await asyncio.to_thread(Applier, path)
+    try:
+        for segment in (*root.segments, root):
+            async for entries in decode_entries(StoredContent(segment, fetch, cluster).read, applier.applied_index):
+                await asyncio.to_thread(applier.apply, entries)
+    except CatalogHalted as error:
+        raise IntegrityError(f"the catalog snapshot is invalid, or was made by a newer dfs: {error}") from error
+    finally:
+        await asyncio.to_thread(applier.close)
+    if (applier.applied_index, applier.digest) != (root.taken_at, root.hash):
+        raise IntegrityError("the catalog snapshot assembled from its segments does not match its digest")
+
+
+async def _fetch_file(root: Root, fetch: Fetch, target: BinaryIO, cluster: ClusterId) -> None:
     content = StoredContent(root, fetch, cluster)
     parts = decode_delta(content.read, StoredContent(root.base, fetch, cluster).read) if root.base else content.stream()
     whole, size = blake3(), 0
@@ -131,12 +157,11 @@ async def fetch_snapshot(root: Root, fetch: Fetch, target: Target, *, cluster: C
 
 
 class StoredContent:
-    """The decrypted chunks that a root lists: a whole catalog, or a delta."""
+    """The decrypted chunks that a root lists: a whole catalog, a segment or a delta."""
 
-    def __init__(self, root: Root, fetch: Fetch, cluster: ClusterId, *, reconstructs: bool = True) -> None:
-        """Unless `reconstructs` is set, a missing chunk is an error even if its parity chunk could replace it."""
+    def __init__(self, root: Root, fetch: Fetch, cluster: ClusterId) -> None:
         self._root, self._fetch, self._cluster = root, fetch, cluster
-        self._reconstructs = reconstructs and root.group > 0  # snapshots of earlier releases have no parity chunks
+        self._reconstructs = root.group > 0  # snapshots of earlier releases have no parity chunks
         self._chunks = root.chunks()
         self._offsets = [0, *accumulate(ref.length for _, ref in self._chunks)]
         self._recent: dict[int, bytes | memoryview] = {}  # the chunks of the last range, which the next one overlaps

@@ -1,12 +1,9 @@
-"""Encode a catalog snapshot as a delta against an earlier whole one, its *base*, and decode it, in bounded memory.
+"""Decode a catalog snapshot that release 0.10.0 has stored as a delta against an earlier whole one, its *base*.
 
-One more row moves all later pages of the SQLite file, so two snapshots share hardly any chunks. But nearly all bytes of
-the new file are in the base, a little before or after their new place. The file is therefore cut into segments, and
-each is compressed with the surrounding range of the base as zstd's prefix. A delta is a sequence of records:
+The catalog file was cut into pieces, and each was compressed with the surrounding range of the base as zstd's prefix.
+A delta is a sequence of records:
 
     start of the range u64 | length of the range u32 | length of the frame u32 | zstd frame
-
-A delta is encrypted like any file, with secrets derived from its own bytes, so zstd need not be deterministic.
 """
 
 from __future__ import annotations
@@ -14,7 +11,6 @@ from __future__ import annotations
 import asyncio
 import struct
 from collections.abc import AsyncIterator, Awaitable, Callable
-from typing import BinaryIO
 
 from dfs_core.errors import IntegrityError
 from dfs_core.limits import KIB, MIB
@@ -26,23 +22,10 @@ _RANGE_BYTES = SEGMENT_BYTES + 2 * _MARGIN_BYTES
 _FRAME_BYTES_MAX = SEGMENT_BYTES + 64 * KIB
 _WINDOW_LOG = 24  # covers a range and its segment
 _PREFIX_BYTES_MIN = 8  # zstd refuses shorter ones
-_SAMPLES, _SAMPLE_BYTES = 64, 48
 _RECORD = struct.Struct(">QII")
 
 # `read(start, length)` returns a range of a file. It is short if the file ends earlier.
 ReadRange = Callable[[int, int], Awaitable[bytes]]
-
-
-async def encode_delta(file: BinaryIO, read_base: ReadRange) -> AsyncIterator[bytes]:
-    """Yield the records of the delta that turns the base into the rest of `file`."""
-    expected = 0
-    while segment := await asyncio.to_thread(file.read, SEGMENT_BYTES):
-        start = max(0, expected - _MARGIN_BYTES)
-        prefix = await read_base(start, _RANGE_BYTES)
-        frame = await asyncio.to_thread(_compress, segment, prefix)
-        yield _RECORD.pack(start, len(prefix), len(frame)) + frame
-        end = await asyncio.to_thread(_end_in, prefix, segment)
-        expected = expected if end is None else start + end  # new rows take the place of nothing in the base
 
 
 async def decode_delta(read_delta: ReadRange, read_base: ReadRange) -> AsyncIterator[bytes]:
@@ -59,24 +42,8 @@ async def decode_delta(read_delta: ReadRange, read_base: ReadRange) -> AsyncIter
         at += _RECORD.size + frame_bytes
 
 
-def _end_in(prefix: bytes, segment: bytes) -> int | None:
-    """Return the offset in `prefix` just after the last part that it shares with `segment`, or None if it has none."""
-    for at in range(len(segment) - _SAMPLE_BYTES, 0, -SEGMENT_BYTES // _SAMPLES):
-        sample = segment[at : at + _SAMPLE_BYTES]
-        found = prefix.find(sample)
-        if found >= 0 and prefix.find(sample, found + 1) < 0:
-            return found + _SAMPLE_BYTES
-    return None
-
-
 def _dictionary(prefix: bytes) -> tuple[zstd.ZstdDict, int] | None:
     return zstd.ZstdDict(prefix, is_raw=True).as_prefix if len(prefix) >= _PREFIX_BYTES_MIN else None
-
-
-def _compress(segment: bytes, prefix: bytes) -> bytes:
-    parameter = zstd.CompressionParameter
-    options: dict[int, int] = {parameter.window_log: _WINDOW_LOG, parameter.enable_long_distance_matching: 1}
-    return zstd.compress(segment, options=options, zstd_dict=_dictionary(prefix))
 
 
 def _decompress(frame: bytes, prefix: bytes) -> bytes:

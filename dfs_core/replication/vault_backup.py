@@ -21,6 +21,7 @@ class VaultBackup:
         """`known(node)` returns the number of the newest snapshot that `node` has a pointer to."""
         self._context, self._catalog, self._receipts, self._known = context, context.catalog, receipts, known
         self._chunks: tuple[Sequence[KeptSnapshot], frozenset[bytes]] = ([], frozenset())
+        self._stored = (0, 0), 0
         self._estimated_ms: dict[int, int] = {}  # by snapshot number, for snapshots without a note
         self.latest = LatestSnapshot()
 
@@ -66,7 +67,10 @@ class VaultBackup:
 
     def _since(self, found: LatestSnapshot, taken_at: int, snapshot: KeptSnapshot | None) -> LatestSnapshot:
         deleted = self._catalog.deleted_since(snapshot) if snapshot else 0
-        return replace(found, newer=self._catalog.stored_since(taken_at) + deleted, deleted=deleted)
+        subject = taken_at, self._catalog.last_version()
+        if subject != self._stored[0]:  # counting reads all versions
+            self._stored = subject, self._catalog.stored_since(taken_at)
+        return replace(found, newer=self._stored[1] + deleted, deleted=deleted)
 
     def taken_ms(self, snapshot: KeptSnapshot) -> int:
         """Return the wall clock time at which `snapshot` was taken. Does blocking I/O.

@@ -18,6 +18,7 @@ from dfs_core.errors import DfsError
 from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import LEVEL_RECEIPTS, Layout, members_below
 from dfs_core.model.receipt import Receipt, has_partners
+from dfs_core.replication.log.changes import LogChanges
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.restore_point_offer import TIMEOUT_S, RestorePointOffers, SnapshotOutdated
@@ -43,12 +44,13 @@ class _Vault:
 class VaultReceipts:
     """Offers restore points and collects the receipts. Does nothing unless this node is the leader."""
 
-    def __init__(self, context: FullContext, offers: RestorePointOffers, levels: FeatureLevels) -> None:
+    def __init__(
+        self, context: FullContext, offers: RestorePointOffers, levels: FeatureLevels, changes: LogChanges
+    ) -> None:
         self._context, self._catalog, self._peers = context, context.catalog, context.peers
-        self._offers, self._levels = offers, levels
+        self._offers, self._levels, self._changes = offers, levels, changes
         self._vaults: dict[NodeId, _Vault] = {}
         self.outdated = b""  # the root of a snapshot that can no longer be offered
-        self.unchanged_since = b""  # the root of the newest snapshot while the catalog has not changed since
 
     def issues_receipts(self, vault: NodeId) -> bool:
         """Return False if `vault` is known to run a release without restore points."""
@@ -106,7 +108,9 @@ class VaultReceipts:
             return
         if receipt != recorded.get(node) and await self._can_record():
             await self._context.consensus.propose(RecordReceipt(self._context.token(16), node.digest, receipt))
-        request = SupersedeRestorePoints(*receipt.offer, is_current=receipt.root == self.unchanged_since)
+        is_newest = bool(kept) and receipt.root == kept[-1].root
+        is_current = is_newest and not await asyncio.to_thread(self._changes.exist_after, receipt.taken_at)
+        request = SupersedeRestorePoints(*receipt.offer, is_current)
         subject = request, self._context.clock.now() // CONFIRM_S
         if receipt.is_intact and subject != vault.superseded:
             await self._peers.call(node, request, timeout_s=TIMEOUT_S)

@@ -36,9 +36,7 @@ from dfs_core.replication.log.lost_member_lists import replace_lost_member_lists
 from dfs_core.replication.log.member_admission import Admission
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.log.voters import VoterManager
-from dfs_core.replication.restore_point_offer import RestorePointOffers
 from dfs_core.replication.snapshot_pointers import PointerRegistry
-from dfs_core.replication.vault_receipts import VaultReceipts
 from dfs_core.replication.workers.feature_level import FeatureLevelWorker
 from dfs_core.replication.workers.gc import ExpiryWorker
 from dfs_core.replication.workers.mark_out import MarkOutWorker
@@ -215,8 +213,11 @@ def build_full_parts(
         writer=writer,
         info=info,
         abandoned_files=AbandonedFiles(context, local.state, local.data_dir.path, send_report),
-        receipts=VaultReceipts(context, RestorePointOffers(context, lambda: replica.applier.collected_ms), levels),
+        log=replica.log,
+        applier=replica.applier,
+        levels=levels,
         has_all=lambda vault: later_audit.get().has_all(vault),
+        lost_chunks=lambda: later_audit.get().audit.lost(),  # noqa: PLW0108 - the audit is built later
         introduces=is_real,
     )
     replica.observe(apply_listener)

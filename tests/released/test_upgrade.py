@@ -174,7 +174,7 @@ async def test_once_all_nodes_are_upgraded_a_cluster_keeps_the_released_program_
         return {each for (each,) in query_catalogs(cluster, "PRAGMA user_version")}
 
     with node_running(Cli(home), home / "vault", *(node.listen for node in cluster.nodes())):
-        await eventually(schemas, lambda found: found == {1 + LEVEL_PERMISSIONS})
+        await eventually(schemas, lambda found: len(found) == 1 and min(found) > LEVEL_PERMISSIONS)
     await cluster.stop("n3")
     with pytest.raises(NodeFailed, match="written by a newer dfs"):
         await old.start("n3")

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import shutil
 from collections.abc import Callable, Sequence
-from contextlib import closing
+from dataclasses import replace
 from io import BufferedReader
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
@@ -18,14 +18,11 @@ import msgspec
 
 from dfs_core.advice import MAKE_SPACE, with_advice
 from dfs_core.catalog.query import ClusterInfo, KeptSnapshot
-from dfs_core.catalog.schema import open_catalog
-from dfs_core.catalog.snapshot import SnapshotInfo, write_snapshot
+from dfs_core.catalog.snapshot import CatalogState, catalog_state, write_snapshot
 from dfs_core.crypto.identity import Identity
 from dfs_core.crypto.recovery import ROOT_BYTES_MAX, ROOT_OVERHEAD_BYTES, SnapshotPointer, seal_root
 from dfs_core.crypto.seal import open_manifest_part
 from dfs_core.crypto.secrets import ClusterSecrets
-from dfs_core.db.connection import translate_errors
-from dfs_core.db.page_usage import page_usage
 from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.encoding.commands import DropSnapshot, KeepSnapshot, ManifestPage
 from dfs_core.errors import StoreError, StoreFull
@@ -38,17 +35,23 @@ from dfs_core.limits import (
     SNAPSHOTS_KEPT,
 )
 from dfs_core.model.fullness import has_room, log_room
-from dfs_core.model.ids import Address, NodeId, VersionId, split_addresses
-from dfs_core.model.manifest import decode_page
+from dfs_core.model.ids import Address, NodeId, VersionId
+from dfs_core.model.layout import LEVEL_LOG_SEGMENTS
 from dfs_core.model.snapshot_note import SnapshotNote
 from dfs_core.replication.chunks.gc_race_recovery import recount_copies
-from dfs_core.replication.files.chunk_encoding import sealed_size
 from dfs_core.replication.files.writer import FileWriter, Upload, UploadRequest
+from dfs_core.replication.log.changes import LogChanges
 from dfs_core.replication.log.node_context import FullContext
-from dfs_core.replication.snapshot_content import FORMAT_DELTA, FORMAT_WHOLE, Root, combine
+from dfs_core.replication.snapshot_content import FORMAT_SEGMENT, FORMAT_WHOLE, Root, combine
 from dfs_core.replication.snapshot_pointers import PointerRegistry
 from dfs_core.replication.vault_receipts import VaultReceipts
-from dfs_core.replication.workers.snapshot_base import Delta, DeltaMaker, addresses_in
+from dfs_core.replication.workers.snapshot_base import (
+    Segment,
+    SegmentMaker,
+    addresses_in,
+    has_old_purged_rows,
+    pages_of,
+)
 from dfs_core.replication.workers.worker import WorkerStats
 from dfs_core.util.format import format_size
 
@@ -73,17 +76,7 @@ def group_size(chunks: int) -> int:
 
 SNAPSHOT_KEY = "\0catalog snapshot"  # the key that its manifest pages are sealed under; no file can have this key
 
-_TEMP_NAME, _DELTA_NAME = "snapshot.tmp", "snapshot-delta.tmp"
-
-
-class _Copy(NamedTuple):
-    """A copy of the catalog that is ready to be stored, whole or as `delta`."""
-
-    info: SnapshotInfo
-    deleted: int  # for its `SnapshotNote`
-    log_ms: int
-    epoch: int
-    delta: Delta | None
+_TEMP_NAME = "snapshot.tmp"
 
 
 class _ParityChunk(NamedTuple):
@@ -106,15 +99,15 @@ class _FileSource:
         return await asyncio.to_thread(self._file.readinto, buffer)
 
 
-def _write_copy(catalog: Path, target: Path) -> SnapshotInfo:
+def _write_copy(catalog: Path, size_bytes: int, target: Path) -> CatalogState:
     """Write a snapshot of `catalog` to `target`. Raises StoreFull if it would use the space for deletions."""
-    with closing(open_catalog(catalog)) as connection, translate_errors(catalog), translate_os_errors(catalog):
-        size_bytes = page_usage(connection, catalog).used_bytes
+    with translate_os_errors(catalog):
         free_bytes = shutil.disk_usage(catalog.parent).free
     if not has_room(log_room(free_bytes, RESERVE_BYTES_MIN, size_bytes, 0), size_bytes):
         problem = f"the disk of {catalog.parent} has no room for a copy of the catalog ({format_size(size_bytes)})"
         raise StoreFull(with_advice(problem, MAKE_SPACE()))
-    return write_snapshot(catalog, target)
+    written = write_snapshot(catalog, target)
+    return replace(catalog_state(target), size_bytes=written.size_bytes)
 
 
 class SnapshotMaker:
@@ -127,12 +120,13 @@ class SnapshotMaker:
         data_dir: Path,
         secrets: Callable[[], ClusterSecrets],
         writer: FileWriter,
+        segments: SegmentMaker,
     ) -> None:
         """Create the snapshot maker. The disk of `data_dir` needs space for a copy of the catalog in tmp/."""
         self._cluster, self._catalog = context.cluster, context.catalog
         self._clock, self._token = context.clock, context.token
         self._data_dir, self._secrets, self._writer = data_dir, secrets, writer
-        self._deltas = DeltaMaker(context, writer)
+        self._segments = segments
         self._one_at_a_time = asyncio.Lock()
 
     async def take(self, used: int = 0) -> KeptSnapshot:
@@ -143,30 +137,33 @@ class SnapshotMaker:
         an upload.
         """
         async with self._one_at_a_time:
-            temp_path, delta_path = (self._data_dir / "tmp" / name for name in (_TEMP_NAME, _DELTA_NAME))
+            catalog, temp_path = self._data_dir / "catalog.sqlite", self._data_dir / "tmp" / _TEMP_NAME
             try:
-                deleted = await asyncio.to_thread(self._catalog.deleted_versions)
-                cluster = await asyncio.to_thread(self._catalog.cluster)
-                log_ms = cluster.log_ms if cluster else 0
-                info = await asyncio.to_thread(_write_copy, self._data_dir / "catalog.sqlite", temp_path)
-                request = UploadRequest(SNAPSHOT_KEY, VersionId(self._token(VersionId.size)), info.size_bytes, 0, 0)
+                state = await asyncio.to_thread(catalog_state, catalog)
+                request = UploadRequest(SNAPSHOT_KEY, VersionId(self._token(VersionId.size)), state.size_bytes, 0, 0)
                 epoch, needed = self._writer.epoch, self._writer.write_quorum(request)
-                delta = await self._deltas.write(temp_path, delta_path, self._secrets(), epoch, needed)
-                with await asyncio.to_thread((delta.path if delta else temp_path).open, "rb") as file:
-                    number = await self._store(
-                        _Copy(info, deleted, log_ms, epoch, delta), request.version_id, file, used
-                    )
+                segment = await self._segments.write(state, temp_path, self._secrets(), epoch, needed)
+                if segment is None:
+                    state = await asyncio.to_thread(_write_copy, catalog, state.size_bytes, temp_path)
+                with await asyncio.to_thread(temp_path.open, "rb") as file:
+                    number = await self._store(state, segment, epoch, request.version_id, file, used)
             finally:
                 self._writer.chunks.pins.unpin(self)
                 await asyncio.to_thread(temp_path.unlink, missing_ok=True)
-                await asyncio.to_thread(delta_path.unlink, missing_ok=True)
         kept = await asyncio.to_thread(self._catalog.snapshots)
         return next(each for each in kept if each.number == number)
 
-    async def _store(self, copy: _Copy, snapshot_id: VersionId, file: BufferedReader, used: int) -> int:
-        """Store `file`, which has the copy or its delta, and register the snapshot. Return its number."""
-        info, deleted, log_ms, epoch, delta = copy
-        size = delta.size if delta else info.size_bytes
+    async def _store(
+        self,
+        info: CatalogState,
+        segment: Segment | None,
+        epoch: int,
+        snapshot_id: VersionId,
+        file: BufferedReader,
+        used: int,
+    ) -> int:
+        """Store `file`, which has the whole catalog or `segment`, and register the snapshot. Return its number."""
+        size = segment.size if segment else info.size_bytes
         chunk_bytes = min(self._writer.chunk_bytes(), snapshot_chunk_bytes(size))
         request = UploadRequest(SNAPSHOT_KEY, snapshot_id, size, 0, 0)
         upload = Upload(self._writer, request, epoch, chunk_bytes, lambda *_: None)
@@ -181,18 +178,19 @@ class SnapshotMaker:
             parities, parity_as_of = await self._store_parity(file, chunk_bytes, group, epoch, needed)
             number = await asyncio.to_thread(self._catalog.next_snapshot_number, used)
             root = Root(
-                format=FORMAT_DELTA if delta else FORMAT_WHOLE,
+                format=FORMAT_SEGMENT if segment else FORMAT_WHOLE,
                 taken_at=info.index,
                 term=info.term,
                 size=info.size_bytes,
                 chunk_bytes=chunk_bytes,
-                hash=delta.hash if delta else upload.content_hash(),
+                hash=info.digest if segment else upload.content_hash(),
                 epoch=epoch,
                 pages=[(page.addresses, self._open(page, snapshot_id)) for page in (*earlier, last)],
                 spares=[(parity.address.digest, parity.secret, parity.length) for parity in parities],
                 group=group,
                 taken_ms=int(self._clock.wall() * 1000),
-                base=delta.base if delta else None,
+                base=segment.base if segment else None,
+                segments=segment.earlier if segment else [],
             )
             sealed = seal_root(
                 _encoded(root), secrets=self._secrets(), epoch=epoch, cluster=self._cluster, number=number
@@ -203,8 +201,9 @@ class SnapshotMaker:
             parity_page = ManifestPage(
                 last.number + 1, parity_addresses, parities[0].size, parities[-1].size, b"spares"
             )
-            note = SnapshotNote(root.taken_ms, deleted, log_ms)
-            base_pages = _renumbered(delta.pages if delta else (), last.number + 2)
+            of_base = (segment.base.taken_ms, segment.base_deleted) if segment else None
+            note = SnapshotNote(root.taken_ms, info.deleted, info.log_ms, of_base)
+            base_pages = _renumbered(segment.pages if segment else (), last.number + 2)
             root_page = ManifestPage(
                 last.number + 2 + len(base_pages), address.digest, len(sealed), len(sealed), note.encode()
             )
@@ -225,7 +224,7 @@ class SnapshotMaker:
                 size=info.size_bytes,
                 pages=[last, parity_page, *base_pages, root_page],
                 page_count=root_page.number,
-                as_of=min(as_of, upload.as_of, delta.as_of if delta else as_of),
+                as_of=min(as_of, upload.as_of, segment.as_of if segment else as_of),
             )
             await self._writer.commit_references(command, again)
         except BaseException as error:
@@ -278,18 +277,7 @@ def pages_from_root(root: Root, address: Address, root_bytes: int, deleted: int)
 
     The pages only reference the chunks; the secrets are in the root. `deleted` is for the snapshot's `SnapshotNote`.
     """
-
-    def page(chunks: Sequence[tuple[bytes, int]]) -> ManifestPage:
-        addresses, lengths = zip(*chunks, strict=True)
-        return ManifestPage(0, b"".join(addresses), sealed_size(lengths[0]), sealed_size(lengths[-1]), b"restored")
-
-    pages: list[ManifestPage] = []
-    for part in (root, root.base) if root.base else (root,):
-        for addresses, plain in part.pages:
-            refs = decode_page(plain, split_addresses(addresses)).refs
-            pages.append(page([(ref.address, ref.length) for ref in refs]))
-        if part.spares:
-            pages.append(page([(parity, length) for parity, _, length in part.spares]))
+    pages = pages_of([root, root.base, *root.segments] if root.base else [root])
     note = SnapshotNote(root.taken_ms, deleted).encode() if root.taken_ms else b"root"
     return _renumbered([*pages, ManifestPage(0, address.digest, root_bytes, root_bytes, note)], 1)
 
@@ -325,9 +313,13 @@ INTERVAL_MS_MIN = 60_000
 
 BYTES_S = 4 * KIB  # the target average write rate; it is low because replaced snapshots use space for another day
 
+SEGMENT_COST_BYTES = 256 * KIB  # the last chunk of a small segment and its parity chunk
+
+CHANGES_MAX = 20_000  # versions in one segment; their entries must still be in the log
+
 
 def snapshot_interval_ms(size: int, changed: int = 0, versions: int = 1) -> int:
-    """Return how long to wait before replacing a catalog snapshot of `size` bytes.
+    """Return how long to wait before the next catalog snapshot, which costs `size` bytes.
 
     `changed` of the cluster's `versions` file versions are newer than the snapshot. The larger that share, the shorter
     the interval, so a snapshot taken early in a large import is soon replaced.
@@ -342,9 +334,9 @@ class SnapshotWorker:
     The first snapshot is created soon after the first file is stored. A second follows soon, because a snapshot depends
     on a single root chunk, which could be damaged. After a recovery, a snapshot is created immediately.
 
-    Otherwise a snapshot is due when something has changed and the last one is old enough for its size: a minute or two
-    for a small catalog, a few hours for one of 100 MB. Snapshots thus write about `BYTES_S` on average. One is due
-    earlier if many versions are new, and at the latest after the cluster has run for a day (the setting `snapshot_ms`).
+    Otherwise a snapshot is due only when something has changed, and the last one is old enough for its cost: a minute
+    or two for a segment or a small catalog, a few hours for a whole one of 100 MB. Snapshots thus write about `BYTES_S`
+    on average. One is due earlier if many versions are new, and at the latest after the setting `snapshot_ms`.
 
     A snapshot is found through a *pointer*, a record that every node keeps and that a current full node must have
     signed. This node signs any that are missing. An old snapshot is deleted once there are enough newer ones and every
@@ -363,15 +355,19 @@ class SnapshotWorker:
         pointers: PointerRegistry,
         known: Callable[[NodeId], int],
         receipts: VaultReceipts,
+        changes: LogChanges,
         has_all: Callable[[NodeId], bool],
+        has_lost_chunks: Callable[[], bool],
     ) -> None:
         """`known(node)` returns the number of the newest snapshot that `node` has a durable pointer to, or 0 if
-        unknown. `has_all(vault)` returns whether the audit has found all of a vault's chunks on it.
+        unknown. `has_all(vault)` returns whether the audit has found all of a vault's chunks on it, and
+        `has_lost_chunks()` whether a chunk of a snapshot is lost.
         """
         self._consensus, self._catalog, self._members = context.consensus, context.catalog, context.members
         self._cluster, self._clock, self._token = context.cluster, context.clock, context.token
         self._identity, self.maker, self._pointers, self._known = identity, maker, pointers, known
         self._receipts, self._has_all = receipts, has_all
+        self._changes, self._has_lost_chunks = changes, has_lost_chunks
         self._first_seen_at: float | None = None  # when a file was first seen while there was no snapshot
         self.stats = WorkerStats()
 
@@ -436,17 +432,32 @@ class SnapshotWorker:
         if await asyncio.to_thread(self._is_of_earlier_generation, last):
             return True
         passed_ms = cluster.log_ms - last.log_ms
-        if passed_ms >= period_ms:
-            return True
-        if passed_ms < INTERVAL_MS_MIN:
+        if passed_ms < min(period_ms, INTERVAL_MS_MIN):
             return False
         if last.root == self._receipts.outdated:
             return True
-        catalog = self._catalog
-        changed = await asyncio.to_thread(lambda: catalog.stored_since(last.taken_at) + catalog.deleted_since(last))
-        counts = await asyncio.to_thread(self._catalog.counts)
-        return (changed > 0 or len(kept) == 1) and passed_ms >= snapshot_interval_ms(
-            last.size, changed, counts.versions
+        if len(kept) > 1 and not await asyncio.to_thread(self._changes.exist_after, last.taken_at):
+            return passed_ms >= period_ms and (
+                self._has_lost_chunks() or await asyncio.to_thread(self._needs_renewal, kept)
+            )
+        return passed_ms >= period_ms or passed_ms >= await asyncio.to_thread(self._interval_ms, last)
+
+    def _interval_ms(self, last: KeptSnapshot) -> int:
+        catalog, counts = self._catalog, self._catalog.counts()
+        changed = catalog.stored_since(last.taken_at) + catalog.deleted_since(last)
+        if catalog.level() < LEVEL_LOG_SEGMENTS:
+            return snapshot_interval_ms(last.size, changed, counts.versions)
+        cost = min(last.size, SEGMENT_COST_BYTES + counts.chunks)  # each offer to a vault reads the list of chunks
+        return snapshot_interval_ms(0 if changed >= CHANGES_MAX else cost, changed, counts.versions)
+
+    def _needs_renewal(self, kept: Sequence[KeptSnapshot]) -> bool:
+        """Return whether a cluster without changes needs a snapshot all the same.
+
+        New snapshots replace those that have purged rows. A vault of an older release raises an alarm if it gets none.
+        """
+        deleted, notes = self._catalog.deleted_versions(), map(self._catalog.snapshot_note, kept[-SNAPSHOTS_KEPT:])
+        return any(note and has_old_purged_rows(note, deleted, self._clock.wall()) for note in notes) or not all(
+            map(self._receipts.issues_receipts, self._members.layout.vaults)
         )
 
     async def _has_files_for_long(self) -> bool:

@@ -1,7 +1,7 @@
-"""Decide whether a catalog snapshot is stored as a delta, and write that delta.
+"""Decide whether a catalog snapshot can extend the previous one by a segment of the log, and write that segment.
 
-A base is always a whole snapshot, so there are no chains. A delta's snapshot references the chunks and parity chunks of
-its base itself. They are therefore kept, repaired and counted on vaults even after the base's own snapshot is dropped.
+Such a snapshot references the chunks and parity chunks of its base and of the earlier segments itself. They are
+therefore kept and repaired even after their own snapshots are dropped.
 """
 
 from __future__ import annotations
@@ -10,40 +10,48 @@ import asyncio
 import logging
 from collections.abc import Sequence
 from pathlib import Path
-from typing import NamedTuple
+from typing import BinaryIO, NamedTuple
 
-from blake3 import blake3
+import msgspec
 
+from dfs_core.catalog.log import LogStore
+from dfs_core.catalog.query import KeptSnapshot
+from dfs_core.catalog.snapshot import CatalogState
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.encoding.commands import ManifestPage
 from dfs_core.errors import DfsError
-from dfs_core.limits import KIB
+from dfs_core.limits import KIB, MIB
 from dfs_core.model.ids import Address, split_addresses
+from dfs_core.model.layout import LEVEL_LOG_SEGMENTS
+from dfs_core.model.manifest import decode_page
+from dfs_core.model.snapshot_note import SnapshotNote
 from dfs_core.replication.chunks.gc_race_recovery import recount_copies
+from dfs_core.replication.files.chunk_encoding import sealed_size
 from dfs_core.replication.files.writer import FileWriter
+from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
-from dfs_core.replication.snapshot_content import Root, StoredContent, open_snapshot_root
-from dfs_core.replication.snapshot_delta import encode_delta
+from dfs_core.replication.snapshot_content import FORMAT_DELTA, Root, StoredContent, open_snapshot_root
+from dfs_core.replication.snapshot_segments import encode_entries
 
 _log = logging.getLogger(__name__)
 
 WHOLE_BELOW_BYTES = 256 * KIB
-# Purged rows stay in a base while it is used, and all its deltas fail with it. A weekly new base limits both, and
-# leaves several independent ones in a vault's deletion hold.
-BASE_AGE_MS_MAX = 7 * 86_400_000
-BASE_PAGES_MAX = 16  # the manifest pages of a base must fit in the command that registers a delta
-DELTA_PART_MAX = 16  # a delta may have a sixteenth of the catalog's size, since each later one repeats its changes
-DELTA_BYTES_ALLOWED = 64 * KIB  # however small the catalog is
+BASE_AGE_MS_MAX = 7 * 86_400_000  # of a base that still has purged rows
+BASE_PAGES_MAX = 16  # the manifest pages of a base must fit in the command that registers a snapshot
+SEGMENTS_MAX = 128  # likewise
+SEGMENT_BYTES_MIN = 512 * KIB  # a smaller segment is stored again, together with the next entries
+SEGMENTS_PART_MAX = 4  # all segments together may have a quarter of the base's size
+_WRITE_WAITS, _WRITE_WAIT_S = 40, 0.05
 
 
-class Delta(NamedTuple):
-    """A delta in a local file, and the base that it needs."""
+class Segment(NamedTuple):
+    """A segment in a local file, and the stored parts that precede it."""
 
-    path: Path
     size: int
-    hash: bytes  # of the catalog that it describes
     base: Root
-    pages: Sequence[ManifestPage]  # list the chunks and parity chunks of the base
+    earlier: list[Root]
+    base_deleted: int  # for the `SnapshotNote`
+    pages: Sequence[ManifestPage]  # list the chunks and parity chunks of the stored parts
     as_of: int  # the log index as of which their copies were confirmed
 
 
@@ -52,69 +60,115 @@ def addresses_in(pages: Sequence[ManifestPage]) -> list[Address]:
     return list(dict.fromkeys(Address(each) for page in pages for each in split_addresses(page.addresses)))
 
 
-class DeltaMaker:
-    """Writes the delta between a copy of the catalog and the cluster's last whole snapshot."""
+def pages_of(parts: Sequence[Root]) -> list[ManifestPage]:
+    """Return unnumbered manifest pages that reference the chunks of these parts. The secrets are in the root."""
 
-    def __init__(self, context: FullContext, writer: FileWriter) -> None:
+    def page(chunks: Sequence[tuple[bytes, int]]) -> ManifestPage:
+        addresses, lengths = zip(*chunks, strict=True)
+        return ManifestPage(0, b"".join(addresses), sealed_size(lengths[0]), sealed_size(lengths[-1]), b"part")
+
+    pages: list[ManifestPage] = []
+    for part in parts:
+        for addresses, plain in part.pages:
+            refs = decode_page(plain, split_addresses(addresses)).refs
+            pages.append(page([(ref.address, ref.length) for ref in refs]))
+        if part.spares:
+            pages.append(page([(parity, length) for parity, _, length in part.spares]))
+    return pages
+
+
+def has_old_purged_rows(note: SnapshotNote, deleted: int, wall_s: float) -> bool:
+    """Return whether a snapshot has kept deleted versions for too long. `deleted` is `deleted_versions` now."""
+    base_ms, base_deleted = note.base or (note.taken_ms, note.deleted)
+    return deleted != base_deleted and abs(wall_s * 1000 - base_ms) >= BASE_AGE_MS_MAX
+
+
+class SegmentMaker:
+    """Writes the log entries since the cluster's last snapshot into a segment."""
+
+    def __init__(self, context: FullContext, writer: FileWriter, log: LogStore, levels: FeatureLevels) -> None:
         self._context, self._catalog, self._writer = context, context.catalog, writer
+        self._log, self._levels = log, levels
 
-    async def write(self, copy: Path, target: Path, secrets: ClusterSecrets, epoch: int, needed: int) -> Delta | None:
-        """Write the delta of `copy` to `target`, and make sure that its base has `needed` copies.
+    async def write(
+        self, state: CatalogState, target: Path, secrets: ClusterSecrets, epoch: int, needed: int
+    ) -> Segment | None:
+        """Write the segment that ends at `state` to `target`, and make sure that the parts before have `needed` copies.
 
-        Returns None if the snapshot must be stored whole, which includes every failure to read the base.
+        Returns None if the snapshot must be stored whole, which includes every failure to read these parts.
         """
         try:
-            size = (await asyncio.to_thread(copy.stat)).st_size
-            found = await self._find_base(size, secrets, epoch)
+            found = await self._find_previous(state, secrets, epoch)
             if found is None:
                 return None
-            base, pages = found
-            written = await self._encode(copy, target, base, max(DELTA_BYTES_ALLOWED, size // DELTA_PART_MAX))
-            if written is None:
-                return None
-            writer = self._writer
+            root, note = found
+            base, earlier = root.base or root, [*root.segments]
+            with await asyncio.to_thread(target.open, "wb") as file:
+                if root.base and (size := root.stored_bytes()) < SEGMENT_BYTES_MIN:
+                    content = StoredContent(root, self._writer.chunks.fetch, self._context.cluster)
+                    await asyncio.to_thread(file.write, await content.read(0, size))
+                elif root.base:
+                    earlier.append(msgspec.structs.replace(root, base=None, segments=[]))
+                allowed = max(SEGMENT_BYTES_MIN, base.size // SEGMENTS_PART_MAX)
+                allowed -= sum(each.stored_bytes() for each in earlier)
+                if len(earlier) > SEGMENTS_MAX or not await self._append(file, root.taken_at, state, allowed):
+                    return None
+                size = file.tell()
+            pages, writer = pages_of([base, *earlier]), self._writer
             as_of = await recount_copies(addresses_in(pages), needed, chunks=writer.chunks, window=writer.window)
-            return Delta(target, written, await asyncio.to_thread(_hash_of, copy), base, pages, as_of)
+            return Segment(size, base, earlier, note.base[1] if note.base else note.deleted, pages, as_of)
         except (DfsError, OSError) as error:
-            _log.warning("the catalog snapshot is stored whole, because no delta could be made: %s", error)
+            _log.warning("the catalog snapshot is stored whole, because the last one cannot be extended: %s", error)
             return None
 
-    async def _find_base(
-        self, size: int, secrets: ClusterSecrets, epoch: int
-    ) -> tuple[Root, list[ManifestPage]] | None:
-        """Return the base for a catalog of `size` bytes and its manifest pages, or None if there is no suitable one."""
-        catalog, compression = self._catalog, self._writer.compression
+    async def _find_previous(
+        self, state: CatalogState, secrets: ClusterSecrets, epoch: int
+    ) -> tuple[Root, SnapshotNote] | None:
+        """Return the root and the note of the last snapshot, or None if the next one must not extend it."""
+        catalog = self._catalog
         kept = await asyncio.to_thread(catalog.snapshots)
-        if not kept or size < WHOLE_BELOW_BYTES or compression is None or not await compression.allows_deltas():
+        if not kept or state.size_bytes < WHOLE_BELOW_BYTES or not await self._is_allowed():
             return None
         last = kept[-1]
-        then, now = await asyncio.to_thread(lambda: (catalog.generation(last.log_index), catalog.generation()))
-        if last.epoch != epoch or then.number != now.number:
+        note = await asyncio.to_thread(self._note_if_continued, last)
+        if note is None or last.epoch != epoch or last.taken_at >= state.index:
             return None
         sealed = await self._writer.chunks.fetch(Address(last.root))
         root = open_snapshot_root(sealed, secrets=secrets, cluster=self._context.cluster, number=last.number)
         base = root.base or root
-        age_ms = self._context.clock.wall() * 1000 - base.taken_ms
-        has_shrunk = size < base.size * 3 // 4
-        if abs(age_ms) >= BASE_AGE_MS_MAX or has_shrunk or not base.spares or len(base.pages) > BASE_PAGES_MAX:
+        is_outdated = state.size_bytes < base.size * 3 // 4 or has_old_purged_rows(
+            note, state.deleted, self._context.clock.wall()
+        )
+        if is_outdated or root.format == FORMAT_DELTA or not base.spares or len(base.pages) > BASE_PAGES_MAX:
             return None
-        # In both forms, the base's pages and its page of parity chunks come just before the page of the root.
-        pages = (await asyncio.to_thread(catalog.pages, last.snapshot_id))[-len(base.pages) - 2 : -1]
-        wanted = {ref.address for _, ref in base.chunks()} | {address for address, _, _ in base.spares}
-        return (base, pages) if wanted == {each.digest for each in addresses_in(pages)} else None
+        return root, note
 
-    async def _encode(self, copy: Path, target: Path, base: Root, size_max: int) -> int | None:
-        """Write the delta and return its size. Returns None as soon as it is larger than `size_max`."""
-        # A base that has already lost a chunk gets no further dependants.
-        content = StoredContent(base, self._writer.chunks.fetch, self._context.cluster, reconstructs=False)
-        size = 0
-        with await asyncio.to_thread(copy.open, "rb") as file, await asyncio.to_thread(target.open, "wb") as delta:
-            async for record in encode_delta(file, content.read):
-                size += await asyncio.to_thread(delta.write, record)
-                if size > size_max:
-                    return None
-        return size
+    def _note_if_continued(self, snapshot: KeptSnapshot) -> SnapshotNote | None:
+        """Return a snapshot's note, unless a recovery since then has changed the catalog without a log entry."""
+        catalog = self._catalog
+        is_continued = catalog.generation(snapshot.taken_at).number == catalog.generation().number
+        return catalog.snapshot_note(snapshot) if is_continued else None
 
+    async def _is_allowed(self) -> bool:
+        """Return whether all nodes can read segments. A cluster without compression stays able to downgrade."""
+        compression = self._writer.compression
+        if compression is not None and await compression.allows_deltas():
+            await self._levels.raise_if_supported(LEVEL_LOG_SEGMENTS)
+        return await asyncio.to_thread(self._catalog.level) >= LEVEL_LOG_SEGMENTS
 
-def _hash_of(path: Path) -> bytes:
-    return blake3().update_mmap(path).digest()
+    async def _append(self, file: BinaryIO, after: int, state: CatalogState, size_max: int) -> bool:
+        """Write the entries from `after` to `state`. Return False if one is missing, or `file` exceeds `size_max`."""
+        for _ in range(_WRITE_WAITS):  # an entry may be applied before this node has written it
+            last = await asyncio.to_thread(self._log.read, state.index, state.index, 0)
+            if last and last[0].term == state.term:
+                break
+            await self._context.clock.sleep(_WRITE_WAIT_S)
+        else:
+            return False
+        while after < state.index:
+            entries = await asyncio.to_thread(self._log.read, after + 1, state.index, MIB)
+            await asyncio.to_thread(file.write, encode_entries(entries))
+            if not entries or file.tell() > size_max:
+                return False
+            after = entries[-1].index
+        return True

@@ -78,7 +78,7 @@ from dfs_core.model.raft_types import COMMAND, CONFIGURATION, Configuration, Log
 from dfs_core.replication.files.reader import ChunkSource, FileReader
 from dfs_core.replication.files.under_replicated import under_replicated_versions
 from dfs_core.replication.log.member_list import record_of
-from dfs_core.replication.snapshot_content import Root, fetch_snapshot, open_snapshot_root
+from dfs_core.replication.snapshot_content import Root, open_snapshot_root, unpack_snapshot
 from dfs_core.replication.workers.catalog_snapshots import pages_from_root
 from dfs_core.server.cluster_init import capacity_to_offer, load_or_create_identity
 from dfs_core.server.config import CONFIG_NAME, SECRETS_NAME, NodeConfig, render_config
@@ -147,15 +147,13 @@ async def rescue_catalog(
         try:
             sealed = await source.fetch(pointer.root)
             root = open_snapshot_root(sealed, secrets=sheet.secrets, cluster=sheet.cluster, number=pointer.number)
-            await asyncio.to_thread(temporary.unlink, missing_ok=True)
-            with await asyncio.to_thread(temporary.open, "wb") as file:
-                await fetch_snapshot(root, source.fetch, file, cluster=sheet.cluster)
+            await unpack_snapshot(root, source.fetch, temporary, cluster=sheet.cluster)
             snapshot = await asyncio.to_thread(install_snapshot, temporary, catalog)
         except (DfsError, OSError) as error:
             passed_over.append(f"snapshot {pointer.number}: {error}")
             continue
         finally:
-            await asyncio.to_thread(temporary.unlink, missing_ok=True)
+            await asyncio.to_thread(delete_catalog, temporary)
         return RescuedCatalog(pointer, snapshot, root, len(sealed), _abridged(passed_over))
     if passed_over:
         raise NotFound(

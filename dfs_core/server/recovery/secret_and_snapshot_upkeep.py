@@ -20,7 +20,9 @@ from typing import Any
 import msgspec
 
 from dfs_core.advice import LIFT, with_advice
+from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.apply_context import ApplyResult, RecoveryChanged
+from dfs_core.catalog.log import LogStore
 from dfs_core.catalog.query import GenerationRecord, SecretEpochRecord
 from dfs_core.crypto.identity import Identity
 from dfs_core.crypto.recovery import recovery_authority
@@ -49,11 +51,15 @@ from dfs_core.errors import DfsError, InvalidInput, NotAllowed, Refused
 from dfs_core.model.ids import NodeId
 from dfs_core.model.member import split_host_port
 from dfs_core.replication.files.writer import FileWriter
+from dfs_core.replication.log.changes import LogChanges
+from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext, NodeContext
+from dfs_core.replication.restore_point_offer import RestorePointOffers
 from dfs_core.replication.snapshot_pointers import PointerRegistry
 from dfs_core.replication.vault_backup import VaultBackup
 from dfs_core.replication.vault_receipts import VaultReceipts
 from dfs_core.replication.workers.catalog_snapshots import SnapshotMaker, SnapshotWorker
+from dfs_core.replication.workers.snapshot_base import SegmentMaker
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.status import NodeInfo
 from dfs_core.server.recovery.abandoned_files import AbandonedFiles
@@ -230,21 +236,27 @@ class RecoveryService:
         writer: FileWriter,
         info: NodeInfo,
         abandoned_files: AbandonedFiles,
-        receipts: VaultReceipts,
+        log: LogStore,
+        applier: Applier,
+        levels: FeatureLevels,
         has_all: Callable[[NodeId], bool],
+        lost_chunks: Callable[[], frozenset[bytes]],
         introduces: bool,
     ) -> None:
         """Build the components and load the secret epochs from the catalog. Does blocking I/O.
 
-        `has_all` is as for `SnapshotWorker`. If `introduces` is set, the member list is sent over TLS to vaults that
-        know no current full node. Raises StoreError if this node's secrets belong to another cluster.
+        `has_all` and `lost_chunks` come from the audit. If `introduces` is set, the member list is sent over TLS to
+        vaults that know no current full node. Raises StoreError if this node's secrets belong to another cluster.
         """
         self.keyring, self.pointers, self.abandoned_files = keyring, pointers, abandoned_files
         self._context, self._catalog, self._info, self._writer = context, context.catalog, info, writer
         self._members, self._peers = context.members, context.peers
         self._introduces = introduces
         self.rotation = Rotation(context, keyring, self.refresh)
-        maker = SnapshotMaker(context, data_dir=data_dir, secrets=keyring.for_sealing, writer=writer)
+        segments, changes = SegmentMaker(context, writer, log, levels), LogChanges(log, applier)
+        maker = SnapshotMaker(context, data_dir=data_dir, secrets=keyring.for_sealing, writer=writer, segments=segments)
+        offers = RestorePointOffers(context, lambda: applier.collected_ms)
+        receipts = VaultReceipts(context, offers, levels, changes)
         self.snapshot_worker = SnapshotWorker(
             context,
             identity=identity,
@@ -252,7 +264,9 @@ class RecoveryService:
             pointers=pointers,
             known=self.newest_snapshot_on,
             receipts=receipts,
+            changes=changes,
             has_all=has_all,
+            has_lost_chunks=lambda: not lost_chunks().isdisjoint(self.backup.latest.chunks),
         )
         self._receipts, self.backup = receipts, VaultBackup(context, receipts, self.newest_snapshot_on)
         self.introducer = Introducer(context, keyring, info.config.bootstrap)

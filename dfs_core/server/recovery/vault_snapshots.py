@@ -23,7 +23,7 @@ from dataclasses import dataclass, replace
 from datetime import datetime
 from itertools import takewhile
 from pathlib import Path
-from typing import BinaryIO, NamedTuple
+from typing import NamedTuple
 
 from dfs_core.catalog.given_up import files_only_in
 from dfs_core.catalog.untrusted_snapshot import Difference, Totals, check_untrusted, delete_catalog, difference, totals
@@ -31,7 +31,7 @@ from dfs_core.crypto.recovery import ROOT_MARKER, RecoverySheet, number_of_root
 from dfs_core.errors import ChunkNotFound, DfsError, IntegrityError, NotFound, StoreFull
 from dfs_core.model.ids import Address
 from dfs_core.model.receipt import Receipt
-from dfs_core.replication.snapshot_content import Root, fetch_snapshot, open_snapshot_root
+from dfs_core.replication.snapshot_content import FORMAT_SEGMENT, Root, open_snapshot_root, unpack_snapshot
 from dfs_core.server.recovery.directory_catalogs import copy_catalog
 from dfs_core.server.recovery.vault_sources import Arrival, VaultSource
 
@@ -270,9 +270,8 @@ class VaultSnapshots:
         path = self._work_dir / f"{state.number}-{state.root.short}.sqlite"
         root = self._open(await self.sources.fetch(state.root), state.number)
         try:
-            with await asyncio.to_thread(path.open, "wb") as file:
-                target = _SizeLimitedFile(file, root.size, self._work_dir)
-                await fetch_snapshot(root, self.sources.fetch, target, cluster=self._sheet.cluster)
+            await asyncio.to_thread(_check_room, root, self._work_dir)
+            await unpack_snapshot(root, self.sources.fetch, path, cluster=self._sheet.cluster)
             await asyncio.to_thread(check_untrusted, path)
         except BaseException:
             await asyncio.to_thread(delete_catalog, path)
@@ -416,23 +415,14 @@ def overview_indexes(count: int) -> list[int]:
     return sorted(count - 1 - age for age in ages)
 
 
-class _SizeLimitedFile:
-    """A file wrapper that limits how much is written, so that a forged snapshot root cannot fill the disk."""
-
-    def __init__(self, file: BinaryIO, size: int, directory: Path) -> None:
-        """Allow `size` bytes to be written to `file`. Raises StoreFull if the disk has too little free space for
-        them.
-        """
-        self._file, self._left = file, size
-        free = shutil.disk_usage(directory).free - SPARE_BYTES
-        if size > free:
-            raise StoreFull(
-                f"unpacking the list of files needs {size:,} bytes in {directory.parent}, but only {max(0, free):,} are"
-                " available: set TMPDIR to a directory on a larger disk"
-            )
-
-    def write(self, data: bytes | memoryview) -> int:
-        self._left -= len(data)
-        if self._left < 0:
-            raise IntegrityError("the catalog snapshot is invalid: it is larger than its declared size")
-        return self._file.write(data)
+def _check_room(root: Root, directory: Path) -> None:
+    """Raise StoreFull unless the snapshot fits into `directory`, so that a forged root cannot fill the disk."""
+    size = root.size
+    if root.base and root.format == FORMAT_SEGMENT:
+        size = max(size, root.base.size + sum(each.stored_bytes() for each in (*root.segments, root)))
+    free = shutil.disk_usage(directory).free - SPARE_BYTES
+    if size > free:
+        raise StoreFull(
+            f"unpacking the list of files needs {size:,} bytes in {directory.parent}, but only {max(0, free):,} are"
+            " available: set TMPDIR to a directory on a larger disk"
+        )

@@ -29,12 +29,14 @@ from dfs_core.encoding.commands import (
     GrantAccess,
     LockVersion,
     RaiseLevel,
+    RecordReceipt,
     Recount,
     SetCopies,
     SetPresence,
 )
 from dfs_core.model.layout import FEATURE_LEVEL
 from dfs_core.model.raft_types import CONFIGURATION, Configuration, LogEntry
+from dfs_core.model.receipt import Receipt
 
 DOCUMENT = Path(__file__).parents[3] / "docs/internals/catalog.md"
 
@@ -131,6 +133,9 @@ def full(ledger, drafts):
     copies = [SetCopies(drafts.bytes(), "a", 2), Recount(drafts.bytes()), SetCopies(drafts.bytes(), "b", 2)]
     assert not any(each.outcome.reason for each in ledger.results(*copies))
     assert ledger.apply(BeginMove(drafts.bytes(), "a", "b", node, 5)).reason == ""
+    vault, receipt = drafts.member(role="vault"), Receipt(bytes(32), 1, 1, 1, 1, [], 1)
+    recorded = drafts.admit(vault, level=FEATURE_LEVEL), RecordReceipt(drafts.bytes(), vault.node, receipt)
+    assert not any(each.outcome.reason for each in ledger.results(*recorded))
     ledger.entries.append(LogEntry(len(ledger.entries) + 1, 1, CONFIGURATION, Configuration.of([bytes(32)]).encode()))
     ledger.applier.apply(ledger.entries[-1:])
     return ledger

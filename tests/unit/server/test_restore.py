@@ -351,16 +351,16 @@ async def test_the_last_snapshot_of_a_full_vault_is_kept_after_losing_a_chunk_th
     assert (found.ok, found.snapshot.number) == (True, 1)
 
 
-@pytest.mark.parametrize("is_delta", [False, True])
-async def test_the_snapshot_of_a_restore_is_kept_for_a_full_vault_and_restored_again(cluster, monkeypatch, is_delta):
+@pytest.mark.parametrize("has_base", [False, True])
+async def test_the_snapshot_of_a_restore_is_kept_for_a_full_vault_and_restored_again(cluster, monkeypatch, has_base):
     """A snapshot's catalog does not list the snapshot itself."""
-    monkeypatch.setattr(snapshot_base, "WHOLE_BELOW_BYTES", 0 if is_delta else 1 << 40)
+    monkeypatch.setattr(snapshot_base, "WHOLE_BELOW_BYTES", 0 if has_base else 1 << 40)
     await cluster.full.store("last", b"last")
     await cluster.take_snapshot()
     catalog = cluster.full.full.catalog
     used = catalog.snapshots()[-1]
     chunks, note = list(catalog.chunks_of(used.snapshot_id)), catalog.snapshot_note(used)
-    assert len(catalog.pages(used.snapshot_id)) == (5 if is_delta else 3)
+    assert len(catalog.pages(used.snapshot_id)) == (5 if has_base else 3)
     cluster.fill_vault()
     await cluster.come_back()
     catalog = cluster.full.full.catalog

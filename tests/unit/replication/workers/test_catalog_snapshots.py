@@ -1,12 +1,12 @@
 """Catalog snapshots as chunks: content, parity chunks, schedule and pointers."""
 
 import asyncio
-import io
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from random import Random
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import apsw
 import msgspec
@@ -23,7 +23,7 @@ from dfs_core.limits import PAGE_CHUNKS_MAX, SNAPSHOTS_KEPT
 from dfs_core.model.ids import Address, ClusterId, NodeId
 from dfs_core.model.snapshot_note import SnapshotNote
 from dfs_core.replication.log.member_list import MemberList
-from dfs_core.replication.snapshot_content import combine, fetch_snapshot, open_snapshot_root
+from dfs_core.replication.snapshot_content import combine, open_snapshot_root, unpack_snapshot
 from dfs_core.replication.workers.catalog_snapshots import (
     FIRST_AFTER_MS,
     GROUP,
@@ -38,7 +38,6 @@ from dfs_core.server.cluster_init import init
 from tests.support.chunks_on_disk import chunks_on_disk
 from tests.support.clock import ManualClock
 from tests.support.context import context
-from tests.support.virtual_time import advance_until
 
 from ..chunk_world import node_id
 from ..conftest import record
@@ -63,9 +62,9 @@ async def root_of(node, kept):
 
 
 async def content_of(node, kept):
-    target = io.BytesIO()
-    await fetch_snapshot(await root_of(node, kept), node.chunk_service.store.get, target, cluster=node.cluster)
-    return target.getvalue()
+    target = node.data_dir.parent / "unpacked"
+    await unpack_snapshot(await root_of(node, kept), node.chunk_service.store.get, target, cluster=node.cluster)
+    return target.read_bytes()
 
 
 async def test_a_sealed_snapshot_round_trips_even_if_one_chunk_of_a_group_is_missing(node, tmp_path):
@@ -98,21 +97,6 @@ async def test_a_sealed_snapshot_round_trips_even_if_one_chunk_of_a_group_is_mis
         await content_of(node, kept)
 
 
-async def test_a_snapshot_on_request_during_the_workers_check_causes_no_further_one(node, monkeypatch):
-    worker, test = node.full.recovery.snapshot_worker, asyncio.current_task()
-    await taken(node)
-
-    async def take_meanwhile(kept):
-        if asyncio.current_task() is test:  # the node runs the same worker in the background
-            monkeypatch.undo()
-            await worker.take()
-            await advance_until(lambda: node.full.recovery.newest_snapshot_on(node.node_id) == 2)
-
-    monkeypatch.setattr(worker, "_sign", take_meanwhile)
-    await worker.step()
-    assert [each.number for each in node.full.catalog.snapshots()] == [1, 2]
-
-
 async def test_a_root_of_a_newer_format_asks_for_an_upgrade(node):
     kept = await taken(node)
     with pytest.raises(SealBroken):
@@ -121,7 +105,7 @@ async def test_a_root_of_a_newer_format_asks_for_an_upgrade(node):
     plain = open_root(
         await node.chunk_service.store.get(Address(kept.root)), secrets=secrets, cluster=node.cluster, number=1
     )
-    newer = msgspec.msgpack.encode({**msgspec.msgpack.decode(plain), "format": 3})
+    newer = msgspec.msgpack.encode({**msgspec.msgpack.decode(plain), "format": 4})
     for content, why in ((newer, "upgrade"), (b"\xc1", "malformed")):
         sealed = seal_root(content, secrets=secrets, epoch=1, cluster=node.cluster, number=1)
         with pytest.raises(InvalidInput, match=why):
@@ -176,6 +160,8 @@ class Bench:
     notes: dict[int, SnapshotNote] = field(default_factory=dict)
     deleted: int = 0
     has_all: bool = True
+    is_upgraded: bool = True
+    has_lost_chunks: bool = False
     recovered_at: float = math.inf  # log index
 
     def __post_init__(self):
@@ -188,7 +174,11 @@ class Bench:
             maker=self,
             pointers=self,
             known=lambda node: self.newest_of.get(node, 0),
-            receipts=SimpleNamespace(current=lambda kept: {}, outdated=b""),
+            receipts=SimpleNamespace(
+                current=lambda kept: {}, outdated=b"", issues_receipts=lambda vault: self.is_upgraded
+            ),
+            changes=self,
+            has_lost_chunks=lambda: self.has_lost_chunks,
             has_all=lambda vault: self.has_all,
         )
 
@@ -212,6 +202,18 @@ class Bench:
 
     def snapshots(self):
         return self.kept
+
+    def exist_after(self, index):
+        return bool(self.stored_since(index))
+
+    def level(self):
+        return 0
+
+    def snapshot_note(self, snapshot):
+        return self.notes.get(snapshot.number)
+
+    def deleted_versions(self):
+        return self.deleted
 
     def receipts(self):
         return {}
@@ -247,16 +249,20 @@ async def test_the_first_file_is_in_a_snapshot_within_a_minute():
     assert [each.number for each in bench.kept] == [1, 2]
 
 
-async def test_a_cluster_without_files_gets_two_snapshots_soon_and_then_one_a_day():
+@pytest.mark.parametrize("why", ["older vault", "lost chunk", "purged rows"])
+async def test_a_cluster_without_changes_gets_two_snapshots_and_a_daily_one_only_for_a_reason(why):
     bench = Bench()
     bench.log_ms = FIRST_AFTER_MS
     assert await bench.upkeep.step()
     bench.log_ms += snapshot_interval_ms(0)
     assert await bench.upkeep.step()
+    bench.log_ms += DAY_MS
+    assert not await bench.upkeep.step()
+    bench.is_upgraded, bench.has_lost_chunks = why != "older vault", why == "lost chunk"
+    bench.notes, bench.deleted = {1: SnapshotNote(int(bench.clock.wall() * 1000) - 8 * DAY_MS, 0)}, why == "purged rows"
+    assert await bench.upkeep.step()
     bench.log_ms += DAY_MS - 1
     assert not await bench.upkeep.step()
-    bench.log_ms += 1
-    assert await bench.upkeep.step()
     assert [each.number for each in bench.kept] == [1, 2, 3]
     assert bench.upkeep.stats.done == 3
 
@@ -278,17 +284,17 @@ async def test_the_interval_between_snapshots_depends_on_the_cost_of_the_last(ta
     assert await bench.upkeep.step()
 
 
-async def test_a_purge_causes_a_snapshot():
-    bench = Bench(kept=[snapshot(1), snapshot(2)], notes={2: SnapshotNote(1, 3)}, deleted=3, log_ms=MINUTE_MS)
-    assert not await bench.upkeep.step()
-    bench.deleted += 1
-    assert await bench.upkeep.step()
-
-
 def test_a_large_snapshot_is_replaced_later_and_one_that_lacks_many_files_earlier():
     assert [snapshot_interval_ms(size) // MINUTE_MS for size in (0, 1 << 20, 10 << 20, 100 << 20)] == [1, 4, 42, 426]
     pauses = [snapshot_interval_ms(16 << 20, changed, 4_000) // MINUTE_MS for changed in (0, 40, 2_000, 3_000, 4_000)]
     assert pauses == [68, 66, 17, 4, 4]
+
+
+async def test_a_snapshot_on_request_during_the_workers_check_causes_no_further_one():
+    bench = Bench(kept=[snapshot(1), snapshot(2)], newest_of={FULL: 2})
+    bench.snapshots = Mock(side_effect=[bench.kept[:1], bench.kept])
+    bench.next_snapshot_number = lambda used: 3
+    assert not await bench.upkeep.step()
 
 
 async def test_a_recovered_cluster_gets_an_immediate_snapshot_whose_signed_pointer_wins_over_all_earlier_ones():

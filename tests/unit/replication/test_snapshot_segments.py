@@ -1,21 +1,25 @@
-"""Deltas between catalog snapshots: their size, malformed ones, and a restore from a vault that has lost chunks."""
+"""Snapshots made of a base and log segments: their cost, malformed ones, and a vault that has lost chunks."""
 
 import asyncio
-import io
+import struct
 from contextlib import suppress
 from random import Random
 
 import pytest
 
+from dfs_core.client import Client
 from dfs_core.errors import IntegrityError, NotFound
-from dfs_core.limits import MIB, SNAPSHOTS_KEPT
+from dfs_core.limits import SNAPSHOTS_KEPT
 from dfs_core.model.ids import Address
+from dfs_core.model.raft_types import COMMAND, LogEntry
 from dfs_core.replication.snapshot_content import open_snapshot_root
-from dfs_core.replication.snapshot_delta import decode_delta, encode_delta
+from dfs_core.replication.snapshot_delta import decode_delta
+from dfs_core.replication.snapshot_segments import decode_entries, encode_entries
 from dfs_core.replication.workers import snapshot_base
 from dfs_core.server.recovery.restore import drill
+from dfs_core.util.zstd import zstd
 from tests.support.lost_cluster import LostCluster
-from tests.support.virtual_time import advance_until
+from tests.support.virtual_time import advance, advance_until
 
 
 def reader(data):
@@ -25,27 +29,17 @@ def reader(data):
     return read
 
 
-async def encoded(new, base):
-    return b"".join([record async for record in encode_delta(io.BytesIO(new), reader(base))])
-
-
 async def decoded(delta, base):
     return b"".join([segment async for segment in decode_delta(reader(delta), reader(base))])
 
 
-async def test_a_delta_has_only_the_new_bytes_however_far_they_move_the_rest():
-    random = Random(1)
-    base, added = random.randbytes(10 * MIB), random.randbytes(7 * MIB)
-    new = base[:MIB] + added + base[MIB : 6 * MIB] + base[7 * MIB :]
-    delta = await encoded(new, base)
-    assert len(delta) < len(added) + 50_000
-    assert await decoded(delta, base) == new
-
-
-async def test_a_malformed_delta_raises_only_integrity_errors():
+async def test_a_delta_of_an_older_release_is_decoded_and_a_malformed_one_raises_only_integrity_errors():
     random = Random(2)
     base = random.randbytes(3000)
-    delta = await encoded(base[:1000] + b"new" + base[1000:], base)
+    new = base[:1000] + b"new" + base[1000:]
+    frame = zstd.compress(new, zstd_dict=zstd.ZstdDict(base, is_raw=True).as_prefix)
+    delta = struct.pack(">QII", 0, len(base), len(frame)) + frame
+    assert await decoded(delta, base) == new
     for length in range(1, len(delta)):
         with pytest.raises(IntegrityError):
             await decoded(delta[:length], base)
@@ -54,11 +48,20 @@ async def test_a_malformed_delta_raises_only_integrity_errors():
             await decoded(delta[:at] + random.randbytes(1) + delta[at + 1 :], base)
 
 
+async def test_a_segment_must_be_whole_and_follow_its_base():
+    entries = [LogEntry(8, 1, COMMAND, b"data")]
+    segment = encode_entries(entries)
+    assert [batch async for batch in decode_entries(reader(segment), 7)] == [entries]
+    for data, after in ((segment, 6), *((segment[:length], 7) for length in range(1, len(segment)))):
+        with pytest.raises(IntegrityError):
+            await anext(decode_entries(reader(data), after))
+
+
 @pytest.fixture
 async def cluster(tmp_path):
-    """A cluster with a catalog of about 500 KB, whose second snapshot is whole."""
+    """A cluster with a catalog of about 650 KB, whose second snapshot is whole."""
     async with LostCluster(tmp_path) as made:
-        await asyncio.gather(*(made.full.store(f"notes/{number}", bytes(4000)) for number in range(100)))
+        await asyncio.gather(*(made.full.store(f"notes/{number}", bytes(4000)) for number in range(130)))
         assert (await next_root(made)).base is None
         yield made
 
@@ -72,6 +75,11 @@ async def next_root(cluster):
 
 def addresses(root):
     return [Address(ref.address) for _, ref in root.chunks()]
+
+
+async def purge(cluster, key):
+    async with Client.connect(str(cluster.full.ready_line["control"])) as client:
+        await client.remove(key, purge=True)
 
 
 async def drilled(cluster):
@@ -89,9 +97,9 @@ async def test_a_small_change_adds_little_to_a_vault_and_survives_lost_and_damag
     intact, own, of_base = dict(chunks), addresses(root), addresses(root.base)
     chunks[own[0]] = bytes(len(chunks[own[0]]))
     del chunks[of_base[0]]
-    assert await drilled(cluster) == (3, 102), "both are reconstructed"
+    assert await drilled(cluster) == (3, 132), "both are reconstructed"
     del chunks[Address(root.spares[0][0])]
-    assert await drilled(cluster) == (2, 101), "the delta is lost, so its base is used"
+    assert await drilled(cluster) == (2, 131), "the segment is lost, so its base is used"
     chunks |= intact
     for address in of_base:
         chunks.pop(address, None)
@@ -101,7 +109,7 @@ async def test_a_small_change_adds_little_to_a_vault_and_survives_lost_and_damag
         await drilled(cluster)
 
 
-async def test_a_delta_keeps_its_base_after_that_snapshot_is_dropped(cluster):
+async def test_a_segment_keeps_its_base_after_that_snapshot_is_dropped(cluster):
     cluster.resume("collect")
     await cluster.full.store("one more", b"line")
     roots = [await next_root(cluster) for _ in range(SNAPSHOTS_KEPT)]
@@ -116,12 +124,13 @@ async def test_a_delta_keeps_its_base_after_that_snapshot_is_dropped(cluster):
     assert await cluster.full.retrieve("one more") == b"line"
 
 
-@pytest.mark.parametrize("why", ["compress off", "old base", "lost base", "rotation"])
+@pytest.mark.parametrize("why", ["compacted log", "old base", "lost base", "rotation"])
 async def test_a_snapshot_is_whole_without_a_suitable_base(cluster, monkeypatch, why):
     base = (await next_root(cluster)).base
-    if why == "compress off":
-        assert (await cluster.run("settings", "compress", "off"))[0] == 0
+    if why == "compacted log":
+        monkeypatch.setattr(cluster.full.full.log, "read", lambda *_: [])
     elif why == "old base":
+        await purge(cluster, "notes/1")
         monkeypatch.setattr(snapshot_base, "BASE_AGE_MS_MAX", 0)
     elif why == "lost base":
         del cluster.vault_chunks[addresses(base)[0]]  # not into the deletion hold, from which it could be fetched
@@ -130,3 +139,26 @@ async def test_a_snapshot_is_whole_without_a_suitable_base(cluster, monkeypatch,
         await cluster.full.full.recovery.rotation.rotate()
     root = await next_root(cluster)
     assert (root.format, root.base) == (1, None)
+
+
+async def test_a_chain_of_segments_restores_stores_and_purges(cluster, monkeypatch):
+    monkeypatch.setattr(snapshot_base, "SEGMENT_BYTES_MIN", 6000)
+    for number in range(5):
+        await cluster.full.store(f"more/{number}", bytes([number]) * 4000)
+        await purge(cluster, f"notes/{number}")
+        root = await next_root(cluster)
+    assert 0 < len(root.segments) < 4, "small ones are merged"
+    await cluster.come_back()
+    assert await cluster.full.retrieve("more/4") == b"\4" * 4000
+    assert (cluster.full.full.catalog.counts().files, cluster.full.full.catalog.current("notes/4")) == (131, None)
+
+
+async def test_only_a_change_causes_a_snapshot(cluster):
+    catalog = cluster.full.full.catalog
+    assert (await cluster.run("settings", "snapshot_ms", "60000"))[0] == 0
+    await cluster.take_snapshot()
+    cluster.resume("snapshot", "collect")
+    await advance(130)
+    assert catalog.snapshots()[-1].number == 3
+    assert (await cluster.run("access", "create", "web"))[0] == 0
+    await advance_until(lambda: catalog.snapshots()[-1].number == 4)
