@@ -29,9 +29,12 @@ class VaultBackup:
         """Update `latest`. Does nothing unless this node is the leader."""
         context = self._context
         if context.consensus.leads:
-            self.latest = await asyncio.to_thread(self._describe, context.usable_nodes(), context.failed_nodes())
+            older = [node for node in context.members.layout.vaults if not self._receipts.issues_receipts(node)]
+            known = max(map(self._known, older), default=0)
+            self.latest = await asyncio.to_thread(self._describe, context.usable_nodes(), context.failed_nodes(), known)
 
-    def _describe(self, usable: frozenset[NodeId], failed: Collection[NodeId]) -> LatestSnapshot:
+    def _describe(self, usable: frozenset[NodeId], failed: Collection[NodeId], known: int) -> LatestSnapshot:
+        """`known` is the newest snapshot that a vault of an older release knows of. Runs in a thread."""
         catalog, vaults = self._catalog, self._context.members.layout.vaults
         kept = catalog.snapshots()
         if kept != self._chunks[0]:
@@ -51,7 +54,6 @@ class VaultBackup:
             receipts=receipts,
         )
         # An older vault has the snapshot that it knows of, provided that the audit finds no chunk missing.
-        known = max((self._known(node) for node in vaults if not self._receipts.issues_receipts(node)), default=0)
         of_older = next((each for each in reversed(kept) if each.number <= known), None)
         if receipts:
             issuer = max(sorted(receipts), key=lambda node: (*_state(node, receipts, usable), receipts[node].taken_at))

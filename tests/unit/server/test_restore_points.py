@@ -8,12 +8,13 @@ from blake3 import blake3
 
 from dfs_core.client import Client
 from dfs_core.encoding.commands import DropSnapshot, SetMember
-from dfs_core.encoding.peer_messages import OfferRestorePoint, ReplaceListed, SupersedeRestorePoints
+from dfs_core.encoding.peer_messages import AskReceipts, OfferRestorePoint, ReplaceListed, SupersedeRestorePoints
 from dfs_core.errors import Refused, StoreFull
 from dfs_core.limits import SNAPSHOTS_KEPT
 from dfs_core.model.ids import Address
 from dfs_core.model.receipt import Receipt
 from dfs_core.replication import restore_point_offer
+from dfs_core.server.api import status
 from dfs_core.server.maintenance import restore_points
 from dfs_core.server.recovery.restore import drill
 from dfs_core.store.deletion_hold import CHECK_INTERVAL_S
@@ -21,6 +22,7 @@ from dfs_core.store.deletion_hold_index import HELD_NAME
 from dfs_core.store.restore_point_index import read_receipts
 from tests.support.lost_cluster import LostCluster
 from tests.support.virtual_time import advance, advance_until
+from tests.world import World
 
 HOLD_S = 2 * CHECK_INTERVAL_S
 
@@ -47,7 +49,7 @@ def chunks_of(cluster, key):
 
 
 async def backup(cluster, reached):
-    return (await advance_until(cluster.full.status, lambda status: reached(status.vaults))).vaults
+    return (await advance_until(cluster.full.status, lambda found: reached(found.vaults))).vaults
 
 
 async def drilled(cluster, *vaults):
@@ -78,6 +80,18 @@ async def test_status_and_doctor_quote_the_receipt_and_its_age(cluster):
     quote = f"(under a minute ago, receipt from {(await cluster.vault.status()).name})"
     for command in ("status", "doctor"):
         assert quote in (await cluster.run(command))[1]
+
+
+@pytest.mark.real_time  # the description is built in a thread
+async def test_a_vault_of_an_older_release_counts_as_complete_without_a_receipt(tmp_path, monkeypatch):
+    monkeypatch.setattr(status, "FEATURE_LEVEL", 9)
+    monkeypatch.setattr(AskReceipts, "protocol", 99)
+    async with World.running(tmp_path) as world:
+        world.resume("resync", "rebalance")
+        await world.join()
+        await world.node.full.recovery.snapshot_worker.take()
+        found = await advance_until(world.node.status, lambda found: found.vaults.restorable)
+        assert not found.vaults.receipts
 
 
 async def test_a_snapshot_becomes_a_restore_point_only_when_its_files_have_arrived(cluster):
