@@ -299,7 +299,8 @@ class VaultSimulation:
     async def _check_restore(self, copy: VaultCopy) -> None:
         """Start the copy on a network of its own, and restore either its restore point or the default state."""
         vaults, sheet = copy.needed_for(copy.receipts[0]), self._owner.sheet
-        cluster = RecoveryCluster(self._seed, vaults[0].data_dir.parent)
+        # With the same seed, the restore would use command ids that the catalog already has.
+        cluster = RecoveryCluster(self._random.getrandbits(64), vaults[0].data_dir.parent)
         self.stats["restores"] += 1
         cluster.adopt(vaults, 100 * self.stats["restores"])
         is_chosen = self._random.random() < 0.5
@@ -312,7 +313,8 @@ class VaultSimulation:
                 at_ms = await _arrival_ms(sheet, vaults, copy.receipts[0]) if is_chosen else None
                 node = await cluster.restore(sheet, vaults, at_ms=at_ms)
                 await cluster.start(node)
-                await cluster.until(lambda: node.ready.full.consensus.leads, "the restored node leads", 30.0)
+                peers = node.ready.context.peers
+                await cluster.until(lambda: len(peers.alive()) == len(vaults), "the vaults follow", 30.0)
                 await asyncio.sleep(EXPIRY_S)
                 cluster.check_failures()
                 lost = {each.key for each in cluster.restored.lost_files if each.current}
