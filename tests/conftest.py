@@ -22,7 +22,7 @@ from hypothesis.internal.conjecture import providers
 from tests import ablations
 from tests.support import isolation
 from tests.support.programs import MISSING, needs_of, require
-from tests.support.virtual_time import VirtualTimeLoop, virtual_time
+from tests.support.virtual_time import VirtualTimeLoop, begin_file, virtual_time
 
 # No deadline: an example's duration depends on the machine as much as on the code, and the timeout catches hung tests.
 # Every run tries the same examples. `make search` draws new ones.
@@ -43,6 +43,7 @@ WITH_PROCESSES = ("process", "released", "browser", "moving", "emergencies", "pa
 LONG = ("test_survival", "test_readme", "test_guides", "test_terminal_dashboard", "test_space")
 GC_THRESHOLDS = (150_000, 10, 10)  # most of a test's objects are freed before the first scan
 ABLATIONS = {line for line in ablations.BY_HAND.splitlines() if line.startswith("tests/")}
+_LAST_FILE = pytest.StashKey[Path]()
 _HAS_FAILED = pytest.StashKey[bool]()
 
 
@@ -82,6 +83,9 @@ def pytest_asyncio_loop_factories(item: pytest.Item) -> dict[str, Any]:
 
 @pytest.hookimpl(wrapper=True, trylast=True)
 def pytest_runtest_protocol(item: pytest.Function) -> Iterator[None]:
+    if item.config.stash.get(_LAST_FILE, None) != item.path:
+        item.config.stash[_LAST_FILE] = item.path
+        begin_file()
     with virtual_time() if _is_async(item.function) and not _has_real_time(item) else nullcontext():
         return (yield)
 

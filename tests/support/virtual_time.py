@@ -50,7 +50,7 @@ class _Timeline:
         self.is_on = False
         self.now = _monotonic()
         self.skipped_s = 0.0  # the wall clock is this far ahead of the real one
-        self.loops = 0  # open loops of tests
+        self.loops: set[object] = set()  # the open loops of this file of tests
         self.jobs: set[Future[Any]] = set()  # unfinished calls in thread pools
         self.bystanders: set[threading.Thread] = set()  # threads that ran before the test began
         self._waits: dict[threading.Thread, tuple[float, Callable[[], object]]] = {}
@@ -143,10 +143,10 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
         self._settling: list[asyncio.Future[None]] = []
         if not _timeline.loops:
             _timeline.skipped_s = 0.0
-        _timeline.loops += 1
+        _timeline.loops.add(self)
 
     def close(self) -> None:
-        _timeline.loops -= not self.is_closed()
+        _timeline.loops.discard(self)
         super().close()
 
     def time(self) -> float:
@@ -243,6 +243,12 @@ def virtual_time() -> Iterator[None]:
         patch("dfs_core.store.local_backend.own_threads", lambda _: None),
     ):
         yield
+
+
+def begin_file() -> None:
+    """Set the wall clock to the real time, even if an earlier file of tests has left a loop open."""
+    _timeline.skipped_s = 0.0
+    _timeline.loops.clear()
 
 
 async def settle() -> None:
