@@ -133,6 +133,9 @@ def test_no_lock_file_is_tracked():
 
 MAY_USE_PRIVATE_NAMES = {
     "tests/support/virtual_time.py": "it turns data lanes off",
+    "tests/tui/app_driver.py": "it reads the screen from Textual's compositor",
+    "tests/tui/quick_textual.py": "it adds caches to Textual",
+    "tests/simulation/test_vault_copies.py": "it disables the rules of restore points",
     "tests/tui/virtual_pilot.py": "it runs the frame timer of Textual",
     "tests/unit/server/test_cluster_join.py": "it cuts a join off between two steps",
     "tests/unit/transport/test_data_lanes.py": "it shortens the timeout of a blocked socket",

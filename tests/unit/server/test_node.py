@@ -15,6 +15,7 @@ from dfs_core.limits import GIB
 from dfs_core.server import Node, NodeConfig
 from dfs_core.server.cluster_init import init
 from dfs_core.server.config import OBJECTS_NAME
+from dfs_core.server.maintenance.restore_points import RestorePoints
 from dfs_core.server.node_dependencies import Environment
 from dfs_core.store.object_backend import OWNER_NAME
 from dfs_core.transport.exchange import Handler
@@ -82,7 +83,8 @@ async def test_every_request_that_a_role_may_send_has_a_handler(config):
                 (answer,) = await asyncio.gather(asking, return_exceptions=True)
                 if "this node does not handle" in str(answer):
                     without.add(type(message))
-    assert without == {AskLane, Relay}, "`transport` answers these two"
+    of_vaults = {method.answers for method in vars(RestorePoints).values() if hasattr(method, "answers")}
+    assert without - of_vaults == {AskLane, Relay}, "`transport` answers these two"
 
 
 LISTEN = "127.0.0.1:0"
