@@ -118,7 +118,7 @@ class StorageWatch:
         """Record the end of a probe, with its error if it failed."""
         self._probed_at = self.now
         self._failed_probes = self._failed_probes + 1 if error else 0
-        self._suspect = bool(error)
+        self._suspect = bool(error or self.writes.stalled_s)  # a slow probe is repeated
         if self._failed_probes >= FAILED_PROBES:
             self.fail(error)
         elif not error:
@@ -157,6 +157,7 @@ class StorageWatch:
                 self.fail(f"{operations.name} has hung for more than {limit_s:.0f} s")
         if any(operations.stalled_s for operations in kinds):
             self._slow_ticks.append(self.now)
+            self.suspect()
         if self._failure:
             self.current = Storage(FAILED, self._failure, self.now - self._failed_at)
         elif len(self._slow_ticks) == SLOW_TICKS and self.now - self._slow_ticks[0] < SLOW_WITHIN_S:

@@ -270,6 +270,21 @@ async def test_a_partition_whose_list_request_fails_is_checked_again(world):
     assert sorted(world.shelves[lacking].owed) == sorted([same, world.address(77)])
 
 
+async def test_a_node_that_cannot_list_its_chunks_stops_counting_and_old_results_show_their_age(world):
+    await world.rest()
+    lacking = next(node for node in world.placed(77) if node != ME)
+    world.mute.add(lacking)
+    await world.store(77, lacking=[lacking])
+    await world.rest(6)
+    assert world.audit.totals().chunks == 50 and world.audit.totals().behind_s >= 3
+    await world.rest(10)
+    totals = world.audit.totals()
+    assert (totals.chunks, totals.lost, totals.behind_s) == (51, 0, 0) and lacking not in world.audit.counted_nodes()
+    world.mute.clear()
+    await world.rest(audit.RELIST_S)
+    assert world.shelves[lacking].owed == [world.address(77)]
+
+
 async def test_a_step_checks_a_limited_number_of_chunks_and_at_least_one_partition(world, monkeypatch):
     monkeypatch.setattr(audit, "STEP_CHUNKS", 5)
     same_bucket = [world.address(0).digest[:2] + bytes([number]) * 30 for number in range(1, 20)]
