@@ -12,6 +12,7 @@ catalog and the log cover that case.
 import asyncio
 import contextvars
 import gc
+import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from itertools import accumulate, count
@@ -22,7 +23,7 @@ from unittest.mock import patch
 from dfs_core.crypto.identity import SEED_BYTES, Identity
 from dfs_core.crypto.invitation import Invitation, redeem_proof
 from dfs_core.encoding.peer_messages import Admitted, Redeem
-from dfs_core.errors import FileDamaged
+from dfs_core.errors import FileDamaged, StoreError, StoreFull
 from dfs_core.limits import CHUNK_BYTES_MIN, GIB, LOG_KEPT_BYTES
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.layout import FEATURE_LEVEL
@@ -128,10 +129,14 @@ class SimClock:
         await asyncio.sleep(seconds)
 
 
+STORAGE_FAILURES = ("hangs", "I/O errors", "read-only", "full", "unmounted")
+
+
 class SimChunkStore(MemoryChunkStore):
     """An in-memory chunk store with simulated disk latency. A crash loses writes that have not finished."""
 
     slow_s = 0.0  # additional latency for each chunk
+    failure = ""  # one of STORAGE_FAILURES
 
     def __init__(self, packs: Path | None = None) -> None:
         """`packs` is a directory for real pack files. If it is None, all chunks are kept in memory."""
@@ -142,9 +147,11 @@ class SimChunkStore(MemoryChunkStore):
 
     async def put(self, address: Address, data: Buffer, *, verify: bool = True) -> bool:
         await self._simulate_latency()
+        self._fail_if("I/O errors", "read-only", "full", "unmounted")
         return await super().put(address, data, verify=verify)
 
     async def put_unsynced(self, address: Address, data: Buffer) -> bool:
+        self._fail_if("I/O errors", "read-only", "full", "unmounted")
         if address in self.chunks:
             return False
         self.unsynced[address] = bytes(data)
@@ -158,7 +165,28 @@ class SimChunkStore(MemoryChunkStore):
 
     async def get(self, address: Address, *, verify: bool = True) -> bytes:
         await self._simulate_latency()
+        self._fail_if("I/O errors", "unmounted")
         return await super().get(address, verify=verify)
+
+    async def get_many(self, addresses: Sequence[Address], size_max: int = sys.maxsize) -> list[bytes | None]:
+        self._fail_if("I/O errors", "unmounted")
+        return await super().get_many(addresses, size_max)
+
+    async def which(self, addresses: Sequence[Address]) -> list[bool]:
+        self._fail_if("unmounted")
+        return await super().which(addresses)
+
+    async def list(self, after: Address | None, limit: int) -> list[tuple[Address, int]]:
+        self._fail_if("unmounted")
+        return await super().list(after, limit)
+
+    async def delete(self, address: Address) -> bool:
+        self._fail_if("I/O errors", "read-only", "unmounted")
+        return await super().delete(address)
+
+    def _fail_if(self, *failures: str) -> None:
+        if self.failure in failures:
+            raise (StoreFull if self.failure == "full" else StoreError)(f"the simulated disk: {self.failure}")
 
     def crash(self) -> None:
         """Simulate a crash of the process: drop chunks that were not fsynced, and reopen the packs."""
@@ -173,6 +201,8 @@ class SimChunkStore(MemoryChunkStore):
         return Usage(len(self.chunks), size_bytes, capacity_bytes, max(0, capacity_bytes - size_bytes))
 
     async def _simulate_latency(self) -> None:
+        while self.failure == "hangs":
+            await asyncio.sleep(0.25)
         if self.slow_s:
             await asyncio.sleep(self.slow_s)
         await finish_in_thread(lambda: None)

@@ -50,6 +50,7 @@ from tests.simulation.clients import (
 )
 from tests.simulation.cluster import NodeDied, SimCluster, SimNode, run_seed
 from tests.simulation.faults import FaultInjector
+from tests.simulation.storage_failures import StorageFailures, fast_storage_clock
 
 WITHIN_S = 180.0
 
@@ -224,6 +225,7 @@ class Simulation:
         )
         self.bounds = MemoryBounds()
         self.faults = FaultInjector(self.cluster, Random(f"luck {seed}"))
+        self.storage_failures = StorageFailures(self.cluster, Random(f"storage {seed}"))
         self.history = History()
         contents = [self.random.randbytes(100_000)]
         self.clients = [
@@ -242,6 +244,7 @@ class Simulation:
                 for client in self.clients:
                     group.create_task(client.work(), name=client.name)
                 group.create_task(self._switch_compression(), name="compress")
+                group.create_task(self.storage_failures.inject(self._fault_phase_s), name="storage")
                 await self._inject_faults()
                 for client in self.clients:
                     client.stopping = True
@@ -249,6 +252,8 @@ class Simulation:
             watching.cancel()
         await self._settle_open_attempts()
         await self._check()
+        if await self.storage_failures.check_one():
+            await self.cluster.until(self._is_healed, "the cluster has healed after failed storage", HEALED_WITHIN_S)
         await self._lose_all_full_nodes()
         stats = {
             "nodes": len(self.cluster.nodes),
@@ -257,6 +262,7 @@ class Simulation:
             "relayed": self.cluster.network.relayed,
             "cut_logs": sum(node.ready.full.log.first_index > 1 for node in self.cluster.full_nodes),
             "virtual_s": self.cluster.loop.time(),
+            "storage_failures": self.storage_failures.count,
             **self.faults.stats,
             **self._encodings,
         }
@@ -482,4 +488,5 @@ def simulate(seed: int, *, fault_phase_s: float | None = None) -> tuple[dict[str
 
     Raises AssertionError, with the seed in a note, if a check fails.
     """
-    return run_seed(seed, lambda folder: Simulation(seed, folder, fault_phase_s).run())
+    with fast_storage_clock():
+        return run_seed(seed, lambda folder: Simulation(seed, folder, fault_phase_s).run())

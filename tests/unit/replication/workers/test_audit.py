@@ -282,7 +282,7 @@ async def test_a_node_that_cannot_list_its_chunks_stops_counting_and_old_results
     assert (totals.chunks, totals.lost, totals.behind_s) == (51, 0, 0) and lacking not in world.audit.counted_nodes()
     world.mute.clear()
     await world.rest(audit.RELIST_S)
-    assert world.shelves[lacking].owed == [world.address(77)]
+    assert set(world.shelves[lacking].owed) == {world.address(77)}
 
 
 async def test_a_step_checks_a_limited_number_of_chunks_and_at_least_one_partition(world, monkeypatch):
