@@ -61,6 +61,10 @@ class Operations:
     _running: dict[object, None] = field(default_factory=dict)
     _oldest: object = None
 
+    @property
+    def hangs(self) -> bool:
+        return self.stalled_s >= HUNG_S
+
     @contextmanager
     def running(self) -> Iterator[None]:
         """Count the block as one unfinished operation."""

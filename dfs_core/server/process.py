@@ -13,6 +13,7 @@ import signal
 import sys
 import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 
 from dfs_core import __version__
 from dfs_core.errors import DfsError, Expelled, StoreFull
@@ -30,6 +31,8 @@ from dfs_core.util.service_manager import is_journal, notify_ready, notify_statu
 
 _log = logging.getLogger(__name__)
 LOG_FORMAT = "%(asctime)s %(levelname)s %(message)s"
+# A disk that hangs blocks one thread for each task that writes, and reads and `status` need threads too.
+THREADS_MAX = 32
 REPEAT_S = 600.0
 REPEATS_MAX = 1000  # how many distinct warnings are remembered
 
@@ -85,6 +88,7 @@ def run_node(config: NodeConfig) -> int:
 async def _run(config: NodeConfig) -> int:
     stop_requested = asyncio.Event()
     loop = asyncio.get_running_loop()
+    loop.set_default_executor(ThreadPoolExecutor(THREADS_MAX, "node"))
     for name in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(name, stop_requested.set)
     repairs, announced = DatabaseRepairs(config.data_dir.absolute()), False

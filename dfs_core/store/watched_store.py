@@ -14,7 +14,7 @@ from typing import TypeVar
 
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, StoreError, StoreFull
 from dfs_core.model.ids import Address
-from dfs_core.model.storage_state import HUNG_S, Operations, StorageWatch
+from dfs_core.model.storage_state import Operations, StorageWatch
 from dfs_core.store.base import Buffer, ChunkStore, Usage
 
 T = TypeVar("T")
@@ -36,7 +36,7 @@ class WatchedStore(ChunkStore):
     @contextmanager
     def _watching(self, operations: Operations, chunk: Address | None = None) -> Iterator[None]:
         """Watch a call. `chunk` is given if the call transfers the content of chunks, and is the first of them."""
-        if not self.is_in_service and (operations is self._watch.writes or operations.stalled_s >= HUNG_S):
+        if not self.is_in_service and (operations is self._watch.writes or operations.hangs):
             raise StoreError(f"its storage has failed: {self._watch.current.reason}")
         self.was_used |= chunk is not None
         try:

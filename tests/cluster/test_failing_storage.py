@@ -17,8 +17,9 @@ from unittest.mock import patch
 import pytest
 import pytest_asyncio
 
-from dfs_core.errors import StoreError
+from dfs_core.errors import NoMajority, NotEnoughCopies, StoreError
 from dfs_core.model.ids import Address
+from dfs_core.model.placement import holders
 from dfs_core.model.storage_state import HUNG_S
 from dfs_core.server import Node
 from dfs_core.store import local_backend, object_backend, object_directory_client
@@ -193,7 +194,9 @@ async def test_a_node_with_failing_storage_is_named_while_the_others_go_on(clust
         await cluster.read_all(world.node)
         if state == "failed" and failure != "emptied":  # it is marked out, and its copies are replaced
             await advance_until(lambda: all(len(chunks) == len(cluster.files) for chunks in others))
-        address = next(address for address in others[0] if address in others[1])
+        layout = world.node.context.members.layout
+        shared = (address for address in others[0] if address in others[1])
+        address = next(address for address in shared if world.node.node_id in holders(address.digest, layout))
         await world.node.chunk_service.store.delete(address)
         await advance_until(lambda: address in others[0])
 
@@ -230,8 +233,8 @@ async def test_a_single_node_is_never_taken_out_of_service(cluster):
     await world.client.change_setting("out_ms", 2_000)
     await cluster.store(1)
     with patch.object(cluster.disk, "error", errno.EROFS):
-        with pytest.raises(Exception, match="Read-only"):
-            await world.client.store("refused", bytes(range(256)) * 64 + Random(0).randbytes(CHUNK))
+        with pytest.raises(NotEnoughCopies, match="Read-only"):
+            await world.client.store("refused", Random(-7).randbytes(CHUNK))
         await advance_until(lambda: "has failed" in "".join(world.node.health.reasons))
         await advance(5)
         assert world.node.health.state == "AT RISK"
@@ -259,7 +262,7 @@ async def test_a_leader_whose_log_hangs_hands_over_and_its_old_report_is_not_bel
     answers, to_thread = asyncio.Event(), asyncio.to_thread
 
     async def hanging(call, /, *arguments, **named):
-        if getattr(getattr(call, "func", call), "__self__", None) in (log, cluster.sick.full.catalog):
+        if getattr(getattr(call, "func", call), "__self__", None) is log:
             await answers.wait()
         return await to_thread(call, *arguments, **named)
 
@@ -273,6 +276,11 @@ async def test_a_leader_whose_log_hangs_hands_over_and_its_old_report_is_not_bel
             assert loop.time() - began >= HUNG_S
             assert await cluster.storage() == ("failed", "a write to the log has hung for more than 60 s")
             await cluster.store(1)
+            await advance_until(
+                lambda: world.node.health.age_s < 1 and world.node.health.report.chunks >= 8, within_s=20
+            )
+            with pytest.raises(NoMajority, match="the disk of this node hangs"):
+                await cluster.sick.store("refused at once", b"")
         finally:
             answers.set()
     await advance_until(cluster.storage, ("working", "").__eq__)

@@ -524,15 +524,21 @@ class Consensus:
         applied, as it also may after a cancellation; `settle` then determines the outcome. Raises NotEnoughCopies,
         without submitting the command, if it adds data for which the log has no room (`space_admission.py`).
         """
-        if self._admit is not None:
-            await self._admit([command])
+        await self._check_admitted([command])
         return (await self._proposals.propose([command], timeout_s=timeout_s, before=before, after=after))[0]
 
     async def propose_all(self, commands: Sequence[AnyCommand]) -> list[Outcome]:
         """Commit several commands and return their outcomes in order. Raises the same errors as `propose`."""
+        await self._check_admitted(commands)
+        return await self._proposals.propose(commands, timeout_s=COMMIT_TIMEOUT_S)
+
+    async def _check_admitted(self, commands: Sequence[AnyCommand]) -> None:
+        if self._log_writes.hangs:  # the others would commit the commands, but this node could not learn the outcome
+            raise NoMajority(
+                [], why=with_advice("the disk of this node hangs, so it cannot write to its log", SEE_HEALTH())
+            )
         if self._admit is not None:
             await self._admit(commands)
-        return await self._proposals.propose(commands, timeout_s=COMMIT_TIMEOUT_S)
 
     async def settle(self, target: bytes, command_id: bytes, *, timeout_s: float = COMMIT_TIMEOUT_S) -> Outcome:
         """Return the final outcome of the command with id `target`, and cancel that command if it is not applied yet.
@@ -559,7 +565,7 @@ class Consensus:
                 return False
             await self._clock.sleep(0.02)
         while self.applied_index < index:
-            if self._clock.now() >= deadline:
+            if self._clock.now() >= deadline or self._log_writes.hangs:
                 return False
             await self._wait_for_apply(deadline)
         return True

@@ -246,6 +246,7 @@ class Audit:
         self._node, self._consensus, self._catalog = context.node, context.consensus, context.catalog
         self._members, self._peers, self._clock = context.members, context.peers, context.clock
         self._node_reports, self._failed_nodes = context.reports, context.failed_nodes
+        self._log_writes = context.storage.log
         self._touched, self._reports, self._notices = touched, reports, notices
         self._audited, self._without_space = audited, without_space
         self._current_grace, self._grace = grace, grace()
@@ -301,7 +302,8 @@ class Audit:
         now = self._clock.now()
         self.stats.waiting = sum(due <= now for due in self._due.values())
         self.stats.detail = f"{len(self._unchecked):,} partitions of chunks not audited yet" if self._unchecked else ""
-        self._audited(self)
+        if self._term == self._consensus.term:  # a report with the next leader's term would hide that leader's reports
+            self._audited(self)
         return worked and self.stats.waiting > 0
 
     def recheck_all(self) -> None:
@@ -626,7 +628,8 @@ class Audit:
         now = self._clock.now()
         totals = Totals(
             uncounted_partitions=len(self._unchecked),
-            behind_s=now - min([now, *self._due.values(), *self._postponed.values()]),
+            # While the log hangs, the catalog lacks the references that the other voters have committed.
+            behind_s=max(now - min([now, *self._due.values(), *self._postponed.values()]), self._log_writes.stalled_s),
             failed=self._failed,
             stored="" in self._copies_in_use,
             folder_copies={escaped(path): copies for path, copies in self._copies_in_use.items() if path},

@@ -285,6 +285,18 @@ async def test_a_node_that_cannot_list_its_chunks_stops_counting_and_old_results
     assert set(world.shelves[lacking].owed) == {world.address(77)}
 
 
+async def test_a_leader_that_is_deposed_during_a_step_reports_nothing(world, monkeypatch):
+    def deposed() -> dict[str, int]:
+        world.leads, world.term = False, world.term + 1
+        return {}
+
+    await world.rest()
+    world.audits.clear()
+    monkeypatch.setattr(world.catalog, "copies_in_use", deposed)
+    await world.rest(2)
+    assert world.audits == []
+
+
 async def test_a_step_checks_a_limited_number_of_chunks_and_at_least_one_partition(world, monkeypatch):
     monkeypatch.setattr(audit, "STEP_CHUNKS", 5)
     same_bucket = [world.address(0).digest[:2] + bytes([number]) * 30 for number in range(1, 20)]
