@@ -183,7 +183,7 @@ async def test_a_node_with_failing_storage_is_named_while_the_others_go_on(clust
 
     with cause(cluster):
         async with asyncio.TaskGroup() as group:
-            group.create_task(cluster.store(4))
+            group.create_task(cluster.store(12))  # so that it is a holder of some
             async with asyncio.timeout(NAMED_WITHIN_S):
                 while not await is_named():
                     await asyncio.sleep(1)
