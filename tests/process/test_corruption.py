@@ -28,7 +28,6 @@ from .helpers import (
     copies_are,
     everywhere,
     keys_of,
-    running,
 )
 
 pytestmark = pytest.mark.xdist_group("corruption")
@@ -200,7 +199,7 @@ async def test_a_node_rebuilds_its_damaged_catalog(cluster, cli):
     await everywhere(cluster, "rows", content("rows", 1 * MIB))
 
 
-async def test_a_node_without_its_disk_stops_with_a_message_and_reports_no_loss(cluster):
+async def test_a_node_without_its_disk_is_named_and_returns_with_it(cluster):
     data, newer = content("unmounted", 2 * CHUNK), content("stored meanwhile", 2 * CHUNK)
     addresses = await store(cluster, "unmounted/before", data)
     chunks = Path(cluster.node("n2").data_dir) / "chunks"
@@ -211,11 +210,13 @@ async def test_a_node_without_its_disk_stops_with_a_message_and_reports_no_loss(
             for client in clients:
                 assert await client.retrieve("unmounted/before") == data
                 assert await client.retrieve("unmounted/meanwhile") == newer
-        await eventually(lambda: asyncio.to_thread(running, cluster), lambda names: names == ["n1", "n3"])
-        assert f"{chunks}" in cluster.log_tail("n2", 1)[0]
+            await eventually(
+                clients[0].peers,
+                lambda peers: any(each.storage == "failed" and f"{chunks}" in each.storage_reason for each in peers),
+            )
+        assert not chunks.exists()
     finally:
         chunks.with_name("elsewhere").rename(chunks)
-    await cluster.start("n2")
     assert {path.name for path in files_of(cluster, "n2", addresses)} == set(addresses)
     await everywhere(cluster, "unmounted/meanwhile", newer)
     await copies_are(cluster, "unmounted/meanwhile", 3)

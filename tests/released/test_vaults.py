@@ -38,6 +38,7 @@ def test_a_vault_of_the_release_restores_its_files(tmp_path, release):
             )
     newest = json.loads(new.ok("recovery", "files", sheet, "--from", vault, "--json").splitlines()[-1])
     at = datetime.fromtimestamp(newest["since_ms"] / 1000 + 1).isoformat(" ", "seconds")
+    eventually_sync(lambda: datetime.now() > datetime.fromisoformat(at))  # a time in the future is refused
     new.ok("recovery", "files", sheet, "--from", vault, "--at", at, "--to", tmp_path / "back")
     assert {path.name: path.read_bytes() for path in (tmp_path / "back").iterdir()} == FILES
     with node_running(old, vault) as survivor:
