@@ -19,7 +19,7 @@ ABLATIONS = {
 }
 
 
-@pytest.mark.parametrize(("seed", "script"), [(1, SCRIPT), (3, ()), (5, ())])
+@pytest.mark.parametrize(("seed", "script"), [(1, SCRIPT), (2, ()), (3, ())])
 def test_each_copy_of_a_vault_restores_the_files_of_its_receipt(seed, script):
     simulate_vaults(seed, script)
 

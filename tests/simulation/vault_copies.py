@@ -10,16 +10,19 @@ import asyncio
 import shutil
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass
 from pathlib import Path
 from random import Random
 from typing import NamedTuple
+from unittest.mock import patch
 
 from dfs_core.client import Client
 from dfs_core.crypto.recovery import RecoverySheet
 from dfs_core.limits import CHUNK_BYTES_MIN
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.receipt import Receipt, has_partners
+from dfs_core.replication.workers import snapshot_base
 from dfs_core.server.recovery.surviving_nodes import Survivors
 from dfs_core.server.recovery.vault_snapshots import VaultSnapshots, VaultSources
 from dfs_core.store.deletion_hold import CHECK_INTERVAL_S
@@ -357,4 +360,7 @@ def simulate_vaults(seed: int, script: Sequence[str] = ()) -> tuple[dict[str, in
         await simulation.run()
         return dict(simulation.stats)
 
-    return run_seed(seed, run)
+    # These catalogs are small, so they would always be stored whole. Even seeds store chains of log segments.
+    segments = patch.multiple(snapshot_base, WHOLE_BELOW_BYTES=0, SEGMENT_BYTES_MIN=2000)
+    with nullcontext() if seed % 2 else segments:
+        return run_seed(seed, run)
