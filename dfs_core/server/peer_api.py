@@ -34,6 +34,7 @@ from dfs_core.encoding.peer_messages import (
     FetchChunk,
     FetchChunks,
     HurryRepair,
+    MemberRecord,
     OfferAnswered,
     OfferChunks,
     OweChunks,
@@ -260,9 +261,19 @@ class PeerApi:
         known = self._members.known
         if known.revision <= request.revision:
             known = msgspec.structs.replace(known, members=[])
+        elif exchange.link.role == RECOVERY:
+            known = msgspec.structs.replace(known, members=[*map(self._with_current_addresses, known.members)])
         if self._consensus is not None:
             known = msgspec.structs.replace(known, voters=list(self._consensus.configuration.voters))
         await exchange.respond(known)
+
+    def _with_current_addresses(self, record: MemberRecord) -> MemberRecord:
+        """Return `record` with the addresses that its node has announced, so that a recovery finds it if it runs.
+
+        The member list has only the addresses with which a node joined, and none for the cluster's first node.
+        """
+        current = self._context.peers.addresses(NodeId(record.node))
+        return msgspec.structs.replace(record, addresses=[*current] or record.addresses)
 
     @answers(Redeem)
     async def _redeem(self, exchange: Exchange, request: Redeem) -> None:

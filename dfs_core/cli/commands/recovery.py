@@ -477,7 +477,7 @@ def _describe_snapshot(found: SnapshotSummary) -> list[str]:
     )
     if found.removed_later:
         lines.append(
-            f"the only change after this snapshot was the removal of {counted(found.removed_later, 'file')}, which this"
+            f"newer snapshots differ only by the removal of {counted(found.removed_later, 'file')}, which this"
             " restore undoes; to restore the newest snapshot instead, add --at 1s"
         )
     lines += [*map(earlier_version_text, found.earlier), *_lost_files(found)]

@@ -106,9 +106,10 @@ async def test_the_reason_for_skipping_the_newest_snapshot_is_reported(cluster, 
         await restored(cluster, "again")
 
 
-async def test_nothing_is_restored_with_a_running_full_node_or_without_a_vault(cluster):
+@pytest.mark.parametrize("named", ["full_address", "vault_address"])
+async def test_nothing_is_restored_with_a_running_full_node_or_without_a_vault(cluster, named):
     asked = MagicMock()
-    answer = await restored(cluster, addresses=[cluster.full_address], agree=asked)
+    answer = await restored(cluster, addresses=[getattr(cluster, named)], agree=asked)
     assert isinstance(answer, ClusterAlive)
     assert (answer.node, asked.called) == (str(cluster.full.node_id), False)
     assert answer.line.startswith("dfs1-")
@@ -230,14 +231,21 @@ async def rehearsed(cluster, sample=None):
     return await asyncio.to_thread(drill, cluster.sheet, [cluster.vault_address], sample=sample, rng=Random(1))
 
 
+async def test_a_drill_needs_a_running_vault(cluster):
+    await cluster.stop(cluster.vault)
+    with pytest.raises(NotFound, match="no vault responded"):
+        await asyncio.to_thread(drill, cluster.sheet, [cluster.full_address], sample=None, rng=Random(1))
+
+
 async def test_a_drill_reads_all_files_or_a_sample_from_vaults_only(cluster):
     found = await rehearsed(cluster)
     assert (found.ok, found.read, found.read_bytes, found.snapshot.keys) == (True, 1, len(cluster.data), 1)
     assert found.snapshot.taken_ms >= found.snapshot.newest_ms > 0
     assert (await rehearsed(cluster, 0)).read == 0
-    for address, error in ((cluster.full_address, NotFound), ("127.0.0.1:1", PeerUnreachable)):
-        with pytest.raises(error):
-            await asyncio.to_thread(drill, cluster.sheet, [address], sample=None, rng=Random(1))
+    found = await asyncio.to_thread(drill, cluster.sheet, [cluster.full_address], sample=None, rng=Random(1))
+    assert found.snapshot.vaults == (str(cluster.vault.node_id),)
+    with pytest.raises(PeerUnreachable):
+        await asyncio.to_thread(drill, cluster.sheet, ["127.0.0.1:1"], sample=None, rng=Random(1))
     old = chunks_of(cluster, "file")
     await cluster.full.store("file", b"newer " + cluster.data)
     await cluster.take_snapshot()
