@@ -232,6 +232,13 @@ class ChunkStore(Protocol):
         """
         return [address for address, found in zip(addresses, await self.which(addresses), strict=True) if not found]
 
+    async def take_loss(self) -> bool:
+        """Return whether the store has noticed since the last call that another program deleted chunks.
+
+        Raises StoreError if the store is unusable.
+        """
+        return False
+
     async def probe(self, data: bytes) -> None:
         """Test the storage: write the random bytes `data` durably, read them back, and delete them.
 

@@ -96,6 +96,8 @@ class ChunkFiles:
         self._blocked: set[Address] = set()  # damaged files that cannot be moved to quarantine
         self._rename_not_durable: set[Address] = set()  # renamed, but the directory is not fsynced yet
         self._partitions: set[str] = set()  # partition directories whose names are durable
+        self._has_lost_partition = False  # one has vanished, and `take_loss` has not reported it yet
+        self._device = 0  # of chunks/
         self._count = Count(0, 0)
         self._others = others
         self._disk_id, self._is_in_pool = "", False
@@ -115,6 +117,7 @@ class ChunkFiles:
                     self._disk.unlink(f"{self._tmp}/{name}")
                 except OSError as error:
                     self._skip_damaged(f"{self._tmp}/{name}", error, deleting=True)
+            self._device = os.stat(self._chunks).st_dev
             self._disk_id, self._is_in_pool = disk_id(Path(self._chunks)), is_in_pool(Path(self._chunks))
             count = take_count(self._data_dir, self._disk)
             if count is None:
@@ -122,8 +125,7 @@ class ChunkFiles:
                 if count.chunks and self._durable:  # a crash may have come between a rename and its fsync
                     self._disk.fsync_tree(self._chunks)
             self._count = count
-            if self._durable:
-                self._partitions = set(os.listdir(self._chunks))
+            self._partitions = self._list_partitions()
 
     def close(self) -> None:
         if not self._closed:
@@ -271,9 +273,33 @@ class ChunkFiles:
     def _ensure_partition(self, partition: str) -> None:
         # Created on demand: all 4,096 directories would take 16 MiB on each new node.
         name = os.path.basename(partition)
+        known = {name} & self._partitions  # read first: a directory that another thread is creating is no loss
+        if not os.path.lexists(partition):
+            self.check_mounted()
+            self._forget_partitions(known)
         if name not in self._partitions:  # two threads may race here, so each fsyncs before it continues
             self._disk.ensure_directory(partition, sync=self._durable)
-            self._partitions.add(name)
+            with self._condition:
+                self._partitions.add(name)
+
+    def _list_partitions(self) -> set[str]:
+        return set(filter(_PARTITION.fullmatch, os.listdir(self._chunks)))
+
+    def _forget_partitions(self, missing: set[str]) -> None:
+        with self._condition:
+            self._has_lost_partition |= not self._partitions.isdisjoint(missing)
+            self._partitions -= missing
+
+    def take_loss(self) -> bool:
+        """Return whether the directory of a partition has vanished since the last call."""
+        with self._condition:
+            known = set(self._partitions)
+        with translate_os_errors(self._chunks):
+            self.check_mounted()
+            self._forget_partitions(known - self._list_partitions())
+        with self._condition:
+            lost, self._has_lost_partition = self._has_lost_partition, False
+        return lost
 
     def _fsync_directory(self, directory: str) -> None:
         if self._durable:
@@ -363,11 +389,17 @@ class ChunkFiles:
         return address in self._blocked
 
     def check_mounted(self) -> None:
-        """Raise StoreError if `chunks/` is gone: an unmounted disk must not look like missing chunks."""
-        try:
-            os.stat(self._chunks)
-        except FileNotFoundError:
-            raise StoreError(f"{self._chunks} is gone: is its disk mounted? Mount it, then restart the node") from None
+        """Raise StoreError if `chunks/` is gone: an unmounted disk must not look like missing chunks.
+
+        An empty directory on another device lies beneath the mount. A disk that was mounted again may have another
+        device number too, but still has its partitions.
+        """
+        with contextlib.suppress(FileNotFoundError):
+            device = os.stat(self._chunks).st_dev
+            if device == self._device or self._list_partitions():
+                self._device = device
+                return
+        raise StoreError(f"{self._chunks} is gone: is its disk mounted? Mount it, then restart the node")
 
     def write_probe(self, data: bytes) -> None:
         """Write a test file among the chunks. It is flushed even with relaxed durability, to reach the disk."""
@@ -501,7 +533,6 @@ class ChunkFiles:
 
     def recount(self) -> None:
         """Count the files again. The result is discarded if a chunk changed during the count."""
-        self._partitions = set()  # their directories may be gone too
         for _ in range(_RECOUNTS):
             with self._condition:
                 changes, quiet = self._changes, not self._locks.addresses

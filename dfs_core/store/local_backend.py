@@ -227,6 +227,9 @@ class FileChunkStore(ChunkStore):
     async def lacking(self, addresses: Sequence[Address]) -> Sequence[Address]:
         return await finish_in(self._readers, self._chunks.lacking, addresses)
 
+    async def take_loss(self) -> bool:
+        return await finish_in(self._readers, self._chunks.files.take_loss)
+
     async def probe(self, data: bytes) -> None:
         await finish_in(self._writers, self._chunks.files.write_probe, data)
         check_content(Address.of(data), await finish_in(self._readers, self._chunks.files.take_probe), _HERE)

@@ -140,6 +140,10 @@ class WatchedStore(ChunkStore):
             del self._sample[address]
         return len(gone)
 
+    async def take_loss(self) -> bool:
+        with self._watch.reads.running():
+            return await self._store.take_loss()
+
     # -- reading
 
     async def get(self, address: Address, *, verify: bool = True) -> bytes:

@@ -18,6 +18,7 @@ import pytest
 import pytest_asyncio
 
 from dfs_core.errors import NoMajority, NotEnoughCopies, StoreError
+from dfs_core.limits import PACKED_BYTES_MAX
 from dfs_core.model.ids import Address
 from dfs_core.model.placement import holders
 from dfs_core.model.storage_state import HUNG_S
@@ -253,6 +254,18 @@ async def test_one_damaged_or_missing_chunk_is_no_failure(cluster):
     for _ in range(15):
         await advance(1)
         assert await cluster.storage() == ("working", "")
+
+
+async def test_chunks_of_a_vanished_partition_are_no_longer_counted(cluster):
+    world = cluster.world
+    async with world.stopped():
+        world.on_disk.add("n1")
+    world.client, store = await world.client_of(world.node), world.node.chunk_service.store
+    await cluster.store(1)  # in a pack, which stays
+    before, large = (await store.usage()).chunks, bytes(PACKED_BYTES_MAX + 1)
+    await store.put(Address.of(large), large)
+    shutil.rmtree(world.place / "n1" / "chunks" / str(Address.of(large))[:3])
+    await advance_until(store.usage, lambda usage: usage.chunks == before, within_s=15)
 
 
 @pytest.mark.model

@@ -124,6 +124,7 @@ class StorageMonitor:
         if vanished >= FAILED_CHUNKS:
             self._watch.fail("chunks that it had stored have vanished")
         self._must_recount |= vanished > 0
+        self._must_recount |= await self._store.take_loss()  # the sample may consist of packed chunks
         if self._must_recount:
             await self._backend.recount()
             await self._inventory.count_again(self._backend)

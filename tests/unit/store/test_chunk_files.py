@@ -3,6 +3,7 @@
 import asyncio
 import errno
 import os
+import shutil
 import stat
 import threading
 import time
@@ -507,3 +508,37 @@ async def test_a_caller_cancelled_repeatedly_waits_for_its_thread(caplog, fails)
     assert ended == [True]
     del caller
     assert caplog.records == [], "no error counts as unhandled"
+
+
+@pytest.mark.parametrize("written_first", [True, False])
+def test_a_vanished_partition_is_reported_once_and_created_again_durably(tmp_path, monkeypatch, written_first):
+    disk, synced = Disk(), []
+    files = ChunkFiles(tmp_path, capacity_bytes=None, durability="durable", disk=disk)
+    files.open()
+    files.put(TEA, b"tea", True)
+    assert not files.take_loss()
+    shutil.rmtree(file_of(tmp_path, TEA).parent)
+    monkeypatch.setattr(disk, "fsync_directory", synced.append)
+    if not written_first:
+        files.recount()  # by the scrub, which tells nobody
+        assert files.take_loss()
+    assert files.put(TEA, b"tea", True)
+    assert synced == [str(tmp_path / "chunks"), str(file_of(tmp_path, TEA).parent)]
+    assert [files.take_loss(), files.take_loss()] == [written_first, False]
+
+
+def test_no_partition_is_created_in_an_empty_directory_beneath_an_unmounted_disk(files, tmp_path, monkeypatch):
+    files.put(TEA, b"tea", True)
+    shutil.rmtree(file_of(tmp_path, TEA).parent)
+    real = os.stat
+
+    def on_another_device(path, **options):
+        mode, inode, device, *rest = real(path, **options)
+        return os.stat_result((mode, inode, device + 1, *rest))
+
+    with monkeypatch.context() as unmounted:
+        unmounted.setattr(os, "stat", on_another_device)
+        for call in (lambda: files.put(TEA, b"tea", True), files.take_loss):
+            with pytest.raises(StoreError, match="mounted"):
+                call()
+    assert not any((tmp_path / "chunks").iterdir())
