@@ -306,6 +306,8 @@ class ChunkFiles:
             self._disk.fsync_directory(directory)
 
     def _skip_damaged(self, path: str, error: OSError, *, deleting: bool = False) -> None:
+        if isinstance(error, PermissionError):
+            self.check_mounted()
         self._disk.skip_damaged_file(path, error, temporary=self._tmp, deleting=deleting)
 
     def get(self, address: Address, verify: bool) -> bytes:
@@ -385,20 +387,27 @@ class ChunkFiles:
         except FileNotFoundError:
             return os.path.lexists(partition := os.path.dirname(path)) and not os.path.isdir(partition)
         except OSError as error:
+            if isinstance(error, PermissionError):
+                self.check_mounted()
             return _affects_only_this_file(error)
         return address in self._blocked
 
     def check_mounted(self) -> None:
-        """Raise StoreError if `chunks/` is gone: an unmounted disk must not look like missing chunks.
+        """Raise StoreError if `chunks/` is gone or may not be entered: neither must look like missing chunks.
 
         An empty directory on another device lies beneath the mount. A disk that was mounted again may have another
         device number too, but still has its partitions.
         """
-        with contextlib.suppress(FileNotFoundError):
-            device = os.stat(self._chunks).st_dev
+        try:
+            device = os.stat(f"{self._chunks}/.").st_dev  # the dot requires the permission to enter
             if device == self._device or self._list_partitions():
                 self._device = device
                 return
+        except FileNotFoundError:
+            pass
+        except OSError as error:
+            error.filename = self._chunks
+            raise store_error(error, self._chunks) from error
         raise StoreError(f"{self._chunks} is gone: is its disk mounted? Mount it, then restart the node")
 
     def write_probe(self, data: bytes) -> None:

@@ -78,15 +78,17 @@ def damage(monkeypatch: pytest.MonkeyPatch, *paths: Path, number: int = UNREADAB
     monkeypatch.setattr(os, "scandir", lambda path: _Entries(scandir(path), damaged, number))
 
 
-def away(monkeypatch: pytest.MonkeyPatch, folder: Path, *cached: Path, calls: float = math.inf) -> None:
-    """Make the next `calls` file operations below `folder` fail with EIO, except on `folder` itself and `cached`."""
+def away(
+    monkeypatch: pytest.MonkeyPatch, folder: Path, *cached: Path, calls: float = math.inf, number: int = errno.EIO
+) -> None:
+    """Make the next `calls` file operations below `folder` fail with `number`, except on `folder` and `cached`."""
     known, left = {str(folder), *map(str, cached)}, calls
 
     def check(path: Any = "", *_: Any) -> None:
         nonlocal left
         if str(path).startswith(f"{folder}/") and str(path) not in known and left > 0:
             left -= 1
-            raise OSError(errno.EIO, os.strerror(errno.EIO), str(path))
+            raise OSError(number, os.strerror(number), str(path))
 
     _check(monkeypatch, (*_CALLS, "listdir", "scandir", "mkdir"), check)
 

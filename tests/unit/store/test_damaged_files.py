@@ -227,6 +227,31 @@ async def test_a_disk_that_was_offline_has_all_its_chunks(tmp_path, monkeypatch,
     await store.close()
 
 
+async def test_a_forbidden_chunks_directory_is_an_error_and_not_damaged_chunks(tmp_path, monkeypatch, caplog):
+    store = await filled(tmp_path)
+    with monkeypatch.context() as forbidden, contextlib.ExitStack() as stack:
+        stack.callback((tmp_path / "chunks").chmod, 0o700)
+        (tmp_path / "chunks").chmod(0)
+        if os.geteuid() == 0:  # root ignores the mode
+            away(forbidden, tmp_path / "chunks", number=errno.EACCES)
+        for ask in (
+            lambda: store.has(TEA),
+            lambda: store.get(TEA),
+            lambda: store.put(TEA, CHUNKS[TEA]),
+            lambda: store.quarantine(TEA),
+            lambda: store.delete(TEA),
+            lambda: store.list_bucket(TEA.partition, None, 10),
+            lambda: store.lacking([]),  # precedes every probe
+            store.recount,
+        ):
+            with pytest.raises(StoreError, match="chunks: Permission denied"):
+                await ask()
+    assert "damaged" not in caplog.text
+    assert await store.which(list(CHUNKS)) == [True, True, True]
+    assert (await store.usage()).chunks == 3
+    await store.close()
+
+
 async def test_a_compaction_failure_is_logged_once(tmp_path, caplog):
     disk = StickyDisk(errno.ENOSPC)
     store = await filled(tmp_path, packed_bytes=100, disk=disk)
