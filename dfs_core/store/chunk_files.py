@@ -32,6 +32,7 @@ import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 
+from dfs_core.disk import presence
 from dfs_core.disk.damage_tolerant_open import open_file, restore_owner_access
 from dfs_core.disk.io_error_classification import (
     is_damage,
@@ -274,7 +275,7 @@ class ChunkFiles:
         # Created on demand: all 4,096 directories would take 16 MiB on each new node.
         name = os.path.basename(partition)
         known = {name} & self._partitions  # read first: a directory that another thread is creating is no loss
-        if not os.path.lexists(partition):
+        if not presence.lexists(partition):
             self.check_mounted()
             self._forget_partitions(known)
         if name not in self._partitions:  # two threads may race here, so each fsyncs before it continues

@@ -61,8 +61,8 @@ async def test_each_kind_frees_its_estimate_and_nothing_else_and_nothing_during_
 
 async def test_two_nodes_on_one_disk_offer_it_once(tmp_path, monkeypatch):
     """Each of them was told that it has a pebibyte. One that is away is not counted before it has reported."""
-    disk = os.statvfs(tmp_path)
-    monkeypatch.setattr(os, "statvfs", lambda _: disk)  # other tests fill and empty this disk meanwhile
+    disk = os.statvfs_result((4096, 4096, *[1 << 24] * 6, 0, 255))  # empty, with 64 GiB
+    monkeypatch.setattr(os, "statvfs", lambda _: disk)  # the reserve would be a large part of a fuller disk's space
     await asyncio.to_thread(init, tmp_path / "one", listen="127.0.0.1:0", capacity=1 << 50, copies=2)
     async with Node(NodeConfig.load(tmp_path / "one")) as first:
         line = await first.invite("full", 60.0)
