@@ -418,13 +418,15 @@ class ResyncQueue:
         if items:
             self.done(items)
 
-    def failed(self, address: Address, holder: NodeId, now: float, error: str) -> None:
-        """Record that copying a chunk to the node `holder` failed, and double the delay before the next attempt."""
+    def failed(
+        self, address: Address, holder: NodeId, now: float, error: str, longest_s: float = RESYNC_BACKOFF_S_MAX
+    ) -> None:
+        """Record that copying a chunk to `holder` failed, and double the delay before a retry, up to `longest_s`."""
         key = (address.digest, holder.digest)
         with self._file.writing() as connection:
             row = connection.execute("SELECT attempts FROM resync WHERE address = ? AND holder = ?", key).fetchone()
             if row is not None:
-                wait_s = min(RESYNC_BACKOFF_S_MIN * 2 ** min(row[0], _DOUBLINGS_MAX), RESYNC_BACKOFF_S_MAX)
+                wait_s = min(RESYNC_BACKOFF_S_MIN * 2 ** min(row[0], _DOUBLINGS_MAX), longest_s)
                 connection.execute(
                     "UPDATE resync SET attempts = attempts + 1, tried_at = ?, due_at = ?, error = ?"
                     " WHERE address = ? AND holder = ?",

@@ -51,6 +51,7 @@ from dfs_core.limits import (
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.layout import Layout
 from dfs_core.model.placement import holders
+from dfs_core.replication.chunks.arrivals import CLAIM_S
 from dfs_core.replication.chunks.chunk_transfer import (
     ASK_TIMEOUT_S,
     FETCH_TIMEOUT_S,
@@ -181,18 +182,19 @@ class PendingCopies:
         await asyncio.to_thread(self._queue.done, items)
         self._report_length()
 
-    async def failed(self, item: Item, error: str, returns: int, *, sourceless: bool = False) -> None:
+    async def failed(self, item: Item, error: DfsError, returns: int) -> None:
         """Record that the repair `item` failed, and schedule a retry.
 
-        `sourceless` means that no reachable node had the chunk, so it is retried as soon as any peer reconnects.
-        `returns` is the count of reconnections (`self.returns`) when the attempt began. If it has changed, the retry is
-        immediate.
+        If no reachable node had the chunk, it is retried as soon as any peer reconnects. `returns` is the count of
+        reconnections (`self.returns`) when the attempt began. If it has changed, the retry is immediate.
         """
         address, holder = item
-        if sourceless:
+        if _is_sourceless(error, item):
             self._sourceless[holder] = None
         _log.debug("cannot copy chunk %s to %s, will retry: %s", address.short, holder.short, error)
-        await asyncio.to_thread(self._queue.failed, address, holder, self._clock.wall(), error)
+        # The other transfer may break off, and the copy must not then wait out the backoff of an earlier outage.
+        longest_s = CLAIM_S if isinstance(error, _AlreadyArriving) else RESYNC_BACKOFF_S_MAX
+        await asyncio.to_thread(self._queue.failed, address, holder, self._clock.wall(), str(error), longest_s)
         if returns != self.returns:  # a peer returned during the attempt, possibly before a flush: retry now
             self._returned[holder] = None
             self._wake()
@@ -469,7 +471,7 @@ class ChunkMover:
         async with self._metered() as count:
             with self._chunks.arrivals.claimed([address]) as claims:
                 if not claims:
-                    raise _already_arriving(address, self.node)
+                    raise _AlreadyArriving(address, self.node)
                 if (await self._store.which([address]))[0]:  # it has arrived during the wait for bandwidth
                     return 0
                 data = claims[address].data = await self._chunks.fetch(address, remote_only=True)
@@ -506,7 +508,7 @@ class ChunkMover:
         if state == HELD:
             return 0
         if state != WANTED:
-            raise _already_arriving(address, holder)
+            raise _AlreadyArriving(address, holder)
         request = StoreChunk(address.digest, len(data), self._chunks.fence.newest)
         await self._peers.send_bytes(holder, request, data, timeout_s=SEND_TIMEOUT_S)
         return len(data)
@@ -528,8 +530,9 @@ class ChunkMover:
             self._bandwidth.refund(unused)
 
 
-def _already_arriving(address: Address, holder: NodeId) -> PeerError:
-    return PeerError(str(holder), f"chunk {address.short} is already being transferred to it")
+class _AlreadyArriving(PeerError):
+    def __init__(self, address: Address, holder: NodeId) -> None:
+        super().__init__(str(holder), f"chunk {address.short} is already being transferred to it")
 
 
 CONCURRENCY = 8  # chunks that each worker transfers individually at the same time
@@ -617,7 +620,7 @@ async def process_items(items: list[Item], pending: PendingCopies, mover: ChunkM
             elif mover.is_unreachable(item[1]) or isinstance(outcome, StoreFull):
                 waiting[item[1]] = str(outcome)
             else:
-                await pending.failed(item, str(outcome), returns, sourceless=_is_sourceless(outcome, item))
+                await pending.failed(item, outcome, returns)
         for holder, error in waiting.items():
             await pending.postpone(holder, error, returns)
         pending.requeue([item for item in others if item[1] in waiting])

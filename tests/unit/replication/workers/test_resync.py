@@ -9,6 +9,7 @@ from dfs_core.encoding.peer_messages import AskChunks
 from dfs_core.errors import ChunkNotFound, PeerError, PeerUnreachable, RemoteProtocolError, StoreError, StoreFull
 from dfs_core.limits import GIB, RESYNC_BACKOFF_S_MAX
 from dfs_core.model.ids import Address
+from dfs_core.replication.chunks.arrivals import CLAIM_S
 from dfs_core.replication.workers import resync as resync_module
 from dfs_core.replication.workers.resync import PendingCopies, process_items
 from dfs_core.replication.workers.worker import WorkerRunner, WorkerStats
@@ -22,6 +23,7 @@ from .repair_world import Cluster
 
 ME, OTHER, THIRD = node_id(1), node_id(2), node_id(3)
 TEA = Address.of(b"tea")
+DOWN = PeerUnreachable(str(OTHER), "it was down")
 
 
 class Bench(Cluster):
@@ -270,7 +272,7 @@ async def test_a_failed_task_waits_unless_a_peer_returned_meanwhile(owed):
         returns = owed.returns
         if back:
             owed.peer_returned(OTHER)
-        await owed.failed(item, "it was down", returns)
+        await owed.failed(item, DOWN, returns)
         assert await due(owed) == due_again
 
 
@@ -280,7 +282,7 @@ async def test_a_peer_that_returns_while_a_failure_is_saved_is_noticed(owed):
     (item,) = await due(owed)
     returns = owed.returns
     owed.peer_returned(OTHER)
-    failing = asyncio.ensure_future(owed.failed(item, "it was down", returns))
+    failing = asyncio.ensure_future(owed.failed(item, DOWN, returns))
     await owed.flush()
     await failing
     assert await due(owed) == [item]
@@ -289,17 +291,31 @@ async def test_a_peer_that_returns_while_a_failure_is_saved_is_noticed(owed):
 async def test_a_chunk_without_any_copy_is_retried_when_any_peer_returns(owed):
     owed.add(TEA, OTHER)
     (item,) = await due(owed)
-    for sourceless, due_again in ((False, []), (True, [item])):
-        await owed.failed(item, "it is on no reachable node", owed.returns, sourceless=sourceless)
+    for error, due_again in ((DOWN, []), (ChunkNotFound(str(TEA)), [item])):
+        await owed.failed(item, error, owed.returns)
         assert await due(owed) == []
         owed.peer_returned(THIRD)
         assert await due(owed) == due_again
 
 
+async def test_a_chunk_that_was_arriving_does_not_wait_out_the_backoff_of_an_earlier_outage(cluster, owed):
+    here = cluster.nodes[ME]
+    owed.add(TEA, ME)
+    for _ in range(10):
+        owed.retry_now()
+        (item,) = await due(owed)
+        await owed.failed(item, DOWN, owed.returns)
+    owed.retry_now()
+    with here.chunks.arrivals.claimed([TEA], OTHER):
+        await process_items(await due(owed), owed, here.mover, WorkerStats())
+    cluster.clock.advance(CLAIM_S)
+    assert await due(owed) == [item]
+
+
 async def test_after_a_start_all_tasks_are_due(cluster, owed):
     owed.add(TEA, OTHER)
     (item,) = await due(owed)
-    await owed.failed(item, "it is on no reachable node", owed.returns)
+    await owed.failed(item, DOWN, owed.returns)
     restarted = PendingCopies(
         context(node=ME, clock=cluster.clock), ResyncQueue(cluster.nodes[ME].state), lambda length: None
     )
