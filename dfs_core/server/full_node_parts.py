@@ -319,10 +319,10 @@ def _build_file_access(
     reader = FileReader(
         cluster=context.cluster,
         secrets=lambda: keyring.secrets,
-        chunks=chunks,
+        chunks=chunks.fetcher,
         catalog=context.catalog,
         windows=windows,
-        fetch_many=chunks.fetch_many,
+        fetch_many=chunks.fetcher.fetch_many,
     )
     writer = FileWriter(
         context,

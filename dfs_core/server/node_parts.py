@@ -343,4 +343,4 @@ async def _rescue_catalog(
     await asyncio.to_thread(path.unlink, missing_ok=True)
     newest_first = sorted(pointers.pointers, key=lambda each: each.rank, reverse=True)
     sheet, spare = RecoverySheet(local.info.cluster, local.keyring.secrets), path.with_suffix(".sealed")
-    return (await rescue_catalog(sheet, newest_first, chunk_service.chunks, spare, path)).snapshot
+    return (await rescue_catalog(sheet, newest_first, chunk_service.chunks.fetcher, spare, path)).snapshot

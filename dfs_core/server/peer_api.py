@@ -394,7 +394,7 @@ class CopiesApi:
 
 def _refuse_if_failed(context: NodeContext) -> None:
     """Raise StoreError if this node's storage has failed, so that no peer relies on it, whatever its release."""
-    if context.storage.current.state == FAILED and context.node not in context.usable_nodes():
+    if context.is_out_of_service:
         raise StoreError(context.why_unusable(context.node))
 
 

@@ -1,16 +1,11 @@
-"""Locate, send and fetch the copies of chunks across the cluster.
+"""Locate the copies of chunks and send new ones: the write path. `chunk_fetcher.py` has the read path.
 
-Write path: an upload (`files/chunk_batch.py`) calls `held_by_targets` to find out which chunks their holders already
-have, and then `replicate` to send the rest. `send_plans` chooses the nodes, a `WriteQuorum` counts the copies of each
-chunk, and the future `OutgoingChunk.durable` resolves when the quorum is reached. A holder that is unreachable or has
-fallen behind (`lagging_holders.py`) is replaced by the next node in the chunk's placement order.
+An upload (`files/chunk_batch.py`) calls `held_by_targets` to find out which chunks their holders already have, and
+then `replicate` to send the rest. `send_plans` chooses the nodes, a `WriteQuorum` counts the copies of each chunk, and
+the future `OutgoingChunk.durable` resolves when the quorum is reached. A holder that is unreachable or has fallen
+behind (`lagging_holders.py`) is replaced by the next node in the chunk's placement order.
 
-Read path: `fetch` reads the local copy if there is one, and otherwise tries the holders, nearest first. If a copy is
-damaged or missing, it moves on to the next holder and has the first one check its copy. It returns correct data or
-raises. If a holder or the local disk is slow, the next holder is queried as well. A node that should hold the chunk
-keeps what it has fetched (`arrivals.py`).
-
-A call of the local chunk store does not end when it is cancelled. Neither path may wait for one that it has given up.
+A call of the local chunk store does not end when it is cancelled. An upload must not wait for one that it has given up.
 
 Chunks are immutable and can be verified against their address. All copies are therefore equivalent, and neither path
 needs consensus.
@@ -19,55 +14,51 @@ needs consensus.
 from __future__ import annotations
 
 import asyncio
-from collections import deque
 from collections.abc import (
-    AsyncGenerator,
     Awaitable,
     Callable,
-    Collection,
     Coroutine,
     Iterable,
-    Iterator,
     Mapping,
     Sequence,
 )
-from contextlib import aclosing, suppress
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
-from itertools import accumulate
 from typing import Any, NamedTuple, TypeVar
 
 from dfs_core.encoding.message_base import Message
 from dfs_core.encoding.peer_messages import (
-    CheckChunk,
-    ChunkChecked,
-    ChunkFollows,
-    ChunksFollow,
-    FetchChunk,
-    FetchChunks,
     StoreChunk,
     StoreChunks,
     Stored,
 )
 from dfs_core.errors import (
     NO_ROOM,
-    ChunkCorrupt,
     ChunkNotFound,
     DfsError,
     NotEnoughCopies,
-    PeerError,
-    PeerTimeout,
     PeerUnreachable,
     StoreError,
     StoreFull,
 )
-from dfs_core.limits import ASK_CHUNKS_MAX, KIB, RECONNECT_WAIT_S, SEALED_BYTES_MAX
+from dfs_core.limits import ASK_CHUNKS_MAX, KIB
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.layout import Layout
 from dfs_core.model.placement import holders, ranked
 from dfs_core.model.round_trips import FAR_S
 from dfs_core.model.write_quorum import WriteQuorum
-from dfs_core.replication.chunks.arrivals import Arrivals, Claim, ReadCopyWriter
+from dfs_core.replication.chunks.arrivals import Arrivals, ReadCopyWriter
+from dfs_core.replication.chunks.chunk_fetcher import ChunkFetcher
+from dfs_core.replication.chunks.chunk_requests import (
+    ASK_TIMEOUT_S,
+    FETCH_TIMEOUT_S,
+    SEND_TIMEOUT_S,
+    BackgroundTasks,
+    DamagedCallback,
+    ReconnectWait,
+    message_batches,
+)
 from dfs_core.replication.chunks.deferred_fsync import DeferredCopyTracker, query_held
 from dfs_core.replication.chunks.gc_fence import GcFence
 from dfs_core.replication.chunks.lagging_holders import SAMPLE_S, LaggingHolders, Urgency
@@ -75,9 +66,9 @@ from dfs_core.replication.chunks.local_copies import which_intact
 from dfs_core.replication.chunks.pins import ChunkPins
 from dfs_core.replication.chunks.reported_space import ReportedSpace
 from dfs_core.replication.chunks.target_copies import TargetCopies
-from dfs_core.store.base import Buffer, ChunkStore, intact
+from dfs_core.replication.log.node_context import NodeContext
+from dfs_core.store.base import Buffer, ChunkStore
 from dfs_core.store.blocking_io import finish_future
-from dfs_core.transport.mesh import Mesh
 
 Item = TypeVar("Item")
 
@@ -85,55 +76,9 @@ Item = TypeVar("Item")
 # round trip costs more than sending the data twice.
 SKIP_QUERY_BYTES = 64 * KIB
 
-ASK_TIMEOUT_S = 2.0  # short, so that a hung node does not delay an upload
-
-SEND_TIMEOUT_S = 60.0  # for the response after sending: network buffers must drain, and the holder must fsync
-
-# Hedged reads: how long to wait for a holder before requesting the chunk from the next holder as well.
-HEDGE_NEAR_S = 1.0  # if both have low latency
-
-HEDGE_NEAR_TO_FAR_S = 5.0  # if only the next one has high latency: a busy node nearby still beats a slow network link
-
-HEDGE_FAR_S = 10.0  # if the first one has high latency: a slow network link should not carry a chunk twice
-
-AVOID_SLOW_HOLDER_S = 60.0  # for this long, a holder that lost a hedged read is tried after the other holders
-
-FETCH_TIMEOUT_S = 30.0  # for the response; the link detects an unresponsive node much earlier
-
-CHECK_TIMEOUT_S = 10.0
-
 # If a chunk still lacks its write quorum and no send has finished for this long, holders that deferred its fsync are
 # requested to flush it now. A slow disk needs about a second to write a full window.
 FORCE_FSYNC_AFTER_S = 2.0
-
-RECONNECT_POLL_S = 0.2  # between checks whether a node has reconnected
-
-
-DamagedCallback = Callable[[NodeId, Address, str], None]
-Batch = dict[Address, bytes | memoryview]
-
-
-class ReconnectWait:
-    """Waits for disconnected nodes that are expected back soon. All waits together end `RECONNECT_WAIT_S` after the
-    first one began.
-    """
-
-    def __init__(self, peers: Mesh) -> None:
-        self._peers, self._until = peers, 0.0
-
-    async def wait_for_any(self, lost: frozenset[NodeId]) -> bool:
-        """Wait until one of the nodes in `lost` is reachable again, and return True.
-
-        Returns False if none of them is expected to reconnect, or if the time limit has passed.
-        """
-        now = asyncio.get_running_loop().time()
-        self._until = self._until or now + RECONNECT_WAIT_S
-        while now < self._until and lost & (self._peers.returning() | self._peers.alive()):
-            await asyncio.sleep(RECONNECT_POLL_S)
-            if lost & self._peers.alive():
-                return True
-            now = asyncio.get_running_loop().time()
-        return False
 
 
 def _may_receive(quorum: WriteQuorum, node: NodeId) -> bool:
@@ -157,18 +102,6 @@ class ChunkPlacement:
     fully_replicated: bool = False  # whether the target number of copies is reached
 
 
-def _message_batches(items: Sequence[Item], size: Callable[[Item], int]) -> Iterator[Sequence[Item]]:
-    """Split `items` into batches that each fit into one chunk message, by total `size` and by count."""
-    start = filled = 0
-    for at, item in enumerate(items):
-        filled += size(item)
-        if at > start and (filled > SEALED_BYTES_MAX or at - start == ASK_CHUNKS_MAX):
-            yield items[start:at]
-            start, filled = at, size(item)
-    if start < len(items):
-        yield items[start:]
-
-
 class OutgoingChunk(NamedTuple):
     """An encrypted chunk to send. `ChunkManager.replicate` resolves `durable` when it reaches its write quorum."""
 
@@ -182,54 +115,50 @@ class ChunkManager:
 
     def __init__(
         self,
+        context: NodeContext,
         *,
-        node: NodeId,
         store: ChunkStore,
-        peers: Mesh,
-        layout: Callable[[], Layout],
         fence: GcFence,
         on_damaged: DamagedCallback,
         on_missing: Callable[[Address, NodeId], None],
         space: ReportedSpace | None = None,
         referenced: Callable[[Sequence[Address]], Awaitable[list[bool]]] | None = None,
         restored: Callable[[Address, int], None] | None = None,
-        usable: Callable[[], frozenset[NodeId]] | None = None,
-        why_unusable: Callable[[NodeId], str] | None = None,
     ) -> None:
-        """Create the chunk manager of `node`.
+        """Create the chunk manager of a node.
 
         `on_damaged(node, address, text)` is called for each damaged copy that is found, and `on_missing(address,
         holder)` for each copy that a holder should have but lacks. Without `space`, every node is assumed to have room.
         `referenced` and `restored` are as for `ChunkMover`, and apply to the chunks that are kept after a read.
-        `usable` and `why_unusable` are those of `NodeContext`; without them, all storage is assumed to work.
         """
-        self._usable, self._why_unusable = usable, why_unusable or peers.why_down
-        self.space = space or ReportedSpace(dict, int)
-        self.node, self.store, self.peers, self.fence = node, store, peers, fence
-        self.layout, self.on_missing, self._on_damaged = layout, on_missing, on_damaged
-        self.deferred, self.pins, self.target_copies = (
-            DeferredCopyTracker(peers, on_missing),
-            ChunkPins(),
-            TargetCopies(layout),
-        )
-        self.arrivals = Arrivals(peers.alive)
-        self._read_copies = ReadCopyWriter(
-            store,
-            self.arrivals,
-            has_room=lambda size: self.space.has_room(node, size),
-            referenced=referenced,
-            restored=restored,
-        )
+        self._context, self.node, self.peers = context, context.node, context.peers
+        self.store, self.fence, self.space = store, fence, space or ReportedSpace(dict, int)
+        self.on_missing, self._on_damaged = on_missing, on_damaged
+        self.deferred = DeferredCopyTracker(self.peers, on_missing)
+        self.pins, self.target_copies = ChunkPins(), TargetCopies(self.layout)
+        self.arrivals = Arrivals(self.peers.alive)
         self.lagging = LaggingHolders(self.reachable, self.distance)
-        self._background: set[asyncio.Task[Any]] = set()
-        self._overtaken_reads: set[asyncio.Task[Any]] = set()  # of the local disk, which have still not ended
-        self._slow_until: dict[NodeId, float] = {}  # holders that lost a hedged read, and until when to avoid them
+        has_room = partial(self.space.has_room, self.node)
+        self.fetcher = ChunkFetcher(
+            context,
+            store=store,
+            target_copies=self.target_copies,
+            arrivals=self.arrivals,
+            read_copies=ReadCopyWriter(
+                store, self.arrivals, has_room=has_room, referenced=referenced, restored=restored
+            ),
+            distance=self.distance,
+            on_damaged=on_damaged,
+            on_missing=on_missing,
+        )
+        self._background = BackgroundTasks()
+
+    def layout(self) -> Layout:
+        return self._context.members.layout
 
     def reachable(self) -> frozenset[NodeId]:
         """Return the nodes that may receive and confirm copies. A node whose storage has failed counts as offline."""
-        return self._usable() if self._usable else self.peers.alive() | {self.node}
-
-    # -- write path
+        return self._context.usable_nodes()
 
     async def held_by(
         self,
@@ -258,7 +187,7 @@ class ChunkManager:
 
     async def unless_disk_hangs(self, work: Coroutine[Any, Any, Item]) -> Item:
         """Return the result of `work` on the local chunk store. Raises StoreError if this node falls behind first."""
-        task = self._in_background(asyncio.create_task(work))
+        task = self._background.add(asyncio.create_task(work))
         self.lagging.track(self.node, task, partial(self._need_of_one, 1))
         while not (await asyncio.wait([task], timeout=ASK_TIMEOUT_S))[0]:
             if self.lagging.is_behind(self.node):
@@ -456,372 +385,15 @@ class ChunkManager:
         }
         for member in layout.storing():
             if member.node not in quorum.holding and str(member.node) not in failures:
-                failures[str(member.node)] = self._why_unusable(member.node)
+                failures[str(member.node)] = self._context.why_unusable(member.node)
         return NotEnoughCopies(quorum.needed, len(quorum.holding), failures)
-
-    # -- read path
-
-    async def fetch(self, address: Address, *, remote_only: bool = False, verify: bool = True) -> bytes | bytearray:
-        """Return an encrypted chunk, from the local chunk store if possible and otherwise from another node.
-
-        The chunk's holders are tried first, then all other nodes. Damaged copies are skipped, and holders with a
-        damaged or missing copy are notified. With `remote_only`, the local chunk store is skipped. If `verify` is
-        false, this node does not check the data against its address (a remote holder still does). That is for callers
-        that decrypt the chunk immediately, which detects any corruption.
-
-        Raises ChunkNotFound if all nodes responded that they have no copy, PeerError if some did not respond so that
-        the chunk may still exist, and ChunkCorrupt if only damaged copies were found.
-        """
-        reconnect = ReconnectWait(self.peers)
-        while True:
-            lost: set[NodeId] = set()
-            try:
-                return await self._fetch(address, remote_only, verify, lost)
-            except (PeerError, ChunkCorrupt):  # a holder that is about to reconnect may have a good copy
-                if not await reconnect.wait_for_any(frozenset(lost)):
-                    raise
-
-    async def fetch_many(self, sizes: Mapping[Address, int]) -> Batch:
-        """Fetch many small chunks with one read from the local chunk store and one request per holder.
-
-        `sizes` maps each address to the chunk's encrypted size. The data is not verified. Chunks that could not be
-        fetched this way are left out of the result; call `fetch` for those, which tries all nodes and raises a specific
-        error.
-        """
-        if self._avoids_own_disk() or self.node not in self.reachable():
-            return await self._fetch_batches(sizes, frozenset())
-        reading = asyncio.create_task(self._get_many_here(list(sizes)))
-        if (from_others := await self._hedge_batch(self.node, reading, sizes, frozenset())) is not None:
-            return from_others
-        found, absent = reading.result()
-        if not absent:
-            return found
-        copies, layout = await self.target_copies.for_chunks(absent), self.layout()
-        absent = [address for address in absent if self.arrivals.get(address) is None]  # `fetch` waits for the others
-        missing = [each for each in absent if self.node in holders(each.digest, layout, copies.get(each, 0))]
-        with self.arrivals.claimed(missing) as claims:
-            fetched = await self._request_batches(self._group_by_nearest(absent, copies), sizes, frozenset())
-            self._read_copies.keep(fetched, claims)
-        return found | fetched
-
-    async def _get_many_here(self, addresses: Sequence[Address]) -> tuple[Batch, list[Address]]:
-        """Return the small chunks that the local chunk store has, and the addresses of which it has no copy."""
-        try:
-            own = await self.store.get_many(addresses)
-            found: Batch = {address: data for address, data in zip(addresses, own, strict=True) if data is not None}
-            rest = [address for address in addresses if address not in found]
-            here = await self.store.which(rest) if rest else []
-        except DfsError:  # a local disk error; `fetch` will try the other nodes
-            return {}, []
-        return found, [address for address, is_here in zip(rest, here, strict=True) if not is_here]
-
-    async def _fetch_batches(self, sizes: Mapping[Address, int], slow: frozenset[NodeId]) -> Batch:
-        """Fetch small chunks from the nearest peers other than the `slow` ones, which are still being waited for."""
-        addresses = list(sizes)
-        by_holder = self._group_by_nearest(addresses, await self.target_copies.for_chunks(addresses), slow)
-        if slow and any(map(self.distance, by_holder)):
-            await asyncio.sleep(HEDGE_NEAR_TO_FAR_S - HEDGE_NEAR_S)
-        return await self._request_batches(by_holder, sizes, slow)
-
-    async def _request_batches(
-        self, by_holder: Mapping[NodeId, Sequence[Address]], sizes: Mapping[Address, int], slow: frozenset[NodeId]
-    ) -> Batch:
-        async def request(node: NodeId, part: Mapping[Address, int]) -> Mapping[Address, bytes | memoryview]:
-            fetching = self._get_many(node, list(part), sum(part.values()))
-            if self.distance(node):  # a batch may take long on a slow network link, which should not carry it twice
-                return await fetching
-            from_others = await self._hedge_batch(node, task := asyncio.create_task(fetching), part, slow)
-            return task.result() if from_others is None else from_others
-
-        responses = await asyncio.gather(
-            *(
-                request(node, {address: sizes[address] for address in part})
-                for node, addresses in by_holder.items()
-                for part in _message_batches(addresses, sizes.__getitem__)
-            )
-        )
-        return {address: data for response in responses for address, data in response.items()}
-
-    async def _hedge_batch(
-        self, node: NodeId, request: asyncio.Task[Any], sizes: Mapping[Address, int], slow: frozenset[NodeId]
-    ) -> Batch | None:
-        """Wait for a `request` for small chunks to the nearby `node`, and query other holders too if it is slow.
-
-        Returns None if the request has ended, and otherwise the chunks that the other holders have delivered.
-        """
-        hedge = None
-        try:
-            await asyncio.wait([request], timeout=HEDGE_NEAR_S)
-            if not request.done():
-                hedge = asyncio.create_task(self._fetch_batches(sizes, slow | {node}))
-                await asyncio.wait([request, hedge], return_when=asyncio.FIRST_COMPLETED)
-                if not request.done() and len(hedge.result()) < len(sizes):  # single requests would be slower still
-                    await asyncio.wait([request], timeout=HEDGE_NEAR_TO_FAR_S)
-                if not request.done():
-                    winners = self._group_by_nearest(list(hedge.result()), {}, slow | {node})
-                    self._avoid(node, request, winners)
-                    return hedge.result()
-            return None
-        finally:
-            self._give_up([request, hedge] if hedge else [request])
-
-    async def fetch_small(self, addresses: Sequence[Address], size_max: int) -> dict[Address, Buffer]:
-        """Fetch and verify small chunks of unknown size from other nodes, with one request per holder.
-
-        The local chunk store is not read. Chunks that do not fit into a total of `size_max` bytes, or that could not be
-        fetched, are left out of the result; call `fetch` for those, which tries all nodes and raises a specific error.
-        """
-        by_holder = self._group_by_nearest(addresses, await self.target_copies.for_chunks(addresses))
-        responses = await asyncio.gather(
-            *(
-                self._get_many(node, part[:ASK_CHUNKS_MAX], min(size_max // len(by_holder), SEALED_BYTES_MAX))
-                for node, part in by_holder.items()
-            )
-        )
-        found = {address: data for response in responses for address, data in response.items()}
-        parts = await asyncio.to_thread(intact, list(found), list(found.values()))
-        return {address: part for address, part in zip(found, parts, strict=True) if part}
-
-    def _group_by_nearest(
-        self, addresses: Sequence[Address], target_copies: Mapping[Address, int], excluded: Collection[NodeId] = ()
-    ) -> dict[NodeId, list[Address]]:
-        """Group `addresses` by the nearest reachable peer, other than the `excluded`, that should have each chunk.
-
-        A chunk is left out if no node is reachable, or if its node runs a release without batch requests.
-        """
-        alive = self.peers.alive().difference(excluded)
-        by_holder: dict[NodeId, list[Address]] = {}
-        for address in addresses:
-            order = self._read_order(address, target_copies.get(address, 0))
-            holder = next((node for node in order if node in alive), None)
-            if holder is not None and self.peers.supports(holder, FetchChunks):
-                by_holder.setdefault(holder, []).append(address)
-        return by_holder
-
-    async def _get_many(self, node: NodeId, addresses: Sequence[Address], size: int) -> dict[Address, memoryview]:
-        request = FetchChunks(b"".join(address.digest for address in addresses), size)
-        try:
-            reply, data = await self.peers.fetch_bytes(node, request, size_max=size, timeout_s=FETCH_TIMEOUT_S)
-        except DfsError as error:
-            if isinstance(error, PeerTimeout):
-                self._mark_slow(node)
-            return {}
-        assert isinstance(reply, ChunksFollow)
-        whole, ends = memoryview(data), accumulate(reply.sizes)
-        return {
-            address: whole[end - length : end]
-            for address, length, end in zip(addresses, reply.sizes, ends, strict=False)
-            if length
-        }
-
-    async def _fetch_missing(self, address: Address, copies: int, verify: bool, lost: set[NodeId]) -> bytes | bytearray:
-        """Return a chunk that this node should hold but lacks, from a transfer in progress or from a new one.
-
-        The chunk of a new transfer is kept.
-        """
-        waited_for = None
-        while (claim := self.arrivals.get(address)) not in (None, waited_for):
-            assert claim is not None
-            waited_for = claim
-            if not await self._wait_for_arrival(address, copies, claim):
-                break
-            data = claim.data
-            if data is not None and (not verify or await asyncio.to_thread(Address.of, data) == address):
-                return bytes(data)
-        with self.arrivals.claimed([address]) as claims:
-            with suppress(DfsError):  # it may have arrived since the first attempt
-                return await self.store.get(address, verify=verify)
-            fetched = await self._fetch(address, False, verify, lost, missing_here=True)
-            self._read_copies.keep({address: fetched}, claims or {address: Claim(None, 0.0)})
-            return fetched
-
-    async def _wait_for_arrival(self, address: Address, copies: int, claim: Claim) -> bool:
-        """Wait for a transfer as long as a hedged read would. If it takes longer, avoid its source and return False."""
-        alive = self.peers.alive()
-        sources = [node for node in self._read_order(address, copies) if node in alive]
-        if not sources:
-            return claim.ready.is_set()
-        source = claim.sender or sources[0]
-        other = next((node for node in sources if node != source), None)
-        if await self.arrivals.wait(claim, self._hedge_delay_s([source], other or source)):
-            return True
-        self._mark_slow(source)
-        return False
-
-    async def _fetch(
-        self, address: Address, remote_only: bool, verify: bool, lost: set[NodeId], *, missing_here: bool = False
-    ) -> bytes | bytearray:
-        """Try each reachable node once for the chunk, on behalf of `fetch`. Adds the unreachable nodes to `lost`.
-
-        `missing_here` means that this node is already known to lack its copy.
-        """
-        unreachable: dict[NodeId, str] = {}
-        lacking = [self.node] if missing_here else []
-        corrupt: list[NodeId] = []
-        copies = (await self.target_copies.for_chunks([address])).get(address, 0)
-        order, reachable = self._read_order(address, copies), self.peers.alive() | {self.node}
-        for node in order:
-            if node not in reachable:
-                unreachable[node] = self.peers.why_down(node)
-                lost.add(node)
-        to_try = [
-            node for node in order if node in reachable and not ((remote_only or missing_here) and node == self.node)
-        ]
-        async with aclosing(self._hedged_requests(to_try, address, verify)) as responses:
-            async for node, response in responses:
-                try:
-                    data = await response
-                except ChunkNotFound:
-                    if not remote_only and node in holders(address.digest, self.layout(), copies):
-                        if node == self.node:
-                            return await self._fetch_missing(address, copies, verify, lost)
-                        lacking.append(node)
-                except ChunkCorrupt as error:
-                    corrupt.append(node)
-                    self._on_damaged(node, address, str(error))
-                    self._request_checks([node], address)
-                except DfsError as error:
-                    unreachable[node] = error.reason if isinstance(error, PeerError) else str(error)
-                    if isinstance(error, PeerUnreachable):
-                        lost.add(node)
-                else:
-                    self._request_checks(lacking, address)
-                    return data
-        # A chunk that no node has was usually garbage collected. It is not queued for repair, because each failed
-        # repair attempt would queue it again, forever.
-        self._request_checks(lacking, address, repair=bool(corrupt or unreachable))
-        if corrupt:
-            names = ", ".join(node.short for node in corrupt)
-            raise ChunkCorrupt(str(address), f"every reachable node that holds it ({names})")
-        if unreachable:
-            names = "; ".join(f"{node.short} {why}" for node, why in unreachable.items())
-            raise PeerError(str(next(iter(unreachable))), f"chunk {address.short} is on no reachable node ({names})")
-        raise ChunkNotFound(str(address))
-
-    async def _hedged_requests(
-        self, order: Sequence[NodeId], address: Address, verify: bool
-    ) -> AsyncGenerator[tuple[NodeId, Awaitable[bytes | bytearray]], None]:
-        """Request the chunk from the nodes in `order`, one after another, and yield each node with its awaitable
-        response.
-
-        Requests are hedged: if a node is slow to respond, the next one is queried as well. If that one responds first,
-        the slow node is avoided for a while.
-        """
-        left, pending = deque(order), dict[asyncio.Task[bytes | bytearray], NodeId]()
-        is_overdue = False
-        try:
-            while left or pending:
-                if left and (len(pending) < 2 or is_overdue):
-                    node = left.popleft()
-                    pending[asyncio.create_task(self._get(node, address, verify))] = node
-                delay_s = self._hedge_delay_s(pending.values(), left[0]) if left else None
-                if left and len(pending) > 1:  # two disks rarely hang together, and a slow link gains nothing
-                    delay_s = None if any(map(self.distance, pending.values())) else HEDGE_NEAR_TO_FAR_S
-                done, _ = await asyncio.wait(pending, timeout=delay_s, return_when=asyncio.FIRST_COMPLETED)
-                is_overdue = not done
-                for response in [each for each in pending if each in done]:
-                    if response.exception() is None:
-                        for earlier in list(pending)[: list(pending).index(response)]:
-                            self._avoid(pending[earlier], earlier, [pending[response]])
-                    yield pending.pop(response), response
-        finally:
-            self._give_up(pending)
-
-    def _avoid(self, node: NodeId, request: asyncio.Task[Any], faster: Iterable[NodeId]) -> None:
-        """Prefer other holders to `node` for a while, because the `faster` ones have overtaken its `request`."""
-        if node == self.node:
-            self._overtaken_reads.add(request)
-            request.add_done_callback(self._overtaken_reads.discard)
-            if all(map(self.distance, faster)):  # a disk that was only asleep should not cost a minute of traffic
-                return
-        self._mark_slow(node)
-
-    def _mark_slow(self, node: NodeId) -> None:
-        self._slow_until[node] = asyncio.get_running_loop().time() + AVOID_SLOW_HOLDER_S
-
-    def _avoids_own_disk(self) -> bool:
-        return bool(self._overtaken_reads) or self._slow_until.get(self.node, 0.0) > asyncio.get_running_loop().time()
-
-    def _give_up(self, requests: Iterable[asyncio.Task[Any]]) -> None:
-        for request in requests:
-            self._in_background(request).cancel()
-
-    def _in_background(self, task: asyncio.Task[Item]) -> asyncio.Task[Item]:
-        """Let `task` outlive its caller until `close`. Its error is not logged."""
-
-        def forget(_: object) -> None:
-            self._background.discard(task)
-            if not task.cancelled():
-                task.exception()
-
-        self._background.add(task)
-        task.add_done_callback(forget)
-        return task
-
-    def _hedge_delay_s(self, pending: Iterable[NodeId], next_node: NodeId) -> float:
-        """Return how many seconds to wait for the `pending` nodes before also requesting the chunk from `next_node`."""
-        if any(map(self.distance, pending)):
-            return HEDGE_FAR_S
-        return HEDGE_NEAR_TO_FAR_S if self.distance(next_node) else HEDGE_NEAR_S
-
-    def _read_order(self, address: Address, copies: int) -> list[NodeId]:
-        """Return the nodes from which to try reading a chunk, best first.
-
-        This node comes first, unless its disk is slow. Then come the chunk's holders, nearest first and recently slow
-        ones last; the nodes that substitute for unreachable holders, in placement order; and all other nodes that may
-        have a copy. A node whose storage has failed is tried last.
-        """
-        layout, now = self.layout(), asyncio.get_running_loop().time()
-        order, count = ranked(address.digest, layout, copies), layout.target_copies(copies)
-        near_first = sorted(
-            order[:count], key=lambda node: (self._slow_until.get(node, now) > now, self.distance(node))
-        )
-        others = sorted(self.peers.alive() | layout.possible_holders)
-        nodes = [node for node in dict.fromkeys((*near_first, *order[count:], *others)) if node != self.node]
-        nodes.insert(count if self._avoids_own_disk() else 0, self.node)
-        failed = (self.peers.alive() | {self.node}) - self.reachable()
-        return sorted(nodes, key=failed.__contains__)
-
-    async def _get(self, node: NodeId, address: Address, verify: bool) -> bytes | bytearray:
-        if node == self.node:
-            return await self.store.get(address, verify=verify)
-        request = FetchChunk(address.digest)
-        reply, data = await self.peers.fetch_bytes(node, request, size_max=SEALED_BYTES_MAX, timeout_s=FETCH_TIMEOUT_S)
-        assert isinstance(reply, ChunkFollows)
-        if verify and await asyncio.to_thread(Address.of, data) != address:
-            raise ChunkCorrupt(str(address), node.short)
-        return data
-
-    def _request_checks(self, nodes: Sequence[NodeId], address: Address, *, repair: bool = True) -> None:
-        """Have `nodes` check their copy of the chunk in the background. With `repair`, queue a repair for each that has
-        none.
-        """
-        for node in nodes:
-            if node != self.node:
-                checking = self._request_check(node, address, repair)
-                self._in_background(asyncio.create_task(checking, name=f"check-{str(address)[:8]}"))
-            elif repair:
-                self.on_missing(address, node)
-
-    async def _request_check(self, node: NodeId, address: Address, repair: bool) -> None:
-        try:
-            response = await self.peers.call(node, CheckChunk(address.digest), timeout_s=CHECK_TIMEOUT_S)
-        except DfsError:
-            return
-        assert isinstance(response, ChunkChecked)
-        if response.damaged:
-            self._on_damaged(node, address, "a damaged copy was found and quarantined")
-        if repair and not response.held:
-            self.on_missing(address, node)
 
     async def close(self) -> None:
         """Cancel the requests that continue in the background, and finish writing kept chunks."""
-        await self._read_copies.close()
+        await self.fetcher.close()
         await self.deferred.close()
         await self.lagging.close()
-        for task in list(self._background):
-            task.cancel()
-        await asyncio.gather(*self._background, return_exceptions=True)
+        await self._background.close()
 
 
 class _ChunkTransfer:
@@ -1041,7 +613,7 @@ class _Replication:
             return [transfers]
         if later or not self._chunks.peers.supports(node, StoreChunks):
             return [[transfer] for transfer in transfers]
-        return _message_batches(transfers, lambda transfer: len(transfer.data))
+        return message_batches(transfers, lambda transfer: len(transfer.data))
 
     async def _process_responses(self) -> None:
         """Wait briefly for sends to end, and count their results."""

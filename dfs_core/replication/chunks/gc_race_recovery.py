@@ -56,7 +56,7 @@ async def _restore_quorum(
     copies: int,
 ) -> None:
     try:
-        data = await chunks.fetch(address)
+        data = await chunks.fetcher.fetch(address)
     except (ChunkNotFound, ChunkCorrupt, PeerError):
         text = "garbage collection deleted a chunk during the upload; nothing was stored, so store the file again"
         raise ChunksCondemned("condemned", text, [str(address)]) from None

@@ -36,7 +36,7 @@ from dfs_core.util.shield import shield
 
 
 class ChunkSource(Protocol):
-    """A source of encrypted chunks for a `FileReader`, usually the node's `ChunkManager`."""
+    """A source of encrypted chunks for a `FileReader`, usually the node's `ChunkFetcher`."""
 
     async def fetch(self, address: Address, *, verify: bool = True) -> bytes | bytearray:
         """Return the encrypted chunk, checked against its address if `verify` is set.
@@ -124,7 +124,7 @@ class FileReader:
         windows: WindowSizes | None = None,
         fetch_many: FetchMany | None = None,
     ) -> None:
-        """Create a reader. `fetch_many` is `ChunkManager.fetch_many`, or None if `chunks` cannot fetch in batches."""
+        """Create a reader. `fetch_many` is `ChunkFetcher.fetch_many`, or None if `chunks` cannot fetch in batches."""
         self.catalog, self.fetch_many = catalog, fetch_many
         self._cluster, self._secrets, self._chunks = cluster, secrets, chunks
         self._windows = windows or WindowSizes()

@@ -61,6 +61,11 @@ class NodeContext:
         working = reachable.difference(failed)
         return working if any(member.node in working for member in self.members.layout.storing()) else reachable
 
+    @property
+    def is_out_of_service(self) -> bool:
+        """Whether this node's storage has failed, and the cluster does without it."""
+        return self.storage.current.state == FAILED and self.node not in self.usable_nodes()
+
     def why_unusable(self, node: NodeId) -> str:
         """Return why `node` is not among the `usable_nodes`."""
         storage = self.storage_of(node)

@@ -52,12 +52,8 @@ from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.layout import Layout
 from dfs_core.model.placement import holders
 from dfs_core.replication.chunks.arrivals import CLAIM_S
-from dfs_core.replication.chunks.chunk_transfer import (
-    ASK_TIMEOUT_S,
-    FETCH_TIMEOUT_S,
-    SEND_TIMEOUT_S,
-    ChunkManager,
-)
+from dfs_core.replication.chunks.chunk_requests import ASK_TIMEOUT_S, FETCH_TIMEOUT_S, SEND_TIMEOUT_S
+from dfs_core.replication.chunks.chunk_transfer import ChunkManager
 from dfs_core.replication.chunks.pins import DELETION_WAIT_S, approve_on_all_nodes
 from dfs_core.replication.chunks.transfer_limits import Bandwidth, Budget
 from dfs_core.replication.chunks.verify import AddressLocks
@@ -325,7 +321,7 @@ class ChunkMover:
                 try:
                     there = await self._store.which_here(list(claims))
                     absent = [address for address, is_there in zip(claims, there, strict=True) if not is_there]
-                    found = await self._chunks.fetch_small(absent, batch_bytes)
+                    found = await self._chunks.fetcher.fetch_small(absent, batch_bytes)
                     size = sum(map(len, found.values()))
                 finally:
                     self._bandwidth.refund(batch_bytes - size)
@@ -474,7 +470,7 @@ class ChunkMover:
                     raise _AlreadyArriving(address, self.node)
                 if (await self._store.which([address]))[0]:  # it has arrived during the wait for bandwidth
                     return 0
-                data = claims[address].data = await self._chunks.fetch(address, remote_only=True)
+                data = claims[address].data = await self._chunks.fetcher.fetch(address, remote_only=True)
                 claims[address].ready.set()
                 count(len(data))
                 await self._store.put(address, data, verify=False)
@@ -502,7 +498,7 @@ class ChunkMover:
             return 0
         self._check_room(holder)
         async with self._metered() as count:
-            data = await self._chunks.fetch(address)
+            data = await self._chunks.fetcher.fetch(address)
             count(len(data))
         state = (await self._offer(holder, {address: data})).get(address)
         if state == HELD:

@@ -105,7 +105,7 @@ class SegmentMaker:
             base, earlier = root.base or root, [*root.segments]
             with await asyncio.to_thread(target.open, "wb") as file:
                 if root.base and (size := root.stored_bytes()) < SEGMENT_BYTES_MIN:
-                    content = StoredContent(root, self._writer.chunks.fetch, self._context.cluster)
+                    content = StoredContent(root, self._writer.chunks.fetcher.fetch, self._context.cluster)
                     await asyncio.to_thread(file.write, await content.read(0, size))
                 elif root.base:
                     earlier.append(msgspec.structs.replace(root, base=None, segments=[]))
@@ -133,7 +133,7 @@ class SegmentMaker:
         note = await asyncio.to_thread(self._note_if_continued, last)
         if note is None or last.epoch != epoch or last.taken_at >= state.index:
             return None
-        sealed = await self._writer.chunks.fetch(Address(last.root))
+        sealed = await self._writer.chunks.fetcher.fetch(Address(last.root))
         root = open_snapshot_root(sealed, secrets=secrets, cluster=self._context.cluster, number=last.number)
         base = root.base or root
         is_outdated = state.size_bytes < base.size * 3 // 4 or has_old_purged_rows(

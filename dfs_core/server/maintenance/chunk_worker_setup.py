@@ -111,18 +111,14 @@ class ChunkService:
         self.agreed = SharedSettings(lambda: _full_node_reports(info, context.members))
         self.locks = AddressLocks()
         self.chunks = ChunkManager(
-            node=context.node,
+            context,
             store=store,
-            peers=context.peers,
-            layout=lambda: context.members.layout,
             fence=self.fence,
             on_damaged=self._damaged,
             on_missing=self._queue_missing_copy,
             space=ReportedSpace(info.all_reports, lambda: self.agreed.chunk_bytes),
             referenced=self._referenced,
             restored=self._restored,
-            usable=context.usable_nodes,
-            why_unusable=context.why_unusable,
         )
         self.worker_pool = WorkerPool(context, state)
         self._add_workers()

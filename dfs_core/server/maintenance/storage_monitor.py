@@ -64,7 +64,7 @@ class StorageMonitor:
             self._notice_refusal()
             watch.tick(self._clock.now() - began, why_full=self._why_full(), others_are_slow=self._others_are_slow())
             was_failed, failed = failed, watch.current.state == FAILED
-            self._store.is_in_service = not failed or context.node in context.usable_nodes()
+            self._store.is_in_service = not context.is_out_of_service
             if failed and not was_failed:
                 context.events.record("error", f"the storage of this node has failed: {watch.current.reason}")
             elif was_failed and not failed:

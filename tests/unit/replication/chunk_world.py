@@ -34,6 +34,7 @@ from dfs_core.replication.chunks.local_copies import reread, which_intact
 from dfs_core.server.peer_api import addresses_in
 from dfs_core.store.memory import MemoryChunkStore
 from dfs_core.transport.hello import PROTOCOL_MAX
+from tests.support.context import context
 
 
 def node_id(number: int) -> NodeId:
@@ -215,10 +216,8 @@ class World(Peers):
             1, tuple(Member(node, b"", "full", "", 100 * GIB, "joined", (), 0) for node in self.stores), copies
         )
         self.chunks = ChunkManager(
-            node=self.me,
+            context(node=self.me, peers=self, members=self),
             store=self.stores[self.me],
-            peers=self,
-            layout=lambda: self.layout,
             fence=self.fence,
             on_damaged=lambda node, address, text: self.damaged.append((node, address)),
             on_missing=lambda address, node: self.missed.append((address, node)),

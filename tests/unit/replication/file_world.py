@@ -77,9 +77,9 @@ class Files:
         self.reader = FileReader(
             cluster=CLUSTER,
             secrets=lambda: self.secrets,
-            chunks=self.world.chunks,
+            chunks=self.world.chunks.fetcher,
             catalog=self.catalog,
-            fetch_many=self.world.chunks.fetch_many,
+            fetch_many=self.world.chunks.fetcher.fetch_many,
         )
         self.told: list[tuple[int, frozenset[NodeId], int]] = []  # the progress reports of uploads
         self.copier = FileCopier(

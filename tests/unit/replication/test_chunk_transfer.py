@@ -27,7 +27,7 @@ from dfs_core.errors import (
 from dfs_core.limits import CHUNK_BYTES_MIN
 from dfs_core.model.ids import Address, NodeId, VersionId
 from dfs_core.model.placement import ranked
-from dfs_core.replication.chunks import chunk_transfer as holders_module
+from dfs_core.replication.chunks import chunk_fetcher
 from dfs_core.replication.chunks import deferred_fsync as late_module
 from dfs_core.replication.chunks.chunk_transfer import OutgoingChunk
 from dfs_core.replication.chunks.deferred_fsync import DeferredFsyncQueue
@@ -125,23 +125,23 @@ async def test_nodes_at_the_same_distance_share_the_work(world):
 
 async def test_a_chunk_is_read_from_the_nearest_holder_and_the_missing_copy_is_queued_for_repair(elsewhere):
     elsewhere.distances = {node_id(2): FAR, node_id(3): HOME}
-    assert await elsewhere.chunks.fetch(ADDRESS) == TEA
+    assert await elsewhere.chunks.fetcher.fetch(ADDRESS) == TEA
     assert (ADDRESS, elsewhere.me) in elsewhere.missed
     elsewhere.distances = {node_id(2): HOME, node_id(3): FAR}
-    await elsewhere.chunks.fetch(ADDRESS, remote_only=True)
+    await elsewhere.chunks.fetcher.fetch(ADDRESS, remote_only=True)
     assert [node for node, _ in elsewhere.messages] == [node_id(3), node_id(2)]
 
 
 async def test_a_distant_holder_is_read_only_if_a_near_one_is_slow_and_is_then_preferred_for_a_while(elsewhere):
     elsewhere.distances = {node_id(2): HOME, node_id(3): FAR}
     elsewhere.slow = {node_id(2)}
-    asyncio.get_running_loop().call_later(2 * holders_module.HEDGE_NEAR_S, elsewhere.going_on.set)
-    assert await elsewhere.chunks.fetch(ADDRESS, remote_only=True) == TEA
+    asyncio.get_running_loop().call_later(2 * chunk_fetcher.HEDGE_NEAR_S, elsewhere.going_on.set)
+    assert await elsewhere.chunks.fetcher.fetch(ADDRESS, remote_only=True) == TEA
     assert [node for node, _ in elsewhere.messages] == [node_id(2)]
     elsewhere.going_on.clear()
     for _ in range(2):
         async with asyncio.timeout(20):
-            assert await elsewhere.chunks.fetch(ADDRESS, remote_only=True) == TEA
+            assert await elsewhere.chunks.fetcher.fetch(ADDRESS, remote_only=True) == TEA
     assert [node for node, _ in elsewhere.messages[1:]] == [node_id(2), node_id(3), node_id(3)]
 
 
@@ -221,7 +221,7 @@ async def test_a_holder_that_does_not_reconnect_in_time_is_replaced(world):
 async def test_a_reader_waits_for_a_holder_that_was_just_disconnected(elsewhere, lost):
     elsewhere.answering = {node_id(2): b"not tea"}
     elsewhere.down = elsewhere.lost = set(map(node_id, lost))
-    reading = asyncio.create_task(elsewhere.chunks.fetch(ADDRESS))
+    reading = asyncio.create_task(elsewhere.chunks.fetcher.fetch(ADDRESS))
     await advance(1)
     assert not reading.done()
     elsewhere.down = {node_id(2)}
@@ -231,10 +231,10 @@ async def test_a_reader_waits_for_a_holder_that_was_just_disconnected(elsewhere,
 async def test_a_damaged_copy_is_never_returned_and_its_holder_is_informed(elsewhere):
     elsewhere.answering = {node_id(2): b"not tea", node_id(3): b"not tea"}
     with pytest.raises(ChunkCorrupt) as caught:
-        await elsewhere.chunks.fetch(ADDRESS)
+        await elsewhere.chunks.fetcher.fetch(ADDRESS)
     assert all(node_id(number).short in str(caught.value) for number in (2, 3))
     del elsewhere.answering[node_id(3)]
-    assert await elsewhere.chunks.fetch(ADDRESS) == TEA
+    assert await elsewhere.chunks.fetcher.fetch(ADDRESS) == TEA
     await settle()
     assert (node_id(2), ADDRESS) in elsewhere.damaged
     assert (node_id(2), ADDRESS) in elsewhere.checks
@@ -243,27 +243,27 @@ async def test_a_damaged_copy_is_never_returned_and_its_holder_is_informed(elsew
 async def test_a_chunk_is_lost_only_if_every_node_was_asked(world):
     """Its holders check again, but no repair is queued: each failed repair would queue another one, forever."""
     with pytest.raises(ChunkNotFound):
-        await world.chunks.fetch(ADDRESS)
+        await world.chunks.fetcher.fetch(ADDRESS)
     await settle()
     assert sorted(world.checks) == [(node_id(2), ADDRESS), (node_id(3), ADDRESS)]
     assert world.missed == []
     world.down = {node_id(3)}
     with pytest.raises(PeerError, match="switched off"):
-        await world.chunks.fetch(ADDRESS)
+        await world.chunks.fetcher.fetch(ADDRESS)
     await settle()
     assert set(world.missed) == {(ADDRESS, world.me), (ADDRESS, node_id(2))}, "the third one may have it"
     members = [replace(each, state="out") if each.node == node_id(3) else each for each in world.layout.members]
     world.layout = replace(world.layout, members=tuple(members))
     with pytest.raises(PeerError):
-        await world.chunks.fetch(ADDRESS)
+        await world.chunks.fetcher.fetch(ADDRESS)
 
 
 @pytest.mark.parametrize("batch", [False, True])
 async def test_readers_share_one_transfer_and_the_holder_keeps_the_chunk(elsewhere, batch):
     chunks = elsewhere.chunks
     if batch:
-        assert await chunks.fetch_many({ADDRESS: len(TEA)}) == {ADDRESS: TEA}
-    assert await asyncio.gather(*(chunks.fetch(ADDRESS) for _ in range(3))) == [TEA] * 3
+        assert await chunks.fetcher.fetch_many({ADDRESS: len(TEA)}) == {ADDRESS: TEA}
+    assert await asyncio.gather(*(chunks.fetcher.fetch(ADDRESS) for _ in range(3))) == [TEA] * 3
     await chunks.close()
     assert len(elsewhere.messages) == 1
     assert await elsewhere.stores[elsewhere.me].get(ADDRESS) == TEA
@@ -276,7 +276,7 @@ async def test_a_chunk_that_cannot_be_kept_is_left_to_repair(elsewhere, obstacle
         store.set_capacity(0)
     else:
         elsewhere.answering = {node_id(2): b"not tea", node_id(3): b"not tea"}
-    assert await elsewhere.chunks.fetch(ADDRESS, verify=False)
+    assert await elsewhere.chunks.fetcher.fetch(ADDRESS, verify=False)
     await elsewhere.chunks.close()
     assert await store.which([ADDRESS]) == [False]
     assert (ADDRESS, elsewhere.me) in elsewhere.missed
@@ -284,7 +284,7 @@ async def test_a_chunk_that_cannot_be_kept_is_left_to_repair(elsewhere, obstacle
 
 async def test_a_stalled_transfer_does_not_block_a_reader(elsewhere):
     elsewhere.chunks.arrivals.accept_offer([ADDRESS], node_id(2))
-    assert await elsewhere.chunks.fetch(ADDRESS) == TEA
+    assert await elsewhere.chunks.fetcher.fetch(ADDRESS) == TEA
     assert elsewhere.messages[0][0] == node_id(3)
 
 
@@ -292,7 +292,7 @@ async def test_a_misplaced_copy_is_found():
     world = World(nodes=6)
     stray = ranked(ADDRESS.digest, world.layout)[5]
     await world.stores[stray].put(ADDRESS, TEA)
-    assert await world.chunks.fetch(ADDRESS) == TEA
+    assert await world.chunks.fetcher.fetch(ADDRESS) == TEA
 
 
 @pytest.mark.parametrize("failure", [StoreError("no disk"), RemoteProtocolError("nonsense"), NotAllowed("who is it?")])
@@ -302,17 +302,17 @@ async def test_a_node_that_cannot_answer_is_skipped(world, failure):
         world.failing = {node: failure for node in world.stores if node not in (working, world.me)}
         if working != world.me:
             await world.stores[world.me].delete(ADDRESS)
-        assert await world.chunks.fetch(ADDRESS) == TEA
+        assert await world.chunks.fetcher.fetch(ADDRESS) == TEA
         assert set(await world.chunks.held_by([ADDRESS], world.stores, 0)) == {working, world.me}
 
 
 async def test_a_chunk_can_be_read_from_others_if_the_local_disk_fails(world, monkeypatch):
     await spread(world)
     monkeypatch.setattr(world.stores[world.me], "get", AsyncMock(side_effect=StoreError("the disk cannot be read")))
-    assert await world.chunks.fetch(ADDRESS) == TEA
+    assert await world.chunks.fetcher.fetch(ADDRESS) == TEA
     world.down = {node_id(2), node_id(3)}
     with pytest.raises(PeerError, match="the disk cannot be read"):
-        await world.chunks.fetch(ADDRESS)
+        await world.chunks.fetcher.fetch(ADDRESS)
 
 
 async def test_a_holder_that_cannot_check_its_copy_causes_no_error(elsewhere, monkeypatch):
@@ -321,7 +321,7 @@ async def test_a_holder_that_cannot_check_its_copy_causes_no_error(elsewhere, mo
     elsewhere.answering = {node_id(2): b"not tea", node_id(3): b"not tea"}
     monkeypatch.setattr(elsewhere, "call", AsyncMock(side_effect=NotAllowed("who are you?")))
     with pytest.raises(ChunkCorrupt):
-        await elsewhere.chunks.fetch(ADDRESS)
+        await elsewhere.chunks.fetcher.fetch(ADDRESS)
     await settle()
     gc.collect()
     assert unhandled == []

@@ -57,10 +57,8 @@ class RepairNode:
         self.peers = Neighbours(cluster, node)
         locks = AddressLocks()
         self.chunks = ChunkManager(
-            node=node,
+            context(node=node, peers=self.peers, members=self.members),
             store=self.store,
-            peers=self.peers,
-            layout=lambda: self.members.layout,
             fence=make_fence(self.store)[0],
             on_damaged=lambda node, address, text: None,
             on_missing=self.owed.add,
