@@ -17,8 +17,8 @@ if TYPE_CHECKING:  # `as` exports a name for type checkers
     from dfs_core.client.download_destination import IfExists as IfExists, Place as Place
     from dfs_core.client.download import Retrieval as Retrieval, Retrieved as Retrieved
     from dfs_core.client.excludes import Excluded as Excluded, Rules as Rules
-    from dfs_core.client.folders.folder_transfer import transfer_folder as transfer_folder
-    from dfs_core.client.folders.restore import (
+    from dfs_core.client.operations.folder_transfer import transfer_folder as transfer_folder
+    from dfs_core.client.operations.restore import (
         RestoreWatcher as RestoreWatcher,
         removed_below as removed_below,
         restore_all as restore_all,
@@ -169,8 +169,8 @@ _EXPORTS = {  # module → the public names that it defines
     "dfs_core.client.download_destination": "IfExists Place",
     "dfs_core.client.download": "Retrieval Retrieved",
     "dfs_core.client.excludes": "Excluded Rules",
-    "dfs_core.client.folders.folder_transfer": "transfer_folder",
-    "dfs_core.client.folders.restore": "RestoreWatcher removed_below restore_all",
+    "dfs_core.client.operations.folder_transfer": "transfer_folder",
+    "dfs_core.client.operations.restore": "RestoreWatcher removed_below restore_all",
     "dfs_core.client.folders.retrieve": "RetrieveWatcher retrieve_folder",
     "dfs_core.client.folders.store": "StoreWatcher store_roots",
     "dfs_core.client.local_writer": "Afterwards",

@@ -13,7 +13,7 @@ from itertools import islice
 from typing import TYPE_CHECKING
 
 from dfs_core.client.filename_key_mapping import is_folder_key
-from dfs_core.client.folders.folder_transfer import (
+from dfs_core.client.operations.folder_transfer import (
     copies_notices,
     move_unless_newer,
     numbers_of_copies,

@@ -404,7 +404,7 @@ class FileOperations:
         Skipped keys include the old names of renamed files, and journal files that could damage their database. The
         marker file of a repository, such as git's HEAD, is restored last.
         """
-        from dfs_core.client.folders.restore import plan_restore, removed_below  # imported here for a faster start
+        from dfs_core.client.operations.restore import plan_restore, removed_below  # imported here for a faster start
 
         async def plan(client: Client) -> tuple[list[str], set[str]]:
             with confirmed_reads():

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from dfs_core.client import DfsError, FileVersion, KeyEntry, KeyNotFound, NotFound, Refused, VersionChanged
 from dfs_core.client.connection import is_node_unreachable
-from dfs_core.client.folders.folder_transfer import transfer_folder
+from dfs_core.client.operations.folder_transfer import transfer_folder
 from dfs_core.client.read_scope import confirmed_reads
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import NoResponse, SourceError, to_source_error

@@ -239,7 +239,7 @@ async def _describe_version_at(client: Client, key: str, at: datetime) -> str:
 
 async def _warn_of_journals(client: Client, key: str) -> None:
     """Warn about each database journal file next to the restored file `key`, since it may belong to another version."""
-    from dfs_core.client.folders.journal_files import journals_of
+    from dfs_core.client.operations.journal_files import journals_of
 
     with contextlib.suppress(DfsError):  # the file was restored, even if this query fails
         for journal in journals_of([key], (await client.page_names(f"{key}-")).names):

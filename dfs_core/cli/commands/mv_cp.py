@@ -21,7 +21,7 @@ from dfs_core.client import Client, DfsError, FileStored, KeyEntry, NotFound, Pr
 from dfs_core.client.connection import is_node_unreachable
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.folders.batch_listing_and_hashing import PER_FILE_ERRORS, as_async, pages, run_concurrently
-from dfs_core.client.folders.folder_transfer import (
+from dfs_core.client.operations.folder_transfer import (
     copies_notices,
     move_unless_newer,
     numbers_of_copies,

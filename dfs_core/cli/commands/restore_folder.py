@@ -18,16 +18,16 @@ from dfs_core.cli.terminal import out, printable, say
 from dfs_core.client import Client, FileStored, KeyEntry
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.folders.batch_listing_and_hashing import as_async
-from dfs_core.client.folders.folder_transfer import copies_notices, numbers_of_copies
-from dfs_core.client.folders.journal_files import journals_of
-from dfs_core.client.folders.point_in_time_restore import (
+from dfs_core.client.operations.folder_transfer import copies_notices, numbers_of_copies
+from dfs_core.client.operations.journal_files import journals_of
+from dfs_core.client.operations.point_in_time_restore import (
     FolderRestore,
     folders_moving_back,
     numbers_after,
     plan_folder_restore,
 )
-from dfs_core.client.folders.repository_files import DELETION_PAUSE_MS, repository_folders
-from dfs_core.client.folders.restore import LeftOut, plan_restore, removed_below, restore_all
+from dfs_core.client.operations.repository_files import DELETION_PAUSE_MS, repository_folders
+from dfs_core.client.operations.restore import LeftOut, plan_restore, removed_below, restore_all
 from dfs_core.errors import NotFound, Refused
 from dfs_core.limits import LIST_PAGE_MAX
 from dfs_core.util.format import counted, format_duration, format_wall, shell_word

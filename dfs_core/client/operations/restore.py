@@ -8,8 +8,8 @@ from typing import NamedTuple, Protocol
 from dfs_core.client.client import Client
 from dfs_core.client.filename_key_mapping import folders_above, is_folder_key
 from dfs_core.client.folders.batch_listing_and_hashing import PER_FILE_ERRORS, pages, run_concurrently
-from dfs_core.client.folders.journal_files import main_file_of
-from dfs_core.client.folders.repository_files import repositories_of
+from dfs_core.client.operations.journal_files import main_file_of
+from dfs_core.client.operations.repository_files import repositories_of
 from dfs_core.client.tree import Problem
 from dfs_core.encoding.control_messages import FileStored, KeyEntry
 from dfs_core.limits import METADATA_OPS_IN_FLIGHT
