@@ -7,7 +7,7 @@ from posixpath import commonpath
 from typing import TYPE_CHECKING, NamedTuple
 
 from dfs_core.client.filename_key_mapping import is_below, is_folder_key
-from dfs_core.client.folders.batch_listing_and_hashing import pages
+from dfs_core.client.paged_listing import pages
 from dfs_core.util.format import command_line, counted
 
 if TYPE_CHECKING:

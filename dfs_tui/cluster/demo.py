@@ -15,7 +15,7 @@ import time
 from collections.abc import Iterator
 
 from dfs_core.client import Client
-from dfs_core.client.folders.batch_listing_and_hashing import as_async, run_concurrently
+from dfs_core.client.concurrent_work import as_async, run_concurrently
 from dfs_core.local import LocalCluster
 from dfs_core.local.process import command, environment
 from dfs_tui.cluster.events import Noted

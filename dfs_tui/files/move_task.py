@@ -102,10 +102,7 @@ class MoveTask:
 
     async def _transfer_all(self, numbers: Mapping[str, int]) -> None:
         """Transfer the single files, then the folders. All are attempted before the first error is raised."""
-        from dfs_core.client.folders.batch_listing_and_hashing import (  # imported here for a faster start
-            as_async,
-            run_concurrently,
-        )
+        from dfs_core.client.concurrent_work import as_async, run_concurrently  # imported here for a faster start
 
         if any(not new or f"{new}/".startswith(f"{old.rstrip('/')}/") for new, (old, _) in self._plan.items()):
             raise SourceError("the destination is the same as the source, or inside it")

@@ -269,10 +269,7 @@ class FileOperations:
 
     async def _look_up(self, keys: Sequence[str], seen: dict[str, int]) -> None:
         """Fetch the current version of each of `keys` into `seen`, skipping keys that do not exist."""
-        from dfs_core.client.folders.batch_listing_and_hashing import (  # imported here for a faster start
-            as_async,
-            run_concurrently,
-        )
+        from dfs_core.client.concurrent_work import as_async, run_concurrently  # imported here for a faster start
 
         async def one(key: str) -> None:
             if version := await self.bridge.source.call(partial(_current, key=key), wait_s=None):

@@ -301,7 +301,7 @@ async def _revert_key(client: Client, key: str, before: KeyEntry | None, now: in
     Raises VersionChanged unless the key's current version is `now` (0 if the key must not exist).
     """
     if before is None:
-        from dfs_core.client.folders.delete_propagation import Remover  # imported here for a faster start
+        from dfs_core.client.operations.conditional_removal import Remover  # imported here for a faster start
 
         await Remover(client).remove(key, now)
         return removed(now)
@@ -501,10 +501,7 @@ async def run_for_each(
     An operation is repeated after a lost connection. All items are attempted even if some fail, unless no node responds
     any more. Afterwards, raises NoResponse if the outcome of any is unknown, or else SourceError if any has failed.
     """
-    from dfs_core.client.folders.batch_listing_and_hashing import (  # imported here for a faster start
-        as_async,
-        run_concurrently,
-    )
+    from dfs_core.client.concurrent_work import as_async, run_concurrently  # imported here for a faster start
 
     failed: list[str] = []
     done, kind, is_cut_off = 0, SourceError, False

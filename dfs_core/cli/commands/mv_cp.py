@@ -18,9 +18,9 @@ from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.run import NodeSelector, exit_code_of_all, with_client
 from dfs_core.cli.terminal import out, printable, say
 from dfs_core.client import Client, DfsError, FileStored, KeyEntry, NotFound, Problem, Refused
+from dfs_core.client.concurrent_work import PER_FILE_ERRORS, as_async, run_concurrently
 from dfs_core.client.connection import is_node_unreachable
 from dfs_core.client.filename_key_mapping import is_folder_key
-from dfs_core.client.folders.batch_listing_and_hashing import PER_FILE_ERRORS, as_async, pages, run_concurrently
 from dfs_core.client.operations.folder_transfer import (
     copies_notices,
     move_unless_newer,
@@ -29,6 +29,7 @@ from dfs_core.client.operations.folder_transfer import (
     transfer_folder,
     unfinished_move,
 )
+from dfs_core.client.paged_listing import pages
 from dfs_core.client.read_scope import confirmed_reads
 from dfs_core.client.unfinished_move_text import finish_advice
 from dfs_core.limits import METADATA_OPS_IN_FLIGHT

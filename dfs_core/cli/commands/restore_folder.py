@@ -16,8 +16,8 @@ from dfs_core.cli.progress import Report, with_wait_notice
 from dfs_core.cli.run import exit_code_of_all
 from dfs_core.cli.terminal import out, printable, say
 from dfs_core.client import Client, FileStored, KeyEntry
+from dfs_core.client.concurrent_work import as_async
 from dfs_core.client.filename_key_mapping import is_folder_key
-from dfs_core.client.folders.batch_listing_and_hashing import as_async
 from dfs_core.client.operations.folder_transfer import copies_notices, numbers_of_copies
 from dfs_core.client.operations.journal_files import journals_of
 from dfs_core.client.operations.point_in_time_restore import (

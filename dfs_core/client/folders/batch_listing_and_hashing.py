@@ -1,13 +1,10 @@
-"""Helpers and limits shared by operations on many files: paged listings, hashing, batching and concurrency."""
+"""Helpers and limits shared by operations on many files: hashing and batching."""
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import re
-import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
-from functools import partial
+from collections.abc import AsyncIterator, Callable, Sequence
 from typing import TYPE_CHECKING, TypeVar
 
 from dfs_core.client import confined_disk as disk
@@ -15,9 +12,9 @@ from dfs_core.client.client import Client
 from dfs_core.client.connection import with_reconnect
 from dfs_core.client.tree import Found
 from dfs_core.client.upload import hash_source, open_found, open_found_blocking
-from dfs_core.encoding.control_messages import KeyEntry, KeyPage
-from dfs_core.errors import FileChanged, FileUnusable, IntegrityError, InvalidInput, NotFound, Refused
-from dfs_core.limits import BATCH_BYTES_MAX, COMMIT_TIMEOUT_S, FILES_IN_FLIGHT, MIB
+from dfs_core.encoding.control_messages import KeyEntry
+from dfs_core.errors import FileChanged, FileUnusable
+from dfs_core.limits import BATCH_BYTES_MAX, MIB
 
 if TYPE_CHECKING:
     from dfs_core.client.folders.state_db import StatCache
@@ -30,49 +27,6 @@ LARGE_BYTES = MIB
 LARGE_IN_FLIGHT = 6  # limit for files above LARGE_BYTES: the node buffers several MiB of each
 BATCHES_IN_FLIGHT = 2  # one being processed by the node and one in transit; more would only use memory
 FIRST_BATCH_FILES = 32  # the first batch is small so that it is sent early; each later one is twice as large
-LEADER_WAIT_S = COMMIT_TIMEOUT_S  # as long as an upload waits for a leader
-_STALE_RETRY_S = 0.2
-PER_FILE_ERRORS = (FileUnusable, IntegrityError, InvalidInput, NotFound, Refused)
-
-
-class PageRetry:
-    """Retries the request for a page of keys until a leader confirms it, since a leader election takes seconds.
-
-    A page that no leader has confirmed is "stale". Once the retries have timed out, later pages are requested without
-    retries, so that a long listing does not wait at every page. Retrying resumes after the next confirmed page.
-    """
-
-    def __init__(self) -> None:
-        self._waits = True
-
-    async def page(self, fetch: Callable[..., Awaitable[KeyPage]]) -> KeyPage:
-        """Fetch one page of keys, retrying while no leader confirms that it is current.
-
-        `fetch` is `Client.page_keys` with its arguments bound.
-        """
-        deadline = time.monotonic() + LEADER_WAIT_S
-        page = await fetch(patient=self._waits)
-        while page.stale and time.monotonic() < deadline and self._waits:
-            await asyncio.sleep(_STALE_RETRY_S)
-            page = await fetch(patient=True)
-        self._waits = not page.stale
-        return page
-
-
-async def pages(client: Client, prefix: str, *, removed: bool = False, hashes: bool = False) -> AsyncIterator[KeyPage]:
-    """Yield all pages of the keys that start with `prefix`, including the keys that represent folders.
-
-    With `removed`, list removed keys instead of current ones. Yields at least one page, which may be empty.
-    """
-    page_retry = PageRetry()
-    after = ""
-    while True:
-        fetch = partial(client.page_keys, prefix, after, removed=removed, folders=True, hashes=hashes)
-        page = await with_reconnect(partial(page_retry.page, fetch))
-        yield page
-        if not page.after:
-            return
-        after = page.after
 
 
 async def stored_hash(client: Client, entry: KeyEntry) -> str:
@@ -182,47 +136,3 @@ class ProgressDelta:
     def reset(self) -> None:
         """Undo the progress reported so far, because the transfer restarts from the beginning."""
         self(0)
-
-
-async def as_async(items: Iterable[Item]) -> AsyncIterator[Item]:
-    """Yield the items of an ordinary iterable asynchronously."""
-    for item in items:
-        yield item
-
-
-async def run_concurrently(
-    items: AsyncIterator[Item], work: Callable[[Item], Awaitable[None]], concurrency: int = FILES_IN_FLIGHT
-) -> None:
-    """Run `work` on each item, at most `concurrency` at a time. The first error cancels the rest and is raised."""
-    slots = asyncio.Semaphore(concurrency)
-
-    async def run(item: Item) -> None:
-        try:
-            await work(item)
-        finally:
-            slots.release()
-
-    async def run_all() -> None:
-        async with asyncio.TaskGroup() as group:
-            async for item in items:
-                await slots.acquire()
-                group.create_task(run(item))
-
-    caller = asyncio.current_task()
-    assert caller is not None
-    cancelled = caller.cancelling()
-    try:
-        # Run the TaskGroup in a separate task, because a failing group cancels the task that contains it. If the caller
-        # were cancelled at the same time, one of the two cancellations would be lost or left pending.
-        await asyncio.create_task(run_all())
-    except BaseExceptionGroup as failed:
-        if caller.cancelling() > cancelled:
-            raise asyncio.CancelledError from None
-        raise _first_error(failed) from None
-
-
-def _first_error(failed: BaseExceptionGroup[BaseException]) -> BaseException:
-    error: BaseException = failed
-    while isinstance(error, BaseExceptionGroup):
-        error = error.exceptions[0]
-    return error

@@ -9,8 +9,9 @@ import msgspec
 
 from dfs_core.client import confined_disk as disk
 from dfs_core.client.client import Client
+from dfs_core.client.concurrent_work import PER_FILE_ERRORS, run_concurrently
 from dfs_core.client.filename_key_mapping import is_folder_key
-from dfs_core.client.folders.batch_listing_and_hashing import PER_FILE_ERRORS, has_stored_content, run_concurrently
+from dfs_core.client.folders.batch_listing_and_hashing import has_stored_content
 from dfs_core.client.folders.change_detection import ContentMatch, compare, newer_side
 from dfs_core.client.folders.comparison_policy import CHECK, SymlinkPolicy
 from dfs_core.client.folders.merge_join import Pair

@@ -15,17 +15,10 @@ from typing import NamedTuple
 import msgspec
 
 from dfs_core.client.client import Client
+from dfs_core.client.concurrent_work import PER_FILE_ERRORS, as_async, run_concurrently
 from dfs_core.client.connection import with_reconnect
 from dfs_core.client.filename_key_mapping import is_folder_key
-from dfs_core.client.folders.batch_listing_and_hashing import (
-    PER_FILE_ERRORS,
-    as_async,
-    batched,
-    hash_small_files,
-    local_hash,
-    run_concurrently,
-    stored_hash,
-)
+from dfs_core.client.folders.batch_listing_and_hashing import batched, hash_small_files, local_hash, stored_hash
 from dfs_core.client.folders.change_detection import ContentMatch, compare
 from dfs_core.client.folders.comparison_policy import Direction, FolderPolicy, ReadPolicy
 from dfs_core.client.folders.merge_join import Pair

@@ -33,7 +33,6 @@ from dfs_core.client.folders.batch_listing_and_hashing import local_hash, stored
 from dfs_core.client.folders.change_detection import UNKNOWN_NS
 from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.content_comparison import Contents, recorded_hash
-from dfs_core.client.folders.delete_propagation import Remover
 from dfs_core.client.folders.directory_maker import DirectoryMaker
 from dfs_core.client.folders.journal_owners import has_foreign_journal
 from dfs_core.client.folders.merge_join import Pair
@@ -43,6 +42,7 @@ from dfs_core.client.folders.state_db import SyncBaseEntry
 from dfs_core.client.folders.sync_pass_state import SyncRun
 from dfs_core.client.folders.tree_diff import IgnoredKeys
 from dfs_core.client.local_writer import FinalName, SupportedNames, set_metadata
+from dfs_core.client.operations.conditional_removal import Remover
 from dfs_core.client.sqlite_journals import apply_journals, install, set_journals_aside, was_set_aside
 from dfs_core.client.sqlite_snapshot import (
     hash_copy,

@@ -10,63 +10,28 @@ import asyncio
 import contextlib
 import itertools
 import os
-import secrets
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
 from dfs_core.client import confined_disk as disk
 from dfs_core.client.atomic_file_swap import seems_unchanged
-from dfs_core.client.client import Client
+from dfs_core.client.concurrent_work import PER_FILE_ERRORS, as_async, run_concurrently
 from dfs_core.client.filename_key_mapping import file_name, folder_key, folders_above, is_folder_key, key_part
-from dfs_core.client.folders.batch_listing_and_hashing import PER_FILE_ERRORS, as_async, run_concurrently
 from dfs_core.client.folders.directory_modes import needs_step
 from dfs_core.client.folders.plan import Step, SyncAction
 from dfs_core.client.folders.safe_replace import conflict_name, is_dispensable, is_unchanged, restat
 from dfs_core.client.folders.state_db import SyncBaseEntry
 from dfs_core.client.folders.sync_pass_state import SyncRun
 from dfs_core.client.local_writer import BAD_NAME_ERRNOS, is_untouched, random_partial_name, rename_no_replace
+from dfs_core.client.operations.conditional_removal import Remover
 from dfs_core.client.sqlite_files import require_replaceable
 from dfs_core.client.tree import Problem
 from dfs_core.encoding.control_messages import KeyEntry
-from dfs_core.errors import DfsError, FileUnusable, NotFound, Refused, VersionChanged
+from dfs_core.errors import FileUnusable
 from dfs_core.limits import METADATA_OPS_IN_FLIGHT
-from dfs_core.model.ids import UPLOADS
 
 _REMOVE_BATCH_SIZE = 512
-_TOO_OLD = ("level", "version")
-_NOT_CURRENT = ("changed", "moved", "source")
-
-
-class Remover:
-    """Removes a key with a tombstone, like `Client.remove`, but only if a given version is still the current one."""
-
-    def __init__(self, client: Client) -> None:
-        self._client = client
-        self._can_mark_removed = (
-            True  # False once the node refuses: a member runs an older dfs, or has not been reached yet
-        )
-
-    async def remove(self, key: str, version: int) -> None:
-        """Remove `key`. Raises VersionChanged if `version` is no longer its current version."""
-        if self._can_mark_removed:
-            try:
-                await self._client.mark_removed(key, version)
-                return
-            except Refused as error:
-                if error.reason not in _TOO_OLD:
-                    raise
-                self._can_mark_removed = False
-        # Older nodes have a conditional move but no conditional remove, so move the version to a hidden key first.
-        hidden = f"{UPLOADS}sync~{secrets.token_hex(16)}/removed"
-        try:
-            await self._client.move(key, hidden, version)
-        except (NotFound, Refused) as error:
-            if isinstance(error, Refused) and error.reason not in _NOT_CURRENT:
-                raise
-            raise VersionChanged(f"version {version} of {key!r} is no longer the current one") from error
-        with contextlib.suppress(DfsError):  # a leftover hidden key is purged after a week
-            await self._client.remove(hidden, purge=True)
 
 
 def with_returning_folders(steps: list[Step]) -> list[Step]:

@@ -14,7 +14,7 @@ from typing import Generic, NamedTuple, TypeVar
 from dfs_core.client import confined_disk as disk
 from dfs_core.client.client import Client
 from dfs_core.client.connection import with_reconnect
-from dfs_core.client.folders.batch_listing_and_hashing import PageRetry
+from dfs_core.client.paged_listing import PageRetry
 from dfs_core.client.tree import Found, Problem
 from dfs_core.encoding.control_messages import KeyEntry, KeyPage
 from dfs_core.limits import LIST_PAGE_MAX

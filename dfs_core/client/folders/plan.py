@@ -31,9 +31,6 @@ from dfs_core.client.filename_key_mapping import (
 )
 from dfs_core.client.folders.attribute_merge import outdated_sides, with_usual_mode
 from dfs_core.client.folders.base_correction import BaseCorrector, normalize_key
-from dfs_core.client.folders.batch_listing_and_hashing import (
-    PageRetry,
-)
 from dfs_core.client.folders.comparison_policy import SYNC, Direction, FolderPolicy, ReadPolicy, SymlinkPolicy
 from dfs_core.client.folders.content_comparison import ContentComparer, Contents, with_hashes
 from dfs_core.client.folders.delete_confirmation import DeleteConfirmation
@@ -52,6 +49,7 @@ from dfs_core.client.folders.state_db import (
 )
 from dfs_core.client.folders.tree_diff import IgnoredKeys, TreeDiff, is_at_or_below, merge_remapped
 from dfs_core.client.folders.tree_overlap import Overlap
+from dfs_core.client.paged_listing import PageRetry
 from dfs_core.client.tree import PackedStat, Problem, Root, Walked
 from dfs_core.disk.mounts import devices_without_ctime, devices_without_modes
 

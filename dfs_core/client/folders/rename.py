@@ -19,13 +19,9 @@ from typing import NamedTuple
 import msgspec
 
 from dfs_core.client import confined_disk as disk
+from dfs_core.client.concurrent_work import PER_FILE_ERRORS, as_async, run_concurrently
 from dfs_core.client.filename_key_mapping import folders_above, is_folder_key, key_part
 from dfs_core.client.folders.attribute_merge import outdated_sides
-from dfs_core.client.folders.batch_listing_and_hashing import (
-    PER_FILE_ERRORS,
-    as_async,
-    run_concurrently,
-)
 from dfs_core.client.folders.change_detection import UNKNOWN_NS, KnownFile, attributes_match
 from dfs_core.client.folders.content_index import ContentIndex, hash_lookalikes
 from dfs_core.client.folders.merge_join import Pair

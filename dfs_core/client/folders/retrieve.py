@@ -27,6 +27,7 @@ import msgspec
 
 from dfs_core.client import confined_disk as disk
 from dfs_core.client.client import Client
+from dfs_core.client.concurrent_work import PER_FILE_ERRORS, as_async, run_concurrently
 from dfs_core.client.connection import is_node_unreachable, with_reconnect
 from dfs_core.client.download import (
     PlannedSymlink,
@@ -41,12 +42,9 @@ from dfs_core.client.filename_key_mapping import FOLDER_PART, is_folder_key
 from dfs_core.client.folders.batch_listing_and_hashing import (
     BATCHES_IN_FLIGHT,
     BATCHING_RELEASE,
-    PER_FILE_ERRORS,
     ProgressDelta,
-    as_async,
     batched,
     release_of,
-    run_concurrently,
     stored_hash,
 )
 from dfs_core.client.folders.directory_maker import DirectoryMaker

@@ -19,9 +19,9 @@ import re
 import time
 from collections.abc import Collection, Sequence
 
+from dfs_core.client.concurrent_work import as_async, run_concurrently
 from dfs_core.client.excludes import is_ignore_file
 from dfs_core.client.filename_key_mapping import folders_above
-from dfs_core.client.folders.batch_listing_and_hashing import as_async, run_concurrently
 from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.content_comparison import hash_files
 from dfs_core.client.folders.delete_confirmation import keys_digest

@@ -22,15 +22,10 @@ from pathlib import Path
 import msgspec
 
 from dfs_core.client import confined_disk as disk
+from dfs_core.client.concurrent_work import PER_FILE_ERRORS, as_async, run_concurrently
 from dfs_core.client.filename_key_mapping import CONFLICT_MARK, folders_above, key_part
 from dfs_core.client.folders.attribute_merge import with_mode, with_usual_mode
-from dfs_core.client.folders.batch_listing_and_hashing import (
-    PER_FILE_ERRORS,
-    as_async,
-    local_hash,
-    run_concurrently,
-    stored_hash,
-)
+from dfs_core.client.folders.batch_listing_and_hashing import local_hash, stored_hash
 from dfs_core.client.folders.change_detection import KnownFile, attributes_match
 from dfs_core.client.folders.comparison_policy import SymlinkPolicy
 from dfs_core.client.folders.content_comparison import recorded_hash

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from dfs_core.client import confined_disk as disk
 from dfs_core.client.client import Client
+from dfs_core.client.concurrent_work import PER_FILE_ERRORS, as_async, run_concurrently
 from dfs_core.client.connection import with_reconnect
 from dfs_core.client.excludes import Excluded
 from dfs_core.client.filename_key_mapping import is_folder_key
@@ -27,13 +28,10 @@ from dfs_core.client.folders.batch_listing_and_hashing import (
     FIRST_BATCH_FILES,
     LARGE_BYTES,
     LARGE_IN_FLIGHT,
-    PER_FILE_ERRORS,
     ProgressDelta,
-    as_async,
     batched,
     has_stored_content,
     release_of,
-    run_concurrently,
 )
 from dfs_core.client.folders.change_detection import ContentMatch, compare, has_attributes
 from dfs_core.client.folders.comparison_policy import STORE, FolderPolicy, VanishedPolicy

@@ -20,11 +20,12 @@ from time import monotonic
 
 from dfs_core.client import confined_disk as disk
 from dfs_core.client.client import Client
+from dfs_core.client.concurrent_work import as_async
 from dfs_core.client.connection import with_reconnect
 from dfs_core.client.download import Retrieved
 from dfs_core.client.excludes import is_ignore_file
 from dfs_core.client.filename_key_mapping import folder_key, folders_above, is_folder_key
-from dfs_core.client.folders.batch_listing_and_hashing import BATCHING_RELEASE, as_async, release_of
+from dfs_core.client.folders.batch_listing_and_hashing import BATCHING_RELEASE, release_of
 from dfs_core.client.folders.change_detection import UNKNOWN_NS
 from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.comparison_scope import ComparisonScope

@@ -17,11 +17,11 @@ import msgspec
 from dfs_core.client import confined_disk as disk
 from dfs_core.client.administration import all_readable
 from dfs_core.client.client import Client
+from dfs_core.client.concurrent_work import PER_FILE_ERRORS
 from dfs_core.client.connection import with_reconnect
 from dfs_core.client.filename_key_mapping import file_name, folder_key, key_part
 from dfs_core.client.folders.attribute_merge import merge_modes, mode_to_record
 from dfs_core.client.folders.base_entries import downloaded_entry, read_entry, uploaded_version
-from dfs_core.client.folders.batch_listing_and_hashing import PER_FILE_ERRORS
 from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.directory_modes import created_directories
 from dfs_core.client.folders.merge_join import Pair

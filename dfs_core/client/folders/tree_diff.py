@@ -18,12 +18,12 @@ from dfs_core.client.client import Client
 from dfs_core.client.connection import with_reconnect
 from dfs_core.client.excludes import Rules, is_ignore_file
 from dfs_core.client.filename_key_mapping import file_name, folders_above, is_folder_key
-from dfs_core.client.folders.batch_listing_and_hashing import PageRetry
 from dfs_core.client.folders.comparison_policy import SymlinkPolicy
 from dfs_core.client.folders.linked_files import SeenLinks
 from dfs_core.client.folders.merge_join import FolderScan, Pair, Result
 from dfs_core.client.folders.name_mapping import FolderListing, NameMapper, listings_from_keys, name_on_disk
 from dfs_core.client.local_writer import BAD_NAME_ERRNOS
+from dfs_core.client.paged_listing import PageRetry
 from dfs_core.client.tree import Found, Problem, Root, Walked, belongs_to_dfs, stat_path, walk
 from dfs_core.encoding.control_messages import KeyEntry, KeyPage
 from dfs_core.errors import FileUnusable

@@ -101,7 +101,7 @@ async def move_unless_newer(
 
 async def _forget_if_nothing_moved(client: Client, source: str, target: str) -> None:
     """End the record of a failed move if no key has arrived in `target` since the move began."""
-    from dfs_core.client.folders.batch_listing_and_hashing import pages  # imported late: it loads the client
+    from dfs_core.client.paged_listing import pages  # imported late: it loads the client
 
     if (move := await unfinished_move(client, source, target)) is None:
         return

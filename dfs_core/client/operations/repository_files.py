@@ -17,8 +17,8 @@ from typing import NamedTuple
 
 from dfs_core.client.client import Client
 from dfs_core.client.filename_key_mapping import folders_above, is_folder_key
-from dfs_core.client.folders.batch_listing_and_hashing import pages
 from dfs_core.client.operations.journal_files import newest_versions
+from dfs_core.client.paged_listing import pages
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.encoding.trash_messages import DeletedEntry
 

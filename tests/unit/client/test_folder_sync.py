@@ -19,13 +19,13 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from dfs_core.client import Client, FileUnusable, KeyNotFound, NoMajority, local_writer, tree, upload
+from dfs_core.client import Client, FileUnusable, KeyNotFound, NoMajority, local_writer, paged_listing, tree, upload
 from dfs_core.client import confined_disk as disk
 from dfs_core.client.filename_key_mapping import FOLDER_PART
-from dfs_core.client.folders import batch_listing_and_hashing, store, sync
 from dfs_core.client.folders import delete_guard as guarding
 from dfs_core.client.folders import delete_propagation as remove
 from dfs_core.client.folders import state_db as records
+from dfs_core.client.folders import store, sync
 from dfs_core.client.folders.comparison_policy import Direction, sync_policy
 from dfs_core.client.folders.plan import Planner, SyncOptions
 from dfs_core.client.folders.readonly_dirs import ReadOnlyDirs
@@ -780,7 +780,7 @@ async def test_a_file_that_another_computer_edits_while_its_key_is_removed_stays
 
 async def test_nothing_is_decided_without_a_leader(world, folder, monkeypatch):
     """Keys that were changed wait for it only once, however many they are."""
-    monkeypatch.setattr(batch_listing_and_hashing, "LEADER_WAIT_S", 0.0)  # so that each wait is a single request
+    monkeypatch.setattr(paged_listing, "LEADER_WAIT_S", 0.0)  # so that each wait is a single request
     await put(world, "a", b"a")
     await put(world, "c", b"replaced in the meantime")
     write(folder / "b", "b")

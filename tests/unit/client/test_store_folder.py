@@ -20,8 +20,9 @@ from hypothesis import strategies as st
 
 from dfs_core.client import Found, KeyEntry, Root, is_unchanged, retrieve_folder, store_roots, upload
 from dfs_core.client import confined_disk as disk
+from dfs_core.client.concurrent_work import as_async, run_concurrently
 from dfs_core.client.folders import store as many
-from dfs_core.client.folders.batch_listing_and_hashing import BATCHES_IN_FLIGHT, as_async, run_concurrently
+from dfs_core.client.folders.batch_listing_and_hashing import BATCHES_IN_FLIGHT
 from dfs_core.client.folders.file_list_upload import store_named
 from dfs_core.client.operations.restore import removed_below, restore_all
 from dfs_core.encoding.control_messages import GetHistory, ListKeys, StoreFile, StoreFiles, VersionPage
