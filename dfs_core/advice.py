@@ -137,7 +137,7 @@ KEEP_SHEET = Advice("print the sheet ('dfs-core recovery show'), then run 'dfs-c
 
 # access from other machines and programs
 GET_CERTIFICATE = Advice("an operator certificate is needed: ask for 'dfs-core invite --role operator'")
-MAKE_KEY = Advice("'dfs-core access create NAME' creates one")
+MAKE_KEY = Advice("'dfs-core access create NAME --objects-only' creates one")
 
 # disks and files of this machine
 FREE_SPACE = Advice("'dfs-core free' shows what can be deleted; or add a disk, or a node ('dfs-core invite')")

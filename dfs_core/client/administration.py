@@ -187,8 +187,12 @@ class AdministrationCalls(Calls):
         buckets: str | Sequence[str] = (),
         write_only: bool = False,
         policies: KeyPolicy | Sequence[KeyPolicy] = (),
+        objects_only: bool = False,
     ) -> AccessKey:
         """Create an S3 access key, optionally restricted to one `bucket`. The result includes its secret.
+
+        With `objects_only`, the key can read, write and delete objects, but can neither change a bucket's settings, nor
+        make anything public, nor delete a version permanently.
 
         With `deletes=False`, the key can add objects and versions but not remove any. `prefix` restricts it to the
         bucket's objects with that prefix. `public` is only for S3 gateways, which use it to record that anonymous
@@ -210,7 +214,7 @@ class AdministrationCalls(Calls):
         is_one = any(isinstance(each, KeyStatement) for each in policies)
         all_policies = cast("tuple[KeyPolicy, ...]", (policies,) if is_one else tuple(policies))
         request = messages.CreateAccess(
-            name, read_only, bucket, can, prefix, public, key_id, secret, scopes, write_only, all_policies
+            name, read_only, bucket, can, prefix, public, key_id, secret, scopes, write_only, all_policies, objects_only
         )
         return await self._call(request, messages.AccessKey)
 

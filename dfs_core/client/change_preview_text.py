@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
-from dfs_core.model.access_rules import ADD, POLICY, WRITE_ONLY, BucketScope, KeyPolicy, has_expired
+from dfs_core.model.access_rules import ADD, OBJECTS, POLICY, WRITE_ONLY, BucketScope, KeyPolicy, has_expired
 from dfs_core.util.format import counted, escaped, format_size
 
 if TYPE_CHECKING:
@@ -117,7 +117,8 @@ def describe_access(key: AccessEntry) -> tuple[str, str]:
     scope = ", ".join(map(str, key.buckets or [BucketScope(key.bucket or "all", key.prefix)]))
     if key.public:
         return f"EVERYONE MAY {'READ' if key.read_only else 'WRITE'}", scope
-    return "read" if key.read_only else {ADD: "read, add", WRITE_ONLY: "write only"}.get(key.can, "read, write"), scope
+    kinds = {OBJECTS: "objects only", ADD: "read, add", WRITE_ONLY: "write only"}
+    return "read" if key.read_only else kinds.get(key.can, "read, write"), scope
 
 
 def _scope(policies: Sequence[KeyPolicy]) -> str:

@@ -788,7 +788,8 @@ class AccessEntry(msgspec.Struct, frozen=True):
     - `bucket` restricts the access key to one bucket, or is empty for all. If neither is true, it is a description
       that contains a slash, and so is not the name of any bucket.
     - `prefix` restricts it to objects whose names begin with this text.
-    - `can` is "add" if it may not delete, "write-only" if it may only upload, and "policy" if `policies` decide.
+    - `can` is "objects" if it may neither change settings nor delete versions, "add" if it may not delete at all,
+      "write-only" if it may only upload, and "policy" if `policies` decide.
     - `made_by` is the operator who created it. It is empty if the creator is unknown or worked on a node's machine.
     - `buckets` lists its buckets and their prefixes if there are several.
     - `policies` are those of an imported MinIO user. Each of them must allow a request.
@@ -855,6 +856,7 @@ class CreateAccess(ClientRequest, frozen=True, tag="create_access"):
     with new credentials instead.
 
     `buckets` replaces `bucket` and `prefix` if there are several. `write_only` and `policies` replace `can`.
+    `objects_only` adds nothing to a key that is read-only, write-only or has `can`.
     """
 
     name: str
@@ -868,6 +870,7 @@ class CreateAccess(ClientRequest, frozen=True, tag="create_access"):
     buckets: tuple[BucketScope, ...] = ()
     write_only: bool = False
     policies: tuple[KeyPolicy, ...] = ()
+    objects_only: bool = False
     reply = AccessKey
     protocol = 2
     field_protocols = {
@@ -879,6 +882,7 @@ class CreateAccess(ClientRequest, frozen=True, tag="create_access"):
         "buckets": 13,
         "write_only": 13,
         "policies": 13,
+        "objects_only": 14,
     }
 
     def __repr__(self) -> str:  # keeps the secret out of logs

@@ -264,7 +264,7 @@ def _is_plain_create_bucket(request: S3Request, subresource: str) -> bool:
     """Return whether this is a CreateBucket that cannot change an existing bucket, by a key that may write into it.
 
     rclone sends it before an upload, so keys with a prefix or without deletions must be able to send it.
-    `Buckets.create` refuses it if the bucket does not exist.
+    If the bucket does not exist, `S3Request.check_new_bucket` decides.
     """
     return (
         (request.method, request.key, subresource) == ("PUT", "", "")

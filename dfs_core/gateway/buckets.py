@@ -238,10 +238,10 @@ class Buckets:
             ).decode()
         found = await self._load(name)
         if found is None:
-            request.check_operation("")
+            request.check_new_bucket(has_settings=bool(documents or object_lock))
             check_new_bucket(name)
             attributes = {f"{DOCUMENT}{subresource}": text for subresource, text in documents.items()}
-            attributes |= ALL_KEYS.attributes(name)
+            attributes |= {} if request.is_restricted else ALL_KEYS.attributes(name)
             if object_lock:
                 attributes |= {f"{DOCUMENT}{OBJECT_LOCK}": object_lock, STATUS: "Enabled", SPANS: _format_spans(())}
             try:

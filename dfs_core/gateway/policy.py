@@ -23,35 +23,66 @@ _LISTS = frozenset(("listbucket", "listbucketversions"))
 _WRITES = frozenset(("putobject",))
 _ACLS = frozenset(("putobject", "putobjectacl"))
 
-# Bucket actions, then object actions. Some object actions have another name if the request specifies a version.
-_BUCKET_ACTIONS = _LISTS | {
-    "createbucket",
-    "deletebucket",
-    "deletebucketpolicy",
-    "getbucketacl",
-    "getbucketcors",
-    "getbucketlocation",
-    "getbucketobjectlockconfiguration",
-    "getbucketownershipcontrols",
-    "getbucketpolicy",
-    "getbucketpolicystatus",
-    "getbucketpublicaccessblock",
-    "getbuckettagging",
-    "getbucketversioning",
-    "getencryptionconfiguration",
-    "getlifecycleconfiguration",
-    "listbucketmultipartuploads",
-    "putbucketacl",
-    "putbucketcors",
-    "putbucketobjectlockconfiguration",
-    "putbucketownershipcontrols",
-    "putbucketpolicy",
-    "putbucketpublicaccessblock",
-    "putbuckettagging",
-    "putbucketversioning",
-    "putencryptionconfiguration",
-    "putlifecycleconfiguration",
-}
+_BUCKET_NAMES = (
+    "CreateBucket",
+    "DeleteBucket",
+    "DeleteBucketPolicy",
+    "GetBucketAcl",
+    "GetBucketCORS",
+    "GetBucketLocation",
+    "GetBucketObjectLockConfiguration",
+    "GetBucketOwnershipControls",
+    "GetBucketPolicy",
+    "GetBucketPolicyStatus",
+    "GetBucketPublicAccessBlock",
+    "GetBucketTagging",
+    "GetBucketVersioning",
+    "GetEncryptionConfiguration",
+    "GetLifecycleConfiguration",
+    "ListBucket",
+    "ListBucketMultipartUploads",
+    "ListBucketVersions",
+    "PutBucketAcl",
+    "PutBucketCORS",
+    "PutBucketObjectLockConfiguration",
+    "PutBucketOwnershipControls",
+    "PutBucketPolicy",
+    "PutBucketPublicAccessBlock",
+    "PutBucketTagging",
+    "PutBucketVersioning",
+    "PutEncryptionConfiguration",
+    "PutLifecycleConfiguration",
+)
+_OBJECT_NAMES = (
+    "AbortMultipartUpload",
+    "BypassGovernanceRetention",
+    "DeleteObject",
+    "DeleteObjectTagging",
+    "DeleteObjectVersion",
+    "DeleteObjectVersionTagging",
+    "GetObject",
+    "GetObjectAcl",
+    "GetObjectAttributes",
+    "GetObjectLegalHold",
+    "GetObjectRetention",
+    "GetObjectTagging",
+    "GetObjectVersion",
+    "GetObjectVersionAcl",
+    "GetObjectVersionAttributes",
+    "GetObjectVersionTagging",
+    "ListMultipartUploadParts",
+    "PutObject",
+    "PutObjectAcl",
+    "PutObjectLegalHold",
+    "PutObjectRetention",
+    "PutObjectTagging",
+    "PutObjectVersionAcl",
+    "PutObjectVersionTagging",
+    "RestoreObject",
+)
+# The actions that a policy can name. The code uses the lower-case form, because policies ignore case.
+ACTION_NAMES = {name.lower(): f"s3:{name}" for name in (*_BUCKET_NAMES, *_OBJECT_NAMES)}
+_OBJECT_ACTIONS = frozenset(map(str.lower, _OBJECT_NAMES))
 VERSIONED = {  # action -> its name if the request specifies a version id
     "deleteobject": "deleteobjectversion",
     "deleteobjecttagging": "deleteobjectversiontagging",
@@ -61,17 +92,6 @@ VERSIONED = {  # action -> its name if the request specifies a version id
     "getobjecttagging": "getobjectversiontagging",
     "putobjectacl": "putobjectversionacl",
     "putobjecttagging": "putobjectversiontagging",
-}
-_OBJECT_ACTIONS = frozenset((*VERSIONED, *VERSIONED.values())) | {
-    "abortmultipartupload",
-    "bypassgovernanceretention",
-    "getobjectlegalhold",
-    "getobjectretention",
-    "listmultipartuploadparts",
-    "putobject",
-    "putobjectlegalhold",
-    "putobjectretention",
-    "restoreobject",
 }
 _TAGGED = frozenset(name for name in (*VERSIONED, *VERSIONED.values()) if not name.startswith("deleteobjectv")) - {
     "deleteobject"
@@ -233,11 +253,7 @@ class Policy(NamedTuple):
     def public_actions(self) -> set[str]:
         """Return the actions that the policy allows anonymously, including those that are subject to conditions."""
         patterns = {pattern for each in self.statements if each.allows and each.everyone for pattern in each.actions}
-        return {
-            action
-            for action in _BUCKET_ACTIONS | _OBJECT_ACTIONS
-            if any(wildcard_match(pattern, action) for pattern in patterns)
-        }
+        return {action for action in ACTION_NAMES if any(wildcard_match(pattern, action) for pattern in patterns)}
 
     @property
     def is_public(self) -> bool:
@@ -317,7 +333,7 @@ def _statement(statement: dict[str, Any], bucket: str) -> Statement:
     for each in as_list(statement["Action"]):
         service, _, action = str(each).lower().partition(":")
         pattern = "*" if service == "*" else action
-        found = {one for one in _BUCKET_ACTIONS | _OBJECT_ACTIONS if wildcard_match(pattern, one)}
+        found = {one for one in ACTION_NAMES if wildcard_match(pattern, one)}
         if service not in ("s3", "*") or not found:
             raise not_implemented(f"{each} in a policy")
         if not any(_applies(one, resource, bucket) for one in found for resource in resources):
@@ -332,7 +348,7 @@ def _statement(statement: dict[str, Any], bucket: str) -> Statement:
 
 def actions_on(resource: str, bucket: str) -> set[str]:
     """Return the actions that have a meaning for a resource pattern in the policy of `bucket`."""
-    return {action for action in _BUCKET_ACTIONS | _OBJECT_ACTIONS if _applies(action, resource, bucket)}
+    return {action for action in ACTION_NAMES if _applies(action, resource, bucket)}
 
 
 def _applies(action: str, resource: str, bucket: str) -> bool:

@@ -30,6 +30,7 @@ from dfs_core.gateway.body import Body
 from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.key_mapping import CopySource, copy_source, has_prefix
 from dfs_core.gateway.s3_xml import BYTES_MAX, Element, Value, read, to_xml
+from dfs_core.model.access_rules import ADD, OBJECTS
 
 T = TypeVar("T")
 _RESTIC_LOCK = re.compile(r"(.*/)?locks/[0-9a-f]{64}", re.DOTALL)
@@ -252,7 +253,7 @@ class S3Request:
             raise access_denied()
 
     def check_operation(self, subresource: str) -> None:
-        """Raise S3Error if the access key's prefix, add-only or write-only restriction forbids this operation.
+        """Raise S3Error if the access key's prefix or kind forbids this operation.
 
         The keys in the body of a DeleteObjects request are checked separately, with `may_delete`.
         """
@@ -268,6 +269,14 @@ class S3Request:
             self.check_prefix(self.query.get("prefix", ""))
         elif self.is_restricted and not reads and subresource != "delete":  # changes the bucket
             raise access_denied()
+
+    def check_new_bucket(self, *, has_settings: bool) -> None:
+        """Raise S3Error unless the access key may create the bucket, which does not exist.
+
+        A key for objects may create one without settings, since a folder without an entry ends with its last object.
+        """
+        if has_settings or self.access.can != OBJECTS or "" not in prefixes_in(self.access, self.bucket):
+            self.check_operation("")
 
     def _only_uploads(self, subresource: str) -> bool:
         allowed = _WRITE_ONLY_OBJECT if self.key else _WRITE_ONLY_BUCKET
@@ -298,13 +307,15 @@ class S3Request:
             raise access_denied()
 
     def may_delete(self, key: str, version_id: str = "") -> bool:
-        """Return whether the access key's prefix and add-only restrictions allow it to delete this object or version.
+        """Return whether the access key's prefix and kind allow it to delete this object or version.
 
         An add-only key may still delete restic's lock files, which would otherwise block the next backup.
         """
         if not self._covers(key):
             return False
-        if self.access.can == "add":
+        if self.access.can == OBJECTS:
+            return not version_id
+        if self.access.can == ADD:
             return not version_id and _RESTIC_LOCK.fullmatch(key) is not None
         return not self.access.can
 

@@ -1,4 +1,4 @@
-"""The permissions of S3 access keys that need feature level 9: several buckets, write-only keys, and key policies.
+"""The permissions of S3 access keys that need feature level 9: several buckets, key policies, and most kinds of key.
 
 The catalog stores them as JSON in the column for a key's prefix, and `RULES` in the column `can`. Releases without
 feature level 9 can neither apply such a command nor open such a catalog, so they never misread these permissions.
@@ -15,7 +15,9 @@ import msgspec
 from dfs_core.errors import InvalidInput, NotAllowed
 from dfs_core.model.ids import check_key
 
-ADD, WRITE_ONLY, POLICY = "add", "write-only", "policy"  # the values of `can`, apart from "" for no restriction
+# The values of `can`, apart from "" for no restriction. A gateway of 0.10.0 treats a value that it does not know like
+# ADD, without any deletions. OBJECTS therefore needs no level of its own, as long as it allows all that ADD allows.
+ADD, OBJECTS, WRITE_ONLY, POLICY = "add", "objects", "write-only", "policy"
 RULES = "rules"  # `can` in the log and the catalog, if `prefix` holds encoded `AccessRules`
 RULES_BYTES_MAX = 32 * 1024  # of one access key
 ALL_RULES_BYTES_MAX = 4 * 1024 * 1024  # of all access keys, because one message lists them
@@ -74,7 +76,7 @@ class AccessRules(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     @property
     def needs_encoding(self) -> bool:
         """Whether one bucket, one prefix and "add" are not enough to express these permissions."""
-        return self.can in (WRITE_ONLY, POLICY) or len(self.buckets) > 1
+        return self.can in (OBJECTS, WRITE_ONLY, POLICY) or len(self.buckets) > 1
 
     @property
     def summary(self) -> BucketScope:

@@ -8,23 +8,22 @@ from typing import Any
 from textual import events
 from textual.app import ComposeResult
 
-from dfs_core.client import AccessKey
 from dfs_core.gateway.key_mapping import SIGNER
 from dfs_tui.gateways.form_dialog import FormDialog
 from dfs_tui.gateways.render import unbroken
-from dfs_tui.gateways.state import NewAccessKey, Permission
+from dfs_tui.gateways.state import CreatedKey, NewAccessKey, Permission
 from dfs_tui.widgets.cells import Glyphs, cell
 from dfs_tui.widgets.fields import Field
 from dfs_tui.widgets.text_lines import Lines
 
 
-class AccessKeyDialog(FormDialog[Permission, AccessKey]):
+class AccessKeyDialog(FormDialog[Permission, CreatedKey]):
     """A dialog that asks for the name and permissions of an access key. `create` returns it or an error message."""
 
     heading = "New access key"
 
-    def __init__(self, create: Callable[[NewAccessKey], Coroutine[Any, Any, AccessKey | str]], glyphs: Glyphs) -> None:
-        super().__init__(tuple(Permission), Permission.WRITE, glyphs)
+    def __init__(self, create: Callable[[NewAccessKey], Coroutine[Any, Any, CreatedKey | str]], glyphs: Glyphs) -> None:
+        super().__init__(tuple(Permission), Permission.OBJECTS, glyphs)
         self._create = create
         self._key_name = Field(id="name", compact=True, placeholder="the program or machine that will use it")
         self._bucket = Field(id="bucket", compact=True, placeholder="all, or top-level folders with commas")
@@ -42,7 +41,7 @@ class AccessKeyDialog(FormDialog[Permission, AccessKey]):
         self._hidden = True
         self.draw()
 
-    def submit(self) -> Coroutine[Any, Any, AccessKey | str] | None:
+    def submit(self) -> Coroutine[Any, Any, CreatedKey | str] | None:
         name = self._key_name.value.strip()
         if name and name != SIGNER:
             return self._create(NewAccessKey(name, self.choice, self._bucket.value.strip()))
@@ -56,8 +55,8 @@ class AccessKeyDialog(FormDialog[Permission, AccessKey]):
         if event.key == "s":
             self._hidden = False
         else:
-            is_id = event.key == "i"
-            self.app.copy_to_clipboard(self.outcome.access_key_id if is_id else self.outcome.secret_access_key)
+            is_id, key = event.key == "i", self.outcome.key
+            self.app.copy_to_clipboard(key.access_key_id if is_id else key.secret_access_key)
             self._copied = f"Copied the {'id' if is_id else 'secret'}, if the terminal allows clipboard access."
         self.draw()
 
@@ -70,8 +69,8 @@ class AccessKeyDialog(FormDialog[Permission, AccessKey]):
         buttons = self.buttons([("enter", "Create"), ("tab", "Next field"), ("up down", "May"), ("esc", "Cancel")])
         self._text.set_lines([*self.choice_lines("may"), *self.status_lines(), (), buttons])
 
-    def _draw_secret(self, key: AccessKey) -> None:
-        width = self.line_width
+    def _draw_secret(self, created: CreatedKey) -> None:
+        width, key = self.line_width, created.key
         secret = (
             [cell("hidden for a screenshot: press s", "dim")]
             if self._hidden
@@ -79,5 +78,8 @@ class AccessKeyDialog(FormDialog[Permission, AccessKey]):
         )
         lines = [cell("access key id", "dim"), *unbroken(key.access_key_id, width), cell("secret access key", "dim")]
         notes = [cell("Save the secret now: it will not be shown again.", "warn"), cell(self._copied, "dim")]
+        if grants := created.grants:  # only one, so that the secret stays on a small screen
+            more = f" The Activity view (@) has {len(grants) - 1} more." * (len(grants) > 1)
+            notes.insert(1, cell(f"Note: {grants[0]}.{more}", "warn"))
         buttons = self.buttons([("i", "Copy the id"), ("c", "Copy the secret"), ("esc", "Close")])
         self._text.set_lines([*lines, *secret, (), *self.paragraphs(notes, width), buttons])

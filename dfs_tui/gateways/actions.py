@@ -2,23 +2,27 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import TYPE_CHECKING
 
-from dfs_core.client import AccessEntry, AccessKey
+from dfs_core.client import AccessEntry
 from dfs_core.util.format import shell_line
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.events import AccessListed
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import SourceError
-from dfs_tui.gateways.state import Gateway, NewAccessKey, Permission
+from dfs_tui.gateways.state import CreatedKey, Gateway, NewAccessKey, Permission
 from dfs_tui.gateways.view import GatewaysPane
 from dfs_tui.nodes.actions import list_operators
 from dfs_tui.widgets.confirm_dialogs import ask_name
+from dfs_tui.widgets.format import printable
 from dfs_tui.widgets.shell_commands import operands
 
 if TYPE_CHECKING:
-    from dfs_tui.app.event_bridge import Bridge
+    from dfs_core.client import Client
+    from dfs_core.gateway.standing_grants import StandingGrant
+    from dfs_tui.app.event_bridge import Bridge, RunningAction
 
 POLL_S = 5.0
 
@@ -51,12 +55,12 @@ class AccessActions(Controller):
         dialog = AccessKeyDialog(partial(self._create, self.bridge), self.glyphs)
         self.show_dialog(dialog, lambda _: self.app.access.poll_now())
 
-    async def _create(self, bridge: Bridge, new: NewAccessKey) -> AccessKey | str:
-        key = await create_access(bridge, new)
-        if not isinstance(key, str):
-            self.app.main_widget(GatewaysPane, "#gateways").select_key(key.access_key_id)
+    async def _create(self, bridge: Bridge, new: NewAccessKey) -> CreatedKey | str:
+        created = await create_access(bridge, new)
+        if not isinstance(created, str):
+            self.app.main_widget(GatewaysPane, "#gateways").select_key(created.key.access_key_id)
             self.app.access.poll_now()
-        return key
+        return created
 
     def do_revoke(self) -> None:
         row = self.app.main_widget(GatewaysPane, "#gateways").selected()
@@ -84,35 +88,60 @@ def _effect_of_revoking(key: AccessEntry) -> str:
     return f"{who} within a second. This cannot be undone."
 
 
-async def create_access(bridge: Bridge, new: NewAccessKey) -> AccessKey | str:
+async def create_access(bridge: Bridge, new: NewAccessKey) -> CreatedKey | str:
     """Create an access key, and return it or an error message. No event carries the secret: events can be recorded."""
+    from dfs_core.gateway.standing_grants import inherited_grants  # imported on first use, for a faster start
+
     read_only, deletes = new.permission is Permission.READ, new.permission is not Permission.ADD
-    write_only = new.permission is Permission.WRITE_ONLY
+    write_only, objects_only = new.permission is Permission.WRITE_ONLY, new.permission is Permission.OBJECTS
     options = ["--read-only"] * read_only + ["--no-delete"] * (not deletes) + ["--write-only"] * write_only
+    options += ["--objects-only"] * objects_only
     options += [word for bucket in new.buckets for word in ("--bucket", bucket)]
     line, failure = f"dfs-core access create {operands(new.name, options=shell_line(options))}", ""
     with bridge.track_action(line, f"The access key {new.name} was not created") as action:
         try:
             key = await bridge.source.call(
                 lambda client: client.create_access(
-                    new.name, read_only, deletes=deletes, buckets=new.buckets, write_only=write_only
+                    new.name,
+                    read_only,
+                    deletes=deletes,
+                    buckets=new.buckets,
+                    write_only=write_only,
+                    objects_only=objects_only,
                 )
             )
         except SourceError as error:
             failure = str(error)
             raise
-        action.message = f"Created the access key {new.name}"
-        return key
+        grants = await _grants(bridge, lambda client: inherited_grants(client, new.name))
+        _report(action, f"Created the access key {new.name}", grants)
+        return CreatedKey(key, grants)
     return failure
 
 
 async def revoke_access(bridge: Bridge, key: AccessEntry) -> None:
     """Revoke an access key, and list the remaining ones."""
+    from dfs_core.gateway.standing_grants import remaining_grants  # imported on first use, for a faster start
+
     line = f"dfs-core access revoke {operands(key.access_key_id, options='--by id')}"
     with bridge.track_action(line, f"The access key {key.name} was not revoked") as action:
         await bridge.source.call(lambda client: client.revoke_access(key.access_key_id, by="id"))
-        action.message = f"Revoked the access key {key.name}"
+        grants = await _grants(bridge, lambda client: remaining_grants(client, key))
+        _report(action, f"Revoked the access key {key.name}", grants)
     await list_access(bridge)
+
+
+async def _grants(bridge: Bridge, find: Callable[[Client], Awaitable[list[StandingGrant]]]) -> tuple[str, ...]:
+    """Return the grants as sentences. The key was already created or revoked, so an error is only one more sentence."""
+    found = await bridge.result_or_error(bridge.source.call(find))
+    texts = [f"the buckets were not checked for grants: {found}"] if isinstance(found, str) else map(str, found)
+    return tuple(map(printable, texts))
+
+
+def _report(action: RunningAction, done: str, grants: tuple[str, ...]) -> None:
+    action.message = "; ".join((done, *grants))
+    if grants:
+        action.level = Level.WARNING
 
 
 async def list_access(bridge: Bridge) -> None:

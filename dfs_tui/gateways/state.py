@@ -6,6 +6,7 @@ from enum import StrEnum
 
 import msgspec
 
+from dfs_core.client import AccessKey
 from dfs_tui.cluster.state import ClusterView
 from dfs_tui.nodes.state import node_rows
 
@@ -64,10 +65,18 @@ class SharedLink(msgspec.Struct, frozen=True):
 class Permission(StrEnum):
     """The permissions of a new access key. The values are the labels in the dialog."""
 
-    WRITE = "read, write"
+    OBJECTS = "objects only (read, write, delete; no settings, history stays)"
     ADD = "read, add (for backups: nothing can be deleted)"
     READ = "read"
     WRITE_ONLY = "write only (uploads, but reads and lists nothing)"
+    WRITE = "everything (also bucket settings, public access and history)"
+
+
+class CreatedKey(msgspec.Struct, frozen=True):
+    """A new access key, and a sentence for each bucket policy that already names it."""
+
+    key: AccessKey
+    grants: tuple[str, ...]
 
 
 class NewAccessKey(msgspec.Struct, frozen=True):

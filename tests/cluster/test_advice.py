@@ -853,7 +853,7 @@ async def test_the_dashboard_explains_how_to_get_access(own_world):
     await run_command(own_world, f"dfs-core join {token_of(invitation)}", folder="laptop")
     where = ("--connect", str(own_world.node.ready_line["listen"]))
     assert "full, ready" in await run_command(own_world, "dfs-core status", *where)
-    await run_command(own_world, "dfs-core access create NAME")
+    await run_command(own_world, "dfs-core access create NAME --objects-only")
     assert "NAME" in await run_command(own_world, "dfs-core access list")
 
 

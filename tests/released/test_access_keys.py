@@ -1,4 +1,4 @@
-"""Releases without feature level 9 never give a write-only key, or one with several buckets, more than it has."""
+"""Older releases never give a kind of access key that they do not know more rights than it has."""
 
 import asyncio
 import json
@@ -51,6 +51,39 @@ async def test_older_nodes_prevent_such_keys_and_older_gateways_refuse_them(tmp_
         await asyncio.to_thread(_use_with, Cli(tmp_path, environment_of(release)))
     finally:
         await new.down()
+
+
+async def test_the_last_release_gives_a_key_for_objects_no_more_rights(tmp_path):
+    """Creates the key on today's node, and uses it through a node and a gateway of 0.10.0."""
+    environment = environment_of("0.10.0")
+    old, new = LocalCluster(tmp_path / "local", environment=environment), LocalCluster(tmp_path / "local")
+    try:
+        await old.up(1, base_port=draw_base_port())
+        await new.add()
+        async with clients_of(new) as (of_old, of_new):
+            await of_old.store("bucket/a", b"private")
+            with pytest.raises(DfsError, match=r"older|upgrade"):
+                await of_old.create_access("app", objects_only=True)
+            await of_new.create_access("app", key_id="app", secret="secret", objects_only=True)
+        await asyncio.to_thread(_use_key_for_objects, Cli(tmp_path, environment))
+    finally:
+        await new.down()
+
+
+def _use_key_for_objects(cli: Cli) -> None:
+    process, url = start_endpoint(cli)
+    try:
+        s3 = Endpoint(url, "app", "secret").client()
+        s3.put_object(Bucket="bucket", Key="a", Body=b"new")
+        for call, arguments in (
+            (s3.put_bucket_versioning, {"VersioningConfiguration": {"Status": "Enabled"}}),
+            (s3.put_object_acl, {"Key": "a", "ACL": "public-read"}),
+            (s3.delete_object, {"Key": "a", "VersionId": "null"}),
+        ):
+            with pytest.raises(ClientError, match="AccessDenied"):
+                call(Bucket="bucket", **arguments)
+    finally:
+        stop_endpoint(process)
 
 
 def _use_with(cli: Cli) -> None:

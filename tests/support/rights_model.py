@@ -42,6 +42,7 @@ class Who(NamedTuple):
     prefix: str = ""
     read_only: bool = False
     adds: bool = False
+    objects_only: bool = False
     id: str = ""
     secret: str = ""
 
@@ -105,6 +106,8 @@ def may_itself(who: Who, need: Need) -> bool:
     """Return whether the access key's own permissions allow `need`, ignoring policies and ACLs."""
     reads = need.action.startswith(("Get", "List"))
     if not who.name or who.bucket not in ("", need.bucket) or (who.read_only and not reads):
+        return False
+    if who.objects_only and not reads and (need.key is None or need.action == "DeleteObjectVersion"):
         return False
     if need.key is not None:
         return need.key.startswith(who.prefix) and not (who.adds and need.action.startswith("Delete"))

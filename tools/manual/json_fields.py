@@ -85,8 +85,8 @@ COMMON: dict[str, str] = {  # fields that have the same meaning in several objec
     "zone": "the node's zone: a group of nodes that can fail together",
     "invited_by": "id of the node or operator that invited this member; empty if unknown",
     "can": (
-        "how the access key is restricted: `add` (it cannot delete), `write-only`, `policy` (see `policies`), or"
-        " empty if none of these applies"
+        "how the access key is restricted: `objects` (it cannot change settings or delete history), `add` (it cannot"
+        " delete), `write-only`, `policy` (see `policies`), or empty if none of these applies"
     ),
     "access_key_id": "id of the access key",
     "read_only": "whether the access key is read-only",

@@ -8,7 +8,9 @@ from typing import Any, cast
 
 from dfs_core.encoding.message_base import OPERATOR
 from dfs_core.encoding.messages import ALL_MESSAGES, permission_for, senders_of, tag_of
+from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.operation_table import ACTIONS, OBJECT
+from dfs_core.gateway.policy import ACTION_NAMES, VERSIONED
 from dfs_core.gateway.request import GrantedAccess, S3Request
 from dfs_core.model.member import PERMISSIONS
 
@@ -23,18 +25,28 @@ Use this page to check what an S3 client may do with its [access key](#access-ke
 ## Access keys
 
 An access key without restrictions may do everything that no [bucket policy](../gateways.md#policies) denies. The
-options `--read-only`, `--prefix`, `--no-delete` and `--write-only` of `dfs-core access create` restrict an access key.
+options `--objects-only`, `--read-only`, `--prefix`, `--no-delete` and `--write-only` of `dfs-core access create`
+restrict an access key.
 If an access key has several buckets, it has the same permissions in each of them. An access key from `access import`
 may do only what [its own policies](../migrating.md#users-of-minio) allow, and only in
 [the folders that are open to it](../migrating.md#folders-that-imported-keys-can-use).
 
 The table below lists all operations of the S3 gateway. The column "action" has the name by which a policy allows or
-denies the operation. A ✓ means that an access key with that restriction may use the operation. These rules also apply:
+denies the operation. A few operations have no name of their own, and only a wildcard covers them. A request for one
+version has another action, even with `versionId=null`: to deny both, write `s3:GetObject*` or `s3:DeleteObject*`.
 
+A ✓ means that an access key with that restriction may use the operation. These rules also apply:
+
+- An access key with `--objects-only` may create a bucket, but without a public ACL, object lock, tags or ownership.
+- An access key with `--objects-only`, `--prefix` or `--no-delete` cannot give an object a public ACL.
+- An access key with `--objects-only` or `--no-delete` can neither bypass a lock nor end a legal hold.
 - An access key with `--prefix` may use only the objects and listings within its prefix.
-- To copy an object, a client also needs permission for the action `getobject` on the source object.
-- The gateway authorizes each object separately in a request that deletes several objects (`?delete`). An access key
-  with `--no-delete` can delete only the lock files of the backup program restic.
+- To copy an object, a client also needs permission for the action `s3:GetObject` on the source object, or
+  `s3:GetObjectVersion` if it names a version.
+- A header that sets an ACL, tags or a lock also needs the action of the operation that sets them. Bypassing a lock
+  needs `s3:BypassGovernanceRetention`.
+- The gateway authorizes each object separately in a request that deletes several objects (`?delete`), like
+  `DELETE /BUCKET/KEY`. An access key with `--no-delete` can delete only the lock files of the backup program restic.
 - An access key with `--prefix`, `--no-delete` or `--write-only` may send the request that creates a bucket
   (`PUT /BUCKET`), but only for its own bucket and only if that bucket already exists. The request then changes nothing.
 - An access key with `--write-only` cannot copy objects. Uploads with such an access key cannot have `If-Match`,
@@ -42,8 +54,8 @@ denies the operation. A ✓ means that an access key with that restriction may u
 - `GET /` lists only the buckets that the access key may use. A `--write-only` access key that is not limited to
   particular buckets may not send this request.
 
-| operation | action | read-only | prefix | no-delete | write-only |
-|---|---|---|---|---|---|
+| operation | action | objects-only | read-only | prefix | no-delete | write-only |
+|---|---|---|---|---|---|---|
 """
 MESSAGES = """
 ## Nodes, operators and programs
@@ -73,17 +85,36 @@ a mail receiver could run a command.
 | sender | messages |
 |---|---|
 """
-LIMITS = ({"read_only": True}, {"prefix": "a/"}, {"can": "add"}, {"can": "write-only"})
+LIMITS = ({"can": "objects"}, {"read_only": True}, {"prefix": "a/"}, {"can": "add"}, {"can": "write-only"})
 
 
-def row_of(kind: str, method: str, what: str) -> str:
-    """Return the table row of an operation."""
+def rows_of(kind: str, method: str, what: str) -> str:
+    """Return the table row of an operation, and a second one if it has another action for a version."""
+    action = ACTIONS[kind, method, what]
+    plain = _row(kind, method, [what] * bool(what), action)
+    if kind == OBJECT and action in VERSIONED:
+        return plain + _row(kind, method, [*[what] * bool(what), "versionId"], VERSIONED[action])
+    return plain
+
+
+def _row(kind: str, method: str, parameters: list[str], action: str) -> str:
     key, body = ("a/b" if kind == OBJECT else ""), cast(Any, None)
-    query = {what: "", "prefix": "a/"} if what else {"prefix": "a/"}
+    query = dict.fromkeys(parameters, "1") | {"prefix": "a/"}
     keys = [GrantedAccess(name="key", **cast(Any, limits)) for limits in LIMITS]
-    may = [S3Request(method, "bucket", key, query, {}, access, body).key_allows(what) for access in keys]
-    path = f"/BUCKET{'/KEY' * bool(key)}{what and f'?{what}'}"
-    return f"| `{method} {path}` | `{ACTIONS[kind, method, what]}` | {' | '.join('–✓'[each] for each in may)} |\n"
+    requests = [S3Request(method, "bucket", key, query, {}, access, body) for access in keys]
+    may = [_creates(each) if action == "createbucket" else each.key_allows(each.subresource) for each in requests]
+    path = f"/BUCKET{'/KEY' * bool(key)}{'?' * bool(parameters)}{'&'.join(parameters)}"
+    name = ACTION_NAMES.get(action, f"s3:{action[:3].title()}*")
+    return f"| `{method} {path}` | `{name}` | {' | '.join('–✓'[each] for each in may)} |\n"
+
+
+def _creates(request: S3Request) -> bool:
+    try:
+        request.check_bucket(request.bucket, write=True)
+        request.check_new_bucket(has_settings=False)
+    except S3Error:
+        return False
+    return True
 
 
 def document() -> str:
@@ -97,7 +128,7 @@ def document() -> str:
     first = [f"`local`, operator with `{permission}`" for permission in PERMISSIONS]
     groups = [*first, *sorted(senders.keys() - set(first))]
     rows = [f"| {who} | {', '.join(f'`{tag}`' for tag in sorted(senders[who]))} |\n" for who in groups]
-    return INTRODUCTION + "".join(row_of(*each) for each in ACTIONS) + MESSAGES + "".join(rows)
+    return INTRODUCTION + "".join(rows_of(*each) for each in ACTIONS) + MESSAGES + "".join(rows)
 
 
 if __name__ == "__main__":

@@ -22,6 +22,7 @@ from dfs_core.cli.terminal import confirmed, out, printable, say
 from dfs_core.client.change_preview_text import describe_access
 from dfs_core.client.read_scope import confirmed_reads
 from dfs_core.errors import DfsError, InvalidInput, NotFound
+from dfs_core.model.access_key_names import key_to_revoke
 from dfs_core.model.access_rules import BucketScope, parse_bucket
 from dfs_core.model.imported_keys import ALL_KEYS, NO_KEYS, ImportedKeys
 from dfs_core.util.format import format_wall, shell_word
@@ -95,6 +96,11 @@ def access() -> None:
 
 @access.command()
 @click.argument("name")
+@click.option(
+    "--objects-only",
+    is_flag=True,
+    help="Allow reading, writing and deleting objects, but no changes of settings and no deletion of history.",
+)
 @click.option("--read-only", is_flag=True, help="Do not allow changes.")
 @click.option("--no-delete", is_flag=True, help="Allow new objects and versions, but no deletions (for backups).")
 @click.option("--write-only", is_flag=True, help="Allow uploads, but no reading, listing or deleting.")
@@ -121,6 +127,7 @@ def access() -> None:
 @node_options
 def create(
     name: str,
+    objects_only: bool,
     read_only: bool,
     no_delete: bool,
     write_only: bool,
@@ -132,6 +139,9 @@ def create(
     where: NodeSelector,
 ) -> int:
     """Create an access key called NAME, and print its id and secret.
+
+    Most programs need only --objects-only. A key without any restriction can also make its buckets public, give them
+    expiry rules, and delete versions permanently. If a bucket policy already names NAME, the command says so.
 
     To migrate from another S3 service, import its access key with --key-id and --secret-file. Clients then keep their
     credentials and only need the new address.
@@ -146,6 +156,8 @@ def create(
     secret = read_secret(secret_file) if secret_file else ""
 
     async def run(client: Client) -> int:
+        from dfs_core.gateway.standing_grants import inherited_grants  # imported here for a faster start
+
         for scope in scopes:
             await _refuse_lists_and_patterns(client, scope, as_option=bool(prefix))
         request = client.create_access(
@@ -157,10 +169,13 @@ def create(
             secret=secret,
             buckets=buckets,
             write_only=write_only,
+            objects_only=objects_only,
         )
         created = await with_wait_notice(client, request)
         for scope in scopes:
             await _warn_about(client, scope, restricted=read_only or no_delete or write_only, as_option=bool(prefix))
+        for grant in await inherited_grants(client, name):
+            say(str(grant))
         if as_json:
             out_json(created)
             return 0
@@ -329,6 +344,16 @@ async def list_(client: Client, as_json: bool) -> None:
 )
 @with_node
 async def revoke(client: Client, key: str, by: str | None) -> None:
-    """Revoke an access key, given by its name or id. All nodes reject it within a second."""
-    await with_wait_notice(client, client.revoke_access(key, by=by or ""))
+    """Revoke an access key, given by its name or id. All nodes reject it within a second.
+
+    The command names what stays in force: the policies that name the key, and the public access, grants to other keys
+    and expiry rules of the buckets in which the key could set them.
+    """
+    from dfs_core.gateway.standing_grants import remaining_grants  # imported here for a faster start
+
+    with confirmed_reads():
+        found = key_to_revoke(await with_wait_notice(client, client.list_access()), key, by or "")
+    await with_wait_notice(client, client.revoke_access(found.access_key_id, by="id"))
     out(f"{key} is revoked")
+    for grant in await remaining_grants(client, found):
+        say(str(grant))

@@ -30,6 +30,7 @@ from dfs_core.model.access_key_names import ADVICE, key_to_revoke
 from dfs_core.model.access_rules import (
     ADD,
     ALL_RULES_BYTES_MAX,
+    OBJECTS,
     POLICY,
     RULES,
     WRITE_ONLY,
@@ -161,12 +162,14 @@ def _requested_rules(request: CreateAccess) -> AccessRules:
         raise InvalidInput("an access key cannot be both read-only and write-only")
     one = (BucketScope(request.bucket, request.prefix),) if request.bucket else ()
     buckets = tuple(dict.fromkeys((*one, *request.buckets)))
-    if request.policies and (buckets or request.can or request.read_only or request.write_only):
+    if request.policies and (buckets or request.can or request.read_only or request.write_only or request.objects_only):
         raise InvalidInput("an access key with policies cannot have other restrictions")
     can = POLICY if request.policies else WRITE_ONLY if request.write_only else request.can
+    if request.objects_only and not (can or request.read_only):
+        can = OBJECTS
     rules = AccessRules(can, buckets, request.policies)
     if rules.needs_encoding and request.public:
-        raise InvalidInput("public access cannot be write-only, or have policies or several buckets")
+        raise InvalidInput("public access cannot be write-only or objects-only, or have policies or several buckets")
     if not all(each.bucket for each in buckets):
         raise InvalidInput("a bucket name must not be empty")
     return rules

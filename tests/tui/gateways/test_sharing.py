@@ -7,6 +7,8 @@ import aiohttp
 import pytest
 from yarl import URL
 
+from dfs_core.s3_import.local_bucket import LocalBucket
+from dfs_core.s3_import.source_settings import POLICY
 from dfs_tui.cluster.connect import attached
 from dfs_tui.cluster.source import SystemClock
 from dfs_tui.gateways.render import terms
@@ -14,6 +16,7 @@ from dfs_tui.gateways.state import LOOPBACK, Route
 from dfs_tui.widgets.cells import text_of
 from tests.tui.app_driver import dashboard
 from tests.tui.qr_scanner import scanned
+from tests.unit.gateway.conftest import policy
 
 
 @asynccontextmanager
@@ -90,28 +93,34 @@ async def test_an_access_key_is_created_and_revoked_and_its_secret_is_only_in_th
     async with on(own_world, (80, 24)) as (drive, events):
         await drive.press("9")
         await drive.sees("There are no access keys")
-        await client.store("a", b"sun")
-        await drive.app.shares.gateways.link(drive.app.bridge.source, LOOPBACK, "a", 60)  # a gateway and its key
+        await client.store("photos/a", b"sun")
+        await drive.app.shares.gateways.link(drive.app.bridge.source, LOOPBACK, "photos/a", 60)  # a gateway and its key
+        await client.create_access("nas")
+        grant = {"Principal": {"AWS": "arn:aws:iam:::user/nas"}, "Resource": "arn:aws:s3:::photos/*"}
+        await LocalBucket(client, "photos", managed=True).set(POLICY, policy(grant).decode(), final=True)
+        await client.revoke_access("nas")
         await drive.press("A")
         await drive.type("nas")
-        await drive.press("down", "tab")
+        await drive.press("tab")
         await drive.enter("backups/")
         await drive.sees("it will not be shown again")
+        assert "the policy of photos already names 'nas'" in drive.text
         (listed,) = [key for key in await client.list_access() if key.name == "nas"]
-        assert (listed.name, listed.bucket, listed.can, listed.read_only) == ("nas", "backups", "add", False)
+        assert (listed.name, listed.bucket, listed.can, listed.read_only) == ("nas", "backups", "objects", False)
         secret = (await client.find_access(listed.access_key_id)).secret_access_key
         await drive.press("enter", "c")
         assert secret in drive.text
         assert drive.app.clipboard == secret
         assert secret not in drive.app.export_screenshot()
         await drive.press("escape")
-        await drive.sees("read, add")
+        await drive.sees("objects only")
         await drive.press("ctrl+d")
         assert "Revoke nas?" in drive.text
         await drive.enter("nas")
         await drive.sees("1 access key")
         assert [key.name for key in await client.list_access()] == ["links"]
-        assert "access create nas --no-delete --bucket backups" in repr(events)
+        assert "access create nas --objects-only --bucket backups" in repr(events)
+        assert "the policy of photos still names" in repr(events)
         assert secret not in repr(events)
 
         await drive.press("A")

@@ -9,6 +9,9 @@ from msgspec.structs import replace
 from dfs_core.encoding.control_messages import ListPeers, PeersListed
 from dfs_core.gateway.signing import SignedRequest, read_claim
 from dfs_core.model.ids import FOLDER_PART
+from dfs_core.s3_import.local_bucket import LocalBucket
+from dfs_core.s3_import.source_settings import ACL, LIFECYCLE, POLICY
+from tests.unit.gateway.conftest import policy
 
 
 @pytest.fixture
@@ -62,6 +65,26 @@ async def test_an_empty_bucket_is_not_reported_as_missing(own_at, own_world):
     for bucket in ("empty", "missing"):
         ended = await own_at("access", "create", bucket, "--read-only", "--bucket", bucket)
         assert ("does not exist" in ended.err) == (bucket == "missing")
+
+
+async def test_grants_that_outlive_or_precede_a_key_are_named(own_at, own_world):
+    await own_world.client.store("box/a", b"")
+    for name, *options in (("admin", "--bucket", "box"), ("app", "--objects-only"), ("guest", "--bucket", "site")):
+        assert "policy" not in (await own_at("access", "create", name, *options)).err
+    rule = "<Rule><Status>Enabled</Status><Filter/><Expiration><Days>7</Days></Expiration></Rule>"
+    expiry = f"<LifecycleConfiguration>{rule}</LifecycleConfiguration>"
+    for what, value in ((ACL, "public-read"), (LIFECYCLE, expiry), (POLICY, policy({}).decode())):
+        await LocalBucket(own_world.client, "box", managed=True).set(what, value, final=True)
+
+    assert not (await own_at("access", "revoke", "app")).err
+    (named,) = (await own_at("access", "revoke", "guest")).err.splitlines()
+    assert "the policy of box still names 'guest', and allows it s3:GetObject on box/*" in named
+    public, others, expires = (await own_at("access", "revoke", "admin")).err.splitlines()
+    assert "'guest'" in others and "expiry rules of box" in expires
+    assert (await own_at(*public.split("'")[-2].split()[1:])).code == 0
+    assert not await own_world.client.list_access()
+    created = await own_at("access", "create", "guest", "--read-only", "--json")
+    assert created.code == 0 and "the policy of box already names 'guest'" in created.err
 
 
 async def test_a_list_of_buckets_is_not_taken_for_one_name(own_at, own_world):

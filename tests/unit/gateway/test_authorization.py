@@ -52,10 +52,11 @@ async def users_of(client):
         Who("visitor", bucket="box", prefix="open/"),
         Who("guest", bucket="other"),
         Who("backup", adds=True),
+        Who("app", objects_only=True),
     ]
     users = [Who()]
     for who in wanted:
-        limits = {"bucket": who.bucket, "prefix": who.prefix, "deletes": not who.adds}
+        limits = {"bucket": who.bucket, "prefix": who.prefix, "deletes": not who.adds, "objects_only": who.objects_only}
         made = await client.create_access(who.name, who.read_only, **limits)
         users.append(who._replace(id=made.access_key_id, secret=made.secret_access_key))
     return users

@@ -1,4 +1,4 @@
-"""Access keys with several buckets, write-only keys, and keys with policies, on a real node."""
+"""Access keys with several buckets, keys for objects, write-only keys, and keys with policies, on a real node."""
 
 import json
 import re
@@ -12,6 +12,8 @@ from dfs_core.gateway.operation_table import ACTIONS, BUCKET, OBJECT
 from dfs_core.model.ids import FOLDER_PART
 from dfs_core.model.imported_keys import ALL_KEYS
 from dfs_core.s3_import.local_bucket import LocalBucket
+from tests.unit.gateway.conftest import policy
+from tools.manual.permissions import PLACE as PERMISSIONS
 
 VERSIONED = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
 DELETE = b"<Delete><Object><Key>open/a</Key></Object></Delete>"
@@ -101,6 +103,58 @@ async def test_a_write_only_key_uploads_and_does_nothing_else(store, ask, answer
     assert [await ask(*each, by="anywhere") for each in (("GET", "/"), ("PUT", "/four"))] == [403, 403]
     with pytest.raises(InvalidInput, match="both"):
         await create(store, "neither", read_only=True, write_only=True)
+
+
+async def test_a_key_for_objects_changes_no_setting_and_deletes_no_history(store, ask, answer):
+    await create(store, "app", buckets=["box", "new"], objects_only=True)
+    assert await ask("PUT", "/box", x_amz_bucket_object_lock_enabled="true") == 200
+    lock = {"x_amz_object_lock_mode": "GOVERNANCE", "x_amz_object_lock_retain_until_date": "2099-01-01T00:00:00Z"}
+    assert await ask("PUT", "/box/locked", by="app", x_amz_object_lock_legal_hold="ON", **lock) == 200
+    for headers in ({}, {"if_match": "*"}):
+        assert await ask("PUT", "/box/open/a", b"x", by="app") == 200
+        assert await ask("DELETE", "/box/open/a", by="app", **headers) == 204
+    assert await ask("PUT", "/box/open/a", by="app", x_amz_copy_source="box/locked") == 200
+    assert b"<Deleted>" in (await answer("POST", "/box?delete", DELETE, by="app")).body
+    history = (await store.page_history("box/open/a")).entries
+    assert [entry.removed for entry in history] == [True, False] * 3
+
+    for kind, method, what in ACTIONS:
+        if kind == BUCKET and method in ("PUT", "DELETE") and (method, what) != ("PUT", ""):
+            assert await ask(method, f"/box{what and f'?{what}'}", by="app") == 403, (method, what)
+    for version in ("null", history[0].version, history[1].version):
+        assert await ask("DELETE", f"/box/open/a?versionId={version}", by="app") == 403
+        body = DELETE.replace(b"</Key>", f"</Key><VersionId>{version}</VersionId>".encode())
+        assert b"AccessDenied" in (await answer("POST", "/box?delete", body, by="app")).body
+    everyone = {"x_amz_grant_read": 'uri="http://acs.amazonaws.com/groups/global/AllUsers"'}
+    tags = b"<CreateBucketConfiguration><Tags><Tag><Key>a</Key></Tag></Tags></CreateBucketConfiguration>"
+    for method, target, body, headers in (
+        ("PUT", "/box/b", b"", {"x_amz_acl": "public-read"}),
+        ("POST", "/box/b?uploads", b"", everyone),
+        ("PUT", "/box/locked?acl", b"", everyone),
+        ("PUT", "/box/locked?legal-hold", b"<LegalHold><Status>OFF</Status></LegalHold>", {}),
+        ("PUT", "/box/locked?retention", b"<Retention/>", {"x_amz_bypass_governance_retention": "true"}),
+        ("PUT", "/new", b"", everyone),
+        ("PUT", "/new", b"", {"x_amz_bucket_object_lock_enabled": "true"}),
+        ("PUT", "/new", b"", {"x_amz_object_ownership": "ObjectWriter"}),
+        ("PUT", "/new", tags, {}),
+        ("PUT", "/other", b"", {}),
+    ):
+        assert await ask(method, target, body, by="app", **headers) == 403, (target, headers)
+    assert (await store.page_history("box/open/a")).entries == history
+    assert await ask("PUT", "/new", by="app") == await ask("HEAD", "/new") == 200
+    assert not (await buckets.Buckets(store).get("new")).imported_keys.includes("anna")
+
+
+async def test_a_deny_of_each_action_in_the_manual_stops_its_operation(store, ask, monkeypatch):
+    monkeypatch.setattr(buckets, "CACHE_TTL_S", 0.0)
+    await create(store, "guest")
+    rows = re.findall(r"^\| `(\w+) /BUCKET(\S*)` \| `(\S+)` ", PERMISSIONS.read_text(encoding="utf-8"), re.MULTILINE)
+    assert len(rows) > len(ACTIONS)
+    for action in dict.fromkeys(action for _, path, action in rows if path not in ("?policy", "?delete")):
+        deny = {"Effect": "Deny", "Action": action, "Resource": "arn:aws:s3:::one*"}
+        assert await ask("PUT", "/one?policy", policy(deny)) == 204, action
+        for method, path, _ in (row for row in rows if row[2] == action and row[1] != "?delete"):
+            assert await ask(method, "/one" + re.sub("Id$", "Id=null", path), by="guest") == 403, (method, path)
 
 
 async def test_uploads_with_a_public_acl_stay_private_if_the_key_or_the_bucket_came_from_minio(store, ask):
