@@ -406,7 +406,6 @@ class Audit:
             self._postponed.pop(partition, None)
         self._postponed = {partition: self._due[partition] for partition in later} | self._postponed
         self._due |= later
-        self._cursor = done[-1] + 1 if done else self._cursor
         self._unchecked.difference_update(done)
         self.stats.done += len(done)
         not_empty = expected.keys() | held.keys() | self._findings.keys()  # all others are and were empty
@@ -502,6 +501,7 @@ class Audit:
         """Get the chunk lists of the nodes whose checksums differ from the expected ones.
 
         Returns the lists by partition and node, and the partitions that must be postponed, with their new due times.
+        Moves the cursor to the partition with which the next step must begin.
         """
         now = self._clock.now()
         later: dict[int, float] = {}
@@ -520,6 +520,8 @@ class Audit:
         held = await asyncio.to_thread(self._held_as_before, differing, expected)
         asked = [partition for partition, nodes in differing.items() if len(held[partition]) < len(nodes)]
         later |= dict.fromkeys(asked[STEP_LISTS:], now)
+        # Otherwise, under load, the first partitions would be due again before the last ones ever got their turn.
+        self._cursor = asked[STEP_LISTS] if len(asked) > STEP_LISTS else batch[-1] + 1
         pairs = [
             (partition, node)
             for partition in asked[:STEP_LISTS]

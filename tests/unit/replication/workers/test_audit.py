@@ -341,6 +341,19 @@ async def test_lists_are_requested_in_several_steps(world, monkeypatch):
     assert first + world.audit.orphans(100, first[-1][0]) == world.audit.orphans(100)
 
 
+async def test_every_partition_gets_its_turn_while_changes_arrive_faster_than_they_are_checked(world, monkeypatch):
+    monkeypatch.setattr(audit, "STEP_LISTS", 2)
+    monkeypatch.setattr(audit, "STEP_CHUNKS", 20)
+    await world.rest()
+    for number in range(100, 120):
+        await world.put(world.nodes[1], world.address(number))
+    for _ in range(20):
+        world.catalog.touched.update(range(PARTITION_COUNT))
+        world.clock.advance(1.0)
+        await world.audit.step()
+    assert len(world.audit.orphans(100)) == 20
+
+
 OTHER = node_id(2)
 CHUNKS = [bytes([number]) * 32 for number in range(10)]
 
