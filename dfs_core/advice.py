@@ -113,7 +113,7 @@ FORCE_REMOVE = Advice("if you cannot bring {it} back, these files are already lo
 RETRY_SOON = Advice("try again in a moment")
 SEE_HEALTH_ITEMS = Advice("'dfs-core health --items' lists the files")
 SEE_STATUS = Advice("go to that node: 'dfs-core status' there says why")
-FIND_DISK = Advice("reconnect any disk that you removed; 'dfs-core lost' lists the files")
+FIND_DISK = Advice("reconnect any disk that you removed, or store the originals again; 'dfs-core lost' lists the files")
 IMPORT_CHUNKS = Advice(
     "if you have the data directory of a former or rejected node, or the original of one that was copied, run"
     " 'dfs-core recovery import DIR'"
@@ -157,7 +157,7 @@ SEE_HELD = Advice(
     "add a vault ('dfs-core invite --role vault'), or wait for the deletion hold to end ('dfs-core held' shows when)"
 )
 HOLD = Advice('set hold = "30d" in {file}, then restart the node')
-REPAIR_STORAGE = Advice("repair its disk or bucket, and the node returns by itself; or replace the node")
+REPAIR_STORAGE = Advice("repair its disk or bucket (a running node then returns by itself), or replace the node")
 REPLACE_DISK = Advice("if more damaged copies are found, replace the disk")
 CONNECT_DISK = Advice("check whether its disk is connected")
 WRITABLE = Advice("free up space there, or give your user write access, then try again")

@@ -25,7 +25,7 @@ _log = logging.getLogger(__name__)
 _HINTS = {
     errno.ENOSPC: "free up space on that disk, then try again",
     errno.EDQUOT: "free up space or raise the quota, then try again",
-    errno.EROFS: "the disk is read-only: check it, mount it writable, then start the node again",
+    errno.EROFS: "the disk is read-only: check it, then mount it writable",
     errno.EIO: "the disk is failing: back up its data, replace it, then let the cluster fill the new one",
     errno.EACCES: "give the user who runs the node access to it",
     errno.EPERM: "give the user who runs the node access to it",

@@ -429,8 +429,7 @@ def cluster_health(
         )
     if lost_of_files := totals.lost - totals.lost_of_snapshots:
         state = LOST
-        lost = f"{_chunks(lost_of_files)} no copy anywhere; the data is lost unless a removed disk comes back"
-        reasons.append(with_advice(lost, FIND_DISK(), IMPORT_CHUNKS()))
+        reasons.append(with_advice(f"{_chunks(lost_of_files)} no copy anywhere", FIND_DISK(), IMPORT_CHUNKS()))
     if totals.absent:
         state = _worse(state, AT_RISK)
         reasons.append(f"{_chunks(totals.absent)} no reachable copy; an offline node may have one")
