@@ -216,16 +216,19 @@ class CatalogReader:
             query = "SELECT number FROM locked WHERE hold = 1 OR ends_ms > ?"
             return frozenset(number for (number,) in connection.execute(query, (counter(connection, "log_ms"),)))
 
-    def has_locked(self, prefix: str) -> bool:
-        """Return whether Object Lock currently protects a version of a key that begins with `prefix`."""
+    def has_locked(self, prefix: str, until: int = 0) -> bool:
+        """Return whether Object Lock currently protects a version of a key that begins with `prefix`.
+
+        If `until` is given, only the versions up to that number count.
+        """
         with self._borrowed() as connection:
             if not counter(connection, "locked"):
                 return False
             query = (
                 "SELECT 1 FROM version CROSS JOIN locked USING (number)"
-                " WHERE key >= ? AND key < ? AND (hold = 1 OR ends_ms > ?) LIMIT 1"
+                " WHERE key >= ? AND key < ? AND number <= ? AND (hold = 1 OR ends_ms > ?) LIMIT 1"
             )
-            bounds = (prefix, prefix_upper_bound(prefix), counter(connection, "log_ms"))
+            bounds = (prefix, prefix_upper_bound(prefix), until or _NUMBER_MAX, counter(connection, "log_ms"))
             return bool(connection.execute(query, bounds).fetchall())
 
     def access_keys(self, key_id: str = "") -> list[AccessKeyRecord]:

@@ -308,13 +308,14 @@ class AdministrationCalls(Calls):
         request = messages.LockKeyVersion(key, version, mode, until_ms, hold, bypass)
         await self._call(request, Done)
 
-    async def forget(self, key: str, version: int, *, bypass: bool = False) -> None:
+    async def forget(self, key: str, version: int, *, bypass: bool = False, in_bucket: bool = False) -> None:
         """Permanently delete one version or tombstone of a key. If it was current, the next newest becomes current.
 
         With `bypass`, a lock in governance mode is ignored. Raises VersionNotFound if there is no such version. Raises
         Refused if the version is locked, a node runs an older release, or deletions are paused after a forced recovery.
+        `in_bucket` is for a version from `page_history` with that argument.
         """
-        await self._call(messages.ForgetVersion(key, version, bypass), Done)
+        await self._call(messages.ForgetVersion(key, version, bypass, in_bucket), Done)
 
     # -- connections between nodes; `node` must be the full id of another member, or NotFound is raised
 

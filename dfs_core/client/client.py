@@ -54,8 +54,10 @@ from dfs_core.client.read_confirmation import Dials, OtherNodes, is_confirmed, u
 from dfs_core.client.read_scope import Demand, confirmed_if, current_demand, is_tracked, record_stale_read
 from dfs_core.client.version_history import HistoryCalls, wall_ms
 from dfs_core.encoding import admin_messages as messages
+from dfs_core.encoding.admin_messages import LockKeyVersion
 from dfs_core.encoding.batch_lookup_messages import FilesFound, FindFiles
 from dfs_core.encoding.control_messages import (
+    NODE_LOCKS_PROTOCOL,
     CancelTransfer,
     ChangeSetting,
     CollectNow,
@@ -482,9 +484,10 @@ class Client(HistoryCalls, AdministrationCalls):
         min_copies: int = 0,
         expects: int = -1,
         attributes: Mapping[str, str] | None = None,
+        lock: VersionLock | None = None,
     ) -> FileStored:
-        """Store `data` under `key`. See `store_path` for the other arguments and the errors."""
-        if len(data) <= batch.IN_REQUEST_BYTES_MAX and not min_copies:
+        """Store `data` under `key`. See `store_stream` for `lock`, and `store_path` for everything else."""
+        if len(data) <= batch.IN_REQUEST_BYTES_MAX and not min_copies and lock is None:
             link = await self._open_link()
             if link.supports(SmallFile, "attributes"):
                 now = time.time_ns() if mtime_ns is None else mtime_ns
@@ -505,6 +508,7 @@ class Client(HistoryCalls, AdministrationCalls):
             min_copies=min_copies,
             expects=expects,
             attributes=attributes,
+            lock=lock,
         )
 
     async def store_stream(
@@ -526,8 +530,8 @@ class Client(HistoryCalls, AdministrationCalls):
         Pass -1 as `size` and 0 as `mode` if you do not know them. `mtime_ns` defaults to the current time. The caller
         may modify `attributes` until the stream ends. See `store_path` for the other arguments and the errors.
 
-        `lock` locks the version at the moment when it is created. It is ignored if any node runs a release before
-        0.10.0, so also call the method `lock` if the cluster may have such a node.
+        `lock` locks the version at the moment when it is created. Without it, the version gets the default
+        retention of its S3 bucket, if there is one.
         """
         stored_at = time.time_ns() if mtime_ns is None else mtime_ns
         source = upload.StreamSource(stream, size=size, mtime_ns=stored_at, mode=mode)
@@ -601,10 +605,19 @@ class Client(HistoryCalls, AdministrationCalls):
             if uses_deltas(link) and not 0 <= source.size < DELTA_BYTES_MIN:
                 from dfs_core.client import delta_upload  # imported late: local clients do not need zstd
 
-                return await delta_upload.store(link, request, source, self, progress, attributes)
-            return await upload.store(link, request, source, self, progress, attributes)
+                stored = await delta_upload.store(link, request, source, self, progress, attributes)
+            else:
+                stored = await upload.store(link, request, source, self, progress, attributes)
         finally:
             await source.close()
+        return await self._with_lock(stored, lock, link.hello.protocol_max)
+
+    async def _with_lock(self, stored: FileStored, lock: VersionLock | None, protocol: int) -> FileStored:
+        """Repeat the lock of a new version for an older node, which ignores it if any node is older than 0.10.0."""
+        if lock is not None and protocol < NODE_LOCKS_PROTOCOL and (lock.until_ms or lock.hold):
+            request = LockKeyVersion(stored.key, stored.version, lock.mode, lock.until_ms, int(lock.hold))
+            await self._call(request, Done)
+        return stored
 
     async def compose(
         self,
@@ -638,7 +651,8 @@ class Client(HistoryCalls, AdministrationCalls):
             hash=bytes.fromhex(content_hash),
             lock=lock,
         )
-        return await upload.derive(await self._open_link(), request, self)
+        link = await self._open_link()
+        return await self._with_lock(await upload.derive(link, request, self), lock, link.hello.protocol_max)
 
     async def store_files(self, files: SmallFile | Sequence[SmallFile]) -> list[FileStored | DfsError]:
         """Store a batch of up to 512 files, 8 MiB in total, with one log entry.

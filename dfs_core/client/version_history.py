@@ -39,14 +39,22 @@ class HistoryCalls(Calls):
     # -- earlier versions
 
     async def page_history(
-        self, key: str, before: int = 0, limit: int = 1000, hashes: bool = False, *, follow: bool = False
+        self,
+        key: str,
+        before: int = 0,
+        limit: int = 1000,
+        hashes: bool = False,
+        *,
+        follow: bool = False,
+        in_bucket: bool = False,
     ) -> VersionPage:
         """Return up to `limit` versions of a key with numbers below `before`, newest first.
 
-        `hashes` includes hashes and attributes. `follow` follows the file across renames, as `history` does. Raises
-        KeyNotFound if the key has no versions.
+        `hashes` includes hashes and attributes. `follow` follows the file across renames, as `history` does.
+        `in_bucket` follows only the renames of the key's whole S3 bucket. Raises KeyNotFound if the key has no
+        versions.
         """
-        request = GetHistory(key, before, limit, hashes, follow)
+        request = GetHistory(key, before, limit, hashes, follow, in_bucket)
         return await self._call(request, VersionPage)
 
     async def history(self, key: str, *, follow: bool = True) -> AsyncGenerator[KeyEntry, None]:

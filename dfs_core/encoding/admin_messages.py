@@ -971,12 +971,13 @@ class LockKeyVersion(ClientRequest, frozen=True, tag="lock_key_version"):
 class ForgetVersion(ClientRequest, frozen=True, tag="forget_version"):
     """A request to delete one version or tombstone permanently. The newest remaining version becomes current.
 
-    With `bypass`, it is deleted even if it is locked in governance mode.
+    With `bypass`, it is deleted even if it is locked in governance mode. `in_bucket` is as in `GetHistory`.
     """
 
     key: str
     version: int
     bypass: bool = False
+    in_bucket: bool = False
     reply = Done
     protocol = 2
-    field_protocols = {"bypass": 6}
+    field_protocols = {"bypass": 6, "in_bucket": 14}

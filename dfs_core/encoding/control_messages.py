@@ -79,8 +79,14 @@ class StoreFile(ClientRequest, frozen=True, tag="store_file"):
     field_protocols = {"lent": 2}
 
 
+NODE_LOCKS_PROTOCOL = 14  # from this version on, the node alone locks new versions, and a gateway only names the lock
+
+
 class VersionLock(msgspec.Struct, frozen=True):
-    """The S3 object lock for a new version: a retention `mode` that lasts until `until_ms`, a legal hold, or both."""
+    """The S3 object lock for a new version: a retention `mode` that lasts until `until_ms`, a legal hold, or both.
+
+    Without a mode, the bucket's default retention applies. The mode "-" asks for no retention.
+    """
 
     mode: str = ""
     until_ms: int = 0
@@ -91,7 +97,7 @@ class StoreFileWith(StoreFile, frozen=True, tag="store_file_with"):
     """A `StoreFile` request with a condition or attributes. It has its own tag because older nodes ignore new fields.
 
     `expects` is the version that must be current when the commit is applied, 0 if there must be none, or -1 for no
-    condition. `lock` is set in the same log entry as the version. It is ignored if any node is older than 0.10.0.
+    condition. `lock` is set in the same log entry as the version, unless a node is older than 0.10.0.
     """
 
     expects: int = -1
@@ -461,7 +467,8 @@ class GetHistory(ClientRequest, frozen=True, tag="get_history"):
     """A request for the retained versions of `key`, limited to those older than version `before` if that is set.
 
     With `hashes`, the response includes their hashes and attributes. With `follow`, it also includes the versions that
-    a renamed file had under other keys. Nodes before 0.9.0 do not track renames, and ignore `follow`.
+    a renamed file had under other keys. Nodes before 0.9.0 do not track renames, and ignore `follow`. With `in_bucket`,
+    it includes those from before a rename of the key's bucket, as S3 shows them.
     """
 
     key: str
@@ -469,6 +476,7 @@ class GetHistory(ClientRequest, frozen=True, tag="get_history"):
     limit: int = 1000
     hashes: bool = False
     follow: bool = False
+    in_bucket: bool = False
     reply = VersionPage
     right = "read"
 

@@ -25,9 +25,19 @@ from dfs_core.gateway.operation_table import ABSENT, SETTABLE
 from dfs_core.gateway.request import S3Request, S3Response, page_of, with_failover
 from dfs_core.gateway.s3_xml import Element, Value, element_to_xml, read, to_xml
 from dfs_core.gateway.tags import read_tags
+from dfs_core.model.bucket_settings import FORMER_NAMES
 from dfs_core.model.default_retention import OBJECT_LOCK
 from dfs_core.model.imported_keys import ALL_KEYS, NO_KEYS, ImportedKeys, admitted_keys
-from dfs_core.model.s3_versioning import CREATED, DOCUMENT, SPANS, STATUS, has_id, spans_of
+from dfs_core.model.s3_versioning import (
+    CREATED,
+    DOCUMENT,
+    SPANS,
+    STATUS,
+    format_spans,
+    has_id,
+    original_number,
+    spans_of,
+)
 from dfs_core.util.shield import shield
 
 OWNER: dict[str, Value] = {"ID": "dfs", "DisplayName": "dfs"}
@@ -101,12 +111,18 @@ class Bucket(NamedTuple):
     def has_id(self, version: int) -> bool:
         return has_id(self.spans, version)
 
-    def id_of(self, version: int) -> str:
-        return str(version) if self.has_id(version) else NULL
+    @property
+    def is_renamed(self) -> bool:
+        """Whether versions may be stored under a former name of the bucket."""
+        return FORMER_NAMES in self.documents and bool(self.spans)
 
-    def id_header(self, version: int) -> dict[str, str]:
+    def id_of(self, entry: KeyEntry) -> str:
+        number = original_number(entry.version, entry.attributes)
+        return str(number) if self.has_id(number) else NULL
+
+    def id_header(self, entry: KeyEntry) -> dict[str, str]:
         """Return the x-amz-version-id header for a version that is read, or {} if versioning was never enabled."""
-        return {"x-amz-version-id": self.id_of(version)} if self.status else {}
+        return {"x-amz-version-id": self.id_of(entry)} if self.status else {}
 
     def new_id_header(self, version: int) -> dict[str, str]:
         """Return the x-amz-version-id header for a version that was just written, or {} if it is a null version."""
@@ -183,14 +199,18 @@ class Buckets:
         try:
             entry = (await self._client.stat(f"{name}/{FOLDER_PART}", holders=False)).entry
         except KeyNotFound:
-            page = await page_of(self._client, f"{name}/", limit=1)
-            return Bucket(name, page.entries[0].stored_ms) if page.entries else None
+            first = (await page_of(self._client, f"{name}/", limit=1)).entries
+            return Bucket(name, first[0].stored_ms) if first else None
         if CREATED not in entry.attributes:  # a dfs command has since rewritten the entry to change the folder's mode
-            for older in (await self._client.page_history(entry.key, entry.version, hashes=True)).entries:
-                if older.removed:
-                    break
-                if CREATED in older.attributes:
-                    return _read_bucket(name, older)._replace(entry=entry.version, mode=entry.mode)
+            before = entry.version
+            while before:
+                page = await self._client.page_history(entry.key, before, hashes=True)
+                for older in page.entries:
+                    if older.removed:
+                        return _read_bucket(name, entry)
+                    if CREATED in older.attributes:
+                        return _read_bucket(name, older)._replace(entry=entry.version, mode=entry.mode)
+                before = page.before
         return _read_bucket(name, entry)
 
     async def list_all(self, request: S3Request, is_shown: Callable[[str], Awaitable[bool]]) -> S3Response:
@@ -243,7 +263,7 @@ class Buckets:
             attributes = {f"{DOCUMENT}{subresource}": text for subresource, text in documents.items()}
             attributes |= {} if request.is_restricted else ALL_KEYS.attributes(name)
             if object_lock:
-                attributes |= {f"{DOCUMENT}{OBJECT_LOCK}": object_lock, STATUS: "Enabled", SPANS: _format_spans(())}
+                attributes |= {f"{DOCUMENT}{OBJECT_LOCK}": object_lock, STATUS: "Enabled", SPANS: format_spans(())}
             try:
                 await self._write(name, {CREATED: str(time.time_ns() // 1_000_000), **attributes}, expects=0)
             except S3Error as error:  # a concurrent request has created the bucket, and may have configured it
@@ -281,7 +301,7 @@ class Buckets:
             raise S3Error("NoSuchBucket", "The specified bucket does not exist", {"BucketName": name})
         attributes = {CREATED: str(bucket.created_ms), **imported_keys(bucket.imported_keys).attributes(name)}
         if status or bucket.status:
-            attributes |= {STATUS: status or bucket.status, SPANS: _format_spans(bucket.spans)}
+            attributes |= {STATUS: status or bucket.status, SPANS: format_spans(bucket.spans)}
         kept = {**bucket.documents, **(documents or {})}
         attributes |= {f"{DOCUMENT}{subresource}": text for subresource, text in kept.items() if text}
         await self._write(name, attributes, bucket.entry, bucket.mode)
@@ -382,19 +402,6 @@ class Buckets:
         if subresource in (await self.get(request.bucket)).documents:
             await self.change(request.bucket, documents={subresource: ""})
         return S3Response(204)
-
-
-def _format_spans(spans: tuple[tuple[int, int], ...]) -> str:
-    """Serialise the ranges of version numbers that have versioning enabled, merging adjacent ranges.
-
-    A range that is still open is written without an end. The text is stored in the bucket's new folder entry, and
-    readers take that entry's version number as the end.
-    """
-    merged: list[tuple[int, int]] = []
-    for first, last in spans:
-        begins = merged.pop()[0] if merged and merged[-1][1] == first else first
-        merged.append((begins, last))
-    return " ".join(f"{first}-{'' if last == 2**63 else last}" for first, last in merged)
 
 
 def _check_encryption(document: Element) -> None:

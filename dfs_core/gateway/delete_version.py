@@ -15,16 +15,17 @@ async def delete_version(client: Client, bucket: Bucket, entry: KeyEntry, *, byp
     """
     numbers = [entry.version]
     if not bucket.has_id(entry.version):
-        hidden = [
-            each.version async for each in client.history(entry.key, follow=False) if not bucket.has_id(each.version)
-        ]
-        numbers = [*reversed([number for number in hidden if number < entry.version]), entry.version]
+        before = entry.version
+        while before:
+            page = await client.page_history(entry.key, before, in_bucket=bucket.is_renamed)
+            numbers[:0] = [each.version for each in reversed(page.entries) if not bucket.has_id(each.version)]
+            before = page.before
         if "object-lock" in bucket.documents:
             lock = await client.find_lock(entry.version)
             if lock.mode or lock.hold:
                 numbers.reverse()  # try the locked version first, so that a refusal deletes nothing
     for number in numbers:
         try:
-            await client.forget(entry.key, number, bypass=bypass)
+            await client.forget(entry.key, number, bypass=bypass, in_bucket=bucket.is_renamed)
         except NotFound:
             continue  # another request has already deleted it

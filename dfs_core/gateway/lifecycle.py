@@ -212,7 +212,7 @@ class Lifecycle:
         ]
         count = await self._delete_versions(bucket, due)
         if shown and shown[0].removed and (rule.expire_markers or 0 <= shown[0].log_ms <= markers_ms):
-            left = (await self._client.page_history(shown[0].key, limit=2)).entries
+            left = (await self._client.page_history(shown[0].key, limit=2, in_bucket=bucket.is_renamed)).entries
             if [entry.version for entry in left] == [shown[0].version]:  # no hidden version would reappear
                 count += await self._delete_versions(bucket, left)
         return count

@@ -256,7 +256,9 @@ class Listings:
         before = 0
         while True:
             try:
-                page = await self._client.page_history(dfs_key(bucket.name, key), before, hashes=True)
+                page = await self._client.page_history(
+                    dfs_key(bucket.name, key), before, hashes=True, in_bucket=bucket.is_renamed
+                )
             except KeyNotFound:
                 break
             entries += page.entries
@@ -272,7 +274,7 @@ class Listings:
         if marker.isascii() and marker.isdigit():  # compare numbers: the client may have deleted that version
             left = [entry for entry in shown if entry.version < int(marker)]
         else:
-            ids = [bucket.id_of(entry.version) for entry in shown]
+            ids = [bucket.id_of(entry) for entry in shown]
             left = shown[ids.index(marker) + 1 :] if marker in ids else []
         return [(key, entry, entry is shown[0]) for entry in left]
 
@@ -292,7 +294,7 @@ def _object(key: str, entry: KeyEntry, *, owner: bool) -> RawXml:
 def _version(bucket: Bucket, key: str, entry: KeyEntry, *, newest: bool) -> Value:
     fields: dict[str, Value] = {
         "Key": key,
-        "VersionId": bucket.id_of(entry.version) if bucket.status else NULL,
+        "VersionId": bucket.id_of(entry) if bucket.status else NULL,
         "IsLatest": newest,
         "LastModified": timestamp(modified_ms(entry)),
     }

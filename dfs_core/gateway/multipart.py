@@ -30,7 +30,7 @@ from dfs_core.gateway.buckets import OWNER, Bucket, Buckets, timestamp
 from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.key_mapping import dfs_key, is_upload_into, new_key, uploads_prefix
 from dfs_core.gateway.multipart_hashes import RunningHashes
-from dfs_core.gateway.object_lock import RequestedLock, lock_attributes, requested_lock, saved_lock_headers
+from dfs_core.gateway.object_lock import lock_attributes, requested_lock, saved_lock_headers
 from dfs_core.gateway.objects import Objects, conditions
 from dfs_core.gateway.request import S3Request, S3Response, page_of, with_failover
 from dfs_core.gateway.s3_xml import Element, Value
@@ -205,7 +205,7 @@ class MultipartUploads:
             else:
                 etag = await self._store_range_reference(upload, key, entry, span)
             value: dict[str, Value] = {"LastModified": timestamp(entry.stored_ms), "ETag": f'"{etag}"'}
-            sent = {"x-amz-copy-source-version-id": source_bucket.id_of(entry.version)} if source_bucket.status else {}
+            sent = {"x-amz-copy-source-version-id": source_bucket.id_of(entry)} if source_bucket.status else {}
             return S3Response.document("CopyPartResult", value, sent)
 
         return S3Response(later=copied())
@@ -327,9 +327,9 @@ class MultipartUploads:
                             expects=expects,
                             mtime_ns=metadata.mtime_of(attributes),
                             content_hash=self._hashes.hash_of(upload.folder, [part.version for part in parts]),
+                            lock=lock,
                         )
                     )
-                await self._objects.locks.apply(stored, lock)
             except (NotFound, Refused, S3Error):
                 done = await self._completed(request)
                 if done is None:
@@ -349,12 +349,7 @@ class MultipartUploads:
     async def _resume_completion(
         self, request: S3Request, bucket: Bucket, upload: Upload, created: KeyEntry
     ) -> S3Response:
-        """Finish a CompleteMultipartUpload that was interrupted after it had created the object.
-
-        Apply the upload's Object Lock settings if they are still missing, and delete the parts.
-        """
-        if await self._objects.locks.lock_of(bucket, created) == RequestedLock():
-            await self._objects.locks.apply(created, requested_lock(saved_lock_headers(upload.attributes), bucket))
+        """Finish a CompleteMultipartUpload that was interrupted after it had created the object."""
         await self._clean_up(upload)
         return _completion(request, bucket, created.version, created.attributes)
 

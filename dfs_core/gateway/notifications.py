@@ -55,7 +55,7 @@ def event_of(entry: KeyEntry, before: KeyEntry | None, bucket: Bucket) -> dict[s
         found |= {"size": entry.size, "eTag": etag_of(entry).strip('"')}
         found["contentType"] = entry.attributes.get("content-type", "binary/octet-stream")
     if bucket.has_id(entry.version):
-        found["versionId"] = bucket.id_of(entry.version)
+        found["versionId"] = bucket.id_of(entry)
     record = {
         "eventVersion": "2.1",
         "eventSource": "dfs:s3",

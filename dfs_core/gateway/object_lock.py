@@ -9,16 +9,14 @@ from __future__ import annotations
 import re
 import time
 from collections.abc import Awaitable, Callable, Mapping
-from contextlib import suppress
 from datetime import UTC, datetime, timedelta
-from typing import NamedTuple
 
-from dfs_core.client import Client, DfsError, FileStored, KeyEntry
+from dfs_core.client import Client, KeyEntry, VersionLock
 from dfs_core.gateway.buckets import Bucket, Buckets
 from dfs_core.gateway.errors import S3Error
-from dfs_core.gateway.request import S3Request, S3Response, access_denied, with_failover
+from dfs_core.gateway.request import S3Request, S3Response, access_denied
 from dfs_core.gateway.s3_xml import Element, Value, read, to_xml
-from dfs_core.model.default_retention import OBJECT_LOCK, default_lock
+from dfs_core.model.default_retention import NO_RETENTION, OBJECT_LOCK, default_lock
 from dfs_core.model.s3_versioning import DOCUMENT
 
 _MODE, _UNTIL = "x-amz-object-lock-mode", "x-amz-object-lock-retain-until-date"
@@ -29,17 +27,6 @@ _MODES = ("GOVERNANCE", "COMPLIANCE")
 LOCK_ENABLED = to_xml(
     "ObjectLockConfiguration", {"ObjectLockEnabled": "Enabled"}
 ).decode()  # without a default retention
-
-
-class RequestedLock(NamedTuple):
-    """The Object Lock settings to apply to a new version.
-
-    `mode` is "governance", "compliance", or "-" for no retention. `hold` is 1 for a legal hold and -1 for none.
-    """
-
-    mode: str = "-"
-    until: datetime | None = None
-    hold: int = -1
 
 
 def _parse_date(text: str) -> datetime:
@@ -59,7 +46,7 @@ def _parse_mode(text: str) -> str:
     return text.lower()
 
 
-def requested_lock(headers: Mapping[str, str], bucket: Bucket) -> RequestedLock:
+def requested_lock(headers: Mapping[str, str], bucket: Bucket) -> VersionLock | None:
     """Return the lock that the request headers specify, falling back to the bucket's default retention.
 
     Raises S3Error if the headers are invalid, or if they request a lock in a bucket without Object Lock.
@@ -68,8 +55,8 @@ def requested_lock(headers: Mapping[str, str], bucket: Bucket) -> RequestedLock:
     if OBJECT_LOCK not in bucket.documents:
         if given and given != {_HOLD: "OFF"}:
             raise S3Error("InvalidRequest", "Bucket is missing Object Lock Configuration")
-        return RequestedLock()
-    hold = {"ON": 1, "OFF": -1, "": -1}.get(headers.get(_HOLD, ""))
+        return None
+    hold = {"ON": True, "OFF": False, "": False}.get(headers.get(_HOLD, ""))
     if hold is None:
         raise S3Error("InvalidArgument", "Legal hold must be either of 'ON' or 'OFF'")
     if _MODE in headers or _UNTIL in headers:
@@ -77,22 +64,24 @@ def requested_lock(headers: Mapping[str, str], bucket: Bucket) -> RequestedLock:
             raise S3Error("InvalidArgument", f"{_MODE} and {_UNTIL} must both be supplied")
         if headers[_MODE] not in _MODES:
             raise S3Error("InvalidArgument", "Unknown wormMode directive")
-        return RequestedLock(headers[_MODE].lower(), _parse_date(headers[_UNTIL]), hold)
-    rule = default_lock({f"{DOCUMENT}{OBJECT_LOCK}": bucket.documents[OBJECT_LOCK]})
-    return (
-        RequestedLock(rule.mode, datetime.now(UTC) + timedelta(days=rule.days), hold)
-        if rule
-        else RequestedLock(hold=hold)
-    )
+        return _retention(headers[_MODE].lower(), _parse_date(headers[_UNTIL]), hold)
+    # The node applies the default too, but one of release 0.10.0 only to uploads without attributes.
+    if rule := default_lock({f"{DOCUMENT}{OBJECT_LOCK}": bucket.documents[OBJECT_LOCK]}):
+        return _retention(rule.mode, datetime.now(UTC) + timedelta(days=rule.days), hold)
+    return VersionLock(hold=True) if hold else None
 
 
-def imported_lock(headers: Mapping[str, str]) -> RequestedLock:
+def imported_lock(headers: Mapping[str, str]) -> VersionLock:
     """Return a version's lock from another S3 service's response headers. An expired retention is ignored."""
-    hold = 1 if headers.get(_HOLD) == "ON" else -1
+    hold = headers.get(_HOLD) == "ON"
     try:
-        return RequestedLock(_parse_mode(headers.get(_MODE, "")), _parse_date(headers.get(_UNTIL, "")), hold)
+        return _retention(_parse_mode(headers.get(_MODE, "")), _parse_date(headers.get(_UNTIL, "")), hold)
     except S3Error:
-        return RequestedLock(hold=hold)
+        return VersionLock(hold=hold)
+
+
+def _retention(mode: str, until: datetime, hold: bool) -> VersionLock:
+    return VersionLock(mode, round(until.timestamp() * 1000), hold)
 
 
 def _check(document: Element) -> None:
@@ -136,7 +125,7 @@ def enables_locks(request: S3Request) -> bool:
 
 
 class ObjectLocks:
-    """Handles the S3 Object Lock operations, and locks new versions."""
+    """Handles the S3 Object Lock operations."""
 
     def __init__(
         self, client: Client, buckets: Buckets, find: Callable[[Bucket, str, str], Awaitable[KeyEntry]]
@@ -154,26 +143,12 @@ class ObjectLocks:
         await self._buckets.change(bucket.name, documents={OBJECT_LOCK: data.decode()})
         return S3Response()
 
-    async def apply(self, stored: FileStored | KeyEntry, wanted: RequestedLock) -> None:
-        """Apply the lock `wanted` to a new version. If that fails, delete the version and raise the error."""
-        if wanted == RequestedLock():
-            return
-        try:
-            await with_failover(
-                lambda: self._client.lock(stored.key, stored.version, wanted.mode, wanted.until, hold=wanted.hold)
-            )
-        except BaseException:
-            with suppress(DfsError):  # fails if the lock was set after all; report the original error
-                await with_failover(lambda: self._client.forget(stored.key, stored.version))
-            raise
-
-    async def lock_of(self, bucket: Bucket, entry: KeyEntry) -> RequestedLock:
-        """Return the lock of an existing version, in a form that can be applied to a version that replaces it."""
+    async def lock_of(self, bucket: Bucket, entry: KeyEntry) -> VersionLock | None:
+        """Return the lock of an existing version, for a version that replaces it."""
         if OBJECT_LOCK not in bucket.documents:
-            return RequestedLock()
+            return None
         found = await self._client.find_lock(entry.version)
-        until = datetime.fromtimestamp(found.until_ms / 1000, UTC) if found.mode else None
-        return RequestedLock(found.mode or "-", until, 1 if found.hold else -1)
+        return VersionLock(found.mode or NO_RETENTION, found.until_ms, found.hold)
 
     async def headers_of(self, bucket: Bucket, entry: KeyEntry) -> dict[str, str]:
         """Return the x-amz-object-lock-* response headers for a version."""

@@ -19,6 +19,7 @@ from dfs_core.client import (
     Refused,
     Retrieval,
     VersionChanged,
+    VersionLock,
     VersionNotFound,
 )
 from dfs_core.client.connection import is_node_unreachable, with_reconnect
@@ -38,6 +39,7 @@ from dfs_core.gateway.s3_xml import Value
 from dfs_core.gateway.tags import TAGGING, read_tags, tag_set, written_tags
 from dfs_core.gateway.upload_retry_buffer import ReplayBuffer
 from dfs_core.model.object_acl import ACL, ACL_PERMISSION
+from dfs_core.model.s3_versioning import original_number
 
 _DELETES_MAX = 1000
 _FOLDER_MODE = 0o755
@@ -65,14 +67,14 @@ class Objects:
         if version_id:
             entry = await self._version(bucket, key, version_id)
             if entry.removed:
-                headers = {"x-amz-delete-marker": "true", **bucket.id_header(entry.version)}
+                headers = {"x-amz-delete-marker": "true", **bucket.id_header(entry)}
                 raise S3Error("MethodNotAllowed", "This version is a delete marker", headers=headers)
             return entry
         try:
             return (await self._client.find(dfs_key(bucket.name, key)))[0]
         except KeyNotFound:
             shown = await self._listings.visible_versions(bucket, key) if bucket.spans else []
-            marker_headers = {"x-amz-delete-marker": "true", **bucket.id_header(shown[0].version)} if shown else {}
+            marker_headers = {"x-amz-delete-marker": "true", **bucket.id_header(shown[0])} if shown else {}
             raise S3Error("NoSuchKey", "The specified key does not exist", {"Key": key}, marker_headers) from None
 
     async def _version(self, bucket: Bucket, key: str, version_id: str) -> KeyEntry:
@@ -88,7 +90,11 @@ class Objects:
             raise S3Error("InvalidArgument", "Invalid version id specified")
         elif bucket.has_id(int(version_id)):
             try:
-                entries = (await self._client.page_history(stored, int(version_id) + 1, 1, hashes=True)).entries
+                entries = (
+                    await self._client.page_history(
+                        stored, int(version_id) + 1, 1, hashes=True, in_bucket=bucket.is_renamed
+                    )
+                ).entries
             except KeyNotFound:
                 entries = []
             if entries and entries[0].version == int(version_id):
@@ -161,7 +167,7 @@ class Objects:
         headers = metadata.headers_of(
             entry, checksums=request.headers.get("x-amz-checksum-mode", "").lower() == "enabled"
         )
-        headers |= bucket.id_header(entry.version) | await self.locks.headers_of(bucket, entry)
+        headers |= bucket.id_header(entry) | await self.locks.headers_of(bucket, entry)
         if not metadata.check_conditions(entry, request.headers):
             return S3Response(304, {name: headers[name] for name in ("etag", "last-modified")})
         headers |= metadata.response_overrides(request.query)
@@ -256,7 +262,7 @@ class Objects:
         if "ObjectSize" in wanted:
             value["ObjectSize"] = entry.size
         headers = {"last-modified": metadata.headers_of(entry, checksums=False)["last-modified"]}
-        return S3Response.document("GetObjectAttributesResponse", value, headers | bucket.id_header(entry.version))
+        return S3Response.document("GetObjectAttributesResponse", value, headers | bucket.id_header(entry))
 
     async def _find_target(self, request: S3Request) -> tuple[Bucket, KeyEntry]:
         """Return the bucket and the object version that a request refers to."""
@@ -273,7 +279,7 @@ class Objects:
     async def get_tagging(self, request: S3Request) -> S3Response:
         """Handle GetObjectTagging (GET /bucket/key?tagging)."""
         bucket, entry = await self._find_target(request)
-        return S3Response.document("Tagging", tag_set(entry.attributes), bucket.id_header(entry.version))
+        return S3Response.document("Tagging", tag_set(entry.attributes), bucket.id_header(entry))
 
     async def restore(self, request: S3Request) -> S3Response:
         """Handle RestoreObject (POST /bucket/key?restore). This is a no-op: archived objects are always readable."""
@@ -306,8 +312,10 @@ class Objects:
         version_id = request.query.get("versionId", "")
         entry = await self.find(bucket, request.key, version_id)
         request.check_version(entry.version)
-        if version_id and entry.version != (await self.find(bucket, request.key)).version:
-            raise not_implemented("Changing the tags or ACL of a noncurrent version")
+        if version_id:
+            named, entry = entry.version, await self.find(bucket, request.key)
+            if named != original_number(entry.version, entry.attributes):
+                raise not_implemented("Changing the tags or ACL of a noncurrent version")
         attributes = {name: text for name, text in {**entry.attributes, **changes}.items() if text}
         if attributes != entry.attributes:
             attributes.pop(IMPORTED, None)  # so that another import does not undo the change
@@ -321,10 +329,10 @@ class Objects:
                     mtime_ns=entry.mtime_ns,
                     attributes=attributes,
                     expects=entry.version,
+                    lock=lock,
                 )
-            await self.locks.apply(stored, lock)
             return S3Response(status, headers=bucket.new_id_header(stored.version))
-        return S3Response(status, headers=bucket.id_header(entry.version))
+        return S3Response(status, headers=bucket.id_header(entry))
 
     # -- writing
 
@@ -336,8 +344,7 @@ class Objects:
         lock = requested_lock(request.headers, bucket)
         if 0 <= request.body.size <= metadata.MD5_BYTES_MAX:  # compute the MD5 even if the client sent none
             request.body.add_digest("md5")
-        stored = await self.store(request, bucket, new_key(bucket.name, request.key), attributes)
-        await self.locks.apply(stored, lock)
+        stored = await self.store(request, bucket, new_key(bucket.name, request.key), attributes, lock=lock)
         headers = {"etag": f'"{attributes.get("etag") or metadata.opaque_etag(stored.hash)}"'}
         checksum_values = {name: value for name, value in attributes.items() if name in checksums.HEADERS}
         headers |= (
@@ -354,6 +361,7 @@ class Objects:
         key: str,
         attributes: dict[str, str],
         *,
+        lock: VersionLock | None = None,
         on_block: Callable[[bytes], None] = lambda _: None,
     ) -> FileStored:
         """Store the request body under the dfs key `key`, and call `on_block` with each block.
@@ -379,6 +387,7 @@ class Objects:
                     mtime_ns=metadata.mtime_of(attributes),
                     attributes=attributes,
                     expects=expects,
+                    lock=lock,
                 )
         with conditions():
             return await self._replay_buffer.send(
@@ -391,6 +400,7 @@ class Objects:
                     mtime_ns=metadata.mtime_of(attributes),
                     attributes=attributes,
                     expects=expects,
+                    lock=lock,
                 ),
             )
 
@@ -454,14 +464,14 @@ class Objects:
                         mtime_ns=metadata.mtime_of(attributes, entry.mtime_ns),
                         attributes=attributes,
                         expects=expects,
+                        lock=lock,
                     )
                 )
-            await self.locks.apply(stored, lock)
             result = (await self._client.stat(target, stored.version, holders=False)).entry
             value: dict[str, Value] = {"LastModified": timestamp(result.stored_ms), "ETag": metadata.etag_of(result)}
             sent = bucket.new_id_header(stored.version)
             if source_bucket.status:
-                sent["x-amz-copy-source-version-id"] = source_bucket.id_of(entry.version)
+                sent["x-amz-copy-source-version-id"] = source_bucket.id_of(entry)
             return S3Response.document("CopyObjectResult", value, sent)
 
         return S3Response(later=copied())
@@ -599,7 +609,7 @@ class Objects:
         before = 0
         while entries := (await self._client.page_history(stored, before, 1)).entries:
             if entries[0].removed:
-                return bucket.id_of(entries[0].version)
+                return bucket.id_of(entries[0])
             before = entries[0].version
         return ""
 

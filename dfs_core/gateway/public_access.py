@@ -43,6 +43,7 @@ from dfs_core.gateway.key_mapping import has_prefix
 from dfs_core.gateway.policy import ARN, Policy, as_list, read_policy
 from dfs_core.gateway.request import GrantedAccess, S3Request, S3Response, access_denied, allows_reading, subresources
 from dfs_core.gateway.s3_xml import Element
+from dfs_core.model.bucket_settings import PUBLIC_MARKER
 from dfs_core.model.object_acl import ACL, ACL_PERMISSION, has_public_acl
 
 _ID = re.compile(r"PUBLIC-([A-Z]+)-.*")
@@ -50,8 +51,6 @@ CACHE_TTL_S = 0.5
 _NAME_BYTES_MAX = 64
 _POLICY_BYTES_MAX = 20 * 1024
 _POLICY_KEPT_BYTES_MAX = 2048  # a longer simple policy is regenerated on GET: a bucket's documents share 16 KiB
-# Bucket document that marks its permissions as valid. It holds the bucket's name, so it no longer matches after `mv`.
-_MARKER = "public"
 # Bucket document that ends the public ACLs that name no permission, as those of releases before 0.9.0 do.
 _OLD_ACLS_ENDED = "old-acls-ended"
 _POLICY = "policy"  # bucket document: a simple policy, as the client sent it
@@ -122,7 +121,7 @@ class PublicAccess:
 
         Raises S3Error if the bucket does not exist.
         """
-        if (await self._buckets.get(bucket)).documents.get(_MARKER) != bucket:
+        if (await self._buckets.get(bucket)).documents.get(PUBLIC_MARKER) != bucket:
             return []
         found = [each for each in await self._all_permissions() if each.bucket == bucket]
         if "ACL" not in {each.kind for each in found}:  # releases before 0.5.0 revoke ACL but leave WRITES
@@ -131,7 +130,7 @@ class PublicAccess:
 
     async def permission_kinds(self, bucket: str) -> frozenset[str]:
         """Return the kinds of a bucket's public permissions, blocked ones included, without using the cache."""
-        if _MARKER in (await self._buckets.get(bucket)).documents:
+        if PUBLIC_MARKER in (await self._buckets.get(bucket)).documents:
             await self._all_permissions(refresh=True)
         return frozenset(each.kind for each in await self._permissions_of(bucket))
 
@@ -228,7 +227,7 @@ class PublicAccess:
         await self._all_permissions(refresh=True)  # a cached permission may have been revoked
         if not await self._permissions_of(bucket, "OBJECTS", "ACL"):
             documents = (await self._buckets.get(bucket)).documents
-            if _MARKER in documents and _OLD_ACLS_ENDED not in documents:  # something was public before
+            if PUBLIC_MARKER in documents and _OLD_ACLS_ENDED not in documents:  # something was public before
                 await self._write_marker(bucket, _OLD_ACLS_ENDED)
             await self._replace(bucket, (), [Permission("OBJECTS", bucket, "")])
         elif outlasts_acl:
@@ -376,7 +375,7 @@ class PublicAccess:
     async def _replace(self, bucket: str, kinds: tuple[str, ...], wanted: list[Permission]) -> None:
         known = [each for each in await self._all_permissions(refresh=True) if each.bucket == bucket]
         found = await self._buckets.get(bucket, refresh=True)  # read second, so that `known` is not newer
-        if found.documents.get(_MARKER) != bucket:
+        if found.documents.get(PUBLIC_MARKER) != bucket:
             await self._revoke(known)  # left over from an earlier folder with this name
             known = []
             if wanted:
@@ -391,7 +390,7 @@ class PublicAccess:
         finally:
             self._cache = (-CACHE_TTL_S, [])
 
-    async def _write_marker(self, bucket: str, document: str = _MARKER) -> None:
+    async def _write_marker(self, bucket: str, document: str = PUBLIC_MARKER) -> None:
         try:
             await self._buckets.change(bucket, documents={document: bucket})
         except S3Error as error:  # concurrent requests may race to write the marker; one success is enough

@@ -90,7 +90,6 @@ _KEY_ARGUMENTS: dict[str, tuple[tuple[int, bool], ...]] = {
     "find": ((0, _READ),),
     "find_lock": (),  # takes only the number of a version that was already looked up
     "forget": ((0, _WRITTEN),),
-    "history": ((0, _READ),),
     "list_level": ((0, _READ),),
     "lock": ((0, _WRITTEN),),
     "mark_removed": ((0, _WRITTEN),),

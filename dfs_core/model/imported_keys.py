@@ -55,9 +55,3 @@ def admitted_keys(bucket: str, attributes: Mapping[str, str]) -> ImportedKeys:
     except msgspec.DecodeError:
         return NO_KEYS
     return ImportedKeys(all_but, listed, has_denials) if name == to_nfc(bucket) else NO_KEYS
-
-
-def keeping_admitted_keys(copied: Mapping[str, str], present: Mapping[str, str]) -> dict[str, str]:
-    """Return the attributes for a copy, move or restore. It admits the same keys as the target's `present` version."""
-    others = {name: text for name, text in copied.items() if name != IMPORTED_KEYS}
-    return others | {name: text for name, text in present.items() if name == IMPORTED_KEYS}

@@ -18,6 +18,15 @@ def has_public_acl(attributes: Mapping[str, str]) -> bool:
     return attributes.get(ACL, "").startswith("public-read")
 
 
+def attributes_of_upload(given: Mapping[str, str], replaced: Mapping[str, str]) -> dict[str, str]:
+    """Return the attributes for an upload. It stays private like the version that it replaces, unless it names an ACL.
+
+    An empty ACL in `given` asks for none.
+    """
+    found = {ACL: "private", **given} if replaced.get(ACL) == "private" else given
+    return {name: text for name, text in found.items() if text or name != ACL}
+
+
 def attributes_of_copy(source: Mapping[str, str], replaced: Mapping[str, str], *, same_file: bool) -> dict[str, str]:
     """Return the attributes for a version that is copied, moved or restored from a version with those in `source`.
 

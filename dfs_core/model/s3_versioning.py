@@ -15,14 +15,10 @@ from dfs_core.model.ids import IMPORT_RECORDS
 
 STATUS, SPANS, CREATED = "dfs-versioning", "dfs-versioned", "dfs-created"  # attribute names of the bucket's entry
 DOCUMENT = "dfs-document-"  # prefix of attributes with other bucket configuration, such as policy and lifecycle rules
+STANDS_FOR = "dfs-stands-for"  # on the copy that the rename of a bucket makes of a version: the number of that version
 ENABLED = "Enabled"
 Spans = tuple[tuple[int, int], ...]  # ranges of version numbers during which versioning was enabled
 _ALWAYS = 2**63
-
-
-def has_configuration(attributes: Iterable[str]) -> bool:
-    """Return whether these attribute names, from an S3 bucket's folder entry, include a setting such as versioning."""
-    return any(name in (STATUS, SPANS) or name.startswith(DOCUMENT) for name in attributes)
 
 
 def spans_of(attributes: Mapping[str, str], entry: int) -> Spans:
@@ -39,9 +35,28 @@ def spans_of(attributes: Mapping[str, str], entry: int) -> Spans:
     return tuple(spans)
 
 
+def format_spans(spans: Spans) -> str:
+    """Serialise the ranges of version numbers that have versioning enabled, merging adjacent ranges.
+
+    A range that is still open is written without an end. The text is stored in the bucket's new folder entry, and
+    readers take that entry's version number as the end.
+    """
+    merged: list[tuple[int, int]] = []
+    for first, last in spans:
+        begins = merged.pop()[0] if merged and merged[-1][1] == first else first
+        merged.append((begins, last))
+    return " ".join(f"{first}-{'' if last == _ALWAYS else last}" for first, last in merged)
+
+
 def has_id(spans: Spans, number: int) -> bool:
     """Return whether version `number` was stored while versioning was enabled, and so has its own S3 version id."""
     return any(first < number < last for first, last in spans)
+
+
+def original_number(number: int, attributes: Mapping[str, str]) -> int:
+    """Return the number by which S3 knows a version, which a rename of its bucket does not change."""
+    text = attributes.get(STANDS_FOR, "")
+    return int(text) if text.isdecimal() and len(text) < 20 else number
 
 
 def visible(spans: Spans, versions: Iterable[tuple[int, bool]]) -> set[int]:

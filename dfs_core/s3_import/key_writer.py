@@ -13,8 +13,8 @@ from dfs_core.gateway.acls import PUBLIC_READ
 from dfs_core.gateway.buckets import NULL
 from dfs_core.gateway.metadata import imported_attributes, mtime_of
 from dfs_core.gateway.null_markers import NullMarkers
-from dfs_core.gateway.object_lock import RequestedLock
 from dfs_core.gateway.tags import TAGGING, written_tags
+from dfs_core.model.default_retention import NO_RETENTION
 from dfs_core.model.object_acl import ACL, ACL_PERMISSION
 from dfs_core.s3_import.description import CONTENT_ATTRIBUTES, PRIVATE, LocalVersion, Lock, SourceVersion
 from dfs_core.s3_import.key_diff import Append, KeyDiff, LockChange, Rules
@@ -152,6 +152,8 @@ class KeyWriter:
             attributes |= {ACL: PUBLIC_READ, ACL_PERMISSION: self._permission}
         elif wanted.acl != "":
             attributes[ACL] = PRIVATE
+        elif follows:
+            attributes[ACL] = ""  # or it would inherit a private ACL
         return attributes
 
     async def _rewrite(self, key: str, step: Append, follows: int, expects: int) -> FileStored:
@@ -170,7 +172,7 @@ class KeyWriter:
             expects=expects,
             lock=lock,
         )
-        await self._finish_new(stored, step, lock)
+        self._record_imported(stored, step)
         self._stats.already_imported += 1
         self._stats.metadata_updated += not step.only_moves
         return stored
@@ -212,7 +214,7 @@ class KeyWriter:
                 )
         finally:
             content.close()
-        await self._finish_new(stored, step, lock)
+        self._record_imported(stored, step)
         self._stats.copied += 1
         self._stats.bytes += found.size
         return stored
@@ -238,19 +240,13 @@ class KeyWriter:
     async def _lock_for(self, step: Append) -> VersionLock | None:
         """Return the lock for a new version, or None if it gets none."""
         lock = step.own_lock.raised_to(step.version.described.lock)
-        if not lock.mode and not self._rules.has_locks:
-            default = await self._bucket.default_lock()
-            if default.until is not None:
-                lock = Lock(default.mode, round(default.until.timestamp() * 1000), lock.hold)
+        if not lock.mode and (default := await self._bucket.default_lock()):
+            retention = (NO_RETENTION, 0) if self._rules.has_locks else (default.mode, default.until_ms)
+            return VersionLock(*retention, lock.hold)
         return VersionLock(*lock) if lock != Lock() else None
 
-    async def _finish_new(self, stored: FileStored, step: Append, lock: VersionLock | None) -> None:
-        """Make sure that a version that was just stored has its lock, and record it as imported."""
-        if lock is not None:  # a cluster with a node before 0.10.0 has stored the version without it
-            await self._bucket.locks.apply(
-                stored, RequestedLock(lock.mode or "-", _until(lock), 1 if lock.hold else -1)
-            )
-        found = step.version.listed  # only now, since a version that cannot be locked is deleted again
+    def _record_imported(self, stored: FileStored, step: Append) -> None:
+        found = step.version.listed
         self._ledger.add([fingerprint(stored.key, found.etag, found.size, found.modified_ms)])
 
     async def _verified_blocks(
@@ -284,7 +280,7 @@ def _is_readable(version: SourceVersion) -> bool:
     return not version.obstacle and None not in (version.described.tags, version.described.acl)
 
 
-def _until(lock: Lock | VersionLock) -> datetime | None:
+def _until(lock: Lock) -> datetime | None:
     return datetime.fromtimestamp(lock.until_ms / 1000, UTC) if lock.mode else None
 
 

@@ -17,17 +17,14 @@ from typing import NamedTuple
 
 from blake3 import blake3
 
-from dfs_core.client import Client, KeyEntry, VersionChanged
+from dfs_core.client import Client, KeyEntry, VersionChanged, VersionLock
 from dfs_core.gateway.acls import PUBLIC_READ, PUBLIC_WRITE
 from dfs_core.gateway.body import Body
 from dfs_core.gateway.buckets import CACHE_TTL_S, FROM_MINIO, Bucket
 from dfs_core.gateway.dispatch import S3Dispatcher
 from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.key_mapping import FOLDER_PART
-from dfs_core.gateway.listing import Listings
-from dfs_core.gateway.null_markers import NullMarkers
-from dfs_core.gateway.object_lock import RequestedLock, requested_lock
-from dfs_core.gateway.objects import Objects
+from dfs_core.gateway.object_lock import requested_lock
 from dfs_core.gateway.operation_table import BUCKET
 from dfs_core.gateway.public_access import PublicAccess
 from dfs_core.gateway.request import GrantedAccess, S3Request, S3Response
@@ -77,8 +74,6 @@ class LocalBucket:
         self._gateway = S3Dispatcher(client)
         self._buckets = self._gateway.buckets
         self._public = PublicAccess(client, self._buckets)
-        listings = Listings(client, self._buckets)
-        self.locks = Objects(client, self._buckets, listings, self._public, NullMarkers(client)).locks
         self._pausing = asyncio.Lock()
         self._considered: set[str] = set()  # the settings that `pause` has handled
         self.paused: set[str] = set()  # the settings that were last known to be paused
@@ -110,9 +105,9 @@ class LocalBucket:
         """Return whether a version has a public ACL that has not been revoked."""
         return (await self._public.object_acl(await self._buckets.get(self.name), entry)).startswith(PUBLIC_READ)
 
-    async def default_lock(self) -> RequestedLock:
+    async def default_lock(self) -> VersionLock | None:
         bucket = await self._buckets.find(self.name)
-        return requested_lock({}, bucket) if bucket else RequestedLock()
+        return requested_lock({}, bucket) if bucket else None
 
     # -- changing
 

@@ -110,9 +110,7 @@ class SourceDescriber:
 def lock_of(headers: Mapping[str, str]) -> Lock:
     """Return the lock in the response headers of a source object."""
     lock = imported_lock(headers)
-    if lock.until is None:
-        return Lock(hold=lock.hold == 1)
-    return Lock(lock.mode, round(lock.until.timestamp() * 1000), lock.hold == 1)
+    return Lock(lock.mode, lock.until_ms, lock.hold)
 
 
 def _headers(response: Response) -> Mapping[str, str]:

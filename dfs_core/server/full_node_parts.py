@@ -41,13 +41,14 @@ from dfs_core.replication.workers.feature_level import FeatureLevelWorker
 from dfs_core.replication.workers.gc import ExpiryWorker
 from dfs_core.replication.workers.mark_out import MarkOutWorker
 from dfs_core.replication.workers.worker import Worker
-from dfs_core.server.api.bucket_config_guard import BucketGuard
+from dfs_core.server.api.bucket_settings import BucketSettings
 from dfs_core.server.api.copy_space import CopySpace
 from dfs_core.server.api.file_transfers import Transfers
 from dfs_core.server.api.key_operations import KeyDescriber, Lookup
 from dfs_core.server.api.object_lock import ObjectLockApi
 from dfs_core.server.api.reservations import SpaceReservations
 from dfs_core.server.api.settings import SharedSettings
+from dfs_core.server.api.version_admission import VersionAdmission
 from dfs_core.server.log_replica import LogReplica
 from dfs_core.server.maintenance.aborted_uploads import AbortedUploads
 from dfs_core.server.maintenance.alerts import Alerts
@@ -84,7 +85,8 @@ class FullParts:
     lookup: Lookup
     describer: KeyDescriber
     levels: FeatureLevels
-    bucket_guard: BucketGuard
+    bucket_settings: BucketSettings
+    version_admission: VersionAdmission
     aborted_uploads: AbortedUploads
     reclaimer: SpaceReclaimer
     reservations: SpaceReservations
@@ -197,7 +199,10 @@ def build_full_parts(
     is_real = environment.network is None  # a simulated node has no TLS, sends no alerts and restores nothing
 
     aborted_uploads = AbortedUploads(context, chunks, SavedLeftovers(local.state), send_report)
-    writer, reader = _build_file_access(replica, chunks, settings, levels, environment.windows, aborted_uploads)
+    later_admission: Forward[VersionAdmission] = Forward("the admission of versions")
+    writer, reader = _build_file_access(
+        replica, chunks, settings, levels, environment.windows, aborted_uploads, later_admission
+    )
     lookup = Lookup(context.consensus, reader)
     describer = KeyDescriber(
         catalog=context.catalog, chunks=chunks, members=context.members, full_nodes_up=partial(_full_nodes_up, context)
@@ -261,6 +266,18 @@ def build_full_parts(
         reclaimer.make_room,
         partial(_aborted_upload_bytes, aborted_uploads, writer),
     )
+    bucket_settings = BucketSettings(context.consensus, reader)
+    object_lock = ObjectLockApi(context, reader=reader, writer=writer, levels=levels)
+    version_admission = VersionAdmission(
+        context,
+        reader=reader,
+        writer=writer,
+        levels=levels,
+        reservations=reservations,
+        settings=bucket_settings,
+        object_lock=object_lock,
+    )
+    later_admission.set(version_admission)
     copy_space = CopySpace(context.catalog, chunks, info.all_reports, reservations.wait_for_space)
     added_copies = AddedCopies(writer, copy_space.check_file)
     expiry = ExpiryWorker(context, reader, lambda: recovery.gc_pause_reason)
@@ -274,12 +291,13 @@ def build_full_parts(
         writer=writer,
         reader=reader,
         copier=FileCopier(reader=reader, writer=writer, added_copies=added_copies, admit=replica.admission.admit),
-        object_lock=ObjectLockApi(context, reader=reader, writer=writer, levels=levels),
+        object_lock=object_lock,
         copy_space=copy_space,
         lookup=lookup,
         describer=describer,
         levels=levels,
-        bucket_guard=BucketGuard(context.consensus, context.catalog, lookup),
+        bucket_settings=bucket_settings,
+        version_admission=version_admission,
         aborted_uploads=aborted_uploads,
         reclaimer=reclaimer,
         reservations=reservations,
@@ -314,6 +332,7 @@ def _build_file_access(
     levels: FeatureLevels,
     windows: WindowSizes,
     aborted_uploads: AbortedUploads,
+    admission: Forward[VersionAdmission],
 ) -> tuple[FileWriter, FileReader]:
     context, keyring = replica.context, replica.keyring
     reader = FileReader(
@@ -333,6 +352,7 @@ def _build_file_access(
         windows=windows,
         leftovers=aborted_uploads,
         compression=Compression(lambda: settings.compress, levels, reader),
+        admit=lambda requests: admission.get().admit(requests),
     )
     return writer, reader
 

@@ -9,13 +9,13 @@ from functools import partial
 from dfs_core.replication.chunks.inventory_checksums import InventoryReports
 from dfs_core.replication.files.version_operations import FileRepairer, KeyRemover
 from dfs_core.server.api.access_keys import AccessApi
+from dfs_core.server.api.bucket_renames import BucketRenames
 from dfs_core.server.api.delta_uploads import BasesApi
 from dfs_core.server.api.dispatch import Dispatcher
 from dfs_core.server.api.file_transfers import FilesApi
 from dfs_core.server.api.folder_moves import FolderMovesApi
 from dfs_core.server.api.forwarding import Forwarding
 from dfs_core.server.api.key_operations import KeysApi
-from dfs_core.server.api.locked_buckets import LockedBuckets
 from dfs_core.server.api.node_names import NamesApi
 from dfs_core.server.api.s3 import S3Api
 from dfs_core.server.api.settings import SettingsApi
@@ -48,7 +48,7 @@ async def build_dispatcher(parts: NodeParts, forwarded: Callable[[], tuple[str, 
         info=info,
         state=local.state,
         clock=context.clock,
-        changes_rules=full.bucket_guard.changes_configuration if full else None,
+        changes_rules=full.bucket_settings.are_changed_by if full else None,
     )
     dispatcher = Dispatcher(
         applied=lambda: local.members.revision,
@@ -95,14 +95,16 @@ async def build_dispatcher(parts: NodeParts, forwarded: Callable[[], tuple[str, 
 def _file_handlers(parts: NodeParts, full: FullParts) -> list[object]:
     """Return a full node's handlers for files, keys and versions."""
     context, writer, reader, lookup, levels = full.context, full.writer, full.reader, full.lookup, full.levels
-    object_lock, locked_buckets = full.object_lock, LockedBuckets(reader)
+    buckets = full.bucket_settings
+    renames = BucketRenames(context, reader=reader, writer=writer, copier=full.copier, levels=levels, settings=buckets)
     folder_moves = FolderMovesApi(
         context,
         writer=writer,
         levels=levels,
         space=full.copy_space,
         running=parts.local.info.moving,
-        locked_buckets=locked_buckets,
+        buckets=buckets,
+        renames=renames,
     )
     return [
         folder_moves,
@@ -117,8 +119,7 @@ def _file_handlers(parts: NodeParts, full: FullParts) -> list[object]:
             transfers=parts.transfers,
             count_bytes=parts.local.info.count_bytes,
             levels=levels,
-            reservations=full.reservations,
-            object_lock=object_lock,
+            admission=full.version_admission,
         ),
         KeysApi(
             context,
@@ -126,10 +127,10 @@ def _file_handlers(parts: NodeParts, full: FullParts) -> list[object]:
             copier=full.copier,
             remover=KeyRemover(context, writer),
             describer=full.describer,
-            lock_new=object_lock.lock_new,
             moving_file=folder_moves.moving_file,
             levels=levels,
-            locked_buckets=locked_buckets,
+            buckets=buckets,
+            renames=renames,
         ),
         S3Api(
             context,
@@ -138,7 +139,9 @@ def _file_handlers(parts: NodeParts, full: FullParts) -> list[object]:
             writer=writer,
             transfers=parts.transfers,
             levels=levels,
-            object_lock=object_lock,
+            object_lock=full.object_lock,
+            buckets=buckets,
+            renames=renames,
         ),
         VersionRepairApi(
             context,

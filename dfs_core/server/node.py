@@ -209,12 +209,8 @@ class Node:
         """
         writer, token, wall_ns = self.full.writer, self._environment.token, int(self._clock.wall() * 1e9)
         request = UploadRequest(check_key(key), VersionId(token(VersionId.size)), len(data), wall_ns, MODE_DEFAULT)
-        copies = await writer.chunks.target_copies.for_keys([request.key])
-        needed = writer.write_quorum(request, copies)
-        with self.full.reservations.for_upload(BytesSource(data), request, needed, copies) as source:
-            stored = await writer.store(request, source, source.track_progress(lambda *_: None))
-        await self.full.object_lock.lock_new(stored)
-        return stored
+        async with self.full.version_admission.reserve(request, BytesSource(data)) as source:
+            return await writer.store(request, source, source.track_progress(lambda *_: None))
 
     async def retrieve(self, key: str, *, version: int = 0) -> bytes:
         """Return the content of `key`, verified against its hash. `version` 0 means the current version.

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from dfs_core.errors import NoMajority
-from dfs_core.server.api.key_operations import catch_up_with_retries
+from dfs_core.server.api.catching_up import catch_up_with_retries
 from tests.simulation.cluster import NodeDied, SimCluster
 from tests.simulation.loop import OWNER, Deadlock, Livelock, RealWorldRefused, VirtualLoop
 from tests.simulation.scenarios import run_scenario

@@ -44,15 +44,20 @@ class KeptVersions:
         self.versions.append(msgspec.structs.replace(entry, attributes=attributes, log_ms=self.now_ms))
         return self.versions[-1]
 
-    async def store(self, key: str, data: bytes, *, attributes: Any = None, expects: int = -1, **__: Any) -> KeyEntry:
+    def _with_lock(self, entry: KeyEntry, lock: Any) -> KeyEntry:
+        if lock is not None:
+            self.locks[entry.version] = LockFound(lock.mode.strip("-"), lock.until_ms, lock.hold)
+        return entry
+
+    async def store(self, key: str, data: bytes, *, attributes: Any = None, expects: int = -1, **more: Any) -> KeyEntry:
         await asyncio.sleep(0)
-        return self._add(key, dict(attributes or {}), expects, size=len(data))
+        return self._with_lock(self._add(key, dict(attributes or {}), expects, size=len(data)), more.get("lock"))
 
     async def store_stream(self, blocks: AsyncIterator[bytes], key: str, **known: Any) -> KeyEntry:
         return await self.store(key, b"".join([block async for block in blocks]), **known)
 
-    async def compose(self, key: str, _: Any, *, attributes: Any, expects: int = -1, **__: Any) -> KeyEntry:
-        return self._add(key, attributes, expects)
+    async def compose(self, key: str, _: Any, *, attributes: Any, expects: int = -1, **more: Any) -> KeyEntry:
+        return self._with_lock(self._add(key, attributes, expects), more.get("lock"))
 
     async def mark_removed(self, key: str, expects: int = -1) -> None:
         self._add(key, {}, expects, removed=True)
@@ -66,7 +71,7 @@ class KeptVersions:
             await self.mark_removed(key)
         return SimpleNamespace(removed=removed)
 
-    async def forget(self, key: str, version: int, *, bypass: bool = False) -> None:
+    async def forget(self, key: str, version: int, *, bypass: bool = False, **_: Any) -> None:
         lock = await self.find_lock(version)
         if lock.hold or (lock.mode and not (bypass and lock.mode == "governance")):
             raise Refused("locked", "it is locked")
@@ -90,15 +95,11 @@ class KeptVersions:
     async def find(self, key: str, **_: Any) -> tuple[KeyEntry, bytes]:
         return (await self.stat(key)).entry, b""
 
-    async def page_history(self, key: str, before: int = 0, limit: int = 1000, hashes: bool = False) -> VersionPage:
+    async def page_history(self, key: str, before: int = 0, limit: int = 1000, **_: Any) -> VersionPage:
         found = [entry for entry in self._of(key) if not before or entry.version < before]
         if not found:
             raise KeyNotFound(key)
         return VersionPage(found[:limit], 0, stale=False)
-
-    async def history(self, key: str, *, follow: bool) -> AsyncIterator[KeyEntry]:
-        for entry in self._of(key):
-            yield entry
 
     async def list_level(self, prefix, delimiter, after, limit, removed, **_):
         newest = {entry.key: entry for entry in self.versions if entry.key.startswith(prefix)}

@@ -71,8 +71,9 @@ kinds of sender, and then the requests that only these senders may make. The kin
 - An operator is a client on another machine. An operator has one of the permissions `read`, `store` and `manage`. The
   permission `store` includes `read`, and `manage` includes both of the others.
 
-An operator needs `manage` to delete anything permanently. It also needs `manage` to change, move or remove the
-configuration of an S3 bucket, such as the bucket's policy.
+An operator needs `manage` to delete anything permanently. It also needs `manage` to change the
+[settings of an S3 bucket](s3-compatibility.md#settings-of-a-bucket), and to rename, remove or restore a bucket that
+has settings.
 
 On the [system node](../services.md#who-may-use-the-system-node), root and the members of the group `dfs` count as
 `local` too. A member of that group can therefore read, change and purge every file of the cluster, manage the nodes and

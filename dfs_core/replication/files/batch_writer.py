@@ -75,6 +75,8 @@ async def write_batch(writer: FileWriter, files: Sequence[NewFile]) -> list[File
 
     Errors that affect the whole batch are raised instead of returned: NotEnoughCopies, NoMajority and OutcomeUnknown.
     """
+    admitted = await writer.admit([file.request for file in files])
+    files = [file._replace(request=request) for file, request in zip(files, admitted, strict=True)]
     file_batch = _FileBatch(writer, files)
     size = sum(file.request.size for file in files)
     copies = await writer.chunks.target_copies.for_keys([file.request.key for file in files])
@@ -231,6 +233,8 @@ class _FileBatch:
                 outcome = await self._writer.commit_references(
                     commit, partial(self._batch.resend, sealed_file.addresses)
                 )
+            if sealed_file.request.committed is not None and not outcome.reason:
+                await sealed_file.request.committed(outcome.version)
         except DfsError as error:
             return error
         if outcome.reason:

@@ -16,6 +16,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import aclosing
+from dataclasses import replace
 from functools import partial
 from typing import NamedTuple
 
@@ -80,7 +81,15 @@ class FileCopier:
         those of `FileWriter.store`.
         """
         version = source.version
-        request = UploadRequest(target, version_id, version.size, version.mtime_ns, version.mode)
+        request = UploadRequest(
+            target,
+            version_id,
+            version.size,
+            version.mtime_ns,
+            version.mode,
+            attributes=lambda: source.head.attributes,
+            source=version,
+        )
 
         def with_source(commit: Commit) -> Commit:
             return msgspec.structs.replace(
@@ -139,7 +148,8 @@ class FileCopier:
         self, request: UploadRequest, head: Head, sources: Sequence[OpenVersion], change: Callable[[Commit], Commit]
     ) -> FileStored:
         """Commit a new version that reuses the chunks of `sources`. `change` may modify the commit command first."""
-        epoch, chunks = self._writer.epoch, 0
+        (request,) = await self._writer.admit([request])
+        head, epoch, chunks = replace(head, attributes=request.attributes()), self._writer.epoch, 0
         raised = await self._added_copies.raised_to([source.version for source in sources], request.key)
         if raised:
             await self._added_copies.check_space([source.version for source in sources], request.key, raised)
@@ -169,6 +179,8 @@ class FileCopier:
             raise
         finally:
             self._writer.chunks.pins.unpin(pin_owner)
+        if request.committed is not None:
+            await request.committed(outcome.version)
         return FileStored(
             key=request.key,
             version=outcome.version,

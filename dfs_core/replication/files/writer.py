@@ -67,6 +67,7 @@ from dfs_core.limits import (
     UPLOADS_WINDOW_BYTES,
 )
 from dfs_core.model.chunking import pad
+from dfs_core.model.file_version import Version
 from dfs_core.model.ids import Address, VersionId, split_addresses
 from dfs_core.model.manifest import Attributes, ChunkRef, Head, Page, encode_head, encode_page
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager
@@ -120,7 +121,10 @@ class UploadRequest:
     - `expects` is the version number that the key must currently have: 0 if it must not exist, -1 for no condition.
     - `attributes()` is called at the end of the stream. Attributes require the feature level LEVEL_S3.
     - `content_hash` is used only by `FileCopier.compose`, and is empty unless the client knows the hash.
-    - `lock` is the Object Lock of the new version. It requires the feature level LEVEL_LOCKED_COMMITS.
+    - `lock` is the Object Lock of the new version.
+    - `source` is the version of which the new one is a copy with the same attributes.
+    - `is_from_older_client` says that the client's protocol is older than NODE_LOCKS_PROTOCOL.
+    - `committed` is called with the number of the new version, before the client gets it.
     """
 
     key: str
@@ -134,6 +138,12 @@ class UploadRequest:
     attributes: Callable[[], Attributes] = tuple
     content_hash: bytes = b""
     lock: VersionLock | None = None
+    source: Version | None = None
+    is_from_older_client: bool = False
+    committed: Callable[[int], Awaitable[None]] | None = None
+
+
+Admit = Callable[[Sequence[UploadRequest]], Awaitable[Sequence[UploadRequest]]]
 
 
 class Leftovers(Protocol):
@@ -412,6 +422,7 @@ class FileWriter:
         windows: WindowSizes | None = None,
         leftovers: Leftovers | None = None,
         compression: Compression | None = None,
+        admit: Admit | None = None,
     ) -> None:
         """Create the writer of a full node.
 
@@ -420,7 +431,9 @@ class FileWriter:
         - `chunk_bytes()` returns the configured chunk size for new files.
         - `leftovers` deletes chunks of failed uploads, which were never part of a file.
         - Without `compression`, all chunks are stored uncompressed.
+        - `admit` decides the attributes, modes and locks of new versions.
         """
+        self._admit = admit
         self._leftovers, self.compression = leftovers, compression
         self._context, self._secrets, self._durable_copies = context, secrets, durable_copies
         self.consensus, self.chunks, self.chunk_bytes = context.consensus, chunks, chunk_bytes
@@ -452,6 +465,7 @@ class FileWriter:
             check_size(request, length)
             content = bytes(first[:length])
             progress(length, frozenset(), 0)
+            (request,) = await self.admit([request])
             head = Head(chunk_bytes, length, blake3(content).digest(), content, request.attributes())
             return await self._commit(request, epoch, head, [], 0, None)
         copies = await self.chunks.target_copies.for_keys([request.key])
@@ -462,14 +476,19 @@ class FileWriter:
         upload = Upload(self, request, epoch, chunk_bytes, progress, copies, encoder)
         try:
             await upload.read_stream(first, length, source)
-            head = Head(chunk_bytes, upload.size, upload.content_hash(), None, request.attributes())
             last_page = await upload.last_page()
+            (request,) = await self.admit([request])
+            head = Head(chunk_bytes, upload.size, upload.content_hash(), None, request.attributes())
             stored = await self._commit(request, epoch, head, [last_page], last_page.number, upload)
         except BaseException as error:
             await upload.abort(error)
             raise
         upload.finish()
         return stored
+
+    async def admit(self, requests: Sequence[UploadRequest]) -> Sequence[UploadRequest]:
+        """Return the requests from which the commits must be built. Call this once their content has arrived."""
+        return await self._admit(requests) if self._admit else requests
 
     def chunk_size_for(self, size: int) -> int:
         """Return the chunk size for a new file of `size` bytes (-1 if unknown).
@@ -507,6 +526,8 @@ class FileWriter:
         as_of = upload.as_of if upload else self.chunks.fence.newest
         command = self.make_commit(request, epoch, head, pages, page_count, as_of)
         outcome = await (self.commit_references(command, upload.recount_last_page) if upload else self.propose(command))
+        if request.committed is not None:
+            await request.committed(outcome.version)
         return self.make_result(request, head, outcome, upload.stats if upload else SendStats())
 
     def make_result(self, request: UploadRequest, head: Head, outcome: Outcome, stats: SendStats) -> FileStored:

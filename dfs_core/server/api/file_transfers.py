@@ -74,8 +74,7 @@ from dfs_core.server.api.delta_downloads import DeltaTarget
 from dfs_core.server.api.delta_uploads import DeltaSource, rebuild_batch
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.key_operations import KeyDescriber, Lookup
-from dfs_core.server.api.object_lock import ObjectLockApi
-from dfs_core.server.api.reservations import SpaceReservations
+from dfs_core.server.api.version_admission import VersionAdmission, is_older_client
 from dfs_core.transport.exchange import Exchange
 from dfs_core.transport.fd_passing import OFFSET_BYTES, TOKEN_BYTES, PassedFile, PassedFiles
 from dfs_core.util.rate_estimator import Rate
@@ -424,14 +423,13 @@ class FilesApi(DownloadApi):
         transfers: Transfers,
         count_bytes: Callable[[int, int], None],
         levels: FeatureLevels,
-        reservations: SpaceReservations,
-        object_lock: ObjectLockApi,
+        admission: VersionAdmission,
     ) -> None:
         """`count_bytes(uploaded, downloaded)` updates the node's byte counters."""
         super().__init__(
             reader=reader, lookup=lookup, describer=describer, transfers=transfers, count_bytes=count_bytes
         )
-        self._reservations, self._object_lock = reservations, object_lock
+        self._admission = admission
         self._consensus, self._token, self._writer, self._levels = context.consensus, context.token, writer, levels
         self._batcher, self._buffers = UploadBatcher(writer), BufferPool()
         self._attributes: dict[bytes, Attributes] = {}  # the attributes of uploads in progress, by upload id
@@ -479,18 +477,18 @@ class FilesApi(DownloadApi):
             mode=stored_mode(request.mode),
             min_copies=request.min_copies,
             confirm=confirm,
+            is_from_older_client=is_older_client(exchange),
         )
         if isinstance(request, StoreFileWith):
-            lock = await self._object_lock.lock_for_commit(request.lock)
-            store = replace(store, expects=request.expects, attributes=lambda: self._attributes[request.id], lock=lock)
+            store = replace(
+                store, expects=request.expects, attributes=lambda: self._attributes[request.id], lock=request.lock
+            )
         cancelled = f"the upload of {store.key!r} was cancelled; nothing was stored"
-        async with self._transfers.running("store", store.key, store.size, exchange, cancelled) as transfer:
-            copies = await self._writer.chunks.target_copies.for_keys([store.key])
-            needed = self._writer.write_quorum(store, copies)
-            with self._reservations.for_upload(source, store, needed, copies) as reserved:
-                stored = await self._batcher.store(store, reserved, reserved.track_progress(transfer.moved))
-                if not store.attributes() and store.lock is None:
-                    await self._object_lock.lock_new(stored)
+        async with (
+            self._transfers.running("store", store.key, store.size, exchange, cancelled) as transfer,
+            self._admission.reserve(store, source) as reserved,
+        ):
+            stored = await self._batcher.store(store, reserved, reserved.track_progress(transfer.moved))
         self._count_bytes(stored.size, 0)
         await exchange.respond(stored)
 
@@ -539,29 +537,20 @@ class FilesApi(DownloadApi):
         self, exchange: Exchange, files: Sequence[SmallFile], sizes: Sequence[int], contents: Sequence[memoryview]
     ) -> FilesStored:
         """Store a batch of small files. The batch is listed as one transfer, named after the files' common folder."""
-        results = [*map(_store_request, files, sizes)]
+        results = [_store_request(file, size, exchange) for file, size in zip(files, sizes, strict=True)]
         if any(file.attributes for file in files):
             await self._levels.require(LEVEL_S3)
         size = sum(sizes)
         key = _folder_of([file.key for file in files])
         async with self._transfers.running("store", key, size, exchange, "the upload was cancelled") as transfer:
-            chunks = [part[:length] for part, length in zip(contents, sizes, strict=True) if length > INLINE_BYTES_MAX]
-            copies = await self._writer.chunks.target_copies.for_keys([file.key for file in files]) if chunks else 0
             valid = [
                 NewFile(one, content, transfer.moved)
                 for one, content in zip(results, contents, strict=True)
                 if isinstance(one, UploadRequest)
             ]
-            async with self._reservations.for_batch(chunks, self._writer.write_quorum(copies=copies), copies):
-                results_of_valid = await self._store_valid(valid) if valid else ()
-            await self._object_lock.lock_new(
-                *(
-                    result
-                    for file, result in zip(valid, results_of_valid, strict=True)
-                    if isinstance(result, FileStored) and not file.request.attributes()
-                )
-            )
-            stored = iter(results_of_valid)
+            exact = (part[:length] for part, length in zip(contents, sizes, strict=True))
+            async with self._admission.reserve_batch([file.key for file in files], exact):
+                stored = iter(await self._store_valid(valid) if valid else ())
         self._count_bytes(size, 0)
         outcomes = [_outcome(next(stored) if isinstance(one, UploadRequest) else one) for one in results]
         return FilesStored(outcomes, self._writer.log_copies)
@@ -590,7 +579,7 @@ class FilesApi(DownloadApi):
         await exchange.respond(StoreSettled(stored=not outcome.reason, version=outcome.version))
 
 
-def _store_request(file: SmallFile, size: int) -> UploadRequest | InvalidInput:
+def _store_request(file: SmallFile, size: int, exchange: Exchange) -> UploadRequest | InvalidInput:
     try:
         attributes = attributes_of(file.attributes)
         return UploadRequest(
@@ -601,6 +590,7 @@ def _store_request(file: SmallFile, size: int) -> UploadRequest | InvalidInput:
             mode=stored_mode(file.mode),
             expects=file.expects,
             attributes=lambda: attributes,
+            is_from_older_client=is_older_client(exchange),
         )
     except InvalidInput as error:
         return error

@@ -24,10 +24,11 @@ from dfs_core.model.layout import LEVEL_FOLDER_MOVES
 from dfs_core.replication.files.writer import FileWriter, refusal_error
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
+from dfs_core.server.api.bucket_renames import BucketRenames
+from dfs_core.server.api.bucket_settings import BucketSettings
+from dfs_core.server.api.catching_up import catch_up_or_fail
 from dfs_core.server.api.copy_space import CopySpace
 from dfs_core.server.api.dispatch import answers
-from dfs_core.server.api.key_operations import catch_up_or_fail
-from dfs_core.server.api.locked_buckets import LockedBuckets
 from dfs_core.server.api.unfinished_moves import MOVES_MAX, move_id
 from dfs_core.transport.exchange import Exchange
 
@@ -46,12 +47,13 @@ class FolderMovesApi:
         levels: FeatureLevels,
         space: CopySpace,
         running: list[str],
-        locked_buckets: LockedBuckets,
+        buckets: BucketSettings,
+        renames: BucketRenames,
     ) -> None:
         """`running` receives the `move_id` of each move that a client of this node is carrying out."""
         self._context, self._catalog, self._writer = context, context.catalog, writer
         self._levels, self._space, self._running = levels, space, running
-        self._locked_buckets = locked_buckets
+        self._buckets, self._renames = buckets, renames
 
     @answers(AnnounceFolderMove)
     async def _announce(self, exchange: Exchange, request: AnnounceFolderMove) -> None:
@@ -69,7 +71,7 @@ class FolderMovesApi:
         check_folders(source, target)
         await catch_up_or_fail(self._context.consensus)
         if request.move:
-            await self._locked_buckets.check_removal([f"{source}/{FOLDER_PART}"])
+            await self._buckets.check_unlocked(source)
         before = await asyncio.to_thread(self._numbers)
         moved = _at_or_below(before, source) if request.move else []
         carried = await asyncio.to_thread(self._carried, before, moved, source, target)
@@ -83,12 +85,15 @@ class FolderMovesApi:
             )
             commands.append(BeginMove(self._writer.command_id(), source, target, by.digest, wall_ms))
         await self._propose(commands)
+        if request.move:
+            await self._renames.begin(source, target)
 
     @answers(EndFolderMove)
     async def _end(self, _: Exchange, request: EndFolderMove) -> None:
         source, target = request.source, request.target
         check_folders(source, target)
         await catch_up_or_fail(self._context.consensus)
+        await self._renames.end(source, target, give_up=request.give_up)
         left = await asyncio.to_thread(self._catalog.names, f"{source}/", "", 1)
         if left and not request.give_up:
             raise Refused("unfinished", f"{left[0]!r} is still in the old folder")

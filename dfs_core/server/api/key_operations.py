@@ -7,7 +7,7 @@ import contextlib
 import sys
 from bisect import bisect_right
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 from functools import partial
 from heapq import nlargest
@@ -28,7 +28,6 @@ from dfs_core.encoding.admin_messages import (
 from dfs_core.encoding.control_messages import (
     ChunkHolders,
     CopyKey,
-    FileStored,
     FindKeys,
     GetHistory,
     KeyDetail,
@@ -47,7 +46,6 @@ from dfs_core.encoding.trash_messages import DeletedEntry, DeletedPage, ListDele
 from dfs_core.errors import DfsError, IntegrityError, InvalidInput, KeyNotFound, StoreFull, VersionNotFound
 from dfs_core.limits import (
     CHUNKS_LISTED_MAX,
-    COMMIT_TIMEOUT_S,
     KEY_BYTES_MAX,
     LARGE_HEAD_BYTES_MAX,
     LIST_PAGE_MAX,
@@ -55,6 +53,7 @@ from dfs_core.limits import (
     METADATA_OPS_IN_FLIGHT,
     PURGE_NAMES_MAX,
 )
+from dfs_core.model.bucket_settings import bucket_of_entry
 from dfs_core.model.file_version import Version
 from dfs_core.model.ids import (
     FOLDER_PART,
@@ -68,18 +67,20 @@ from dfs_core.model.ids import (
     normal_forms,
     split_addresses,
 )
-from dfs_core.model.imported_keys import keeping_admitted_keys
 from dfs_core.model.layout import LEVEL_MOVES
-from dfs_core.model.manifest import Head, attributes_of
-from dfs_core.model.object_acl import attributes_of_copy, has_public_acl
+from dfs_core.model.manifest import Head
+from dfs_core.model.object_acl import has_public_acl
 from dfs_core.model.placement import holders
 from dfs_core.replication.files.reader import FileReader, OpenVersion
+from dfs_core.replication.files.stored_buckets import StoredBuckets
 from dfs_core.replication.files.version_operations import FileCopier, KeyRemover
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.member_list import MemberList
 from dfs_core.replication.log.node_context import FullContext
+from dfs_core.server.api.bucket_renames import BucketRenames
+from dfs_core.server.api.bucket_settings import BucketSettings
+from dfs_core.server.api.catching_up import LogProgress, catch_up_or_fail, catch_up_with_retries
 from dfs_core.server.api.dispatch import answers
-from dfs_core.server.api.locked_buckets import LockedBuckets
 from dfs_core.store.blocking_io import InlineRunner
 from dfs_core.transport.exchange import Exchange
 from dfs_core.util.batcher import Batcher
@@ -94,13 +95,6 @@ PAGES_PER_READ = 16
 UNKNOWN = -1
 
 RETRY_WINDOW_S = 600  # a client retries an unanswered request for a few minutes at most
-
-
-class LogProgress(Protocol):
-    """The methods of `Consensus` that a reader needs in order to catch up with the log."""
-
-    async def catch_up(self, *, leader_wait_s: float = ...) -> bool: ...
-    def no_majority(self) -> DfsError: ...
 
 
 class Holders(Protocol):
@@ -325,33 +319,18 @@ class Lookup:
             for other in others:
                 with contextlib.suppress(KeyNotFound, VersionNotFound):
                     return await self._reader.find(other, version, stale=stale)
+            if version:
+                for row in await asyncio.to_thread(self._under_former_name, first, version):
+                    return await self._reader.find(row.key, row.number, stale=stale)
             raise
 
+    def _under_former_name(self, key: str, number: int) -> list[Version]:
+        return StoredBuckets(self._reader).history(key).with_stand_ins(number)[:1]
 
-_ATTEMPT_TIMEOUTS_S = (1.0, 1.0, 2.0, 4.0)  # one for each ReadIndex attempt; they add up to COMMIT_TIMEOUT_S
-
-
-async def catch_up_with_retries(log: LogProgress) -> bool:
-    """Catch up with the log, waiting for a leader for up to the commit timeout. Returns False if none responds.
-
-    A leader that has lost power or its network never responds, so the request is retried. The timeout grows with each
-    attempt, because the leader may merely have a high latency.
-    """
-    with contextlib.suppress(TimeoutError):
-        async with asyncio.timeout(COMMIT_TIMEOUT_S):
-            for timeout_s in _ATTEMPT_TIMEOUTS_S:
-                if await log.catch_up(leader_wait_s=timeout_s):
-                    return True
-    return False
-
-
-async def catch_up_or_fail(log: LogProgress) -> None:
-    """Catch up with the log before a write, waiting for a leader for up to the commit timeout.
-
-    Raises NoMajority if no leader confirms the commit index, in which case this node's catalog may be stale.
-    """
-    if not await catch_up_with_retries(log):
-        raise log.no_majority()
+    def bucket_history(self, key: str, limit: int, before: int = 0, *, heads: bool = False) -> list[Version]:
+        """Return the versions of `key` under all names of its bucket, newest first. Does blocking I/O."""
+        rows = StoredBuckets(self._reader).history(key, heads=heads).rows
+        return [row for row in rows if not 0 < before <= row.number][:limit]
 
 
 PAGE_BYTES_MAX = MESSAGE_BYTES_MAX // 2
@@ -555,8 +534,10 @@ class KeyListings:
             raise InvalidInput("a version number must be at least 1")
         stale = not await self._log.catch_up()
         key = await asyncio.to_thread(known_normal_form, key, self._catalog.newest)
-        query = partial(self._catalog.file_history if request.follow else self._catalog.history, heads=request.hashes)
-        found = await asyncio.to_thread(query, key, request.limit, request.before)
+        query = self._catalog.file_history if request.follow else self._catalog.history
+        if request.in_bucket:
+            query = self._lookup.bucket_history
+        found = await asyncio.to_thread(query, key, request.limit, request.before, heads=request.hashes)
         if not found and not request.before:
             raise KeyNotFound(key).set_stale(stale)
         versions, more = _page_of(found, request.limit, {})
@@ -565,6 +546,8 @@ class KeyListings:
             if request.hashes
             else [*map(self._describer.entry, versions)]
         )
+        if request.in_bucket:
+            entries = [msgspec.structs.replace(entry, key=key) for entry in entries]
         await exchange.respond(VersionPage(entries, versions[-1].number if more else 0, stale))
 
     @answers(ListDeleted)
@@ -611,20 +594,16 @@ class KeysApi(KeyListings):
         copier: FileCopier,
         remover: KeyRemover,
         describer: KeyDescriber,
-        lock_new: Callable[[FileStored], Awaitable[None]],
         moving_file: Callable[[str, str], contextlib.AbstractAsyncContextManager[None]],
         levels: FeatureLevels,
-        locked_buckets: LockedBuckets,
+        buckets: BucketSettings,
+        renames: BucketRenames,
     ) -> None:
-        """`lock_new(stored)` applies the bucket's default Object Lock retention to a new version.
-
-        `moving_file` is the method of `FolderMovesApi` that moves a file's own number of copies with it.
-        """
+        """`moving_file` is the method of `FolderMovesApi` that moves a file's own number of copies with it."""
         super().__init__(log=context.consensus, catalog=context.catalog, lookup=lookup, describer=describer)
         self._copier, self._remover, self._token = copier, remover, context.token
-        self._lock_new, self._moving_file, self._levels = lock_new, moving_file, levels
-        self._locked_buckets = locked_buckets
-        self._newest_two = Batcher[str, list[Version]](lambda keys: self._inline.run(self._catalog.newest_two, keys))
+        self._moving_file, self._levels = moving_file, levels
+        self._buckets, self._renames = buckets, renames
 
     @answers(RemoveKeys)
     async def _remove_keys(self, exchange: Exchange, request: RemoveKeys) -> None:
@@ -640,8 +619,7 @@ class KeysApi(KeyListings):
                     missing.append(key)
         else:
             found, missing = [await self._to_remove(key) for key in keys], []
-        found = list(dict.fromkeys(found))
-        await self._locked_buckets.check_removal(found)
+        found = await self._buckets.removable(list(dict.fromkeys(found)))
         if not request.purge:
             removed, absent = await self._remover.remove(found)
             await exchange.respond(KeysRemoved(removed, missing + absent))
@@ -692,21 +670,6 @@ class KeysApi(KeyListings):
         cluster = self._catalog.cluster()
         return max(cluster.log_ms - 1000 * RETRY_WINDOW_S, 0) if cluster else 0
 
-    async def _with_access_of_copy(self, source: OpenVersion, target: str) -> OpenVersion:
-        """Return `source` with the attributes that grant S3 access adjusted for a copy under the key `target`."""
-        newest = await self._newest_two.submit(target)
-        if not newest and not source.head.attributes:
-            return source
-        last = next((version for version in newest if not version.removed), None)
-        replaced: dict[str, str] = {}
-        with contextlib.suppress(IntegrityError):  # it must be possible to replace a damaged version
-            replaced = dict(self._lookup.head_of(last).attributes) if last else {}
-        exists = last is not None and last is newest[0]
-        same_file = exists and source.version.key == target
-        copied = attributes_of_copy(dict(source.head.attributes), replaced, same_file=same_file)
-        attributes = attributes_of(keeping_admitted_keys(copied, replaced if exists else {}))
-        return replace(source, head=replace(source.head, attributes=attributes))
-
     @answers(CopyKey)
     async def _copy_key(self, exchange: Exchange, request: CopyKey) -> None:
         target = check_key(request.target)
@@ -718,16 +681,19 @@ class KeysApi(KeyListings):
             raise KeyNotFound(request.source)
         if request.version and has_public_acl(dict(opened.head.attributes)):
             await catch_up_or_fail(self._log)  # the target may just have been made private
-        opened = await self._with_access_of_copy(opened, target)
         if request.move and opened.version.key == target:
             raise InvalidInput(f"nothing to move: the source key is already called {target!r}")
-        if request.move:
-            await self._locked_buckets.check_removal([opened.version.key])
-        if request.move and not is_hidden(target):
+        source, move, expects = opened.version.key, request.move, request.expects
+        if move and (bucket := bucket_of_entry(source)):
+            move = bool(await self._buckets.removable([source]))  # or the end of the folder's move removes it
+            if new_name := bucket_of_entry(target):
+                await self._renames.begin(bucket, new_name)
+                if await self._renames.is_rename(bucket, new_name):
+                    expects = -1  # the rename has created the target
+        if move and not is_hidden(target):
             await self._levels.raise_if_supported(LEVEL_MOVES)
-        async with self._moving_file(opened.version.key, target) if request.move else contextlib.nullcontext():
-            stored = await self._copier.copy(opened, target, version_id, move=request.move, expects=request.expects)
-        await self._lock_new(stored)
+        async with self._moving_file(source, target) if move else contextlib.nullcontext():
+            stored = await self._copier.copy(opened, target, version_id, move=move, expects=expects)
         await exchange.respond(stored)
 
 

@@ -26,10 +26,13 @@ from dfs_core.replication.files.version_operations import FileCopier
 from dfs_core.replication.files.writer import FileWriter, UploadRequest
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
+from dfs_core.server.api.bucket_renames import BucketRenames
+from dfs_core.server.api.bucket_settings import BucketSettings
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.file_transfers import Transfers
 from dfs_core.server.api.key_operations import Lookup
 from dfs_core.server.api.object_lock import ObjectLockApi
+from dfs_core.server.api.version_admission import is_older_client
 from dfs_core.transport.exchange import Exchange
 
 
@@ -46,7 +49,10 @@ class S3Api:
         transfers: Transfers,
         levels: FeatureLevels,
         object_lock: ObjectLockApi,
+        buckets: BucketSettings,
+        renames: BucketRenames,
     ) -> None:
+        self._buckets, self._renames = buckets, renames
         self._catalog, self._clock, self._object_lock = context.catalog, context.clock, object_lock
         self._lookup, self._copier, self._writer = lookup, copier, writer
         self._transfers, self._levels = transfers, levels
@@ -60,6 +66,8 @@ class S3Api:
         if attributes or len(request.parts) > 1:
             await self._levels.require(LEVEL_S3)
         sources = await self._lookup.find_all([(part.key, part.version) for part in request.parts])
+        first = sources[0]
+        is_restore = len(sources) == 1 and request.parts[0].key == key and first.head.attributes == attributes
         store = UploadRequest(
             key=key,
             version_id=version_id,
@@ -69,7 +77,9 @@ class S3Api:
             expects=request.expects,
             attributes=lambda: attributes,
             content_hash=request.hash,
-            lock=await self._object_lock.lock_for_commit(request.lock),
+            lock=request.lock,
+            source=first.version if is_restore else None,
+            is_from_older_client=is_older_client(exchange),
         )
         cancelled = f"assembling {key!r} from its parts was cancelled; nothing was stored"
         is_copy = len(request.parts) == 1  # a plain copy moves no data, so it is not listed as a transfer
@@ -81,10 +91,9 @@ class S3Api:
     @answers(MarkKeyRemoved)
     async def _mark_removed(self, exchange: Exchange, request: MarkKeyRemoved) -> None:
         await self._levels.require(LEVEL_OBJECT_LOCK)
-        wall_ms = int(self._clock.wall() * 1000)
-        await self._writer.propose(
-            MarkRemoved(self._writer.command_id(), check_key(request.key), wall_ms, request.expects)
-        )
+        for key in await self._buckets.removable([check_key(request.key)]):
+            wall_ms = int(self._clock.wall() * 1000)
+            await self._writer.propose(MarkRemoved(self._writer.command_id(), key, wall_ms, request.expects))
 
     @answers(FindLock)
     async def _find_lock(self, exchange: Exchange, request: FindLock) -> None:
@@ -92,14 +101,18 @@ class S3Api:
 
     @answers(LockKeyVersion)
     async def _lock_version(self, exchange: Exchange, request: LockKeyVersion) -> None:
-        await self._object_lock.lock(request)
+        await self._object_lock.lock(request, is_from_older_client=is_older_client(exchange))
 
     @answers(ForgetVersion)
     async def _forget_version(self, exchange: Exchange, request: ForgetVersion) -> None:
         await self._levels.require(LEVEL_S3)
-        command = EndVersion(self._writer.command_id(), check_key(request.key), request.version, request.bypass)
+        key, number = check_key(request.key), request.version
+        await self._buckets.check_deletion(key, number)
         try:
-            await self._writer.propose(command)
+            if request.in_bucket:
+                await self._renames.delete_version(key, number, bypass=request.bypass)
+            else:
+                await self._writer.propose(EndVersion(self._writer.command_id(), key, number, request.bypass))
         except Refused as error:
             if error.reason == "missing":
                 raise VersionNotFound(request.key, request.version) from error

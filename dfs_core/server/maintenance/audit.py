@@ -20,8 +20,8 @@ from dfs_core.replication.chunks.inventory_checksums import InventoryReports
 from dfs_core.replication.files.under_replicated import under_replicated_versions
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.workers.audit import Audit, RepairNotices
+from dfs_core.server.api.catching_up import catch_up_or_fail
 from dfs_core.server.api.dispatch import answers
-from dfs_core.server.api.key_operations import catch_up_or_fail
 from dfs_core.server.maintenance.chunk_worker_setup import ChunkService
 from dfs_core.server.maintenance.follower_lag import FollowerLag
 from dfs_core.server.maintenance.health import HealthSharer

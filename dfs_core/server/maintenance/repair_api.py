@@ -30,8 +30,9 @@ from dfs_core.replication.files.version_operations import FileRepairer
 from dfs_core.replication.log.node_context import FullContext, NodeContext
 from dfs_core.replication.workers.scrub import Scrub
 from dfs_core.replication.workers.worker import WorkerPool
+from dfs_core.server.api.catching_up import catch_up_or_fail
 from dfs_core.server.api.dispatch import answers
-from dfs_core.server.api.key_operations import KeyDescriber, Lookup, catch_up_or_fail
+from dfs_core.server.api.key_operations import KeyDescriber, Lookup
 from dfs_core.transport.exchange import Exchange
 
 HURRY_TIMEOUT_S = 5.0

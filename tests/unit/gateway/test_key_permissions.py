@@ -204,9 +204,9 @@ async def test_an_imported_key_can_do_nothing_in_a_folder_that_no_s3_client_crea
 async def test_a_bucket_admits_imported_keys_until_it_is_renamed_or_deleted_and_its_copy_does_not(store, ask, answer):
     made, moved = f"made/{FOLDER_PART}", f"moved/{FOLDER_PART}"
     assert await ask("PUT", "/made?versioning", VERSIONED) == await ask("PUT", "/other") == 200
+    attributes = (await store.stat(made)).entry.attributes
     await store.copy(made, f"one/{FOLDER_PART}")
     await store.copy(f"other/{FOLDER_PART}", made)
-    attributes = (await store.stat(made)).entry.attributes
     await store.store(f"two/{FOLDER_PART}", b"", attributes=attributes)  # a copy by a node of release 0.9.0
     await store.store(made, b"", mode=0o700)
     assert await buckets_of(answer, "anna") == ["made", "other"]
@@ -214,6 +214,6 @@ async def test_a_bucket_admits_imported_keys_until_it_is_renamed_or_deleted_and_
     await store.move(f"other/{FOLDER_PART}", moved)
     await store.store("other/private", b"x")
     await store.move(moved, f"other/{FOLDER_PART}")
-    await store.remove(made)
+    await store.remove("made", prefix=True)
     await store.store(made, b"", mode=0o700)
     assert await buckets_of(answer, "anna") == []

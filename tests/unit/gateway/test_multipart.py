@@ -98,8 +98,5 @@ async def test_a_deleted_object_does_not_come_back_with_a_repeated_completion(st
     assert store.current("box/k") is None
 
 
-async def test_a_repeated_completion_sets_the_lock_if_the_first_one_did_not(store, left):
-    """The first gateway stopped after it created the object and before it set the lock."""
-    store.locks.clear()
-    assert await left() == 200
+async def test_a_completed_upload_has_the_lock_that_it_was_begun_with(store, left):
     assert store.locks[store.current("box/k").version].hold

@@ -95,23 +95,6 @@ async def test_a_refused_delete_leaves_the_lock(store, ask):
     assert await ask("DELETE", f"/box/k?versionId={version}", **bypass) == 204
 
 
-@pytest.mark.parametrize(("lost", "status"), [(1, 200), (2, 503)])
-async def test_a_lock_is_set_although_the_node_is_lost(store, ask, monkeypatch, lost, status):
-    """`lost`: how many answers. A program repeats its request after 503, and not after 403."""
-    await locked(ask)
-    lock, left = store.lock, [None] * lost
-
-    async def ending(*given, **more):
-        await lock(*given, **more)
-        if left:
-            left.pop()
-            raise PeerUnreachable(THE_NODE, "the other side closed the connection")
-
-    monkeypatch.setattr(store, "lock", ending)
-    assert await ask("PUT", "/box/k", b"x") == status
-    assert store.locks[store.current("box/k").version].mode == "governance"
-
-
 # -- public reading
 
 

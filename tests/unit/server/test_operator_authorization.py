@@ -98,31 +98,33 @@ async def test_only_a_manager_changes_the_rules_of_a_bucket(client, enter):
         attributes = {}
         return await who.store_stream(blocks(), entry, attributes=attributes)
 
-    await client.store("plain", b"", attributes=rules)
-    plain = FileVersion("plain", (await client.stat("plain")).entry.version)
+    other = rules | {"dfs-versioning": "Suspended"}
+    plain = FileVersion("plain", (await client.store("plain", b"", attributes=other)).version)
     acts = [
-        lambda who: who.copy("plain", entry),
-        lambda who: who.compose(entry, plain, attributes=rules),
+        lambda who: who.compose(entry, plain, attributes=other),
+        lambda who: who.store(entry, b"", attributes=rules | {"dfs-imported-keys": "[]"}),
+        lambda who: who.prepare_folder_copy("photos", "pictures", move=True),
         lambda who: who.store(entry, b"", attributes={"dfs-created": "1"}),
-        lambda who: who.store(entry, b"", attributes=rules),
+        lambda who: who.store(entry, b"", attributes=other),
         described,
-        lambda who: who.move(entry, "photos/other"),
+        lambda who: who.move(entry, "other"),
         lambda who: who.remove(entry),
         lambda who: who.remove("photos", prefix=True),
         lambda who: who.mark_removed(entry),
     ]
     for act in acts:
+        await client.remove("photos", prefix=True)
         await client.store(entry, b"", attributes=rules)
         with pytest.raises(NotAllowed, match="an S3 bucket's configuration"):
             await act(storer)
         assert (await client.stat(entry)).entry.attributes == rules
         await act(manager)
-    await client.store(entry, b"", attributes=rules)
+    with pytest.raises(NotAllowed):
+        await storer.restore(entry)
+    await manager.restore(entry)
     await storer.store("photos/a", b"x", attributes={"x-amz-tagging": "a=b", "dfs-imported": "1"})
     await storer.copy(entry, "backup/photos/‛folder")
-    with pytest.raises(NotAllowed):  # the entry that has the rules would leave the history
-        for _ in range(10):
-            await storer.store(entry, b"", mode=0o700)
+    await storer.store(entry, b"", mode=0o700)
     for attributes in ({}, {"dfs-created": "1"}):  # a folder, or a bucket for which nothing was set
         await storer.store("albums/‛folder", b"", mode=0o700, attributes=attributes)
         await storer.remove("albums", prefix=True)

@@ -15,13 +15,9 @@ from dfs_core.client import (
     root_of,
     store_roots,
 )
-from dfs_core.client.client import SmallFile
-from dfs_core.client.upload import new_upload_id
 from dfs_core.encoding.control_messages import StoreFileWith
 from dfs_core.errors import StoreFull
-from dfs_core.model.default_retention import OBJECT_LOCK
 from dfs_core.model.layout import LEVEL_S3
-from dfs_core.model.s3_versioning import CREATED, DOCUMENT, STATUS
 from tests.world import CHUNK
 
 from ..client.conftest import Watcher
@@ -175,29 +171,3 @@ async def test_a_short_object_is_read_into_buffers_of_any_size(world):
         while size := await file.read_into(buffer):
             found += buffer[:size]
     assert found == b"coffee"
-
-
-RULE = (
-    '<s:ObjectLockConfiguration xmlns:s="http://s3.amazonaws.com/doc/2006-03-01/"><s:ObjectLockEnabled>Enabled'
-    "</s:ObjectLockEnabled><s:Rule><s:DefaultRetention><s:Mode>GOVERNANCE</s:Mode><s:Years>1</s:Years>"
-    "</s:DefaultRetention></s:Rule></s:ObjectLockConfiguration>"
-)
-
-
-async def test_files_stored_without_the_gateway_get_the_default_retention(own_world):
-    """The S3 gateway chooses the lock of its own uploads."""
-    here = own_world.client
-    for key in ("free/a", "free/b"):
-        await here.store(key, b"x")
-    attributes = {CREATED: "1", STATUS: "Enabled", f"{DOCUMENT}{OBJECT_LOCK}": RULE}
-    await here.store("ledger/‛folder", b"", mode=0o755, attributes=attributes)
-    await here.store_files(SmallFile("ledger/short", new_upload_id(), 0, 0, b"x"))
-    await here.store("ledger/long", b"x" * 300_000)
-    await own_world.node.store("ledger/embedded", b"x")
-    await here.copy("free/a", "ledger/copied")
-    await here.move("free/b", "ledger/moved")
-    await here.store("ledger/by an endpoint", b"x", attributes={"etag": "0" * 32})
-    modes = {entry.key: (await here.find_lock(entry.version)).mode async for entry in here.keys("")}
-    locked = {f"ledger/{way}" for way in ("short", "long", "embedded", "copied", "moved")}
-    assert modes.keys() > locked
-    assert modes == {key: "governance" if key in locked else "" for key in modes}

@@ -1,0 +1,100 @@
+"""The lock and the inherited attributes of a new version, whichever request creates it."""
+
+from datetime import UTC, datetime
+
+import pytest
+from msgspec.structs import replace
+
+from dfs_core.client import FileVersion, VersionLock
+from dfs_core.encoding.commands import LockVersion
+from dfs_core.model.default_retention import OBJECT_LOCK
+from dfs_core.model.layout import LEVEL_LOCKED_COMMITS
+from dfs_core.model.object_acl import ACL
+from dfs_core.model.s3_versioning import CREATED, DOCUMENT, STATUS
+
+RULE = (
+    '<s:ObjectLockConfiguration xmlns:s="http://s3.amazonaws.com/doc/2006-03-01/"><s:ObjectLockEnabled>Enabled'
+    "</s:ObjectLockEnabled><s:Rule><s:DefaultRetention><s:Mode>GOVERNANCE</s:Mode><s:Years>1</s:Years>"
+    "</s:DefaultRetention></s:Rule></s:ObjectLockConfiguration>"
+)
+LOCKING = {CREATED: "1", STATUS: "Enabled", f"{DOCUMENT}{OBJECT_LOCK}": RULE}
+
+
+async def write_in_every_way(world):
+    """Store a version of each of the returned keys in `ledger`, without a mode."""
+    client, named = world.client, {"author": "x"}
+    source = await client.store("free/a", b"x")
+    await client.store("free/b", b"x")
+    return [
+        await client.store("ledger/short", b"x", attributes=named),
+        await client.store("ledger/batched", b"x" * 300_000, attributes=named),
+        await client.store("ledger/streamed", b"x" * 300_000, min_copies=1, attributes=named),
+        await client.store("ledger/long", b"x" * 1_100_000, attributes=named),
+        await client.compose("ledger/composed", FileVersion(source.key, source.version), attributes=named),
+        await client.copy("free/a", "ledger/copied"),
+        await client.move("free/b", "ledger/moved"),
+    ]
+
+
+@pytest.mark.parametrize("has_older_node", [False, True])
+async def test_every_version_gets_the_default_retention_if_possible_in_its_commit(
+    own_world, monkeypatch, has_older_node
+):
+    full, later = own_world.node.full, []
+    propose, has_reached = full.writer.propose, full.levels.has_reached
+    monkeypatch.setattr(full.writer, "propose", lambda command: later.append(type(command)) or propose(command))
+    if has_older_node:
+        monkeypatch.setattr(full.levels, "has_reached", lambda at: at < LEVEL_LOCKED_COMMITS and has_reached(at))
+    await own_world.client.store("ledger/‛folder", b"", attributes=LOCKING)
+    for stored in [*await write_in_every_way(own_world), await own_world.node.store("ledger/embedded", b"x")]:
+        assert (await own_world.client.find_lock(stored.version)).mode == "governance", stored.key
+    assert (LockVersion in later) == has_older_node
+
+
+async def test_an_upload_may_name_its_lock(own_world):
+    client = own_world.client
+    await client.store("ledger/‛folder", b"", attributes=LOCKING)
+    for lock, expected in (
+        (VersionLock("compliance", 2**42), ("compliance", False)),
+        (VersionLock(hold=True), ("governance", True)),
+        (VersionLock("-"), ("", False)),
+    ):
+        found = await client.find_lock((await client.store("ledger/a", b"x", lock=lock)).version)
+        assert (found.mode, found.hold) == expected
+
+
+async def test_an_older_gateway_still_sets_the_lock_itself_and_an_older_program_gets_the_default(
+    own_world, monkeypatch
+):
+    client = own_world.client
+    await client.store("ledger/‛folder", b"", attributes=LOCKING)
+    monkeypatch.setattr(own_world.link.connection, "hello", replace(own_world.link.hello, protocol_max=13))
+    by_gateway = await client.store("ledger/a", b"x", attributes={"etag": "0" * 32})
+    assert not (await client.find_lock(by_gateway.version)).mode
+    stored = await client.store("ledger/b", b"x", attributes={"content-type": "text/plain"})
+    lock = await client.find_lock(stored.version)
+    assert lock.mode == "governance"
+    # The upload may have been a gateway's after all, which computed the default retention a moment earlier.
+    await client.lock(stored.key, stored.version, lock.mode, datetime.fromtimestamp(lock.until_ms / 1000 - 1, UTC))
+    assert await client.find_lock(stored.version) == lock
+
+
+async def test_a_file_stays_private_and_keeps_its_mode_unless_the_upload_names_others(own_world):
+    client = own_world.client
+    for stored in await write_in_every_way(own_world):
+        await client.store(stored.key, b"", mode=0o600, attributes={ACL: "private"})
+    for stored in await write_in_every_way(own_world):
+        entry = (await client.stat(stored.key)).entry
+        assert (entry.mode, entry.attributes[ACL]) == (0o600, "private"), stored.key
+    await client.store("ledger/short", b"", mode=0o644, attributes={ACL: ""})
+    entry = (await client.stat("ledger/short")).entry
+    assert (entry.mode, entry.attributes) == (0o644, {})
+
+
+async def test_a_file_that_becomes_private_during_an_upload_stays_so(world):
+    async def blocks():
+        yield b"x" * 100_000
+        await world.client.store(world.key("a"), b"", attributes={ACL: "private"})
+
+    await world.client.store_stream(blocks(), world.key("a"))
+    assert (await world.client.stat(world.key("a"))).entry.attributes == {ACL: "private"}
