@@ -222,7 +222,7 @@ class BucketVaultReader:
         owner = owner_of(self._objects)
         if owner is None:
             raise StoreError(f"{url.text} contains no vault's chunks: check the URL")
-        self.cluster = owner.cluster  # empty if unknown
+        self.node, self.cluster = owner.node, owner.cluster  # the cluster is empty if it is unknown
 
     def get(self, address: Address) -> bytes:
         from dfs_core.store.object_backend import chunk_name

@@ -3,10 +3,11 @@
 import json
 import time
 
-from tests.support.emergencies import follows
+from tests.support.emergencies import PROCEDURES, follows, invitation_in
 from tests.support.waiting import eventually_sync
 
 THEFT = "If a machine is stolen or taken over"
+LOCKED_OUT = "If the thief has locked you out of a vault"
 
 
 def purge_after_a_snapshot(owner, thief, vault) -> str:
@@ -60,5 +61,25 @@ def test_a_cluster_whose_full_nodes_were_taken_over_is_restored(site):
     new.follow_block("What else", VAULT=vault.address, BEFORE=before)
     new.start()
     # A read would itself take the chunks out of the hold.
+    eventually_sync(lambda: json.loads(vault.run("dfs-core held --json"))["chunks"] < 40)
+    eventually_sync(new.reads)
+
+
+@follows(LOCKED_OUT, blocks=1)
+def test_a_vault_that_a_thief_has_removed_returns_to_the_restored_cluster(site):
+    *full_nodes, vault = site.cluster("vault")
+    before = purge_after_a_snapshot(full_nodes[0], full_nodes[1], vault)
+    full_nodes[1].run("dfs-core rotate && dfs-core remove shed --yes")
+    vault.await_output("dfs-core status", "rejected")
+    for machine in full_nodes:
+        machine.crash()
+    new = site.machine("new")
+    restore, invite = PROCEDURES[LOCKED_OUT].blocks[0]
+    site.executed |= {restore, invite}
+    assert "recovery rejoin" in new.run(restore, DIR=vault.data_dir, BEFORE=before)
+    new.start()  # only a system node starts by itself
+    vault.stop()
+    vault.run(f"dfs-core recovery rejoin {invitation_in(new.run(invite))}")
+    vault.start()
     eventually_sync(lambda: json.loads(vault.run("dfs-core held --json"))["chunks"] < 40)
     eventually_sync(new.reads)

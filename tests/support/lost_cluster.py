@@ -76,6 +76,13 @@ class LostCluster:
         self._stack.enter_context(patch.object(self.full.full.writer, "write_quorum", return_value=1))
         self._world.chunks[self.vault.node_id].set_capacity(1)
 
+    def write_vault_chunks(self) -> None:
+        """Copy the vault's chunks from memory into its data directory, for commands that read it without the node."""
+        for address, data in self.vault_chunks.items():
+            path = self.vault.data_dir / "chunks" / str(address)[:3] / str(address)
+            path.parent.mkdir(parents=True, exist_ok=True)
+            path.write_bytes(data)
+
     async def run(self, *arguments: str) -> tuple[int, str]:
         """Run a command on the full node's machine, and return its exit code and output."""
         return await self._world.run(*arguments, node=self.full)

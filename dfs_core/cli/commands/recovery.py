@@ -21,7 +21,13 @@ import click
 from dfs_core.cli.commands.force_quorum import REPEAT_REVOCATIONS, force_majority, lift
 from dfs_core.cli.commands.node import capacity_option, data_dir_option, how_to_start, listen_option, zone_option
 from dfs_core.cli.commands.recovery_chunks import import_chunks, rejoin
-from dfs_core.cli.commands.recovery_files import earlier_version_text, files, last_ms, restore_point_text
+from dfs_core.cli.commands.recovery_files import (
+    earlier_version_text,
+    files,
+    last_ms,
+    restore_point_text,
+    undecrypted_text,
+)
 from dfs_core.cli.data_dir_access import enter_data_dir
 from dfs_core.cli.options import (
     PATH,
@@ -197,9 +203,9 @@ async def snapshot(client: Client, listing: bool, as_json: bool) -> None:
 @click.option(
     "--from",
     "addresses",
-    metavar="HOST:PORT",
+    metavar="VAULT",
     multiple=True,
-    help="Address of a node that has survived; repeat for each one.",
+    help="HOST:PORT of a node that has survived, or a vault's data directory or bucket URL; repeat for each one.",
 )
 @click.option("--yes", is_flag=True, help=("Do not ask before permanently removing full nodes that do not respond."))
 @at_option
@@ -302,7 +308,13 @@ def _report_restore(
         out(f"it is restored from {_snapshot_time_text(found)}; later changes are lost")
     if not place.is_system:
         say(how_to_start(data_dir))
-    say("the vaults that you named will connect automatically")
+    if found.vaults:
+        say("the vaults that responded will connect automatically")
+    if not set(found.stored) <= set(found.vaults):
+        say(
+            "the files cannot be read until their vault is back. If it does not connect after a start, stop it, run"
+            " 'dfs-core invite --role vault' here, and 'dfs-core recovery rejoin INVITATION' on its machine"
+        )
     say(REPEAT_REVOCATIONS)
     return place.start_service() if place.is_system else 0
 
@@ -466,6 +478,8 @@ def _lost_files(found: SnapshotSummary) -> list[str]:
 def _describe_snapshot(found: SnapshotSummary) -> list[str]:
     """Return lines that describe the chosen snapshot and what a restore would lose, for the confirmation prompt."""
     lines = _unusable_snapshots(found)
+    if found.undecrypted:
+        lines.append(undecrypted_text(found.undecrypted))
     stored = "it contains no files"
     if found.newest_ms:
         stored = (
@@ -483,14 +497,13 @@ def _describe_snapshot(found: SnapshotSummary) -> list[str]:
     lines += [*map(earlier_version_text, found.earlier), *_lost_files(found)]
     if found.restore_point_ms and (found.earlier or found.lost_files):
         lines.append(restore_point_text(found.restore_point_ms))
-    lines.append(
-        f"{counted(len(found.vaults), 'node')} responded: {', '.join(short_id(node) for node in found.vaults)}"
-    )
+    if found.vaults:
+        lines.append(f"{counted(len(found.vaults), 'node')} responded: {', '.join(map(short_id, found.vaults))}")
     if found.silent:
         names = ", ".join(short_id(node) for node in found.silent)
         lines.append(
             f"these vaults did not respond, and may have the missing data: {names}. Start them, or name their new"
-            " addresses with --from, and run this again"
+            " addresses or their data directories with --from, and run this again"
         )
     names = ", ".join(short_id(node) for node in found.lost)
     lines.append(f"these full nodes did not respond and are removed from the cluster permanently: {names}")

@@ -28,7 +28,6 @@ from dfs_core.cli.run import exit_code_of_all, run_async
 from dfs_core.cli.terminal import StatusLine, out, printable, say
 from dfs_core.disk import presence
 from dfs_core.errors import DfsError, FileThere, IntegrityError, InvalidInput, KeyNotFound
-from dfs_core.paths import expand_path
 from dfs_core.util.format import counted, format_size, shell_line, shell_word
 
 if TYPE_CHECKING:
@@ -162,10 +161,7 @@ async def _run(
             say(f"searching for snapshots in {'these sources' if len(names) > 1 else names[0]}")
             await snapshots.find_snapshots(PeriodicProgress("snapshot", "examined"))
             if snapshots.later:
-                say(
-                    f"{counted(snapshots.later, 'later snapshot')} cannot be decrypted with this sheet: use the sheet"
-                    " printed after 'dfs-core rotate'"
-                )
+                say(undecrypted_text(snapshots.later))
             compare = partial(compare_with_cluster, keys=keys, cluster=sheet.cluster, nodes=full_nodes)
 
             async def compare_catalog(state: VaultSnapshot) -> Comparison | None:
@@ -222,6 +218,14 @@ async def _use_earlier_versions(
         say(restore_point_text(point.since_ms))
 
 
+def undecrypted_text(snapshots: int) -> str:
+    """Return the line that counts the snapshots from after a rotation of which the sheet does not know."""
+    return (
+        f"{counted(snapshots, 'later snapshot')} cannot be decrypted with this sheet: if you ran 'dfs-core rotate'"
+        " yourself, use the sheet printed after it"
+    )
+
+
 def restore_point_text(since_ms: int) -> str:
     """Return the line that offers the newest restore point, which reached a vault at `since_ms`, by itself."""
     at = f"{_local_time(since_ms)}.{since_ms % 1000:03}"
@@ -262,28 +266,27 @@ async def _open_vaults(
     from dfs_core.server.config import chunks_setting
     from dfs_core.server.recovery.directory_catalogs import catalogs_in
     from dfs_core.server.recovery.surviving_nodes import Survivors
-    from dfs_core.server.recovery.vault_sources import DirectVaultSource
+    from dfs_core.server.recovery.vault_sources import DirectVaultSource, storage_named
 
     places: list[VaultSource] = []
     addresses: list[str] = []
     catalogs: list[Path] = []
     full_nodes: list[Survivor] = []
     for name in names:
-        path = expand_path(name)
-        if "://" in name or presence.is_dir(path):
-            found = [] if "://" in name or not os.access(path, os.R_OK | os.X_OK) else catalogs_in(path)
-            catalogs += found
-            place = name if "://" in name else (found and chunks_setting(path)) or path
-            places.append(await asyncio.to_thread(DirectVaultSource.open, place, sheet.cluster))
+        if (place := storage_named(name)) is None:
+            try:
+                split_host_port(name)
+            except InvalidInput:
+                raise InvalidInput(
+                    f"{name} is neither a directory nor HOST:PORT: give a vault's data directory, the URL of its bucket"
+                    " (s3://…, az://…), or its network address"
+                ) from None
+            addresses.append(name)
             continue
-        try:
-            split_host_port(name)
-        except InvalidInput:
-            raise InvalidInput(
-                f"{name} is neither a directory nor HOST:PORT: give a vault's data directory, the URL of its bucket"
-                " (s3://…, az://…), or its network address"
-            ) from None
-        addresses.append(name)
+        if isinstance(place, Path) and os.access(place, os.R_OK | os.X_OK) and (found := catalogs_in(place)):
+            catalogs += found
+            place = chunks_setting(place) or place
+        places.append(await asyncio.to_thread(DirectVaultSource.open, place, sheet.cluster))
     async with AsyncExitStack() as stack:
         if addresses:
             vaults = await stack.enter_async_context(Survivors(sheet))

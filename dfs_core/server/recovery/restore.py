@@ -5,6 +5,7 @@
     a full node responds               nothing is lost: the result is an invitation for this machine
     only vaults respond                the newest complete catalog snapshot is installed, and a new log starts after it
                                        with this node as its only voter
+    a vault's directory or bucket      the same, for a vault that an attacker has removed or made refuse the sheet
     a data directory without secrets   the secrets are written back, and its node continues
 
 The new node has a new identity. Its first log entries admit it and remove the full nodes that did not respond, so that
@@ -84,10 +85,12 @@ from dfs_core.server.cluster_init import capacity_to_offer, load_or_create_ident
 from dfs_core.server.config import CONFIG_NAME, SECRETS_NAME, NodeConfig, render_config
 from dfs_core.server.members.addresses import check_listening, own_addresses
 from dfs_core.server.members.heartbeat import save_members
+from dfs_core.server.recovery.directory_catalogs import catalogs_in
 from dfs_core.server.recovery.earlier_versions import EarlierVersion, EarlierVersionSearch, Replacements
 from dfs_core.server.recovery.keyring import Keyring
 from dfs_core.server.recovery.surviving_nodes import UNNAMED_TIMEOUT_S, Survivors
 from dfs_core.server.recovery.vault_snapshots import VaultSnapshots, VaultSources, overview_indexes
+from dfs_core.server.recovery.vault_sources import DirectVaultSource, storage_named
 from dfs_core.store.data_dir import MARKER_NAME, DataDir, Marker
 from dfs_core.util.format import counted
 
@@ -168,20 +171,44 @@ def _abridged(passed_over: Sequence[str]) -> tuple[str, ...]:
     return (*passed_over[:SNAPSHOTS_KEPT], *([counted(more, "earlier snapshot")] if more > 0 else []))
 
 
-async def _rescue_newest(sheet: RecoverySheet, survivors: Survivors, temporary: Path, catalog: Path) -> RescuedCatalog:
-    """Install the newest snapshot that can be read from `survivors`, as `rescue_catalog` does.
+class _Remains(VaultSources):
+    """What is left of a cluster: the nodes that respond, and the vaults that are read without their node."""
+
+    def __init__(self, survivors: Survivors, stored: Sequence[DirectVaultSource] = ()) -> None:
+        super().__init__([*stored, survivors])
+        self.survivors, self.stored = survivors, stored
+
+    def silent_vaults(self, layout: Layout, *, lacks_chunks: bool = False) -> tuple[str, ...]:
+        """Return the ids of the vaults that were not read. `layout` is that of the snapshot.
+
+        A vault that was removed since counts only if the snapshot `lacks_chunks`: an attacker may have removed it.
+        """
+        survivors = self.survivors
+        read = {str(each.node) for each in survivors.found if each.node not in survivors.unanswered}
+        read |= {each.node for each in self.stored}
+        listed = [NodeId(record.node) for record in survivors.storing_vaults]
+        if lacks_chunks or not survivors.found:
+            listed += [each.node for each in layout.members if each.role == "vault" and each.listed and each.capacity]
+        return tuple(str(node) for node in dict.fromkeys(listed) if str(node) not in read)
+
+
+async def _rescue_newest(sheet: RecoverySheet, remains: _Remains, temporary: Path, catalog: Path) -> RescuedCatalog:
+    """Install the newest snapshot that can be read from `remains`, as `rescue_catalog` does.
 
     A full vault receives pointers without the chunks, so its last complete snapshot may be older than all its pointers.
     """
-    pointers = survivors.pointers()
+    snapshots = VaultSnapshots(sheet, remains, temporary.parent)
+    if remains.stored:  # they have no pointers, and may be ahead of the nodes that respond
+        await snapshots.find_snapshots()
+        return await rescue_catalog(sheet, snapshots.snapshots[::-1], remains, temporary, catalog)
+    pointers = remains.survivors.pointers()
     with suppress(NotFound):
-        return await rescue_catalog(sheet, pointers, survivors, temporary, catalog)
-    snapshots = VaultSnapshots(sheet, VaultSources([survivors]), temporary.parent)
+        return await rescue_catalog(sheet, pointers, remains, temporary, catalog)
     with suppress(DfsError):  # the reasons why the pointers failed say more
         await snapshots.find_snapshots()
     roots = {pointer.root for pointer in pointers}
     earlier = [state for state in reversed(snapshots.snapshots) if state.root not in roots]
-    return await rescue_catalog(sheet, [*pointers, *earlier], survivors, temporary, catalog)
+    return await rescue_catalog(sheet, [*pointers, *earlier], remains, temporary, catalog)
 
 
 async def lost_versions(catalog: CatalogReader, lacking: Lacking) -> tuple[LostVersion, ...]:
@@ -248,6 +275,8 @@ class SnapshotSummary:
     silent: tuple[str, ...] = ()  # vaults that did not respond, and may have the missing chunks
     earlier: tuple[EarlierVersion, ...] = ()  # the files that get an earlier version; they are not in `lost_files`
     restore_point_ms: int = 0  # if the newest restore point is an older snapshot, the time that selects it
+    stored: tuple[str, ...] = ()  # the vaults that were read from a directory or bucket; "" for one without an id
+    undecrypted: int = 0  # snapshots from after a rotation that the sheet does not know of
 
 
 @dataclass(frozen=True, slots=True)
@@ -290,9 +319,10 @@ def restore(
     The newest snapshot is normally used. But if the latest change was only the removal of many files, the snapshot from
     before that removal is used. With `at_ms`, the newest snapshot that existed at that time is used.
 
-    `addresses` lists HOST:PORT of surviving nodes. `progress(done, states)` is called during the search for earlier
-    snapshots. `agree` receives a summary and returns whether to continue. If a full node responds, nothing is created
-    and the result is ClusterAlive, unless `ignores_full_nodes` is set. Start the node afterwards with `dfs-core node`.
+    `addresses` lists HOST:PORT of surviving nodes, and data directories or bucket URLs of vaults. `progress(done,
+    states)` is called during the search for earlier snapshots. `agree` receives a summary and returns whether to
+    continue. If a full node responds, nothing is created and the result is ClusterAlive, unless `ignores_full_nodes` is
+    set. Start the node afterwards with `dfs-core node`.
 
     Raises PeerUnreachable if no node responds, InvalidInput if the user declines, NotFound if no snapshot is usable,
     and StoreError if the data directory is in use.
@@ -316,7 +346,8 @@ def restore(
         if isinstance(answer, ClusterAlive):
             directory.abort_create()
             return answer
-        bootstrap = tuple(dict.fromkeys((*config.bootstrap, *addresses)))
+        reached = [name for name in addresses if storage_named(name) is None]
+        bootstrap = tuple(dict.fromkeys((*config.bootstrap, *reached)))
         node = create_restored_node(
             directory, sheet, answer, config, {**own, "bootstrap": bootstrap}, zone=zone, capacity=capacity, token=token
         )
@@ -427,29 +458,63 @@ async def restore_catalog(
     Returns ClusterAlive instead if a full node responds, unless the request ignores full nodes.
     """
     temporary, catalog = directory / "tmp" / SNAPSHOT_NAME, directory / "catalog.sqlite"
+    places = {name: storage_named(name) for name in addresses}
+    stored = [await asyncio.to_thread(_open_vault, each, sheet) for each in places.values() if each]
     async with Survivors(sheet) as survivors:
-        await survivors.connect_with_vaults(addresses)
-        await survivors.connect(survivors.addresses_of("full"), timeout_s=UNNAMED_TIMEOUT_S)
-        await survivors.drop_unlisted()
-        for survivor in survivors.full_nodes if not request.ignores_full_nodes else ():
-            return ClusterAlive(str(survivor.node), await survivors.invitation(survivor))
+        remains = _Remains(survivors, stored)
+        if named := [name for name, place in places.items() if place is None]:
+            await survivors.connect_with_vaults(named)
+            if alive := await _running_cluster(survivors, request):
+                return alive
         with tempfile.TemporaryDirectory(dir=temporary.parent) as name:
-            snapshots = VaultSnapshots(sheet, VaultSources([survivors]), Path(name))
+            snapshots = VaultSnapshots(sheet, remains, Path(name))
             if request.at_ms is None:
-                rescued, removed = await _rescue_default(sheet, survivors, snapshots, request, temporary, catalog)
+                rescued, removed = await _rescue_default(sheet, remains, snapshots, request, temporary, catalog)
             else:
                 candidates = await _snapshots_until(snapshots, request)
-                rescued, removed = await rescue_catalog(sheet, candidates, survivors, temporary, catalog), 0
-            found, replacements = await _complete(sheet, survivors, snapshots, rescued, catalog, request.at_ms)
-        found = replace(found, removed_later=removed)
+                rescued, removed = await rescue_catalog(sheet, candidates, remains, temporary, catalog), 0
+            if stored:  # only the snapshot tells where the other nodes are
+                members = (await asyncio.to_thread(_layout_of, catalog)).members
+                listed = [address for each in members if each.listed for address in each.addresses]
+                await survivors.connect(listed, timeout_s=UNNAMED_TIMEOUT_S)
+                if alive := await _running_cluster(survivors, request):
+                    return alive
+            found, replacements = await _complete(sheet, remains, snapshots, rescued, catalog, request.at_ms)
+        nodes = tuple(each.node for each in stored)
+        found = replace(found, removed_later=removed, stored=nodes, undecrypted=snapshots.later)
         index, term = max(survivors.revision, rescued.snapshot.index), rescued.snapshot.term
         is_chosen = request.at_ms is not None
         return InstalledSnapshot(found, rescued, index, term, survivors.generation, is_chosen, replacements)
 
 
+def _open_vault(place: str | Path, sheet: RecoverySheet) -> DirectVaultSource:
+    """Open a vault's directory or bucket. Raises InvalidInput for a full node, whose own catalog would be ignored."""
+    source = DirectVaultSource.open(place, sheet.cluster)
+    if isinstance(place, Path) and catalogs_in(place):
+        raise InvalidInput(
+            f"{place} belongs to a full node, not to a vault: start that node, or get its files with"
+            " 'dfs-core recovery files'"
+        )
+    return source
+
+
+async def _running_cluster(survivors: Survivors, request: RestoreRequest) -> ClusterAlive | None:
+    """Look for the full nodes that `survivors` know. Return an invitation if one responds and is not to be ignored."""
+    await survivors.connect(survivors.addresses_of("full"), timeout_s=UNNAMED_TIMEOUT_S)
+    await survivors.drop_unlisted()
+    for survivor in survivors.full_nodes if not request.ignores_full_nodes else ():
+        return ClusterAlive(str(survivor.node), await survivors.invitation(survivor))
+    return None
+
+
+def _layout_of(catalog: Path) -> Layout:
+    with closing(CatalogReader(catalog)) as reader:
+        return reader.layout()
+
+
 async def _complete(
     sheet: RecoverySheet,
-    survivors: Survivors,
+    remains: _Remains,
     snapshots: VaultSnapshots,
     rescued: RescuedCatalog,
     catalog: Path,
@@ -463,15 +528,16 @@ async def _complete(
     root, search = rescued.pointer.root, EarlierVersionSearch(sheet, snapshots, catalog, rescued.root.epoch)
     point = snapshots.restore_point_before(root, at_ms)
     with closing(await asyncio.to_thread(CatalogReader, catalog)) as reader:
-        lost = await lost_versions(reader, survivors.lacking)
+        lost = await lost_versions(reader, remains.lacking)
         replacements = await search.run([each.key for each in lost if each.current], snapshots.before(root, at_ms))
-        silent = _silent_vaults(survivors)
-        if silent and len(silent) >= (await asyncio.to_thread(reader.layout)).copies_by_kind()[0] and not point:
+        layout = await asyncio.to_thread(reader.layout)
+        silent = remains.silent_vaults(layout, lacks_chunks=bool(lost))
+        if silent and len(silent) >= layout.copies_by_kind()[0] and not point:
             replacements = Replacements()  # the missing chunks may be just where they belong
         lost = tuple(each for each in lost if (each.key, each.number) not in replacements.missing)
         last = await asyncio.to_thread(reader.newest_version, point.taken_at) if point else VERSION_MAX
         left_out = [each for each in lost if each.number > last]
-        vaults = tuple(str(survivor.node) for survivor in survivors.found)
+        vaults = tuple(str(survivor.node) for survivor in remains.survivors.found)
         found = await asyncio.to_thread(summarize, reader, rescued, vaults, lost)
     replacements.missing.update((each.key, each.number) for each in left_out)
     return replace(
@@ -485,42 +551,36 @@ async def _complete(
 
 async def _rescue_default(
     sheet: RecoverySheet,
-    survivors: Survivors,
+    remains: _Remains,
     snapshots: VaultSnapshots,
     request: RestoreRequest,
     temporary: Path,
     catalog: Path,
 ) -> tuple[RescuedCatalog, int]:
     """Install the newest snapshot, or the one before a mass removal. Return it with the number of removals undone."""
-    rescued = await _rescue_newest(sheet, survivors, temporary, catalog)
+    rescued = await _rescue_newest(sheet, remains, temporary, catalog)
     with suppress(DfsError):  # the search is optional: the restore works without it
         await snapshots.find_snapshots(request.progress)
     before_removal, removed = await _before_removal(snapshots, rescued.pointer)
     if before_removal is None:
         return rescued, 0
-    restorable = await _restorable_files(catalog, survivors)
+    restorable = await _restorable_files(catalog, remains)
     await asyncio.to_thread(delete_catalog, catalog)
-    earlier = await rescue_catalog(sheet, [before_removal], survivors, temporary, catalog)
-    if await _restorable_files(catalog, survivors) > restorable or _silent_vaults(survivors):
+    earlier = await rescue_catalog(sheet, [before_removal], remains, temporary, catalog)
+    layout = await asyncio.to_thread(_layout_of, catalog)
+    if await _restorable_files(catalog, remains) > restorable or remains.silent_vaults(layout):
         return replace(earlier, passed_over=rescued.passed_over), removed
     # The vaults have released the removed files, so they would come back only as lost ones.
     await asyncio.to_thread(delete_catalog, catalog)
-    await rescue_catalog(sheet, [rescued.pointer], survivors, temporary, catalog)
+    await rescue_catalog(sheet, [rescued.pointer], remains, temporary, catalog)
     return rescued, 0
 
 
-def _silent_vaults(survivors: Survivors) -> tuple[str, ...]:
-    """Return the ids of the vaults that did not respond."""
-    responded = {survivor.node for survivor in survivors.found} - survivors.unanswered
-    listed = (NodeId(record.node) for record in survivors.storing_vaults)
-    return tuple(str(node) for node in listed if node not in responded)
-
-
-async def _restorable_files(catalog: Path, survivors: Survivors) -> int:
-    """Count the current files in `catalog` of which the surviving nodes have every chunk."""
+async def _restorable_files(catalog: Path, remains: _Remains) -> int:
+    """Count the current files in `catalog` of which every chunk is left."""
     reader = await asyncio.to_thread(CatalogReader, catalog)
     try:
-        lost = await lost_versions(reader, survivors.lacking)
+        lost = await lost_versions(reader, remains.lacking)
         return (await asyncio.to_thread(reader.counts)).files - sum(each.current for each in lost)
     finally:
         await asyncio.to_thread(reader.close)
@@ -742,7 +802,7 @@ async def drill_in(
     async with Survivors(sheet) as survivors:
         await survivors.connect_vaults_only(addresses)
         catalog = directory / "catalog.sqlite"
-        rescued = await _rescue_newest(sheet, survivors, directory / "snapshot.sqlite", catalog)
+        rescued = await _rescue_newest(sheet, _Remains(survivors), directory / "snapshot.sqlite", catalog)
         reader = await asyncio.to_thread(CatalogReader, catalog)
         try:
             lost = await lost_versions(reader, survivors.lacking)

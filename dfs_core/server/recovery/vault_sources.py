@@ -14,6 +14,7 @@ from dfs_core.disk import presence
 from dfs_core.errors import InvalidInput, StoreError
 from dfs_core.model.ids import Address, ClusterId
 from dfs_core.model.receipt import Receipt
+from dfs_core.paths import expand_path
 from dfs_core.server.config import CONFIG_NAME, OBJECTS_NAME, chunks_setting
 from dfs_core.store.data_dir import marker_of
 from dfs_core.store.object_url import ObjectUrl
@@ -47,8 +48,9 @@ class VaultSource(Protocol):
 class DirectVaultSource:
     """Read chunks directly from a vault's data directory or bucket, including those under its deletion hold."""
 
-    def __init__(self, reader: VaultReader) -> None:
+    def __init__(self, reader: VaultReader, node: str = "") -> None:
         self._reader = reader
+        self.node = node  # the id of the node that owns the chunks; empty if it is unknown
 
     @classmethod
     def open(cls, location: str | Path, cluster: ClusterId) -> DirectVaultSource:
@@ -59,8 +61,12 @@ class DirectVaultSource:
         if isinstance(location, Path):
             check_data_dir(location, cluster)
         reader = open_vault_reader(location)
-        if isinstance(reader, BucketVaultReader) and reader.cluster not in ("", str(cluster)):
-            raise _wrong_cluster(str(location), reader.cluster, cluster)
+        if isinstance(reader, BucketVaultReader):
+            if reader.cluster not in ("", str(cluster)):
+                raise _wrong_cluster(str(location), reader.cluster, cluster)
+            return cls(reader, reader.node)
+        with contextlib.suppress(StoreError):  # a damaged marker does not matter
+            return cls(reader, str(marker_of(Path(location)).node))
         return cls(reader)
 
     async def fetch(self, address: Address, *, verify: bool = True) -> bytes:
@@ -85,6 +91,17 @@ class DirectVaultSource:
         return await asyncio.to_thread(self._reader.restore_points)
 
 
+def storage_named(name: str) -> str | Path | None:
+    """Return the bucket URL or the directory that a value of --from names, or None if it names neither."""
+    if "://" in name:
+        return name
+    path = expand_path(name)
+    try:
+        return path if name and presence.is_dir(path) else None
+    except PermissionError:  # under sudo, a node's account may not even search the working directory
+        return path if "/" in name else None
+
+
 def _wrong_cluster(location: str, owner: str, cluster: ClusterId) -> InvalidInput:
     return InvalidInput(f"{location} belongs to cluster {owner}, but this recovery sheet is for cluster {cluster}")
 
@@ -96,6 +113,11 @@ def check_data_dir(directory: Path, cluster: ClusterId) -> None:
     """
     if not os.access(directory, os.R_OK | os.X_OK):
         raise InvalidInput(f"no permission to read {directory}: run this as the user who runs the vault, or with sudo")
+    if not os.access(directory, os.R_OK | os.X_OK, effective_ids=True):
+        raise InvalidInput(
+            f"the account of the new node may not read {directory}: copy it to a place that this account can reach, and"
+            f" give it the copy with 'sudo chown -R {os.geteuid()} COPY'"
+        )
     with contextlib.suppress(StoreError):  # a damaged marker does not matter
         if (owner := marker_of(directory).cluster) != cluster:
             raise _wrong_cluster(str(directory), str(owner), cluster)

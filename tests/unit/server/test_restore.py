@@ -14,7 +14,7 @@ from dfs_core.crypto.identity import Identity
 from dfs_core.crypto.recovery import RecoverySheet, SnapshotPointer
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.encoding.admin_messages import HealthFound, HealthReport
-from dfs_core.encoding.commands import DropSnapshot
+from dfs_core.encoding.commands import DropSnapshot, SetMember
 from dfs_core.encoding.control_messages import Drilled
 from dfs_core.encoding.peer_messages import MemberRecord, MembersKnown
 from dfs_core.errors import ChunkNotFound, DfsError, InvalidInput, NotFound, PeerUnreachable, StoreError
@@ -180,6 +180,39 @@ async def test_an_old_sheet_is_refused_once_the_vaults_know_of_a_rotation(cluste
     with pytest.raises(PeerUnreachable, match="none of these nodes responds") as caught:
         await restored(cluster, addresses=[cluster.full_address])
     assert "sheet" not in str(caught.value), "no node has seen it"
+
+
+async def test_a_vault_that_refuses_the_sheet_is_restored_from_its_directory(cluster):
+    directory, vault = cluster.vault.data_dir, str(cluster.vault.node_id)
+    cluster.write_vault_chunks()
+    assert isinstance(await restored(cluster, addresses=[str(directory), cluster.vault_address]), ClusterAlive)
+    async with await Client.connect(str(cluster.full.ready_line["control"])) as client:
+        await client.remove("file", purge=True)
+        await cluster.take_snapshot()
+        await client.rotate_secret()
+    await cluster.take_snapshot()
+    cluster.write_vault_chunks()
+    with pytest.raises(InvalidInput, match="belongs to a full node"):
+        (cluster.place / "chunks").mkdir(exist_ok=True)
+        await restored(cluster, addresses=[str(cluster.place)])
+    await cluster.lose_full_node()
+    found = (await restored(cluster, addresses=[str(directory)])).snapshot
+    assert (found.number, found.keys, found.lost_files, found.silent) == (1, 1, (), ())
+    assert (found.stored, found.vaults, found.undecrypted) == ((vault,), (), 1)
+    assert (await cluster.start("new")).full.catalog.current("file")
+
+
+async def test_a_removed_vault_is_named_if_the_snapshot_lacks_chunks(cluster):
+    other, catalog = await cluster.add_vault(), cluster.full.full.catalog
+    await cluster.take_snapshot()
+    await cluster.stop(other)
+    await cluster.full.full.context.consensus.propose(SetMember(bytes(16), other.node_id.digest, state="removed"))
+    await advance_until(lambda: other.node_id not in cluster.vault.context.members.layout.vaults)
+    (lost, _), *_ = catalog.chunks_of(catalog.current("file").version_id)
+    await cluster.lose_full_node()
+    assert (await restored(cluster, "whole")).snapshot.silent == ()
+    del cluster.vault_chunks[Address(lost)]
+    assert (await restored(cluster)).snapshot.silent == (str(other.node_id),)
 
 
 async def test_a_compromised_full_node_is_ignored_and_removed(cluster):
