@@ -1,7 +1,8 @@
 """Evaluate the policies of an access key that was imported from MinIO with its user's permissions.
 
 Such a key must never be allowed a request that MinIO denied. Actions, resources and conditions therefore have the
-meaning that they have in MinIO, and the stricter one where releases of MinIO differ or MinIO lacks the operation.
+meaning that they have in MinIO (`minio_rules.py`), and the stricter one where releases of MinIO differ or MinIO lacks
+the operation.
 """
 
 from __future__ import annotations
@@ -11,9 +12,10 @@ from collections.abc import Iterable
 from datetime import UTC, datetime
 
 from dfs_core.client import KeyStatement
+from dfs_core.gateway.minio_rules import HEADER_KEYS, checks_of, denied_with
 from dfs_core.gateway.object_lock import enables_locks
-from dfs_core.gateway.operation_table import ABSENT, ACTIONS, BUCKET, FIXED, LISTED, OBJECT
-from dfs_core.gateway.policy import VERSIONED, read_conditions, wildcard_match
+from dfs_core.gateway.operation_table import ACTIONS, BUCKET, OBJECT
+from dfs_core.gateway.policy import VERSIONED, Statement, read_conditions, wildcard_match
 from dfs_core.gateway.request import S3Request
 
 CONDITION_KEYS = frozenset(
@@ -31,12 +33,6 @@ LIST_BUCKETS = "listallmybuckets"
 KNOWN_ACTIONS = frozenset(
     (*ACTIONS.values(), *VERSIONED.values(), LIST_BUCKETS, "bypassgovernanceretention"),
 )
-# MinIO treats these settings as part of the bucket policy, or does not have them.
-_LIKE_POLICY = frozenset(("acl", "cors", "ownershipControls", "publicAccessBlock", *FIXED, *LISTED, *ABSENT))
-_ALSO_FOR_VERSION = {
-    "deleteobject": ("deleteobjectversion",),
-    "getobjectattributes": ("getobjectversionattributes", "getobjectversion"),
-}
 _UPLOAD_HEADERS = {  # header of an upload -> the action that it also needs
     "x-amz-object-lock-mode": "putobjectretention",
     "x-amz-object-lock-legal-hold": "putobjectlegalhold",
@@ -46,29 +42,24 @@ _UPLOAD_HEADERS = {  # header of an upload -> the action that it also needs
 def allows_request(request: S3Request, subresource: str) -> bool:
     """Return whether the key's policies allow a request, apart from the source of a copy."""
     action = ACTIONS[OBJECT if request.key else BUCKET, request.method, subresource]
-    if (
-        action == "listbucketversions"
-        and not _is_denied(request, action)
-        and allows(request, "listbucket", request.bucket)
-    ):
-        return True
-    needed, of_bucket = [action], []
     if request.query.get("versionId"):
-        needed += _ALSO_FOR_VERSION.get(action, ())
-        if _is_denied(request, VERSIONED.get(action, action)):
-            return False
+        action = VERSIONED.get(action, action)
+    checks = checks_of(action)
+    if any(_is_denied(request, each) for each in denied_with(action)):
+        return False
+    if checks.instead and allows(request, checks.instead, request.bucket, request.key):
+        return True
+    needed = list(checks.strictest)
     if action == "putobject":
         needed += [other for header, other in _UPLOAD_HEADERS.items() if header in request.headers]
-    if action == "getobjectattributes" or request.tests_object:
+    if request.tests_object:
         needed.append("getobject")
     if action == "createbucket" and enables_locks(request):
         needed += ["putbucketobjectlockconfiguration", "putbucketversioning"]
     if request.headers.get("x-amz-bypass-governance-retention", "").lower() == "true":
         needed.append("bypassgovernanceretention")
-    if subresource in _LIKE_POLICY:
-        of_bucket.append("getbucketpolicy" if request.method == "GET" else "putbucketpolicy")
     return all(allows(request, each, request.bucket, request.key) for each in needed) and all(
-        allows(request, each, request.bucket) for each in of_bucket
+        allows(request, each, request.bucket) for each in checks.on_bucket
     )
 
 
@@ -102,11 +93,16 @@ def _is_denied(request: S3Request, action: str) -> bool:
 def _effects(request: S3Request, policy: Iterable[KeyStatement], action: str, bucket: str, key: str) -> set[bool]:
     return {
         each.allows
-        for each in policy
-        if any(wildcard_match(pattern, action) for pattern in each.actions)
+        for each in map(_parsed, policy)
+        if each.has_action(action)
         and any(_covers(pattern, bucket, key, each.allows) for pattern in each.resources)
-        and all(one.holds(_value(request, one.name)) for one in read_conditions(each.conditions, set()))
+        and all(one.holds(_value(request, one.name)) for one in each.conditions)
     }
+
+
+def _parsed(stored: KeyStatement) -> Statement:
+    conditions = tuple(read_conditions(stored.conditions, set()))
+    return Statement(stored.allows, True, frozenset(), stored.actions, stored.resources, conditions)
 
 
 def _covers(pattern: str, bucket: str, key: str, allows: bool) -> bool:
@@ -126,4 +122,4 @@ def _value(request: S3Request, name: str) -> str | None:
         return str(request.peer.secure).lower()
     if name == "aws:sourceip":
         return request.peer.ip
-    return request.headers.get({"aws:referer": "referer", "aws:useragent": "user-agent"}[name], "")
+    return request.headers.get(HEADER_KEYS[name], "")

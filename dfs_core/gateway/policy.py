@@ -119,6 +119,10 @@ CONDITION_KEYS: dict[str, frozenset[str] | None] = {
 }
 
 
+def is_for_object(action: str) -> bool:
+    return action in _OBJECT_ACTIONS
+
+
 def _instant(text: str) -> float:
     found = datetime.fromisoformat(text)
     return (found if found.tzinfo else found.replace(tzinfo=UTC)).timestamp()
@@ -210,7 +214,7 @@ class Condition(NamedTuple):
 
 
 class Statement(NamedTuple):
-    """One statement of a bucket policy.
+    """One statement of a bucket policy, or of the policy of an access key.
 
     Its principals are the access keys in `names`, or all requesters if `everyone` is set. `actions` and `resources` are
     wildcard patterns.
@@ -223,6 +227,9 @@ class Statement(NamedTuple):
     resources: tuple[str, ...]
     conditions: tuple[Condition, ...]
 
+    def has_action(self, action: str) -> bool:
+        return any(wildcard_match(pattern, action) for pattern in self.actions)
+
     def applies_to(self, name: str, action: str, resource: str) -> bool:
         """Return whether the statement covers this access key, action and resource, ignoring its conditions.
 
@@ -230,7 +237,7 @@ class Statement(NamedTuple):
         """
         return (
             (self.everyone or name in self.names)
-            and any(wildcard_match(pattern, action) for pattern in self.actions)
+            and self.has_action(action)
             and any(wildcard_match(pattern, resource) for pattern in self.resources)
         )
 
@@ -271,8 +278,7 @@ class Policy(NamedTuple):
         return any(
             condition.name.startswith(kind)
             for each in self.statements
-            if (each.everyone or name in each.names)
-            and any(wildcard_match(pattern, action) for pattern in each.actions)
+            if (each.everyone or name in each.names) and each.has_action(action)
             for condition in each.conditions
         )
 
@@ -284,7 +290,7 @@ class Policy(NamedTuple):
         `name` is the name of the access key, or "" for an anonymous request. `value_of` returns the request's value for
         a condition key. Statements that allow everyone are ignored unless `public` is set.
         """
-        resource = self.bucket + (f"/{key}" if action in _OBJECT_ACTIONS else "")
+        resource = self.bucket + (f"/{key}" if is_for_object(action) else "")
         decision = None
         for each in self.statements:
             if (decision and each.allows) or not each.applies_to(name, action, resource):
@@ -352,7 +358,7 @@ def actions_on(resource: str, bucket: str) -> set[str]:
 
 
 def _applies(action: str, resource: str, bucket: str) -> bool:
-    return ("/" in resource or "*" in resource) if action in _OBJECT_ACTIONS else wildcard_match(resource, bucket)
+    return ("/" in resource or "*" in resource) if is_for_object(action) else wildcard_match(resource, bucket)
 
 
 def _principals(principal: Any) -> tuple[bool, frozenset[str]]:

@@ -14,6 +14,7 @@ import msgspec
 from dfs_core.client import KeyStatement
 from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.key_policy import CONDITION_KEYS, KNOWN_ACTIONS
+from dfs_core.gateway.minio_rules import effective_actions
 from dfs_core.gateway.policy import ARN, read_conditions, wildcard_match
 
 DENY_ALL = KeyStatement(False, ("*",), ("*",))
@@ -62,19 +63,15 @@ def _statement(given: dict[str, Any], user: str) -> tuple[KeyStatement, list[str
         lost = [f"dfs has no counterpart of {', '.join(unknown)}"] * bool(unknown)
         if lacking and (actions or others):
             lost.append(f"dfs does not support {', '.join(lacking)}, so what it allows is left out")
-        if "getobjectversion" in actions:
-            actions.add("getobject")  # as in MinIO
         resources = set() if others or untestable else resources - variable
     else:
         if set(others) - {"NotResource"}:
             actions = {"*"}
         if others or not resources or any(not each.startswith(("s3:", "*")) for each in named):
             resources = {"*"}  # MinIO ignores the resources of a statement with an action of another service
-        if any(wildcard_match(each, "getobjectversion") for each in actions):
-            actions.add("getobject")  # as in MinIO
         resources = {_VARIABLE.sub("*", each) for each in resources}
         lost = [f"dfs does not support {', '.join(lacking)}, so it denies more here"] * bool(lacking and actions)
-    return KeyStatement(allows, tuple(sorted(actions)), tuple(sorted(resources)), conditions), lost
+    return KeyStatement(allows, effective_actions(actions, allows=allows), tuple(sorted(resources)), conditions), lost
 
 
 def _is_known(action: str) -> bool:
