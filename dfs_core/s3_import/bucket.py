@@ -339,7 +339,7 @@ class BucketImport:
                     raise DfsError("it changed in the cluster during the import") from None
                 diff.kept = CHANGED
             except ObjectGone:
-                if rules.every_version or diff.local.shown:
+                if rules.every_version or diff.local.shown or await self._source.exists(diff.source[-1].listed.key):
                     raise
                 self._report(f"{found.name_of(diff)}: was deleted at the source during the import")
             self._name_kept(found, diff)

@@ -92,6 +92,7 @@ class Comparison:
         self.stores_objects = self._lists_versions = False
         self.has_numeric_ids = False  # the gateway takes such ids of the source for its own
         self._with_older = 0
+        self._not_returned: dict[str, list[SourceObject]] = {}  # by name, the listed versions of such keys
         self._requests = asyncio.Semaphore(CONCURRENCY)
 
     async def run(self, aliases: set[str]) -> None:
@@ -101,6 +102,7 @@ class Comparison:
         async for batch in self._source_keys():
             self.is_source_empty &= not batch
             await for_each(batch, self._compare_listed)
+        await self._compare_not_returned()
         async for keys in self._local.keys():
             await for_each([key for key in keys if self.spool.add_key(key)], self._compare_unlisted)
         bystanders = Bystanders(
@@ -186,7 +188,37 @@ class Comparison:
             return
         if not self.spool.add_key(key):
             raise DfsError(f"the source lists {name!r} twice")
-        await self.guarded(f"{self._folder}/{name}", self._compare(key, listed))
+        await self.guarded(f"{self._folder}/{name}", self._compare_or_postpone(key, listed))
+
+    async def _compare_or_postpone(self, key: str, listed: list[SourceObject]) -> None:
+        try:
+            await self._compare(key, listed)
+        except ObjectGone:
+            self._not_returned[listed[0].key] = listed
+
+    async def _compare_not_returned(self) -> None:
+        """Compare the keys of which the source has listed a version that it did not return.
+
+        Only another listing shows whether the version was deleted meanwhile. It must be a whole one, because a source
+        that lists a name in a wrong encoding finds nothing under that name as a prefix either.
+        """
+        if not self._not_returned:
+            return
+        again: dict[str, list[SourceObject]] = {}
+        async for batch in self._source_keys():
+            again |= {listed[0].key: listed for listed in batch if listed[0].key in self._not_returned}
+
+        async def compare(name: str) -> None:
+            listed = again.get(name, [])
+            if {each.version_id for each in self._not_returned[name]} - {each.version_id for each in listed}:
+                what = "a version was" if listed else "was"
+                self._report(f"{self._folder}/{name}: {what} deleted at the source during the import")
+            try:
+                await self._compare(dfs_key(self._folder, name), listed)
+            except ObjectGone as error:
+                raise DfsError(f"the source lists it, but does not return it: {error}") from None
+
+        await for_each(self._not_returned, lambda name: self.guarded(f"{self._folder}/{name}", compare(name)))
 
     async def _compare_unlisted(self, key: str) -> None:
         await self.guarded(f"{self._folder}/{self._local.source_key(key)}", self._compare(key, []))
@@ -211,8 +243,8 @@ class Comparison:
 
         async def describe(at: int) -> None:
             async with self._requests:
-                if version := await self._describe(listed[at], local):
-                    described[at] = version._replace(purged=self._is_purged(key, version.listed, local))
+                version = await self._describe(listed[at], local)
+                described[at] = version._replace(purged=self._is_purged(key, version.listed, local))
 
         self.ledger.add(local.fingerprints)  # an older release or an interrupted import may not have recorded them
         await for_each(range(len(listed)), describe)
@@ -240,14 +272,9 @@ class Comparison:
         possible = possible_fingerprints(key, found.etag, found.size, found.modified_ms)
         return not found.removed and possible.isdisjoint(local.fingerprints) and self.ledger.has_any(possible)
 
-    async def _describe(self, found: SourceObject, local: LocalHistory) -> SourceVersion | None:
-        """Describe a listed version. Returns None if the source does not have it after all."""
-        try:
-            version = await self.describer.describe(found)
-        except ObjectGone:
-            if found.version_id and any(each.described.id == found.version_id for each in local.shown):
-                raise  # two answers that contradict each other must not delete a version permanently
-            return None
+    async def _describe(self, found: SourceObject, local: LocalHistory) -> SourceVersion:
+        """Describe a listed version. Raises ObjectGone if the source does not return it."""
+        version = await self.describer.describe(found)
         if not found.removed and not version.obstacle and self._needs_hash(version, local):
             return await self.describer.with_hash(version)
         return version

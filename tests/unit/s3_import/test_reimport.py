@@ -177,6 +177,27 @@ async def test_an_object_that_delete_removed_is_imported_when_it_returns(moving)
     assert (await moving.move(versions=False)).copied == 1
 
 
+@pytest.mark.parametrize("versions", [False, True])
+async def test_a_listed_object_that_is_not_returned_is_named(moving, monkeypatch, versions):
+    await moving.put("imported", b"x")
+    await moving.move(versions=versions)
+    for key in ("new", "racing"):
+        await moving.put(key, b"x")
+    head, (racing,) = SourceBucket.head, await moving.ids("racing")
+
+    async def missing(self, found):
+        if found.key == "racing":
+            await moving.ask("delete_object", Bucket="old", Key="racing", VersionId=racing)
+        return await head(self, found._replace(key="other") if found.key in ("imported", "new") else found)
+
+    monkeypatch.setattr(SourceBucket, "head", missing)
+    assert (await moving.move(versions=versions, delete=True)).failed == 2
+    assert (await moving.importer(versions=versions).compare())[0].failed == 2
+    assert {line.split(":")[0] for line in moving.said if "does not return it" in line} == {"new/imported", "new/new"}
+    assert "new/racing: was deleted at the source during the import" in moving.said
+    assert await moving.contents("imported") == [b"x"]
+
+
 async def test_an_object_with_a_customer_key_is_named_and_does_not_make_verify_fail(moving, monkeypatch):
     """The message is that of MinIO and Amazon. The version before the unreadable one must not become current."""
     error = "<Error><Code>InvalidRequest</Code><Message>The object was stored using a form of Server Side Encryption."
