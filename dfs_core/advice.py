@@ -159,6 +159,7 @@ SEE_HELD = Advice(
 HOLD = Advice('set hold = "30d" in {file}, then restart the node')
 REPAIR_STORAGE = Advice("repair its disk or bucket (a running node then returns by itself), or replace the node")
 REPLACE_DISK = Advice("if more damaged copies are found, replace the disk")
+MOUNT_WRITABLE = Advice("Linux makes a disk read-only after errors: check it with fsck, then mount it writable")
 CONNECT_DISK = Advice("check whether its disk is connected")
 WRITABLE = Advice("free up space there, or give your user write access, then try again")
 RUN_AS = Advice("run this command as {user}")

@@ -906,6 +906,7 @@ def with_failing_folder(**facts):
 
 FAILED = ServiceState("dfs", "/etc", installed=True, state="failed")
 ON_MACHINES: dict[Advice, Callable[[World, NodeStatus], Any]] = {
+    advice.MOUNT_WRITABLE: lambda *_: patch.object(disk_checks, "measure_fsync", side_effect=OSError(30, "Read-only")),
     advice.CONNECT_DISK: lambda *_: patch.object(mounts, "mount_of", side_effect=OSError(5, "Input/output error")),
     advice.FASTER_DISK: lambda *_: patch.object(disk_checks, "measure_fsync", return_value=1.0),
     advice.INSTALL_APSW: lambda *_: patch("dfs_core.db.page_checksums.MISSING", "apsw is missing"),

@@ -34,6 +34,7 @@ from dfs_core.advice import (
     LET_VOTE,
     MAKE_VAULT_SPACE,
     MORE_COPIES,
+    MOUNT_WRITABLE,
     OPEN_PORT,
     REPAIR_SERVICE,
     REPAIR_STORAGE,
@@ -488,7 +489,8 @@ def _check_machine(data_dir: Path, status: NodeStatus | None) -> list[Finding]:
             findings.append(Finding("disk", "note", f"not checked fully: {data_dir} belongs to another user", advice))
             break
         except OSError as error:
-            advice = FREE_DISK() if error.errno in (errno.ENOSPC, errno.EDQUOT) else CONNECT_DISK()
+            known = {errno.ENOSPC: FREE_DISK, errno.EDQUOT: FREE_DISK, errno.EROFS: MOUNT_WRITABLE}
+            advice = known.get(error.errno or 0, CONNECT_DISK)()
             findings.append(Finding("disk", "wrong", f"{data_dir}: {error.strerror}", advice))
     return [*findings, *_check_services(data_dir)]
 
