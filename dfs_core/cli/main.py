@@ -47,7 +47,9 @@ SECTIONS: dict[str, dict[str, CommandEntry]] = {
         "tree": CommandEntry("commands.list_keys", "tree", "Show a folder as a tree."),
         "du": CommandEntry("commands.du_diff", "du", "Show the largest folders."),
         "diff": CommandEntry("commands.du_diff", "diff", "List what changed in a folder."),
-        "stat": CommandEntry("commands.keys_and_versions", "stat", "Show the details of a key."),
+        "stat": CommandEntry(
+            "commands.keys_and_versions", "stat", "Show the details of a key, or a folder's settings."
+        ),
         "find": CommandEntry("commands.list_keys", "find", "Find keys that contain a string or match a pattern."),
         "history": CommandEntry("commands.keys_and_versions", "history", "List the stored versions of a key."),
         "restore": CommandEntry("commands.keys_and_versions", "restore", "Restore an older version or a removed key."),

@@ -139,6 +139,17 @@ class PublicAccess:
         found = await self._permissions_of(bucket, "RULES", "CHANGES")
         return bool(found) and not (await self._buckets.get(bucket)).blocks("RestrictPublicBuckets")
 
+    async def grants_below(self, bucket: str, prefix: str) -> list[str]:
+        """Return a phrase for each public permission that is in force for some keys that begin with `prefix`."""
+        found = await self._permissions_of(bucket)
+        known, by_policy = await self._buckets.get(bucket), await self.policy_grants_active(bucket)
+        return [
+            _name_of(each) + (", where an object has a public ACL" if each.kind == "OBJECTS" else "")
+            for each in found
+            if has_prefix(prefix, each.prefix) or has_prefix(each.prefix, prefix)
+            if (by_policy if each.kind in ("RULES", "CHANGES") else _kinds_in_force(known, [each], each.prefix))
+        ]
+
     async def authorize_anonymous(self, request: S3Request) -> S3Request:
         """Authorize a request as if it were anonymous, using only the bucket's public permissions.
 
@@ -406,7 +417,7 @@ class PublicAccess:
                 continue  # another request has already revoked it
 
     async def _grant(self, wanted: Permission) -> None:
-        name = _NAMES[wanted.kind].format(f"{wanted.bucket}/{wanted.prefix}" if wanted.prefix else wanted.bucket)
+        name = _name_of(wanted)
         if len(name.encode()) > _NAME_BYTES_MAX:
             digest = blake3(name.encode()).hexdigest()[:8]
             name = f"{name.encode()[: _NAME_BYTES_MAX - 9].decode(errors='ignore')}~{digest}"
@@ -445,6 +456,11 @@ async def public_note(client: Client, entry: KeyEntry) -> str:
     except S3Error:  # the bucket no longer exists
         return ""
     return "if the bucket's policy allows it" if by_policy else ""
+
+
+def _name_of(permission: Permission) -> str:
+    kind, bucket, prefix, _ = permission
+    return _NAMES[kind].format(f"{bucket}/{prefix}" if prefix else bucket)
 
 
 def _kinds_in_force(bucket: Bucket, permissions: Iterable[Permission], key: str) -> frozenset[str]:

@@ -56,6 +56,8 @@ class ClusterData:
     # By view name; includes `marks`, those of the Files view
     row_marks: Mapping[str, Marks] = field(default_factory=dict)
     key_detail: KeyDetail | str | None = None  # details of the key under the cursor, or an error message
+    # The rules of the bucket that apply to the folder under the cursor, each with the name of its setting
+    folder_settings: Sequence[tuple[str, str]] = ()
     preview: FilePreview | str | None = None  # preview of that key, or an error message
     timeline: Timeline = field(default_factory=Timeline)
     traffic: Traffic = field(default_factory=Traffic)

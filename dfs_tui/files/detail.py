@@ -55,6 +55,18 @@ def stacked(top: Sequence[Cell], bottom: Sequence[Cell], width: int, height: int
     return [*top[:room], *[()] * (room - len(top)), rule, *bottom]
 
 
+def settings_lines(settings: Sequence[tuple[str, str]], width: int, height: int, glyphs: Glyphs) -> list[Cell]:
+    """Return at most `height` lines, but at least one, for the settings of a folder's bucket."""
+    lines: list[Cell] = [
+        ((f"{'' if number else name:<7} ", "dim"), (part, "bad" if name == "public" else ""))
+        for name, phrase in settings
+        for number, part in enumerate(fmt.wrap(fmt.printable(phrase), max(width - max(len(name), 7) - 1, 10)))
+    ]
+    if len(lines) > max(height, 1):
+        lines[max(height, 1) - 1 :] = [cell(f"{glyphs.ellipsis} 'dfs-core stat' shows all settings", "dim")]
+    return lines
+
+
 def _centred(line: Cell, width: int) -> Cell:
     return ((" " * ((width - cell_len(text_of(line))) // 2), ""), *line)
 

@@ -1,4 +1,4 @@
-"""Fetch what the Files view shows beyond the listing: the details and preview of a file, and the locations of files.
+"""Fetch what the Files view shows beyond the listing: details, previews, folder settings and the locations of files.
 
 While the detail box is on screen, the key under the cursor is inspected as soon as the cursor stops moving, and again
 every few seconds. While the list is filtered by node (`node:n3`), the nodes are queried to find out which of them hold
@@ -70,6 +70,8 @@ class KeyInspector(Controller):
             return
         key = self.pane.table.cursor_id
         if key not in self.bridge.listed.entries:
+            if key.endswith("/") and self.bridge.listed.has(key):
+                self._inspect_folder_when_due(key)
             return
         detail = self.bridge.key_detail
         version = detail.entry.version if isinstance(detail, KeyDetail) and detail.entry.key == key else 0
@@ -88,6 +90,25 @@ class KeyInspector(Controller):
         self.inspected_key, self._inspected_at = key, self.bridge.now()
         then = self.bridge.listed.entries[key].version if self.bridge.past is not None else 0
         self.run(self._inspect(key, then), "inspect", "inspect", exclusive=True)
+
+    def _inspect_folder_when_due(self, folder: str) -> None:
+        if folder != self.inspected_key or self.bridge.past is not None:
+            self.bridge.folder_settings = ()
+        elif self.bridge.now() - self._inspected_at < REFRESH_S:
+            return
+        self.inspected_key, self._inspected_at = folder, self.bridge.now()
+        if self.bridge.past is None:
+            self.run(self._inspect_folder(folder), "inspect", "inspect", exclusive=True)
+
+    async def _inspect_folder(self, folder: str) -> None:
+        from dfs_core.gateway.settings_summary import summarize_settings  # imported on first use, for a faster start
+
+        bridge = self.bridge
+        found = await bridge.result_or_error(bridge.source.call(lambda client: summarize_settings(client, folder)))
+        if bridge is self.bridge and folder == self.inspected_key:
+            settings = [("settings", ("unknown",))] if isinstance(found, str) else found.items()
+            bridge.folder_settings = [(name, phrase) for name, phrases in settings for phrase in phrases]
+            self._show_detail()
 
     async def _inspect(self, key: str, version: int) -> None:
         bridge = self.bridge

@@ -11,7 +11,7 @@ from textual.binding import Binding, BindingType
 
 from dfs_tui.cluster.pane_base import Pane
 from dfs_tui.cluster.state import Connection
-from dfs_tui.files.detail import key_detail, key_preview, stacked
+from dfs_tui.files.detail import key_detail, key_preview, settings_lines, stacked
 from dfs_tui.files.folder_listing import FOLDER_COLUMNS, PARENT, folder_cells, folder_summary
 from dfs_tui.files.key_index import end_of
 from dfs_tui.files.render import KEY_COLUMNS, key_cells, keys_empty
@@ -167,7 +167,7 @@ class KeysPane(Pane):
             return
         row, width = self.table.cursor_id, self.detail.size.width
         if row != self.app.inspector.inspected_key:  # the cursor has moved on, and has not come to rest yet
-            view_model = replace(view_model, key_detail=None, preview=None)
+            view_model = replace(view_model, key_detail=None, preview=None, folder_settings=())
         lines = self._detail(view_model, row, *self.detail.size)
         name = fmt.printable(leaf_of(row)) + "/" * row.endswith("/") if lines else ""
         preview = view_model.preview if row in view_model.listed.entries and not self.is_expanded else None
@@ -186,6 +186,7 @@ class KeysPane(Pane):
         stale = view_model.view.connection is not Connection.LIVE
         changeable = view_model.changeable and view_model.past is None
         summary = folder_summary(row, view_model.folders, glyphs, stale=stale, changeable=changeable)
+        summary[-1:-1] = settings_lines(view_model.folder_settings, width, height - len(summary) - 1, glyphs)
         listing = self._previewed_folder.get(index, row)
         content = content_lines(listing, index, width, height - len(summary) - 1, glyphs)
         return stacked(content, summary, width, height, glyphs)

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from dfs_core.cli.key_lookup import is_folder
 from dfs_core.cli.missing_key_hints import (
     refuse_folders,
 )
@@ -18,8 +19,8 @@ from dfs_core.cli.run import NodeSelector, with_client
 from dfs_core.cli.terminal import out, printable, say
 from dfs_core.client.read_scope import confirmed_reads
 from dfs_core.client.rename_text import rename_note
-from dfs_core.errors import DfsError
-from dfs_core.model.ids import known_normal_form
+from dfs_core.errors import DfsError, KeyNotFound
+from dfs_core.model.ids import check_key, known_normal_form
 from dfs_core.model.object_acl import has_public_acl
 from dfs_core.util.format import format_size, format_wall, short_id
 
@@ -36,11 +37,23 @@ if TYPE_CHECKING:
 @json_option
 @node_options
 def stat(key: str, version: int | None, chunks: bool, as_json: bool, where: NodeSelector) -> int:
-    """Show the details of a key: hash, copies, the nodes that hold it, older versions."""
-    refuse_folders(key)
+    """Show the details of a key: hash, copies, the nodes that hold it, older versions.
+
+    For a folder, show the settings that apply to it: versioning, lock, expiry, public access, policy and copies.
+    """
+    is_for_file = bool(version or chunks)
+    if is_for_file:
+        refuse_folders(key)
 
     async def show(client: Client) -> int:
-        detail = await client.stat(key, version or 0, chunks)
+        try:
+            detail = await client.stat(key, version or 0, chunks) if is_for_file or not key.endswith("/") else None
+        except KeyNotFound:
+            if is_for_file or not await is_folder(client, key):
+                raise
+            detail = None
+        if detail is None:
+            return await _show_folder(client, key.rstrip("/"), as_json=as_json)
         if as_json:
             out_json(detail)
         else:
@@ -48,6 +61,24 @@ def stat(key: str, version: int | None, chunks: bool, as_json: bool, where: Node
         return 0
 
     return with_client(where, show)
+
+
+async def _show_folder(client: Client, folder: str, *, as_json: bool) -> int:
+    from dfs_core.gateway.settings_summary import summarize_settings  # `stat` starts faster without the gateway
+
+    if not await is_folder(client, check_key(folder)):
+        raise KeyNotFound(folder)
+    settings, (target,) = await summarize_settings(client, folder), (await client.copies(folder, sizes=False)).folders
+    if as_json:
+        out_json(settings, folder=f"{folder}/", copies=target.copies)
+        return 0
+    lines = [
+        ("" if number else name, phrase)
+        for name, phrases in settings.items()
+        for number, phrase in enumerate(phrases or ["none"])
+    ]
+    out_fields([("folder", f"{folder}/"), *lines, ("copies", str(target.copies))])
+    return 0
 
 
 async def _public_note(client: Client, entry: KeyEntry) -> str:

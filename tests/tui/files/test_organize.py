@@ -7,6 +7,7 @@ from unittest import mock
 import pytest
 
 from dfs_core.client.filename_key_mapping import FOLDER_PART, folder_key
+from dfs_core.model.s3_versioning import CREATED, ENABLED, STATUS
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster import connect
 from dfs_tui.cluster.events import KeyRemoved, KeysListed, KeysRestarted, KeyStored
@@ -211,3 +212,10 @@ async def test_a_merge_shows_its_progress_from_the_start_and_a_move_keeps_the_ti
         await drive.sees("z undoes it")
         drive.app.folders.show(world.key("b/a/old"))
         await drive.sees("content from 2001-09-")
+
+
+@on_the_loop_of_the_node
+async def test_a_folder_shows_the_settings_of_its_bucket(world):
+    await world.client.store(folder_key(world.folder), b"", attributes={CREATED: "1", STATUS: ENABLED})
+    async with files_view(world, "sub/a") as drive:
+        await drive.sees("versioning enabled")
