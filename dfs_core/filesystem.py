@@ -17,7 +17,7 @@ import asyncio
 import io
 import sys
 import warnings
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
 from contextlib import nullcontext
 from datetime import UTC, datetime
 from functools import cached_property, partial
@@ -43,7 +43,11 @@ from dfs_core.client import (
 )
 from dfs_core.client.blocking_client import run
 from dfs_core.client.connection import is_node_unreachable, with_reconnect
-from dfs_core.client.filename_key_mapping import folder_key, is_folder_key
+from dfs_core.client.filename_key_mapping import folder_key, folders_above, is_folder_key
+from dfs_core.client.operations.execution import Outcome
+from dfs_core.client.operations.removal import RemovalPlan, plan_removal
+from dfs_core.client.operations.transfer import Pair, TransferPlan, plan_transfer
+from dfs_core.client.operations.warning_types import Overwrite
 from dfs_core.client.tree import FOLDER_MODE
 
 Result = TypeVar("Result")
@@ -62,6 +66,10 @@ _FSSPEC_OPTIONS = {  # options that every fsspec file system accepts
 
 class StaleReadWarning(UserWarning):
     """No leader confirmed the result of a read, so it may be out of date."""
+
+
+class OperationWarning(UserWarning):
+    """A move or copy has a side effect, such as a lower number of copies."""
 
 
 class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]
@@ -294,36 +302,112 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]
             super().get_file(rpath, lpath, **options)
 
     # fsspec builds these methods from listings and `exists`.
-    copy = confirmed_reads()(AbstractFileSystem.copy)
-    mv = confirmed_reads()(AbstractFileSystem.mv)
     put = confirmed_reads()(AbstractFileSystem.put)
     touch = confirmed_reads()(AbstractFileSystem.touch)
 
-    @confirmed_reads()
+    # -- copying, moving and removing
+
+    def copy(
+        self,
+        path1: Any,
+        path2: Any,
+        recursive: bool = False,
+        maxdepth: int | None = None,
+        on_error: str | None = None,
+        **options: Any,
+    ) -> None:
+        ignores = on_error == "ignore" or (on_error is None and recursive)
+        self._transfer(path1, path2, recursive, maxdepth, move=False, ignores_missing=ignores)
+
     def cp_file(self, path1: str, path2: str, **options: Any) -> None:
-        path1, path2 = self._strip_protocol(path1), self._strip_protocol(path2)
-        if self.isdir(path1):
-            self.makedirs(path2, exist_ok=True)
-            return
+        self._transfer([path1], [path2], False, None, move=False)
+
+    def mv(self, path1: Any, path2: Any, recursive: bool = False, maxdepth: int | None = None, **options: Any) -> None:
+        if path1 != path2:
+            self._transfer(path1, path2, recursive, maxdepth, move=True)
+
+    @confirmed_reads()
+    def _transfer(
+        self,
+        path1: Any,
+        path2: Any,
+        recursive: bool,
+        maxdepth: int | None,
+        *,
+        move: bool,
+        ignores_missing: bool = False,
+    ) -> None:
+        paths = _PathPairs(self)
+        AbstractFileSystem.copy(paths, path1, path2, recursive, maxdepth)
+        if move and not recursive and isinstance(path1, str) and self.isdir(path1):
+            raise IsADirectoryError(f"{path1} is a folder, and needs recursive=True")
+        is_listed = isinstance(path1, list) and isinstance(path2, list)  # fsspec then copies no folder's content
+        takes_content = recursive and maxdepth is None and (move or not is_listed)
+        pairs: list[Pair] = []
+        directories: list[tuple[str, str]] = []
+        whole: set[str] = set()
+        for source, target in sorted(paths.pairs):
+            if not whole.isdisjoint(folders_above(source)) or (move and source == target):
+                continue
+            kind = self._type(source)
+            if kind == "directory" and takes_content and paths.keeps_structure(source, target):
+                whole.add(source)
+                pairs.append(Pair(source, target, recursive=True))
+            elif kind == "directory":
+                directories.append((source, target))
+            elif kind or not ignores_missing:
+                pairs.append(Pair(source, target))
+        self._execute(partial(plan_transfer, pairs=pairs, move=move))
+        for _, target in directories:
+            self.makedirs(target, exist_ok=True)
+        targets = {target for _, target in directories}
+        for source, _ in reversed(directories if move else []):
+            if source not in targets and self.isdir(source) and not self.ls(source):
+                self.rmdir(source)
+
+    def _execute(self, planning: Callable[[Client], Awaitable[TransferPlan | RemovalPlan]]) -> Outcome:
+        """Execute the plan that `planning` returns, issue its warnings, and raise its first error."""
+        client, outcome = self.client.client, Outcome()
+
+        async def call(use: Callable[[Client], Awaitable[Result]], /) -> Result:
+            return await with_reconnect(lambda: use(client))
+
         try:
-            self._with_failover(lambda client: client.copy(path1, path2))
-        except KeyNotFound:
-            raise FileNotFoundError(path1) from None
+            run(self._with_failover(planning).execute(call, outcome))
+            for warning in outcome.warnings:
+                if not isinstance(warning, Overwrite):  # callers of fsspec expect that
+                    warnings.warn(warning.text, OperationWarning, stacklevel=2)
+            outcome.raise_first_error()
+        except KeyNotFound as error:
+            raise FileNotFoundError(error.key) from None
+        return outcome
+
+    def _remove(self, files: Sequence[str], folders: Sequence[str] = ()) -> None:
+        async def planning(client: Client) -> RemovalPlan:
+            plan = await plan_removal(client, files, folders)
+            for name in plan.missing:
+                if not is_folder_key(name):
+                    raise KeyNotFound(name)
+            return plan
+
+        for name in {*self._execute(planning).missing}.intersection(files):
+            raise FileNotFoundError(name)
 
     def rm_file(self, path: str) -> None:
-        path = self._strip_protocol(path)
-        if self.client.remove(path).missing:
-            raise FileNotFoundError(path)
+        self._remove([self._strip_protocol(path)])
 
     @confirmed_reads()
     def rm(self, path: str | list[str], recursive: bool = False, maxdepth: int | None = None) -> None:
-        for one in reversed(self.expand_path(path, recursive=recursive and maxdepth is not None, maxdepth=maxdepth)):
-            if not self.isdir(one):
-                self.rm_file(one)
-            elif recursive and maxdepth is None:
-                self.client.remove(one, prefix=True)
-            else:
-                self.rmdir(one)
+        paths = self.expand_path(path, recursive=recursive and maxdepth is not None, maxdepth=maxdepth)
+        folders = [one for one in paths if self.isdir(one)]
+        files = sorted(set(paths).difference(folders))
+        if recursive and maxdepth is None:
+            self._remove(files, [f"{folder}/" for folder in folders])
+            return
+        for folder in folders:
+            if not set(self.ls(folder, detail=False)).issubset(paths):
+                raise OSError(f"{folder} is not empty")
+        self._remove([*files, *map(folder_key, folders)])
 
     # -- folders
 
@@ -345,7 +429,24 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]
         path = self._strip_protocol(path)
         if self.ls(path):
             raise OSError(f"{path} is not empty")
-        self.client.remove(folder_key(path))
+        self._remove([folder_key(path)])
+
+
+class _PathPairs:
+    """Stands in for a file system in fsspec's `copy`, and collects the source and target of each file and directory."""
+
+    def __init__(self, files: DfsFileSystem) -> None:
+        self.expand_path, self.isdir, self._key = files.expand_path, files.isdir, files._strip_protocol
+        self.pairs: list[tuple[str, str]] = []
+
+    def cp_file(self, source: str, target: str) -> None:
+        self.pairs.append((self._key(source), self._key(target)))
+
+    def keeps_structure(self, source: str, target: str) -> bool:
+        """Return whether the directory `source` goes to `target` as a whole. fsspec flattens a list of directories."""
+        if not source or not target or f"{source}/".startswith(f"{target}/") or target.startswith(f"{source}/"):
+            return False
+        return all(new == target + old.removeprefix(source) for old, new in self.pairs if old.startswith(f"{source}/"))
 
 
 class DfsFile(AbstractBufferedFile):  # type: ignore[misc]

@@ -25,6 +25,7 @@ from dfs_core.catalog.apply_context import (
     KeyChanged,
     UploadEnded,
     require,
+    require_level,
     require_valid,
 )
 from dfs_core.catalog.apply_gc import check_gc_not_paused, clear_deletion_records, deletion_records
@@ -39,7 +40,7 @@ from dfs_core.catalog.folder_target_copies import (
 from dfs_core.catalog.moves import Moves, record_move, update_links
 from dfs_core.catalog.schema import CURRENT, FOLDER_COPIES, HEAD, LOCKED, PAGE, PAGE_COPIES, UPLOAD, VERSION, Row
 from dfs_core.catalog.settings import SETTINGS
-from dfs_core.encoding.commands import Abandon, Commit, Expire, ManifestPage, Outcome, Refer, Remove
+from dfs_core.encoding.commands import Abandon, Commit, Expire, ManifestPage, Outcome, PurgePlanned, Refer, Remove
 from dfs_core.errors import ChunksCondemned, Refused
 from dfs_core.limits import (
     CHUNK_BYTES_MIN,
@@ -53,9 +54,9 @@ from dfs_core.limits import (
     PAGE_SEALED_BYTES_MAX,
     SEALED_BYTES_MAX,
 )
-from dfs_core.model.file_history import FileHistory, Move, expired
+from dfs_core.model.file_history import FileHistory, Move, changed_text, expired, locked_text
 from dfs_core.model.ids import NodeId, VersionId, check_key, is_hidden, split_addresses
-from dfs_core.model.layout import LEVEL_COMPRESSION, LEVEL_FOLDER_COPIES, LEVEL_MOVES, LEVEL_S3
+from dfs_core.model.layout import LEVEL_COMPRESSION, LEVEL_FOLDER_COPIES, LEVEL_MOVES, LEVEL_PLANNED_PURGES, LEVEL_S3
 from dfs_core.model.version_retention import Policy
 
 ADDRESS_BYTES = 32
@@ -196,6 +197,13 @@ def remove(context: ApplyContext, command: Remove) -> Outcome:
     return context.applied(add_tombstone(context, command.key, current, command.wall_ms))
 
 
+def purge_planned(context: ApplyContext, command: PurgePlanned) -> Outcome:
+    """Permanently delete all versions of a key, unless one of them is newer than the plan of the purge."""
+    require_level(context, LEVEL_PLANNED_PURGES)
+    require_valid(lambda: check_key(command.key))
+    return _purge(context, command.key, current_of(context, command.key), command.up_to)
+
+
 def add_tombstone(context: ApplyContext, key: str, current: tuple[int, int] | None, wall_ms: int) -> int:
     rows = context.rows
     number = rows.count("version", 1)
@@ -206,12 +214,14 @@ def add_tombstone(context: ApplyContext, key: str, current: tuple[int, int] | No
     return number
 
 
-def _purge(context: ApplyContext, key: str, current: tuple[int, int] | None) -> Outcome:
+def _purge(context: ApplyContext, key: str, current: tuple[int, int] | None, up_to: int = INTEGER_MAX) -> Outcome:
     keys = _keys_by_number(Moves.applying(context.rows).file(key))
     if not keys:
         raise Refused("missing", f"no such key: '{key}'")
     if any(is_locked(context, number) for number in keys):
-        raise Refused("locked", f"'{key}' has a locked version, so it cannot be deleted yet")
+        raise Refused("locked", locked_text(key))
+    if max(keys) > up_to:
+        raise Refused("changed", changed_text(key))
     unreferenced = _end_versions(context, keys)
     if current is not None:
         set_current(context, key, current, None)

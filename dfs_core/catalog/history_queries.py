@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from typing import NamedTuple
 
 from dfs_core.catalog.moves import AGE_COLUMNS, NEWEST, Moves, version_age
@@ -64,12 +64,18 @@ def earlier_keys(connection: Connection, keys: Collection[str]) -> Iterator[str]
                 yield stretch.key
 
 
-def moved_away(connection: Connection, paths: Iterable[str], *, folders: bool) -> Iterator[tuple[str, str]]:
-    """Yield each key in `paths` (with `folders`: below them) that has versions of a renamed file, with its new key."""
+def moved_away(connection: Connection, paths: Collection[str], *, folders: bool) -> Iterator[tuple[str, str]]:
+    """Yield each key in `paths` (with `folders`: below them) that has versions of a renamed file, with its new key.
+
+    Files whose new key is itself in or below `paths` are left out.
+    """
     moves, seen = Moves.reading(connection), set[tuple[str, str]]()
+    keys, prefixes = (set(), tuple(f"{path}/" for path in paths)) if folders else (set(paths), ())
     for path in paths:
         for move in moves.below(path) if folders else moves.of_key(path):
             names = (move.key, moves.current_key(move.key, move.number))
+            if names[1] in keys or names[1].startswith(prefixes):
+                continue
             if names not in seen and not all(row.removed for row in moves.rows(move.key, move)):
                 seen.add(names)
                 yield names

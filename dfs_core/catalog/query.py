@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from dfs_core.catalog import content_token_index, history_queries, physical_size, trash
+from dfs_core.catalog import content_token_index, history_queries, physical_size, removal_queries, trash
 from dfs_core.catalog import folder_target_copies as copies
 from dfs_core.catalog.apply_context import find_outcome
 from dfs_core.catalog.folder_copies_queries import chunked_versions_at, paths_with_files, sample_versions
@@ -46,6 +46,7 @@ from dfs_core.catalog.settings import default_settings
 from dfs_core.catalog.snapshot_chunks import SnapshotChunks, chunks_between
 from dfs_core.db.connection import Connection, batched_in_clauses, record_damage, snapshot, translate_errors
 from dfs_core.encoding.commands import ManifestPage, Outcome
+from dfs_core.encoding.trash_messages import PlannedRemoval
 from dfs_core.errors import InvalidInput, StoreError
 from dfs_core.limits import COPIES_DEFAULT
 from dfs_core.model.file_history import FileHistory
@@ -449,6 +450,18 @@ class CatalogReader:
         """Return up to `limit` results of `history_queries.earlier_keys`."""
         with self._borrowed() as connection:
             return [*islice(history_queries.earlier_keys(connection, keys), limit)]
+
+    def planned_removals(self, keys: Sequence[str], *, purge: bool, up_to: int = 0) -> tuple[list[PlannedRemoval], int]:
+        """Return what a removal of `keys` would delete, and the highest version number at that moment.
+
+        Raises Refused if a purge would be refused. `up_to` is that of `RemoveKeys`.
+        """
+        with self._borrowed() as connection:
+            locks_at_ms = counter(connection, "log_ms") if counter(connection, "locked") else None
+            newest = counter(connection, "version")
+            if purge:
+                return [*removal_queries.purged_versions(connection, keys, locks_at_ms, up_to)], newest
+            return [*removal_queries.current_versions(connection, keys)], newest
 
     def moved_away(self, paths: Sequence[str], limit: int, *, folders: bool) -> Sequence[tuple[str, str]]:
         """Return up to `limit` results of `history_queries.moved_away`."""

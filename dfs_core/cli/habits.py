@@ -235,7 +235,7 @@ def _other_form(line: _Line) -> str:
         return f"{line.with_options('ls', *keys)} && {line.command('du -s', *keys)}"
     if name in ("cp", "mv") and len(arguments) > 2 and set(line.options) <= {"-r", "-v"}:
         folder = f"{_unmarked(arguments[-1]).rstrip('/')}/"
-        return " && ".join(line.command(name, *line.options, key, folder) for key in arguments[:-1])
+        return line.command(name, *line.options, *map(_unmarked, arguments[:-1]), folder)
     if name == "remove" and arguments and (len(arguments) > 1 or {"-r", "-f", "-rf"}.intersection(line.options)):
         return line.command("rm", *line.rest)
     return ""

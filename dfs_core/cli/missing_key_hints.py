@@ -201,11 +201,6 @@ async def note_skipped_folders(client: Client, pattern: str, at: datetime | None
         say(f"skipped the folder {folders[0]}{more}" + "; -r includes folders" * _command_has_recursive_option())
 
 
-def empty_at_time_error(prefix: str) -> NotFound:
-    """Return the error for a folder that had no files at the requested point in time."""
-    return NotFound(f"{prefix or 'the cluster'} was empty at that time, or its history has expired")
-
-
 async def _newest_entry(client: Client, key: str) -> list[KeyEntry]:
     """Return the newest history entry of `key` (a version or a removal) in a list, or [] if it has no history."""
     try:

@@ -3,40 +3,42 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from dfs_core.cli.moved_files import MovedFiles, group_by_folder, has_only
 from dfs_core.cli.terminal import printable
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.operations.restore import removed_below
+from dfs_core.client.operations.warning_types import EarlierNames, OperationWarning, VersionsKept, of_type
 from dfs_core.client.read_scope import confirmed_reads
 from dfs_core.errors import DfsError
-from dfs_core.limits import PURGE_NAMES_MAX
 from dfs_core.util.format import command_line, counted, shell_word
 
 if TYPE_CHECKING:
     from dfs_core.client import Client
-    from dfs_core.encoding.control_messages import KeysRemoved
 
 _SHOWN_MAX = 20
 _EARLIER_SHOWN_MAX = 3
 
 
-async def purge_notes(client: Client, outcomes: Sequence[KeysRemoved]) -> AsyncIterator[str]:
+async def purge_notes(client: Client, warnings: Sequence[OperationWarning]) -> AsyncIterator[str]:
     """Yield the notes to print after a purge that involved renamed files.
 
     They list the earlier names of purged files, whose versions were deleted too. They also list the versions that were
     kept because their file has since been renamed.
     """
-    earlier = [key for each in outcomes for key in each.earlier_keys if not is_folder_key(key)]
-    for key in earlier[:_EARLIER_SHOWN_MAX]:
-        yield f"a purged file was once named {printable(key)}: that part of its own history was purged too"
-    if more := earlier[_EARLIER_SHOWN_MAX:]:
-        at_least = "at least " * any(len(each.earlier_keys) == PURGE_NAMES_MAX for each in outcomes)
-        yield f"the same applies to {at_least}{counted(len(more), 'more earlier name')}"
-    kept = {now: old for each in outcomes for now, old in each.kept.items() if not is_folder_key(old)}
-    is_cut = any(len(each.kept) == PURGE_NAMES_MAX for each in outcomes)
+    for earlier in of_type(warnings, EarlierNames):
+        for key in earlier.keys[:_EARLIER_SHOWN_MAX]:
+            yield f"a purged file was once named {printable(key)}: that part of its own history was purged too"
+        if more := earlier.keys[_EARLIER_SHOWN_MAX:]:
+            yield f"the same applies to {'at least ' * earlier.is_cut}{counted(len(more), 'more earlier name')}"
+    for kept in of_type(warnings, VersionsKept):
+        async for note in _kept_notes(client, kept.keys, is_cut=kept.is_cut):
+            yield note
+
+
+async def _kept_notes(client: Client, kept: Mapping[str, str], *, is_cut: bool) -> AsyncIterator[str]:
     groups = group_by_folder(kept)
     folders = [group for group in groups if len(group.keys) > 1]
     files = [pair for group in groups if len(group.keys) == 1 for pair in group.keys.items()]

@@ -127,7 +127,12 @@ if TYPE_CHECKING:  # `as` exports a name for type checkers
         FreeableFound as FreeableFound,
     )
     from dfs_core.model.space_account import SpaceAccount as SpaceAccount
-    from dfs_core.encoding.trash_messages import DeletedEntry as DeletedEntry, DeletedPage as DeletedPage
+    from dfs_core.encoding.trash_messages import (
+        DeletedEntry as DeletedEntry,
+        DeletedPage as DeletedPage,
+        PlannedRemoval as PlannedRemoval,
+        RemovalPage as RemovalPage,
+    )
     from dfs_core.errors import (
         Cancelled as Cancelled,
         ChunkCorrupt as ChunkCorrupt,
@@ -195,7 +200,7 @@ _EXPORTS = {  # module → the public names that it defines
     "dfs_core.encoding.message_base": "Message",
     "dfs_core.encoding.space_messages": "CopiesListed FolderCopies Freeable FreeableFound",
     "dfs_core.model.space_account": "SpaceAccount",
-    "dfs_core.encoding.trash_messages": "DeletedEntry DeletedPage",
+    "dfs_core.encoding.trash_messages": "DeletedEntry DeletedPage PlannedRemoval RemovalPage",
     "dfs_core.errors": (
         "Cancelled ChunkCorrupt ChunkNotFound ChunksCondemned ConfigError DfsError FileChanged FileThere FileUnusable "
         "IntegrityError InvalidInput KeyNotFound NoMajority NodeNotRunning NotAdmitted NotAllowed NotEnoughCopies "

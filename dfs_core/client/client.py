@@ -1008,16 +1008,20 @@ class Client(HistoryCalls, AdministrationCalls):
         """
         return await self._copy(CopyKey(source, check_key(target), True, version, upload.new_upload_id(), expects))
 
-    async def prepare_folder_copy(self, source: str, target: str, *, move: bool = False, record: bool = False) -> None:
+    async def prepare_folder_copy(
+        self, source: str, target: str, *, move: bool = False, record: bool = False, check_only: bool = False
+    ) -> None:
         """Prepare to copy or move each file of the folder `source` to `target`. `transfer_folder` calls this.
 
         With `move`, any number of copies that is set for `source`, or for a path in it, is also set for the
         corresponding path in `target`. With `record`, `status` lists the move until you call `end_folder_move`. Raises
-        NotEnoughCopies if the additional copies in `target` do not fit.
+        NotEnoughCopies if the additional copies in `target` do not fit. `check_only` changes nothing.
         """
         from dfs_core.encoding.folder_move_messages import PrepareFolderCopy  # imported late: `ls` does not need it
 
-        await self._call(PrepareFolderCopy(source, target, move, record), Done, timeout_s=_PREPARE_TIMEOUT_S)
+        await self._call(
+            PrepareFolderCopy(source, target, move, record, check_only), Done, timeout_s=_PREPARE_TIMEOUT_S
+        )
 
     async def announce_folder_move(self, source: str, target: str) -> None:
         """Make `status` show a move from `prepare_folder_copy` as running, until this call is cancelled."""

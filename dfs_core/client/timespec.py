@@ -6,12 +6,17 @@ import re
 import time
 from datetime import datetime, timedelta
 
-from dfs_core.errors import InvalidInput
+from dfs_core.errors import InvalidInput, NotFound
 from dfs_core.model.quantities import parse_duration
 
-__all__ = ["parse_duration", "parse_moment"]
+__all__ = ["empty_at_time_error", "parse_duration", "parse_moment"]
 
 _DOTTED = re.compile(r"(\d{4}-\d\d-\d\d \d\d)\.(\d\d)\.(\d\d)")
+
+
+def empty_at_time_error(prefix: str) -> NotFound:
+    """Return the error for a folder that had no files at the requested point in time."""
+    return NotFound(f"{prefix or 'the cluster'} was empty at that time, or its history has expired")
 
 
 def parse_moment(text: str) -> datetime:

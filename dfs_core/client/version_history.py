@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import time
 from abc import abstractmethod
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Sequence
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -21,11 +21,14 @@ from dfs_core.encoding.control_messages import (
     GetHistory,
     GetSettings,
     KeyEntry,
+    KeysRemoved,
+    RemoveKeys,
     SettingsListed,
     VersionPage,
 )
+from dfs_core.encoding.trash_messages import PlanRemoval, RemovalPage
 from dfs_core.errors import InvalidInput, NotFound
-from dfs_core.model.ids import check_key, normal_forms
+from dfs_core.model.ids import as_list, check_key, normal_forms
 
 if TYPE_CHECKING:
     from datetime import datetime
@@ -94,6 +97,19 @@ class HistoryCalls(Calls):
             f"{key!r} did not exist on {at.astimezone():%Y-%m-%d at %H:%M:%S}, or its version from that time has"
             " expired; 'dfs-core history' lists the versions"
         ).set_stale(reads.stale)
+
+    async def page_removal(
+        self, keys: str | Sequence[str], *, prefix: bool = False, purge: bool = False, after: str = ""
+    ) -> RemovalPage:
+        """Return a page of what `remove` would delete, for up to 1000 keys or one folder. Nothing is changed.
+
+        Raises Refused if the removal would be refused, and PeerTooOld if the node is older than release 0.11.0.
+        """
+        return await self._call(PlanRemoval(as_list(keys, str), prefix, purge, after), RemovalPage)
+
+    async def purge_planned(self, keys: str | Sequence[str], up_to: int) -> KeysRemoved:
+        """Purge keys of a `RemovalPage` with its `up_to`. Raises VersionChanged if one has changed since that page."""
+        return await self._call(RemoveKeys(as_list(keys, str), purge=True, up_to=up_to), KeysRemoved)
 
     async def page_changes(
         self,

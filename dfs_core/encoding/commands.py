@@ -187,6 +187,13 @@ class Remove(Command, frozen=True, tag="remove"):
     purge: bool = False
 
 
+class PurgePlanned(Command, frozen=True, tag="purge_planned"):
+    """Purge a key like `Remove`, unless its file has a row with a number above `up_to`. Needs feature level 10."""
+
+    key: str
+    up_to: int
+
+
 class Expire(Command, frozen=True, tag="expire"):
     """Delete those of the listed versions of `key` that the retention policy no longer keeps.
 
@@ -464,6 +471,7 @@ AnyCommand = (
     | Commit
     | CommitLocked
     | Remove
+    | PurgePlanned
     | Expire
     | Condemn
     | Forget

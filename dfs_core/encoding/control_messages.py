@@ -498,14 +498,18 @@ class KeysRemoved(Message, frozen=True, tag="keys_removed"):
 class RemoveKeys(ClientRequest, frozen=True, tag="remove_keys"):
     """A request to remove keys. With `prefix`, each key is a folder, and everything below it is removed.
 
-    With `purge`, their history is deleted too, including the history of keys that were already removed.
+    With `purge`, their history is deleted too, including the history of keys that were already removed. A purge that
+    follows a `RemovalPage` has its `up_to`: it takes the keys as they are spelled, and is refused if one of their files
+    has a version with a higher number.
     """
 
     keys: list[str]
     prefix: bool = False
     purge: bool = False
+    up_to: int = 0
     reply = KeysRemoved
     right = "store"
+    field_protocols = {"up_to": 14}
 
 
 class CopyKey(ClientRequest, frozen=True, tag="copy_key"):

@@ -10,16 +10,19 @@ class PrepareFolderCopy(ClientRequest, frozen=True, tag="prepare_folder_copy"):
     """A request to check that there is enough space to copy or move the folder `source` to `target`.
 
     More space is needed if `target` keeps more copies of each file. With `move`, the per-folder numbers of copies in
-    `source` are also set in `target`. With `record`, the move is listed as unfinished until `EndFolderMove`.
+    `source` are also set in `target`. With `record`, the move is listed as unfinished until `EndFolderMove`. With
+    `check_only`, the request is refused for the same reasons, but changes nothing.
     """
 
     source: str
     target: str
     move: bool = False
     record: bool = False
+    check_only: bool = False
     reply = Done
     right = "store"
     protocol = 11
+    field_protocols = {"check_only": 14}
 
 
 class AnnounceFolderMove(ClientRequest, frozen=True, tag="announce_folder_move"):

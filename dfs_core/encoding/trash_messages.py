@@ -1,4 +1,4 @@
-"""Messages with which a client lists the deleted files."""
+"""Messages with which a client lists the deleted files, and finds out what a removal would delete."""
 
 from __future__ import annotations
 
@@ -44,3 +44,42 @@ class ListDeleted(ClientRequest, frozen=True, tag="list_deleted"):
     reply = DeletedPage
     right = "read"
     protocol = 11
+
+
+class PlannedRemoval(msgspec.Struct, frozen=True):
+    """A key that a removal affects. `version` is its current version, or 0 if the key is removed already.
+
+    For a purge, `versions` has the numbers of the versions that it deletes, by the name under which each was stored. Of
+    a very long history, the oldest versions are only counted in `unlisted`.
+    """
+
+    key: str
+    version: int
+    versions: dict[str, list[int]] = {}
+    unlisted: int = 0
+
+
+class RemovalPage(Message, frozen=True, tag="removal_page"):
+    """One page of the keys that a removal affects. Pass `after` to get the next page; it is "" on the last page.
+
+    The first page also has `missing` and `kept`, as in `KeysRemoved`. `up_to` is the value for `RemoveKeys`.
+    """
+
+    entries: list[PlannedRemoval]
+    after: str
+    missing: list[str]
+    kept: dict[str, str]
+    up_to: int
+    protocol = 14
+
+
+class PlanRemoval(ClientRequest, frozen=True, tag="plan_removal"):
+    """A request for what `RemoveKeys` with these fields would delete. It fails if that request would be refused."""
+
+    keys: list[str]
+    prefix: bool = False
+    purge: bool = False
+    after: str = ""
+    reply = RemovalPage
+    right = "read"
+    protocol = 14

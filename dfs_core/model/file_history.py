@@ -56,6 +56,16 @@ class Stretch(NamedTuple):
 FileHistory = Sequence[Stretch]  # the stretch of the current key comes first, and each parent before its children
 
 
+def locked_text(key: str) -> str:
+    """Return why the file at `key`, which has a locked version, cannot be purged."""
+    return f"'{key}' has a locked version, so it cannot be deleted yet"
+
+
+def changed_text(key: str) -> str:
+    """Return why the file at `key`, which has a version that the plan of its purge lacks, is not purged."""
+    return f"'{key}' was changed in the meantime, and was not purged"
+
+
 def expired(file: FileHistory, policy: Policy, now_ms: int) -> set[int]:
     """Return the numbers of the rows of `file` that the policy does not keep at log time `now_ms`."""
     copies = moved_copies(file)

@@ -24,7 +24,6 @@ if TYPE_CHECKING:
     from dfs_tui.files.undo import Step
     from dfs_tui.files.versions_dialog import VersionRequest
 
-LOOKED_UP_MAX = 256  # up to this many keys, a deletion fetches their current versions; beyond, it uses the listed ones
 KEYS_NAMED = 6  # keys listed by name in a confirmation dialog; the rest are only counted
 
 
@@ -124,13 +123,8 @@ class KeyActions(Controller):
 
         def remove() -> None:
             bridge = self.bridge
-            # If this stays empty, `remove` fetches the current versions. So undo also restores a version that was
-            # stored while the dialog was open.
-            versions: dict[str, int] = {}
-            if len(keys) > LOOKED_UP_MAX:
-                versions = {key: bridge.keys.entries[key].version for key in keys if key in bridge.keys.entries}
             self.run(
-                bridge.steps.redo(again) if again is not None else bridge.files.remove(keys, folders, versions),
+                bridge.steps.redo(again) if again is not None else bridge.files.remove(keys, folders),
                 "remove",
             )
             self.app.lists.unmark()

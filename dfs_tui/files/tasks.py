@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Container, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Container, Mapping, Sequence
 from datetime import UTC, datetime
 from functools import partial
 from operator import methodcaller
@@ -11,17 +11,21 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from dfs_core.client import DeletedPage, KeyDetail, KeyEntry, KeyPage, PeerError
+from dfs_core.client import DeletedPage, KeyDetail, KeyEntry, KeyPage
 from dfs_core.client.change_preview_text import change_of_copies, disk_usage_notes, no_files_note, verification_summary
-from dfs_core.client.filename_key_mapping import FOLDER_PART, folder_key, is_folder_key
-from dfs_core.client.read_scope import confirmed_reads
+from dfs_core.client.filename_key_mapping import folder_key, is_folder_key
+from dfs_core.client.operations.execution import Outcome
+from dfs_core.client.operations.removal import plan_removal
+from dfs_core.client.operations.restore_plan import RestorePlan, plan_return_to, plan_undeletion, plan_versions
+from dfs_core.client.operations.warning_types import LeftOut, of_type
 from dfs_core.util.format import counted, format_size, shell_word
 from dfs_tui.cluster.events import CopiesChosen, KeyRemoved, KeysListed
 from dfs_tui.cluster.shared_value_types import Level
-from dfs_tui.cluster.source import NoResponse, Source, SourceError, fetch_folder_copies
+from dfs_tui.cluster.source import NoResponse, SourceError, fetch_folder_copies
 from dfs_tui.files.move_task import MovePlan, MoveTask
+from dfs_tui.files.plan_execution import add_warnings, execute_plan
 from dfs_tui.files.state import PastListing, describe_rows
-from dfs_tui.files.undo import CONCURRENCY, current_entry, made, removed, run_for_each
+from dfs_tui.files.undo import made
 from dfs_tui.files.version_list_and_diff import TEXT_BYTES_MAX, Comparison, compare
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.shell_commands import operands
@@ -35,7 +39,6 @@ MAPPED_CHUNKS_MAX = 4096  # the copies of each chunk are fetched only up to this
 PREVIEW_BYTES_MAX = 64 << 20  # the most that a preview reads of an image or archive
 PART_BYTES = 1 << 20  # nodes report a larger read, or the read of a whole file, as a transfer
 VERIFY_TIMEOUT_S = 86400.0  # timeout for verifying a key, which reads every byte of every copy
-REMOVE_BATCH_KEYS = 1000  # keys per removal request
 PAST_TIMEOUT_S = 120.0  # timeout per page of a past listing; an older node sends all deleted files as one page
 
 
@@ -219,16 +222,10 @@ class FileOperations:
                 action.message, action.failed = f"{key}: {action.outcome}", bool(severity)
                 action.level = {"bad": Level.ERROR, "warn": Level.WARNING}.get(severity, Level.INFO)
 
-    async def remove(
-        self, keys: Sequence[str], folders: Sequence[str] = (), seen: Mapping[str, int] | None = None
-    ) -> None:
-        """Delete `keys` as one undoable step, together with the keys that record the metadata of `folders`.
-
-        `seen` maps keys to the current versions that the caller already knows; the others are looked up. Undo restores
-        these versions.
-        """
+    async def remove(self, keys: Sequence[str], folders: Sequence[str] = ()) -> None:
+        """Delete `keys` as one undoable step, together with the keys that record the metadata of `folders`."""
         named = keys or folders  # empty folders have no keys
-        names, one, seen = describe_rows(named), len(named) == 1, {**(seen or {})}
+        names, one = describe_rows(named), len(named) == 1
         line = f"dfs-core rm {_quoted(keys)}" if keys else f"dfs-core rm -r {_quoted([row[:-1] for row in folders])}"
         again = (
             f":rm {shell_word(named[0])}" if one else "To repeat it, mark the files in Files (4), then press ctrl+d."
@@ -238,21 +235,14 @@ class FileOperations:
             self.bridge.steps.record_changes(f"deletion of {names}") as changes,
             self.bridge.track_action(line, error_prefix, again) as action,
         ):
-            action.advance(0, len(keys), "removed")
-            wanted = [*keys]
-            for folder in folders:
-                found = await self.folder_entries(folder)
-                seen |= found
-                wanted += found
-            await self._look_up([key for key in wanted if key not in seen], seen)
+            count, inside, shown = action.start_counting(len(keys), "removed"), tuple(folders), set(keys)
+            files = [key for key in keys if not key.startswith(inside)]
+            plan = await self.bridge.source.call(partial(plan_removal, files=files, folders=folders), wait_s=None)
+            # A file that has arrived since the user was asked stays.
+            plan.entries = {key: one for key, one in plan.entries.items() if key in shown or is_folder_key(key)}
             try:
-                for start in range(0, len(wanted), REMOVE_BATCH_KEYS):
-                    group = wanted[start : start + REMOVE_BATCH_KEYS]
-                    done = await _Removal(group).run(self.bridge.source)
-                    changes += [{key: removed(seen[key])} for key in done if key in seen]
-                    action.advance(start + len(group), len(wanted), "removed")
+                await execute_plan(self.bridge, plan, Outcome(), changes, len(keys), count)
             except NoResponse:
-                changes += [{key: removed(seen[key])} for key in group if key in seen]
                 action.error_prefix = (
                     f"It is not known whether {names} {'was' if one else 'were'} removed; z undoes any removal"
                 )
@@ -266,16 +256,6 @@ class FileOperations:
             action.message = f"{names} {'was' if one else 'were'} already removed"
             if gone or (changes and not keys):
                 action.message = f"Removed {names}; z restores {'it' if one else 'them'}"
-
-    async def _look_up(self, keys: Sequence[str], seen: dict[str, int]) -> None:
-        """Fetch the current version of each of `keys` into `seen`, skipping keys that do not exist."""
-        from dfs_core.client.concurrent_work import as_async, run_concurrently  # imported here for a faster start
-
-        async def one(key: str) -> None:
-            if version := await self.bridge.source.call(partial(_current, key=key), wait_s=None):
-                seen[key] = version
-
-        await run_concurrently(as_async(keys), one, CONCURRENCY)
 
     async def move_or_copy(self, plan: MovePlan, *, moves: bool, replaces: Container[str] = ()) -> None:
         """Move files and folders as one undoable step, or copy them if `moves` is false.
@@ -305,24 +285,6 @@ class FileOperations:
             changes.append({key: made(stored.version)})
             action.message = f"Created {path}/; z undoes it"
 
-    async def folder_entries(self, folder: str, past: PastListing | None = None) -> dict[str, int]:
-        """Return the folder entries below `folder`, as a mapping from key to version.
-
-        A folder entry is a key that only records a folder's permissions, or that an empty folder exists. With `past`,
-        return the entries in that listing; for a listing of deleted files, all versions are 0.
-        """
-        found: dict[str, int] = {}
-        after, deleted = folder, past is not None and past.deleted
-        while after.startswith(folder):
-            with confirmed_reads():
-                page = await self.bridge.source.call(partial(_folders_after, folder=folder, after=after, past=past))
-            for entry in page.entries:
-                is_listed = entry.removed == deleted and not entry.renamed_to
-                if entry.key.startswith(folder) and is_folder_key(entry.key) and is_listed:
-                    found[entry.key] = 0 if deleted else entry.version
-            after = page.after
-        return found
-
     async def restore(self, key: str, version: int) -> bool:
         """Make an older version of `key` current again, or undelete it if `version` is 0. Return True on success."""
         line = f"dfs-core restore {_restore_arguments(key, version)}"
@@ -331,22 +293,19 @@ class FileOperations:
             self.bridge.steps.record_changes(f"restore of {key}") as changes,
             self.bridge.track_action(line, f"{key} was not restored", again) as action,
         ):
-            replaced = await self.bridge.source.call(partial(_current, key=key))
+            plan = await self.bridge.source.call(partial(plan_versions, versions={key: version}))
             try:
-                stored = await self.bridge.source.call(lambda client: client.restore(key, version))
+                await execute_plan(self.bridge, plan, outcome := Outcome(), changes, 1, lambda: None)
             except NoResponse:
                 action.error_prefix = f"It is not known whether {key} was restored; if it was, z cannot undo it"
                 raise
-            changes.append({key: made(stored.version, replaced)})
-            action.outcome = f"version #{stored.version}"
+            action.outcome = f"version #{max(change.now for change in changes[0].values())}"
             action.message = f"Restored {f'version #{version} of ' if version else ''}{key}; z undoes it"
+            add_warnings(action, outcome.warnings)
         return not action.failed
 
     async def restore_from(self, keys: Sequence[str], folders: Sequence[str], past: PastListing) -> None:
-        """Restore `keys` to their versions in the listing `past`, as one undoable step.
-
-        The keys that record the metadata of `folders` are restored too.
-        """
+        """Restore `keys`, and everything in `folders`, to their state in the listing `past`, as one undoable step."""
         names = fmt.names_or_count(keys)
         wanted = {key: past.keys.entries[key].version for key in keys}  # version 0 means undelete
         line = _restore_commands(wanted, folders, past)
@@ -355,23 +314,11 @@ class FileOperations:
             self.bridge.steps.record_changes(f"restore of {names}") as changes,
             self.bridge.track_action(line, f"The restore of {names} did not complete", again) as action,
         ):
-            for folder in folders:
-                wanted |= await self.folder_entries(folder, past)
-            unsafe, last = await self._leave_out(wanted, folders) if past.deleted and folders else ([], set())
-            for key in unsafe:
-                del wanted[key]
-
-            async def one(client: Client, key: str) -> None:
-                replaced = await _current(client, key)
-                if replaced != wanted[key] if wanted[key] else not replaced:
-                    stored = await client.restore(key, wanted[key])
-                    changes.append({key: made(stored.version, replaced)})
-
-            count = action.start_counting(len(wanted), "restored")
+            planning = partial(_plan_restore, versions=wanted, folders=folders, past=past)
+            plan, outcome = await self.bridge.source.call(planning, wait_s=None), Outcome()
+            files = sum(not is_folder_key(key) for key in plan.keys)
             try:
-                await run_for_each(self.bridge, [key for key in wanted if key not in last], one, lambda _: count())
-                if markers := [key for key in wanted if key in last]:
-                    await run_for_each(self.bridge, markers, one, lambda _: count())
+                await execute_plan(self.bridge, plan, outcome, changes, files, action.start_counting(files, "restored"))
             except NoResponse:
                 action.error_prefix = f"It is not known whether the restore of {names} completed; press R again"
                 raise
@@ -381,7 +328,7 @@ class FileOperations:
                     past.keys.apply(gone, self.bridge.wall())
                     past.keys.refresh(self.bridge.wall())
             restored = [key for group in changes for key in group if not is_folder_key(key)]
-            left_out = [key for key in unsafe if not is_folder_key(key)]
+            left_out = [one.key for one in of_type(outcome.warnings, LeftOut) if one.reason != "renamed"]
             action.outcome = f"{fmt.plural(len(restored), 'file')} restored"
             action.message = f"Nothing to restore: {names} did not change"
             if changes:
@@ -394,23 +341,19 @@ class FileOperations:
                     " old journals, lock files and files of a repository can damage what exists; to get one anyway,"
                     " restore it alone"
                 )
+            add_warnings(action, (one for one in outcome.warnings if not isinstance(one, LeftOut)))
 
-    async def _leave_out(self, keys: Collection[str], folders: Sequence[str]) -> tuple[list[str], set[str]]:
-        """Plan the restore of the deleted `keys` below `folders`. Return the keys to skip, and those to restore last.
 
-        Skipped keys include the old names of renamed files, and journal files that could damage their database. The
-        marker file of a repository, such as git's HEAD, is restored last.
-        """
-        from dfs_core.client.operations.restore import plan_restore, removed_below  # imported here for a faster start
-
-        async def plan(client: Client) -> tuple[list[str], set[str]]:
-            with confirmed_reads():
-                below = [one for each in folders async for one in removed_below(client, each.removesuffix("/"))]
-                tombstones = {one.key: one for one in below if one.key in keys}
-                found = await plan_restore(client, [*tombstones.values()])
-            return sorted(tombstones.keys() - {one.key for one in found.entries}), found.last
-
-        return await self.bridge.source.call(plan, wait_s=PAST_TIMEOUT_S)
+async def _plan_restore(
+    client: Client, versions: Mapping[str, int], folders: Sequence[str], past: PastListing
+) -> RestorePlan:
+    """Plan what the commands of `_restore_commands` would do."""
+    inside, at = tuple(folders), datetime.fromtimestamp(past.at_s, UTC)
+    single = {key: version for key, version in versions.items() if not key.startswith(inside)}
+    plan = await plan_versions(client, single, skip_current=True)
+    for name in (folder.removesuffix("/") for folder in folders):
+        plan.include(await (plan_undeletion(client, name) if past.deleted else plan_return_to(client, name, at)))
+    return plan
 
 
 async def _keys_after(client: Client, after: str, at_s: float) -> KeyPage:
@@ -419,46 +362,6 @@ async def _keys_after(client: Client, after: str, at_s: float) -> KeyPage:
 
 async def _deleted_before(client: Client, before: int) -> DeletedPage:
     return await client.page_deleted(before=before, flat=True)  # the Files view groups the files into folders
-
-
-async def _folders_after(client: Client, folder: str, after: str, past: PastListing | None) -> KeyPage:
-    if past is None:
-        return await client.page_found(FOLDER_PART, after, folders=True)
-    if past.deleted:
-        return await client.page_keys(folder, after, removed=True, folders=True)
-    return await client.page_keys(folder, after, folders=True, at=datetime.fromtimestamp(past.at_s, UTC))
-
-
-async def _current(client: Client, key: str) -> int:
-    """Return the number of the current version of `key`, or 0 if the key does not exist or is deleted."""
-    entry = await current_entry(client, key)
-    return entry.version if entry else 0
-
-
-class _Removal:
-    """One request to remove `keys`, which is repeated if its connection is lost."""
-
-    def __init__(self, keys: Sequence[str]) -> None:
-        self._keys = keys
-        self.was_lost = False
-
-    async def __call__(self, client: Client) -> Sequence[str]:
-        """Return the removed keys. After a repeat these are all keys, since the lost reply may have listed any."""
-        try:
-            done = (await client.remove(self._keys)).removed
-        except PeerError:
-            self.was_lost = True
-            raise
-        return self._keys if self.was_lost else done
-
-    async def run(self, source: Source) -> Sequence[str]:
-        """Send the request through `source`. Raises NoResponse if it fails after an attempt that may have succeeded."""
-        try:
-            return await source.call(self, wait_s=None)
-        except SourceError as error:
-            if self.was_lost:
-                raise NoResponse(str(error)) from error
-            raise
 
 
 def _quoted(keys: Sequence[str]) -> str:

@@ -12,7 +12,7 @@ from functools import partial
 from types import MappingProxyType
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
-from dfs_core.client import DfsError, FileVersion, KeyEntry, KeyNotFound, NotFound, Refused, VersionChanged
+from dfs_core.client import DfsError, KeyEntry, KeyNotFound, NotFound, Refused, VersionChanged
 from dfs_core.client.connection import is_node_unreachable
 from dfs_core.client.operations.folder_transfer import transfer_folder
 from dfs_core.client.read_scope import confirmed_reads
@@ -229,16 +229,6 @@ async def _is_any_kept(client: Client, groups: Sequence[Group]) -> bool:
     return any(await asyncio.gather(*(reversal.is_kept(client, group) for group in groups[1:])))
 
 
-async def current_entry(client: Client, key: str) -> KeyEntry | None:
-    """Return the current version of `key`, or None if the key does not exist or is deleted."""
-    try:
-        with confirmed_reads():
-            newest = (await client.page_history(key, limit=1)).entries[0]
-    except NotFound:
-        return None
-    return None if newest.removed else newest
-
-
 async def _history(client: Client, key: str, change: Change) -> list[KeyEntry]:
     """Return the versions of `key`, newest first, going back at least to the one before `change`.
 
@@ -292,7 +282,7 @@ async def _is_reverted(client: Client, newest: KeyEntry, before: KeyEntry | None
 
 def _content(entry: KeyEntry) -> tuple[object, ...]:
     """Return the properties of a version that `_revert_key` restores, for comparing two versions."""
-    return entry.hash, entry.attributes, entry.mode, entry.mtime_ns
+    return entry.hash, entry.mode, entry.mtime_ns
 
 
 async def _revert_key(client: Client, key: str, before: KeyEntry | None, now: int) -> Change:
@@ -305,15 +295,7 @@ async def _revert_key(client: Client, key: str, before: KeyEntry | None, now: in
 
         await Remover(client).remove(key, now)
         return removed(now)
-    # `copy` has no `expects` parameter, but composing a file from a single version has the same effect.
-    stored = await client.compose(
-        before.key,
-        FileVersion(before.key, before.version),
-        mode=before.mode,
-        mtime_ns=before.mtime_ns,
-        expects=now,
-        attributes=before.attributes,
-    )
+    stored = await client.copy(before.key, before.key, before.version, expects=now)
     return made(stored.version, now)
 
 
@@ -437,7 +419,7 @@ class UndoStack:
         ):
             try:
                 count = action.start_counting(len(step.changes), did)
-                async with folder_transfers(self.bridge, back, move=True, may_leave_files=True):
+                async with _moving_folders(self.bridge, back):
                     await run_for_each(self.bridge, step.changes, reversal.revert, lambda _: count())
             except SourceError as error:
                 if any(reversal.changes) and len(step.changes) > 1:
@@ -468,18 +450,14 @@ class UndoStack:
 
 
 @asynccontextmanager
-async def folder_transfers(
-    bridge: Bridge, folders: Sequence[tuple[str, str]], *, move: bool, may_leave_files: bool = False
-) -> AsyncIterator[None]:
-    """Tell the cluster that the `with` block moves or copies `folders`, which are (source, target) pairs.
+async def _moving_folders(bridge: Bridge, folders: Sequence[tuple[str, str]]) -> AsyncIterator[None]:
+    """Tell the cluster that the `with` block moves files of `folders`, which are (source, target) pairs.
 
     See `transfer_folder`. Its errors, such as a lack of space for the target's copies, are raised as SourceError.
     """
 
     async def begin(client: Client, source: str, target: str) -> None:
-        await stack.enter_async_context(
-            transfer_folder(client, source, target, move=move, may_leave_files=may_leave_files)
-        )
+        await stack.enter_async_context(transfer_folder(client, source, target, move=True, may_leave_files=True))
 
     try:
         async with AsyncExitStack() as stack:

@@ -12,7 +12,6 @@ import msgspec
 from dfs_core.cli.key_lookup import file_entry, is_folder, is_pattern, meant_key, outermost_matches
 from dfs_core.cli.key_patterns import Item
 from dfs_core.cli.missing_key_hints import (
-    empty_at_time_error,
     no_match_error,
     report_no_file_or_folder,
     report_no_keys,
@@ -33,6 +32,7 @@ from dfs_core.cli.run import NodeSelector, with_client
 from dfs_core.cli.terminal import out, printable, say
 from dfs_core.client import Client, FolderTotal, KeyChange, KeyEntry, KeyNotFound
 from dfs_core.client.space_text import saving_text
+from dfs_core.client.timespec import empty_at_time_error
 from dfs_core.model.ids import normal_forms
 from dfs_core.util.format import format_size, format_wall
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING
 
@@ -247,34 +246,28 @@ def restore(
                 if at:
                     return await restore_folder_at(client, prefix, at, delete=delete, dry_run=dry_run, as_json=as_json)
                 return await restore_removed(client, prefix, since, dry_run=dry_run, as_json=as_json)
-        outcome = await with_wait_notice(client, client.restore(key, version or 0, at=at))
-        if as_json:
-            out_json(outcome)
-        else:
-            source = await _describe_version_at(client, outcome.key, at) if at else ""
-            out(f"restored {printable(key)}{source}: {format_size(outcome.size)}, now version {outcome.version}")
-        await _warn_of_journals(client, outcome.key)
-        return 0
+        return await _restore_key(client, key, version or 0, at, as_json=as_json)
 
     return with_client(where, run)
 
 
-async def _describe_version_at(client: Client, key: str, at: datetime) -> str:
-    """Return " from version N of TIME" for the version that was current at `at`, or "" if the lookup fails."""
-    try:
-        entry = await client.version_at(key, at)
-    except DfsError:  # the restore has succeeded, and must be reported
-        return ""
-    return f" from version {entry.version} of {format_wall(entry.stored_ms)}"
+async def _restore_key(client: Client, key: str, version: int, at: datetime | None, *, as_json: bool) -> int:
+    from dfs_core.cli.plan_execution import caller_of  # `stat` starts faster without these
+    from dfs_core.client.operations.execution import Outcome
+    from dfs_core.client.operations.restore_plan import plan_versions
 
-
-async def _warn_of_journals(client: Client, key: str) -> None:
-    """Warn about each database journal file next to the restored file `key`, since it may belong to another version."""
-    from dfs_core.client.operations.journal_files import journals_of
-
-    with contextlib.suppress(DfsError):  # the file was restored, even if this query fails
-        for journal in journals_of([key], (await client.page_names(f"{key}-")).names):
-            say(
-                f"{journal} may belong to another version of {key} and could damage or block it;"
-                " remove it, or restore its version of the same time"
-            )
+    with confirmed_reads():
+        then = await with_wait_notice(client, client.version_at(key, at)) if at else None
+    plan = await with_wait_notice(client, plan_versions(client, {key: then.version if then else version}))
+    await plan.execute(caller_of(client), outcome := Outcome())
+    outcome.raise_first_error()
+    stored = outcome.effects[0].stored
+    assert stored is not None
+    if as_json:
+        out_json(stored)
+    else:
+        source = f" from version {then.version} of {format_wall(then.stored_ms)}" if then else ""
+        out(f"restored {printable(key)}{source}: {format_size(stored.size)}, now version {stored.version}")
+    for warning in outcome.warnings:
+        say(f"{warning.text}; remove it, or restore its version of the same time")
+    return 0

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 import click
 
 from dfs_core.cli.command_hints import plain_key, retyped, with_commands
-from dfs_core.cli.missing_key_hints import empty_at_time_error, refuse_folders, warn_if_expired
+from dfs_core.cli.missing_key_hints import refuse_folders, warn_if_expired
 from dfs_core.cli.options import (
     KEY,
     PLACE,
@@ -34,6 +34,7 @@ from dfs_core.cli.transfer_arguments import Download, KeyOptions, plan_download
 from dfs_core.client import Client, IfExists, Place
 from dfs_core.client.connection import with_reconnect
 from dfs_core.client.filename_key_mapping import file_name
+from dfs_core.client.timespec import empty_at_time_error
 from dfs_core.errors import FileThere, InvalidInput, KeyNotFound, Refused
 from dfs_core.util.format import counted, escaped, format_size
 

@@ -9,7 +9,6 @@ import click
 
 from dfs_core.cli.command_hints import retyped, with_commands
 from dfs_core.cli.key_lookup import (
-    file_entry,
     is_folder,
     is_pattern,
     meant_key,
@@ -18,10 +17,14 @@ from dfs_core.cli.key_lookup import (
 )
 from dfs_core.cli.missing_key_hints import no_match_error, note_skipped_folders, refuse_folders, with_advice
 from dfs_core.cli.options import KEY, node_options, recursive_option, verbose_option, with_node, yes_option
+from dfs_core.cli.plan_execution import caller_of
 from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.run import PARTIAL, NodeSelector, exit_code_of_all, with_client
 from dfs_core.cli.terminal import confirm_with_yes, is_interactive, out, printable, say
 from dfs_core.client.filename_key_mapping import folder_key, is_folder_key
+from dfs_core.client.operations.execution import Outcome
+from dfs_core.client.operations.removal import RemovalPlan, plan_removal
+from dfs_core.client.operations.warning_types import VersionsKept, of_type
 from dfs_core.client.read_scope import confirmed_reads
 from dfs_core.client.tree import FOLDER_MODE
 from dfs_core.errors import InvalidInput, KeyNotFound, NotFound
@@ -30,9 +33,7 @@ from dfs_core.util.format import counted
 
 if TYPE_CHECKING:
     from dfs_core.client import Client
-    from dfs_core.encoding.control_messages import KeysRemoved
 
-_KEYS_PER_REQUEST = 1000
 _KEYS_NAMED = 5  # in a question
 
 
@@ -66,7 +67,7 @@ class Selection(NamedTuple):
         " removed."
     ),
 )
-@click.option("--dry-run", is_flag=True, help="Only list what would be removed.")
+@click.option("--dry-run", is_flag=True, help="Only list what would be removed; with --purge, every version.")
 @verbose_option("With -r, list each key.")
 @yes_option
 @node_options
@@ -98,14 +99,15 @@ def rm(
     async def run(client: Client) -> int:
         with confirmed_reads():
             selection = await _select(client, keys, options)
+            plan = await _plan(client, selection, options)
             if dry_run:
-                return await _preview(client, selection, options)
+                return await _preview(client, plan, options)
             if len(keys) > 1 and is_interactive():
-                await _refuse_missing(client, selection, options)
+                await _refuse_missing(client, plan, options)
         question = _question(selection, options)
         if question and not yes and not confirm_with_yes([question], yes=False, otherwise="nothing was removed"):
             return PARTIAL
-        return await _remove(client, selection, options)
+        return await _remove(client, plan, selection, options)
 
     return with_client(where, run)
 
@@ -129,49 +131,37 @@ async def _select(client: Client, keys: Sequence[str], options: RemoveOptions) -
     return selection
 
 
-async def _keys_of(client: Client, name: str, options: RemoveOptions, limit: int = 0) -> list[str]:
-    """Return the keys that removing `name` affects, as `_remove` selects them. A `limit` reads only one page."""
-    found: list[str] = []
-    for removed in (False, True)[: 1 + options.purge] if options.recursive else ():
-        after = ""
-        while True:
-            prefix = f"{name.rstrip('/')}/"
-            page = await client.page_keys(prefix, after, limit or _KEYS_PER_REQUEST, removed=removed, folders=True)
-            found += [entry.key for entry in page.entries]
-            if limit or not (after := page.after):
-                break
-    if found or name.endswith("/"):
-        return found
-    if options.purge:
-        try:
-            return [name] if (await client.page_history(name, limit=1)).entries else []
-        except KeyNotFound:
-            return []
-    return [name] if await file_entry(client, name) else []
+async def _plan(client: Client, selection: Selection, options: RemoveOptions) -> RemovalPlan:
+    files, folders = ([], selection.named) if options.recursive else (selection.named, [])
+    planning = plan_removal(client, [*files, *selection.files], [*folders, *selection.folders], purge=options.purge)
+    return await with_wait_notice(client, planning)
 
 
 async def _is_error(client: Client, missing: str, options: RemoveOptions) -> bool:
     return not options.force or (not options.recursive and await is_folder(client, missing))
 
 
-async def _refuse_missing(client: Client, selection: Selection, options: RemoveOptions) -> None:
+async def _refuse_missing(client: Client, plan: RemovalPlan, options: RemoveOptions) -> None:
     """Raise NotFound if a typed key is missing. It may be half of a name that lacks its quotes."""
-    for name in selection.named:
-        if not await _keys_of(client, name, options, limit=1) and await _is_error(client, name, options):
-            raise NotFound(f"nothing was removed: {await with_advice(client, KeyNotFound(name.rstrip('/')))}")
+    for name in plan.missing:
+        if await _is_error(client, name, options):
+            raise NotFound(f"nothing was removed: {await with_advice(client, KeyNotFound(name))}")
 
 
-async def _preview(client: Client, selection: Selection, options: RemoveOptions) -> int:
-    keys, missing = dict.fromkeys(selection.files), []
-    for name in (*selection.named, *selection.folders):
-        found = await _keys_of(client, name, options)
-        keys |= dict.fromkeys(key for key in found if not is_folder_key(key))
-        missing += [] if found else [name]
+async def _preview(client: Client, plan: RemovalPlan, options: RemoveOptions) -> int:
+    files = [entry for entry in plan.entries.values() if not is_folder_key(entry.key)]
     verb = "purge" if options.purge else "remove"
-    for key in keys:
-        out(f"would {verb} {printable(key)}")
-    code = await _report_missing(client, missing, options)
-    say(f"{counted(len(keys), 'key')} would be {verb}d; nothing was changed")
+    for entry in files:
+        out(f"would {verb} {printable(entry.key)}")
+        for name, numbers in entry.versions.items():
+            listed = ", ".join(map(str, numbers))
+            say(f"this deletes {'version' if len(numbers) == 1 else 'versions'} {listed}, stored as {name}")
+        if entry.unlisted:
+            say(f"this also deletes {counted(entry.unlisted, 'older version')}")
+    for kept in of_type(plan.warnings, VersionsKept):
+        say(kept.text)
+    code = await _report_missing(client, plan.missing, options)
+    say(f"{counted(len(files), 'key')} would be {verb}d; nothing was changed")
     return code
 
 
@@ -189,38 +179,25 @@ def _question(selection: Selection, options: RemoveOptions) -> str:
     )
 
 
-async def _remove(client: Client, selection: Selection, options: RemoveOptions) -> int:
-    outcomes: list[KeysRemoved] = []
-    removed: list[str] = []
+async def _remove(client: Client, plan: RemovalPlan, selection: Selection, options: RemoveOptions) -> int:
+    outcome = Outcome()
+    await plan.execute(caller_of(client), outcome)
+    if not outcome.effects:
+        outcome.raise_first_error()
     done = "purged" if options.purge else "removed"
-
-    async def request(keys: Sequence[str], *, prefix: bool) -> list[str]:
-        """Remove `keys`, and return those that were missing."""
-        missing: list[str] = []
-        for start in range(0, len(keys), _KEYS_PER_REQUEST):
-            batch = keys[start : start + _KEYS_PER_REQUEST]
-            outcomes.append(await with_wait_notice(client, client.remove(batch, prefix=prefix, purge=options.purge)))
-            removed.extend(key for key in outcomes[-1].removed if not (options.recursive and is_folder_key(key)))
-            missing += outcomes[-1].missing
-        return missing
-
-    gone = await request(selection.named, prefix=options.recursive)
-    if options.recursive:
-        files = [key for key in gone if key in selection.named]  # except those typed with a trailing '/'
-        spared = set(files).difference(await request(files, prefix=False))
-        gone = [key for key in gone if key not in spared]
-    await request(selection.folders, prefix=True)
-    await request(selection.files, prefix=False)
+    removed = [effect.key for effect in outcome.effects if not (options.recursive and is_folder_key(effect.key))]
+    gone = [*plan.missing, *sorted({*outcome.missing}.intersection(selection.named))]
     code = await _report_missing(client, gone, options)
     for key in removed if options.verbose or not options.recursive else ():
         out(f"{done} {printable(key)}")
     if options.recursive:
-        empty = 0 if removed else sum(len(outcome.removed) for outcome in outcomes)
+        empty = 0 if removed else len(outcome.effects)
         out(f"{done} {counted(empty, 'empty folder') if empty else counted(len(removed), 'key')}")
-    if options.purge:
+    outcome.raise_first_error()
+    if outcome.warnings:
         from dfs_core.cli.purge_notes import purge_notes  # most removals do not need it
 
-        async for note in purge_notes(client, outcomes):
+        async for note in purge_notes(client, outcome.warnings):
             say(note)
     return code
 

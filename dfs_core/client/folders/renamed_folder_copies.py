@@ -17,7 +17,7 @@ from dfs_core.client import confined_disk as disk
 from dfs_core.client.filename_key_mapping import folders_above, is_below
 from dfs_core.client.folders.plan import Step, SyncAction
 from dfs_core.client.folders.sync_pass_state import SyncRun
-from dfs_core.client.operations.folder_transfer import copies_notices, numbers_of_copies
+from dfs_core.client.operations.folder_transfer import copies_changes, numbers_of_copies
 from dfs_core.errors import InvalidInput, NotEnoughCopies, PeerTooOld, Refused
 from dfs_core.model.folder_move import copies_at
 
@@ -92,8 +92,8 @@ class RenamedFolderCopies:
         if len(self._before) < 2 or not moved:
             return
         run, after = self._run, await numbers_of_copies(self._run.client)
-        for notice in copies_notices(self._before, after, moved, move=True):
-            run.watcher.noted(str(run.folder), notice)
+        for change in copies_changes(self._before, after, moved, move=True):
+            run.watcher.noted(str(run.folder), change.text)
 
     async def finish(self) -> None:
         """Remove the numbers from the old names. Call this after the last key was moved or removed."""

@@ -15,18 +15,18 @@ from collections.abc import AsyncIterator, Iterable, Mapping
 from functools import partial
 from typing import TYPE_CHECKING
 
-from dfs_core.advice import KEEP_COPIES, with_advice
 from dfs_core.client.connection import is_node_unreachable, with_reconnect
 from dfs_core.client.filename_key_mapping import is_folder_key
+from dfs_core.client.operations.warning_types import CopiesChange
+from dfs_core.client.paged_listing import pages
 from dfs_core.client.read_scope import confirmed_reads
 from dfs_core.errors import DfsError, PeerTooOld, Refused, VersionChanged
 from dfs_core.model.folder_move import check_folders, copies_at
 from dfs_core.model.ids import check_key, normal_forms
-from dfs_core.util.format import counted, shell_word
 
 if TYPE_CHECKING:
     from dfs_core.client.client import Client
-    from dfs_core.encoding.control_messages import FileStored, KeyEntry, UnfinishedMove
+    from dfs_core.encoding.control_messages import FileStored, UnfinishedMove
 
 _FORGET_TIMEOUT_S = 5.0  # the move may have failed because the node does not respond
 
@@ -82,16 +82,13 @@ async def unfinished_move(client: Client, source: str, target: str) -> Unfinishe
     return next((one for one in moves if one.source in sources and one.target in targets), None)
 
 
-async def move_unless_newer(
-    client: Client, source: str, target: str, existing: KeyEntry | None, began_ms: int
-) -> FileStored:
-    """Move one file of an interrupted folder move. `existing` is the file that was listed at `target`.
+async def move_unless_newer(client: Client, source: str, target: str, older: int) -> FileStored:
+    """Move one file of an interrupted folder move. `older` is the version at `target` from before that began, or 0.
 
-    Raises Refused if a file was stored at `target` after the folder move began, at `began_ms`.
+    Raises Refused if `target` has another version.
     """
-    if existing is None or existing.stored_ms < began_ms:
-        with contextlib.suppress(VersionChanged):
-            return await client.move(source, target, expects=existing.version if existing else 0)
+    with contextlib.suppress(VersionChanged):
+        return await client.move(source, target, expects=older)
     problem = f"not moved, because {target} was stored after the move began"
     newest = (await client.page_history(target, limit=1, follow=True)).entries[0]
     if newest.renamed_from == source:
@@ -101,8 +98,6 @@ async def move_unless_newer(
 
 async def _forget_if_nothing_moved(client: Client, source: str, target: str) -> None:
     """End the record of a failed move if no key has arrived in `target` since the move began."""
-    from dfs_core.client.paged_listing import pages  # imported late: it loads the client
-
     if (move := await unfinished_move(client, source, target)) is None:
         return
     with confirmed_reads():
@@ -125,10 +120,10 @@ async def numbers_of_copies(client: Client) -> dict[str, int]:
     return {one.path: one.copies for one in listed.folders}
 
 
-def copies_notices(
-    before: Mapping[str, int], after: Mapping[str, int], keys: Mapping[str, str], *, move: bool, dry_run: bool = False
-) -> list[str]:
-    """Return a message for each change of the number of copies among the files that were moved or copied.
+def copies_changes(
+    before: Mapping[str, int], after: Mapping[str, int], keys: Mapping[str, str], *, move: bool, planned: bool = False
+) -> list[CopiesChange]:
+    """Return each change of the number of copies among the files that were moved or copied.
 
     `keys` maps their old keys to the new ones. `before` and `after` are results of `numbers_of_copies`. A copy with a
     lower number is not mentioned, because its source keeps the higher one.
@@ -137,19 +132,8 @@ def copies_notices(
     for old_key, new_key in keys.items() if before and after else ():
         if not is_folder_key(old_key):
             changes[copies_at(before, old_key), copies_at(after, new_key)].append(new_key)
-    notices = []
-    for (old, new), files in sorted(changes.items()):
-        if new == old or (new < old and not move):
-            continue
-        path = posixpath.commonpath(files)
-        where = f" in {path}/" if path else ""
-        subject = path if len(files) == 1 else f"{len(files):,} files{where}"
-        verb = "would have" if dry_run else "now has" if len(files) == 1 else "now have"
-        change = f"{subject} {verb} a target of {counted(new, 'copy')} instead of {old}"
-        if new > old and dry_run:
-            notices.append(change)
-        elif new > old:
-            notices.append(f"{change}; copies beyond the write quorum are pending, and are made in the background")
-        else:
-            notices.append(with_advice(change, KEEP_COPIES(path=shell_word(path) if path else "FOLDER", copies=old)))
-    return notices
+    return [
+        CopiesChange(posixpath.commonpath(files), len(files), old, new, planned)
+        for (old, new), files in sorted(changes.items())
+        if new > old or (new < old and move)
+    ]

@@ -8,11 +8,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
+from itertools import pairwise
 
 from dfs_core.client.client import Client
 from dfs_core.client.filename_key_mapping import folders_above, is_below, is_folder_key
 from dfs_core.encoding.admin_messages import KeyChange
-from dfs_core.encoding.control_messages import FileStored, KeyEntry
+from dfs_core.encoding.control_messages import KeyEntry
 
 
 @dataclass
@@ -21,46 +22,58 @@ class FolderRestore:
 
     at: datetime
     entries: list[KeyEntry] = field(default_factory=list)  # the versions of that time that become current again
-    newer: list[str] = field(default_factory=list)  # the keys that did not exist then, and do not move back
+    current: dict[str, int] = field(default_factory=dict)  # the versions that they replace
+    newer: dict[str, int] = field(default_factory=dict)  # the keys that did not exist then, and do not move back
     moves: dict[str, KeyEntry] = field(default_factory=dict)  # old name -> the current file that moves back to it
     renamed: dict[str, str] = field(default_factory=dict)  # current key -> old name, whether it gets the file or a copy
     # Current key -> old name, for the files that have only one of these names in the folder, and so never move back.
     moved_in: dict[str, str] = field(default_factory=dict)  # only those that the restore removes or replaces
     moved_out: dict[str, str] = field(default_factory=dict)
 
-    async def restore(self, client: Client, before: KeyEntry) -> FileStored:
-        """Restore one of `entries`. A file in `moves` is moved back, so that its history follows."""
-        if now := self.moves.get(before.key):
-            moved = await client.move(now.key, before.key, now.version, expects=0)
-            if _is_same(before, now):
-                return moved
-        return await client.restore(before.key, at=self.at)
 
+async def compare_with_past(client: Client, prefix: str, at: datetime, *, delete: bool) -> FolderRestore:
+    """Compare the keys that begin with `prefix` with those at the time `at`.
 
-async def plan_folder_restore(client: Client, prefix: str, at: datetime, *, delete: bool) -> FolderRestore:
-    """Compare the keys that begin with `prefix` with those at the time `at`. Files move back only with `delete`."""
+    A renamed file moves back if its present key is to be removed (with `delete`) or to get other content. A copy would
+    leave its history under the key of another file, and a purge of that file would delete it.
+    """
     plan = FolderRestore(at)
-    arrivals: dict[str, KeyEntry] = {}  # old name -> the file, now under a key that did not exist then
-    vacated: list[str] = []
+    arrivals: dict[str, KeyEntry] = {}  # old name -> the file, now under a key that loses it
     async for change in client.changes(prefix, at, folders=True):
-        before, now = change.before, change.now
+        before, now, origin = change.before, change.now, change.origin
         if before is None and now is not None:
-            plan.newer.append(now.key)
-            if delete and change.origin:
-                arrivals[change.origin.key] = now
+            if is_folder_key(now.key) and now.key.count("/") == 1 and not origin:
+                continue  # it may hold the settings of a bucket, which no restore changes
+            plan.newer[now.key] = now.version
+            if delete and origin:
+                arrivals[origin.key] = now
                 _note_outside_moves(plan, change, prefix)
-        elif before is not None and not (now and _is_same(before, now)):
+        elif before is not None and not (now and is_same(before, now)):
             plan.entries.append(before)
+            plan.current |= {before.key: now.version} if now else {}
             _note_outside_moves(plan, change, prefix)
             if change.destination:
                 plan.renamed[change.destination.key] = before.key
-                if now is None:
-                    vacated.append(before.key)
-    plan.moves = {key: arrivals[key] for key in vacated if key in arrivals}
+            is_foreign = origin and origin.key != before.key and not is_folder_key(before.key)
+            if now and origin and is_foreign and (change.destination or await _leaves_history(client, before, origin)):
+                arrivals[origin.key] = now
+    plan.moves = {entry.key: arrivals[entry.key] for entry in plan.entries if entry.key in arrivals}
     plan.renamed |= {now.key: key for key, now in plan.moves.items()}
-    moving = {now.key for now in plan.moves.values()}
-    plan.newer = [key for key in plan.newer if key not in moving]
+    for now in plan.moves.values():
+        plan.newer.pop(now.key, None)
     return plan
+
+
+async def _leaves_history(client: Client, replaced: KeyEntry, origin: KeyEntry) -> bool:
+    """Return whether `replaced` keeps its history if the file that took its key moves back to the key of `origin`.
+
+    It does if that file came directly from there, or arrived after a deletion (`Moves.left_behind`).
+    """
+    later = [one async for one in client.history(replaced.key) if one.key == replaced.key]
+    return any(
+        one.version > replaced.version and one.renamed_from and (one.renamed_from == origin.key or older.removed)
+        for one, older in pairwise(later)
+    )
 
 
 def _note_outside_moves(plan: FolderRestore, change: KeyChange, prefix: str) -> None:
@@ -75,7 +88,7 @@ def _note_outside_moves(plan: FolderRestore, change: KeyChange, prefix: str) -> 
         plan.moved_out[change.destination.key] = entry.key
 
 
-def _is_same(one: KeyEntry, other: KeyEntry) -> bool:
+def is_same(one: KeyEntry, other: KeyEntry) -> bool:
     return bool(one.hash) and (one.hash, one.mode, one.mtime_ns) == (other.hash, other.mode, other.mtime_ns)
 
 

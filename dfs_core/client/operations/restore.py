@@ -1,4 +1,4 @@
-"""Restore many removed files concurrently (`dfs-core restore -r`)."""
+"""Select the deleted files of a folder that may come back (`dfs-core restore -r`)."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from dfs_core.client.concurrent_work import PER_FILE_ERRORS, run_concurrently
 from dfs_core.client.filename_key_mapping import folders_above, is_folder_key
 from dfs_core.client.operations.journal_files import main_file_of
 from dfs_core.client.operations.repository_files import repositories_of
+from dfs_core.client.operations.warning_types import LeftOut
 from dfs_core.client.paged_listing import pages
 from dfs_core.client.tree import Problem
 from dfs_core.encoding.control_messages import FileStored, KeyEntry
@@ -34,20 +35,7 @@ async def removed_below(client: Client, prefix: str, *, renamed: bool = False) -
                 yield entry
 
 
-class LeftOut(NamedTuple):
-    """A removed key that the restore of its folder skips. It can still be restored by its name.
-
-    The `reason` "journal" means a journal or lock file, and `related` is then the key of its main file.
-    The `reason` "renamed" means the old name of a renamed file, and `related` is then its current key.
-    The `reason` "repository" means a file that a repository no longer had, and `related` is then its directory.
-    """
-
-    key: str
-    reason: str
-    related: str
-
-
-class RestorePlan(NamedTuple):
+class DeletedSelection(NamedTuple):
     """The tombstones whose keys the restore of a folder brings back, and the keys that it leaves out.
 
     The keys in `last` must be restored after the other `entries`.
@@ -58,10 +46,10 @@ class RestorePlan(NamedTuple):
     last: set[str]
 
 
-async def plan_restore(client: Client, tombstones: Sequence[KeyEntry]) -> RestorePlan:
+async def select_deleted(client: Client, tombstones: Sequence[KeyEntry]) -> DeletedSelection:
     """Decide which of `tombstones` to restore. Call this before any is restored, since that changes the decision."""
     repositories = await repositories_of(client, [entry.key for entry in tombstones if not entry.renamed_to])
-    plan = RestorePlan([], [], {one.marker for one in repositories.values()})
+    plan = DeletedSelection([], [], {one.marker for one in repositories.values()})
     for entry in tombstones:
         repository = repositories.get(entry.key)
         if entry.renamed_to:
@@ -78,7 +66,7 @@ async def plan_restore(client: Client, tombstones: Sequence[KeyEntry]) -> Restor
     return _without_renamed_folders(plan)
 
 
-def _without_renamed_folders(plan: RestorePlan) -> RestorePlan:
+def _without_renamed_folders(plan: DeletedSelection) -> DeletedSelection:
     """Drop the folder entries that would bring back a renamed folder as an empty one.
 
     A synced folder that is renamed on disk moves its files, but removes its folder entries.

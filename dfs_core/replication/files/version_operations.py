@@ -24,12 +24,23 @@ import msgspec
 from blake3 import blake3
 
 from dfs_core.encoding.admin_messages import FileMended
-from dfs_core.encoding.commands import AnyCommand, Commit, Expire, ManifestPage, Outcome, Refer, Remove, SetSetting
+from dfs_core.encoding.commands import (
+    AnyCommand,
+    Commit,
+    Expire,
+    ManifestPage,
+    Outcome,
+    PurgePlanned,
+    Refer,
+    Remove,
+    SetSetting,
+)
 from dfs_core.encoding.control_messages import FileStored
 from dfs_core.errors import DfsError, NotFound, Refused
 from dfs_core.limits import ENTRY_COMMANDS_MAX, EXPIRE_VERSIONS_MAX, INLINE_BYTES_MAX, LIST_PAGE_MAX
 from dfs_core.model.compression import make_delta
 from dfs_core.model.ids import Address, VersionId, is_hidden
+from dfs_core.model.layout import LEVEL_PLANNED_PURGES
 from dfs_core.model.manifest import ChunkRef, Head, Part, check_parts, encode_page
 from dfs_core.replication.chunks.gc_race_recovery import recount_copies
 from dfs_core.replication.files.chunk_batch import Progress
@@ -289,30 +300,37 @@ class KeyRemover:
         found: list[str] = []
         while True:
             after = found[-1] if found else ""
-            page = await asyncio.to_thread(self._page, f"{folder}/", after, purge)
+            page = await asyncio.to_thread(self.page_below, folder, after, purge)
             found.extend(page)
             if len(page) < LIST_PAGE_MAX:
                 return found
 
-    def _page(self, prefix: str, after: str, purge: bool) -> Sequence[str]:
+    def page_below(self, folder: str, after: str, purge: bool) -> Sequence[str]:
+        """Return the next LIST_PAGE_MAX keys of `keys_below`. Does blocking I/O."""
+        prefix = f"{folder}/"
         if purge:
             return self._catalog.names_with_history(prefix, after, LIST_PAGE_MAX)
         return [version.key for version in self._catalog.list(prefix, after, LIST_PAGE_MAX)]
 
-    async def remove(self, keys: Sequence[str], *, purge: bool = False) -> tuple[list[str], list[str]]:
+    async def remove(self, keys: Sequence[str], *, purge: bool = False, up_to: int = 0) -> tuple[list[str], list[str]]:
         """Remove `keys`, and return two lists: the keys that were removed and the keys that did not exist.
 
         Each key is a separate command, although many share a log entry, so some keys may already be removed when an
-        error is raised. With `purge`, the whole history is deleted, even for keys that were removed earlier.
+        error is raised. With `purge`, the whole history is deleted, even for keys that were removed earlier. `up_to`
+        is that of `RemoveKeys`.
         """
         removed: list[str] = []
         missing: list[str] = []
         parts = [key for key in keys if purge and is_hidden(key)]
         part_chunks = await asyncio.to_thread(self._chunks_of, parts) if parts else {}
+        is_planned = up_to > 0 and await asyncio.to_thread(self._catalog.level) >= LEVEL_PLANNED_PURGES
+        id_ = self._writer.command_id
         for start in range(0, len(keys), ENTRY_COMMANDS_MAX):
             part = keys[start : start + ENTRY_COMMANDS_MAX]
             wall_ms = int(self._clock.wall() * 1000)
-            commands = [Remove(self._writer.command_id(), key, wall_ms, purge) for key in part]
+            commands = [
+                PurgePlanned(id_(), key, up_to) if is_planned else Remove(id_(), key, wall_ms, purge) for key in part
+            ]
             for key, outcome in zip(part, await self._writer.consensus.propose_all(commands), strict=True):
                 if outcome.reason not in ("", "missing"):
                     raise refusal_error(outcome)

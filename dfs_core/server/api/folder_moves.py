@@ -77,6 +77,8 @@ class FolderMovesApi:
         carried = await asyncio.to_thread(self._carried, before, moved, source, target)
         if len(before) > 1:
             await self._space.check_folder(self._raised(request, before, before | carried), f"{target}/")
+        if request.check_only:
+            return
         commands = self._set_copies(carried)
         if request.move and await self._raise_level() and request.record:
             by, wall_ms = (

@@ -23,8 +23,8 @@ from dfs_core.encoding.control_messages import (
 )
 from dfs_core.encoding.message_base import Message
 from dfs_core.encoding.space_messages import AnswerForClient, FreeSpace, MeasureSpace
-from dfs_core.encoding.trash_messages import ListDeleted
-from dfs_core.errors import NotAllowed
+from dfs_core.encoding.trash_messages import ListDeleted, PlanRemoval
+from dfs_core.errors import NotAllowed, PeerTooOld
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.transport.exchange import Exchange
 
@@ -38,6 +38,7 @@ FORWARDED = (
     FindFiles,
     FindAccess,
     FindLock,
+    PlanRemoval,
     RemoveKeys,
     CopyKey,
     MarkKeyRemoved,
@@ -63,6 +64,8 @@ class Forwarding:
             return False
         if (leader := consensus.leader) is None or consensus.leads or not peers.supports(leader, AnswerForClient):
             return False
+        if isinstance(request, PlanRemoval) and not peers.supports(leader, PlanRemoval):
+            raise PeerTooOld("the leader")
         await exchange.respond(await peers.call(leader, AnswerForClient(_CODEC.encode(request)), timeout_s=TIMEOUT_S))
         return True
 

@@ -42,7 +42,7 @@ from dfs_core.encoding.control_messages import (
     VersionPage,
 )
 from dfs_core.encoding.space_messages import FoldersMeasured, MeasureFolders
-from dfs_core.encoding.trash_messages import DeletedEntry, DeletedPage, ListDeleted
+from dfs_core.encoding.trash_messages import DeletedEntry, DeletedPage, ListDeleted, PlanRemoval, RemovalPage
 from dfs_core.errors import DfsError, IntegrityError, InvalidInput, KeyNotFound, StoreFull, VersionNotFound
 from dfs_core.limits import (
     CHUNKS_LISTED_MAX,
@@ -613,12 +613,13 @@ class KeysApi(KeyListings):
             found: list[str] = []
             missing: list[str] = []
             for key in keys:
-                below = await self._below(key, purge=request.purge)
+                folder = await self._folder_to_remove(key, purge=request.purge)
+                below = await self._remover.keys_below(folder, purge=request.purge)
                 found.extend(below)
                 if not below:
                     missing.append(key)
         else:
-            found, missing = [await self._to_remove(key) for key in keys], []
+            found, missing = keys if request.up_to else await self._all_to_remove(keys), []
         found = await self._buckets.removable(list(dict.fromkeys(found)))
         if not request.purge:
             removed, absent = await self._remover.remove(found)
@@ -626,14 +627,42 @@ class KeysApi(KeyListings):
             return
         if not request.prefix and not all(map(is_hidden, found)):
             await self._log.catch_up()  # otherwise the reply could miss a recent rename
+        if len(found) > 1 or request.up_to:  # the log refuses each key separately, and would purge the others
+            await asyncio.to_thread(self._catalog.planned_removals, found, purge=True, up_to=request.up_to)
         earlier = await asyncio.to_thread(self._catalog.earlier_keys, found, PURGE_NAMES_MAX)
-        removed, absent = await self._remover.remove(found, purge=True)
+        removed, absent = await self._remover.remove(found, purge=True, up_to=request.up_to)
         paths = keys if request.prefix else found
         kept = await asyncio.to_thread(self._catalog.moved_away, paths, PURGE_NAMES_MAX, folders=request.prefix)
         await exchange.respond(KeysRemoved(removed, missing + absent, [*earlier], {now: old for old, now in kept}))
 
-    async def _below(self, folder: str, *, purge: bool) -> list[str]:
-        """Return the keys to remove below `folder`.
+    @answers(PlanRemoval)
+    async def _plan_removal(self, exchange: Exchange, request: PlanRemoval) -> None:
+        names = [check_key(key.rstrip("/") if request.prefix else key) for key in request.keys]
+        if not 1 <= len(names) <= (1 if request.prefix else LIST_PAGE_MAX):
+            raise InvalidInput(f"a removal is planned for one folder, or for 1 to {LIST_PAGE_MAX} keys")
+        await catch_up_or_fail(self._log)
+        if request.prefix:
+            paths = [await self._folder_to_remove(names[0], purge=request.purge)]
+            await self._buckets.check_unlocked(paths[0])
+            keys = await asyncio.to_thread(self._remover.page_below, paths[0], request.after, request.purge)
+        else:
+            paths = await self._all_to_remove(names)
+            keys = sorted({key for key in await self._buckets.removable(paths) if key > request.after})
+        entries, up_to = await asyncio.to_thread(self._catalog.planned_removals, keys, purge=request.purge)
+        found = {entry.key for entry in entries}
+        missing = names * (not keys) if request.prefix else [key for key in keys if key not in found]
+        kept: Sequence[tuple[str, str]] = ()
+        if request.purge and not request.after:
+            kept = await asyncio.to_thread(self._catalog.moved_away, paths, PURGE_NAMES_MAX, folders=request.prefix)
+        sizes = accumulate(len(msgspec.msgpack.encode(entry)) for entry in entries)
+        fitting = entries[: max(bisect_right([*sizes], PAGE_BYTES_MAX // 4), 1)]
+        after = keys[-1] if request.prefix and len(keys) == LIST_PAGE_MAX else ""
+        after = fitting[-1].key if len(fitting) < len(entries) else after
+        missing = [] if request.after else missing
+        await exchange.respond(RemovalPage(fitting, after, missing, {now: old for old, now in kept}, up_to))
+
+    async def _folder_to_remove(self, folder: str, *, purge: bool) -> str:
+        """Return the folder to remove: `folder` as the cluster spells it.
 
         As in `_to_remove`, the folder's other Unicode normal form is tried if the given one is unknown. A purge cannot
         be undone, so with `purge` the other form is not tried if the given one has any history at all.
@@ -643,7 +672,7 @@ class KeysApi(KeyListings):
         def is_known(one: str) -> bool:
             return bool(self._catalog.names(f"{one}/", "", 1)) or self._catalog.changed_ms(f"{one}/") >= cutoff_ms
 
-        return await self._remover.keys_below(await asyncio.to_thread(known_normal_form, folder, is_known), purge=purge)
+        return await asyncio.to_thread(known_normal_form, folder, is_known)
 
     async def _to_remove(self, key: str) -> str:
         """Return the key to remove: `key` as the cluster spells it, in Unicode NFC or NFD.
@@ -651,10 +680,13 @@ class KeysApi(KeyListings):
         If `key` itself was removed within the last RETRY_WINDOW_S, it is returned unchanged. The client may be retrying
         that removal after a lost response, and the retry must not remove a second file that has the other spelling.
         """
-        if len(normal_forms(key)) == 1:
-            return key
+        return (await self._all_to_remove([key]))[0]
+
+    async def _all_to_remove(self, keys: list[str]) -> list[str]:
+        if all(len(normal_forms(key)) == 1 for key in keys):
+            return keys
         await catch_up_or_fail(self._log)
-        return await asyncio.to_thread(self._normal_form, key)
+        return await asyncio.to_thread(lambda: [*map(self._normal_form, keys)])
 
     def _normal_form(self, key: str) -> str:
         cutoff_ms = self._retry_cutoff_ms()

@@ -11,7 +11,6 @@ import pytest
 from dfs_core.client import Client, LayoutFound, LayoutNode, NoMajority, OutcomeUnknown
 from dfs_core.encoding.admin_messages import GetLayout
 from dfs_core.encoding.control_messages import (
-    ComposeFile,
     CopyKey,
     EventsDropped,
     KeysRemoved,
@@ -128,7 +127,7 @@ async def test_changes_to_many_files_continue_after_a_lost_link(world):
         world.changes[KeysRemoved] = world.lose_link
         await bridge.files.remove(keys)
         assert notes(bridge)[-1] == "Removed 5 files; z restores them"
-        world.answers[ComposeFile] = world.lose_link
+        world.answers[CopyKey] = world.lose_link
         await bridge.steps.undo()
         assert notes(bridge)[-1] == "Undid the deletion of 5 files; Z redoes it"
         world.answers[CopyKey] = world.lose_link

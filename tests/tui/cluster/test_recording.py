@@ -161,7 +161,7 @@ async def test_a_read_only_source_stores_nothing_and_shows_no_secret(world, tmp_
 async def test_a_read_only_source_refuses_changing_requests_and_stops_no_node():
     source, cluster = looking()
     changes = {name for name in vars(GeneratedClient) if name[0] != "_"} - set(READ_METHODS)
-    assert {"remove", "compose", "set_worker"} <= changes
+    assert {"remove", "copy", "set_worker"} <= changes
     for asked in sorted(changes):
         with pytest.raises(SourceError, match="--read-only"):
             await source.call(lambda client, asked=asked: getattr(client, asked)("a"))

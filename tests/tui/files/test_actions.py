@@ -14,7 +14,6 @@ from dfs_tui.app.command_prompt import PromptDialog
 from dfs_tui.app.dashboard import DfsApp
 from dfs_tui.cluster.events import KeysListed, KeysRestarted
 from dfs_tui.cluster.state import ClusterView
-from dfs_tui.files import actions as key_module
 from dfs_tui.files import inspector
 from dfs_tui.files.inspector import REFRESH_S
 from dfs_tui.files.undo import RECENT_S
@@ -30,17 +29,12 @@ def with_a_past(drive: Drive) -> str:
     return next(key for key, versions in sorted(drive.cluster.past.versions.items()) if len(versions) > 1)
 
 
-@pytest.mark.parametrize("looked_up", [True, False])
-async def test_undo_and_redo_include_versions_stored_while_the_delete_dialog_was_open(looked_up, monkeypatch, drive):
-    if not looked_up:
-        monkeypatch.setattr(key_module, "LOOKED_UP_MAX", 0)
+async def test_undo_and_redo_include_versions_stored_while_the_delete_dialog_was_open(drive):
     await drive.press("4")
     key = drive.app.keys.pane.table.cursor_id
     await drive.press("ctrl+d")
     drive.cluster.remove(key)
     drive.cluster.hold(key, 7, "another computer")
-    if not looked_up:
-        await drive.until(lambda: drive.app.bridge.keys.entries[key].size == 7)
     await drive.press("d")
     await drive.sees("z restores it")
     await drive.press("z")

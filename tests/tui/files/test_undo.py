@@ -8,10 +8,10 @@ import asyncio
 import pytest
 
 from dfs_core.client import PeerUnreachable
+from dfs_core.client.operations import removal
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster.events import ActivityAdvanced
 from dfs_tui.cluster.source import SourceError, SystemClock
-from dfs_tui.files import tasks
 from tests.tui.generated import cluster as demo_cluster
 from tests.tui.generated.cluster import GeneratedCluster
 from tests.tui.generated.source import GeneratedClient, GeneratedSource
@@ -65,7 +65,7 @@ async def refused(*_, **__):
 
 def take(monkeypatch, source, taken):
     """Somebody else stores a file under this name just before each change of it."""
-    for name in ("compose", "mark_removed", "remove", "restore", "move"):
+    for name in ("copy", "mark_removed", "remove", "restore", "move"):
         act = getattr(GeneratedClient, name)
 
         async def late(client, key, *what, act=act, **how):
@@ -179,7 +179,7 @@ async def test_a_repeated_undo_does_not_mistake_another_clients_file_for_the_res
     put(source, k=1)
     await bridge.files.remove(["k"])
     with monkeypatch.context() as patch:
-        patch.setattr(GeneratedClient, "compose", unanswered())
+        patch.setattr(GeneratedClient, "copy", unanswered())
         await bridge.steps.undo()
     put(source, k=2)
     await bridge.steps.undo()
@@ -284,7 +284,7 @@ async def test_a_restored_version_whose_response_was_lost_does_not_stop_the_undo
     await bridge.files.move_or_copy({"b": ("a", ["a"])}, moves=False, replaces=["b"])
     await bridge.files.remove(["b"])
     with monkeypatch.context() as patch:
-        patch.setattr(GeneratedClient, "compose", unanswered(GeneratedClient.compose))
+        patch.setattr(GeneratedClient, "copy", unanswered(GeneratedClient.copy))
         await bridge.steps.undo()
     await bridge.steps.undo()
     assert now(source) == {"a": 1, "b": 1}
@@ -317,7 +317,7 @@ async def test_an_undo_or_redo_that_failed_can_be_tried_again(did, bridge, sourc
     for name, old, new in (("undo", changed, before), ("redo", before, changed)):
         act = getattr(bridge.steps, name)
         with monkeypatch.context() as patch:
-            for request in ("compose", "mark_removed", "move"):
+            for request in ("copy", "mark_removed", "move"):
                 patch.setattr(GeneratedClient, request, refused)
             await act()
         assert now(source) == old
@@ -334,7 +334,7 @@ async def test_a_moved_file_has_a_name_at_any_moment_of_an_undo(target, bridge, 
     put(source, moved=11, taken=22)
     await bridge.files.move_or_copy({target: ("moved", ["moved"])}, moves=True, replaces=[target])
     seen = []
-    for name in ("compose", "mark_removed", "move"):
+    for name in ("copy", "mark_removed", "move"):
         act = getattr(GeneratedClient, name)
 
         async def watched(*what, act=act, **how):
@@ -365,7 +365,7 @@ async def test_a_folder_that_was_moved_in_part_says_so(bridge, source, monkeypat
 
 
 async def test_many_keys_are_removed_and_restored_in_groups_also_if_one_fails(bridge, source, monkeypatch):
-    monkeypatch.setattr(tasks, "REMOVE_BATCH_KEYS", 100)
+    monkeypatch.setattr(removal, "KEYS_PER_REQUEST", 100)
     keys = [f"many/{number}" for number in range(250)]
     put(source, **dict.fromkeys(keys, 1))
     progress, remove = [], GeneratedClient.remove
@@ -379,8 +379,9 @@ async def test_many_keys_are_removed_and_restored_in_groups_also_if_one_fails(br
         (refuse_last, "Only 200 of 250 files were removed; z restores them: no majority"),
     ):
         monkeypatch.setattr(GeneratedClient, "remove", act)
+        progress.clear()
         await bridge.files.remove(keys)
-        assert progress[-2:] == ["100 of 250 files removed", "200 of 250 files removed"]
+        assert {"100 of 250 files removed", "200 of 250 files removed"} < set(progress)
         assert said(bridge) == text
         await bridge.steps.undo()
         assert progress[-1].endswith("files undone")
@@ -412,13 +413,13 @@ async def test_an_undo_that_fails_in_part_counts_only_the_files_that_are_back(br
     keys = [f"many/{number}" for number in range(250)]
     put(source, **dict.fromkeys(keys, 1))
     await bridge.files.remove(keys)
-    progress, compose, broken = [], GeneratedClient.compose, set(keys[:120])
+    progress, copy, broken = [], GeneratedClient.copy, set(keys[:120])
     bridge.tap = lambda event: progress.append(event.text) if isinstance(event, ActivityAdvanced) else None
 
     async def refuse_some(client, key, *what, **how):
-        return await (refused if key in broken else compose)(client, key, *what, **how)
+        return await (refused if key in broken else copy)(client, key, *what, **how)
 
-    monkeypatch.setattr(GeneratedClient, "compose", refuse_some)
+    monkeypatch.setattr(GeneratedClient, "copy", refuse_some)
     await bridge.steps.undo()
     assert progress[::65] == ["0 of 250 files undone", "130 of 250 files undone"]
     assert said(bridge) == "The deletion of 250 files was undone only in part: 120 of 250 failed: no majority"

@@ -300,15 +300,25 @@ class GeneratedClient:
         self._expect(key, expects)
         self._cluster.remove(key)
 
-    async def compose(self, key, parts, *, expects=-1, **_):
-        """Create a version of `key` from `parts`, which must be a single existing version."""
-        self._expect(key, expects)
-        made = self._cluster.restore(parts.key, parts.version)
-        return with_defaults(api.FileStored, key=key, version=made)
+    async def page_removal(self, keys, *, prefix, purge):
+        known = self._cluster.keys
+        found = [key for key in known if key.startswith(f"{keys[0]}/")] if prefix else [*filter(known.get, keys)]
+        return api.RemovalPage([api.PlannedRemoval(key, known[key].entry.version) for key in found], "", [], {}, 1)
 
-    async def copy(self, source, target, *, expects=-1):
+    async def page_names(self, prefix, limit=0, at=None):
+        return api.NamePage([entry.key for entry in (await self.page_keys(prefix, at=at)).entries], "", False)
+
+    async def changes(self, prefix, since, *, folders):
+        now = {entry.key: entry for entry in (await self.page_keys(prefix)).entries}
+        for before in (await self.page_keys(prefix, at=since)).entries:
+            if before.key not in now or before.version != now[before.key].version:
+                yield api.KeyChange(self._found(before.key, before.version), now.get(before.key))
+
+    async def copy(self, source, target, version=0, *, expects=-1):
         self._expect(target, expects)
-        found = self._found(source)
+        found = self._found(source, version)
+        if source == target:
+            return with_defaults(api.FileStored, key=target, version=self._cluster.restore(source, found.version))
         return with_defaults(
             api.FileStored, key=target, version=self._cluster.hold(target, found.size, found.stored_by)
         )
@@ -325,9 +335,10 @@ class GeneratedClient:
         if version and version != self._found(source).version:
             raise api.Refused("moved", f"{source!r} was changed or removed in the meantime")
         self._expect(target, expects)
-        made = await self.copy(source, target)
+        found = self._found(source)
+        made = self._cluster.hold(target, found.size, found.stored_by)
         self._cluster.remove(source)
-        return made
+        return with_defaults(api.FileStored, key=target, version=made)
 
     async def verify(self, key):
         entry = self._found(key)
@@ -350,9 +361,6 @@ class GeneratedClient:
 
     async def page_deleted(self, *, before, flat):
         return await list_deleted(self, "", flat=flat)
-
-    async def page_found(self, text, after, *, folders):
-        return api.KeyPage([], "", False)
 
     async def kept_since(self):
         return datetime.fromtimestamp(self._cluster.wall_s - 30 * 86400, UTC)

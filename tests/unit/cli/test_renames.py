@@ -1,13 +1,19 @@
 """The commands that show and restore earlier states follow a file across renames."""
 
 import json
+import re
 import shlex
+from unittest.mock import patch
 
 import pytest
 
 from dfs_core.client import KeyNotFound
 from dfs_core.client.trash_fallback import list_deleted
+from dfs_core.encoding.commands import PurgePlanned
+from dfs_core.encoding.control_messages import RemoveKeys
+from dfs_core.encoding.trash_messages import PlanRemoval
 from dfs_core.model.ids import FOLDER_PART
+from dfs_core.model.layout import LEVEL_PLANNED_PURGES
 
 from .moments import now
 
@@ -129,10 +135,64 @@ async def test_a_purge_does_not_advise_a_command_that_deletes_another_file(world
     then = await now()
     for move in moves.split(", "):
         await world.client.move(*map(world.key, move.split()))
-    await world.run("restore", "-r", world.folder, "--at", then.isoformat(), "--delete")
+    for name in ("secret", "keep"):
+        await world.client.restore(world.key(name), at=then)
     code, said = await world.run("rm", "--purge", world.key("secret"))
     assert code == 0 and f"Purging {world.key('keep')} would also delete other content" in said
     assert "rm --purge" not in said and await world.client.retrieve(world.key("keep")) == b"valuable"
+
+
+@pytest.mark.parametrize("options", [["--delete"], []])
+@pytest.mark.parametrize("moves", ["a t, b a, t b", "a t, b a, c b, t c", "a b", "b c, a b"])
+async def test_files_that_took_each_others_names_get_their_own_history_back(world, moves, options):
+    client = world.client
+    own = {name: [(await client.store(world.key(name), f"{name}{n}".encode())).version for n in "01"] for name in "abc"}
+    then = await now()
+    for move in moves.split(", "):
+        await client.move(*map(world.key, move.split()))
+    assert (await world.run("restore", "-r", world.folder, "--at", then.isoformat(), *options))[0] == 0
+    assert await world.names() == ["a", "b", "c"]
+    for name in "abc":
+        assert await client.retrieve(world.key(name)) == f"{name}1".encode()
+        listed = (await world.run("rm", "--purge", "--dry-run", world.key(name)))[1]
+        numbers = {int(one) for found in re.findall(r"versions? ([\d, ]+), stored", listed) for one in found.split(",")}
+        assert numbers & {*own["a"], *own["b"], *own["c"]} == {*own[name]}
+        assert (await world.run("rm", "--purge", world.key(name)))[0] == 0
+    assert not (await client.page_keys(world.key(), removed=True)).entries
+
+
+@pytest.mark.parametrize("moment", ["before the request", "before the log entry"])
+async def test_a_purge_deletes_no_version_that_its_plan_does_not_list(own_world, moment):
+    world, full = own_world, own_world.node.full
+    await world.put("a", "other")
+    propose_all = full.consensus.propose_all
+
+    async def arrive():
+        await world.client.move(world.key("other"), world.key("a"))
+
+    async def propose_late(commands):
+        if isinstance(commands[0], PurgePlanned):
+            await arrive()
+        return await propose_all(commands)
+
+    with patch.object(full.consensus, "propose_all", propose_all if "request" in moment else propose_late):
+        if "request" in moment:
+            world.meanwhile[RemoveKeys] = arrive
+        else:
+            await full.levels.require(LEVEL_PLANNED_PURGES)
+        code, said = await world.run("rm", "--purge", world.key("a"))
+    assert code and "was changed in the meantime" in said
+    assert len([entry async for entry in world.client.history(world.key("a"))]) == 3
+
+
+async def test_a_node_that_cannot_plan_still_removes_and_purges(world):
+    await world.put("old/a", "old/b", "c")
+    await world.client.move(world.key("old/a"), world.key("new/a"))
+    with patch.object(PlanRemoval, "protocol", 99):
+        assert (await world.run("rm", world.key("c"), world.key("none")))[0] == 3
+        code, said = await world.run("rm", "-r", "--purge", world.key("old"), world.key("c"))
+    assert code == 0 and "purged 2 keys" in said and "remain" in said
+    assert await world.names() == ["new/a"] and not await trash(world)
 
 
 async def test_the_advice_after_a_move_onto_a_file_gives_both_files_their_name_and_history_back(world):

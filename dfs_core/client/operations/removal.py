@@ -1,0 +1,180 @@
+"""Plan and execute the removal or purge of files and folders.
+
+The node selects the keys, and lists the versions of a purge. The removal then names exactly those keys, and a purge is
+refused if one of its files has changed since the plan.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from typing import TYPE_CHECKING
+
+from dfs_core.client.filename_key_mapping import is_folder_key
+from dfs_core.client.operations.execution import UNANSWERED, Caller, KeyEffect, Outcome, gather_each
+from dfs_core.client.operations.warning_types import EarlierNames, OperationWarning, VersionsKept
+from dfs_core.client.paged_listing import pages
+from dfs_core.client.read_scope import confirmed_reads
+from dfs_core.encoding.control_messages import KeyEntry, KeysRemoved
+from dfs_core.encoding.trash_messages import PlannedRemoval, RemovalPage
+from dfs_core.errors import DfsError, KeyNotFound, PeerError, Refused
+from dfs_core.limits import PURGE_NAMES_MAX
+from dfs_core.model.ids import check_key
+
+if TYPE_CHECKING:
+    from dfs_core.client.client import Client
+
+KEYS_PER_REQUEST = 1000
+
+
+@dataclass
+class RemovalPlan:
+    """A removal of the keys in `entries`. `missing` has the names that stand for nothing.
+
+    A node before release 0.11.0 cannot plan. `up_to` is then 0, the entries list no versions, and a purge names its
+    `folders` instead of their keys.
+    """
+
+    purge: bool = False
+    entries: dict[str, PlannedRemoval] = field(default_factory=dict)
+    missing: list[str] = field(default_factory=list)
+    warnings: list[OperationWarning] = field(default_factory=list)
+    up_to: int = 0
+    folders: dict[str, list[str]] = field(default_factory=dict)
+
+    async def execute(self, call: Caller, outcome: Outcome) -> None:
+        """Remove the keys in batches, and stop at the first error."""
+        folders = self.folders if self.purge and not self.up_to else {}
+        below = {key for keys in folders.values() for key in keys}
+        # Folder entries go last: a bucket keeps its settings as long as it has files.
+        keys = sorted((key for key in self.entries if key not in below), key=_removal_order)
+        replies: list[KeysRemoved] = []
+        try:
+            for names, prefix in ((keys, False), ([*folders], True)):
+                for batch in _batches(names):
+                    replies.append(await self._remove(call, outcome, batch, prefix=prefix))
+        except DfsError as error:
+            outcome.stopped_by = error
+        if self.up_to and outcome.stopped_by is None:
+            outcome.warnings += self.warnings
+        else:
+            earlier = [reply.earlier_keys for reply in replies]
+            outcome.warnings += _rename_warnings(earlier, [reply.kept for reply in replies], self.entries)
+
+    async def _remove(self, call: Caller, outcome: Outcome, names: list[str], *, prefix: bool) -> KeysRemoved:
+        was_lost = False
+
+        async def send(client: Client) -> KeysRemoved:
+            nonlocal was_lost
+            try:
+                if not self.purge:
+                    return await client.remove(names)
+                if self.up_to:
+                    return await client.purge_planned(names, self.up_to)
+                return await client.remove(names, prefix=prefix, purge=True)
+            except PeerError:
+                was_lost = True
+                raise
+
+        try:
+            reply = await call(send)
+        except DfsError as error:
+            if was_lost or isinstance(error, UNANSWERED):
+                outcome.unanswered |= {key: self.entries[key].version for key in names if key in self.entries}
+            raise
+        for key in (
+            (*reply.removed, *reply.missing) if was_lost else reply.removed
+        ):  # the lost reply may have listed any
+            outcome.add(KeyEffect(key, None, self.entries[key].version if key in self.entries else 0))
+        outcome.missing += [] if was_lost else reply.missing
+        return reply
+
+
+def _removal_order(key: str) -> int:
+    """Return 0 for a file, and a higher number for a folder entry, the highest for that of a top-level folder."""
+    return is_folder_key(key) and 1 + (key.count("/") == 1)
+
+
+def _batches(names: list[str]) -> list[list[str]]:
+    return [names[start : start + KEYS_PER_REQUEST] for start in range(0, len(names), KEYS_PER_REQUEST)]
+
+
+async def plan_removal(
+    client: Client, files: Iterable[str] = (), folders: Iterable[str] = (), *, purge: bool = False
+) -> RemovalPlan:
+    """Plan the removal of `files`, and of everything in `folders`. With `purge`, their history is deleted too.
+
+    A name in `folders` without a trailing slash means a file if there is no such folder. Raises Refused if the cluster
+    would refuse any part, such as the purge of a locked version.
+    """
+    plan, names, files = RemovalPlan(purge), [*dict.fromkeys(folders)], [*files]
+    found: list[RemovalPage] = []
+    with confirmed_reads():
+        listings = await gather_each(names, lambda name: _pages(client, [name.rstrip("/")], prefix=True, purge=purge))
+        for name, listing in zip(names, listings, strict=True):
+            if keys := [entry.key for page in listing for entry in page.entries]:
+                plan.folders[name] = keys
+            elif name.endswith("/"):
+                plan.missing.append(name.rstrip("/"))
+            else:
+                files.append(name)
+        for batch in _batches([*dict.fromkeys(map(check_key, files))]):
+            listing = await _pages(client, batch, prefix=False, purge=purge)
+            found += listing
+            plan.missing += listing[0].missing
+    found += [page for listing in listings for page in listing]
+    entries = {entry.key: entry for page in found for entry in page.entries}
+    plan.entries = {key: entries[key] for key in files if key in entries} | entries  # in the order of the caller
+    plan.up_to = min((page.up_to for page in found), default=0)
+    earlier = [name for entry in plan.entries.values() for name in entry.versions]
+    plan.warnings = _rename_warnings([earlier], [page.kept for page in found], plan.entries)
+    return plan
+
+
+def _rename_warnings(
+    earlier: Sequence[Sequence[str]], kept: Sequence[dict[str, str]], purged: dict[str, PlannedRemoval]
+) -> list[OperationWarning]:
+    """Return the warnings about renamed files, from the fields `earlier_keys` and `kept` of several replies."""
+    warnings: list[OperationWarning] = []
+    if names := [*dict.fromkeys(key for each in earlier for key in each if not (key in purged or is_folder_key(key)))]:
+        warnings.append(EarlierNames(names, any(len(each) == PURGE_NAMES_MAX for each in earlier)))
+    if moved := {now: old for each in kept for now, old in each.items() if not (now in purged or is_folder_key(old))}:
+        warnings.append(VersionsKept(moved, any(len(each) == PURGE_NAMES_MAX for each in kept)))
+    return warnings
+
+
+async def _pages(client: Client, names: list[str], *, prefix: bool, purge: bool) -> list[RemovalPage]:
+    fetch = partial(client.page_removal, names, prefix=prefix, purge=purge)
+    try:
+        found = [await fetch()]
+    except Refused as error:
+        if error.reason != "version":
+            raise
+        return [await _page_from_listings(client, names, prefix=prefix, purge=purge)]
+    while found[-1].after:
+        found.append(await fetch(after=found[-1].after))
+    return found
+
+
+async def _page_from_listings(client: Client, names: list[str], *, prefix: bool, purge: bool) -> RemovalPage:
+    """Select the keys of a removal through a node that cannot plan it."""
+
+    async def newest(name: str) -> KeyEntry | None:
+        try:
+            entry = (await client.page_history(name, limit=1)).entries[0]
+        except KeyNotFound:
+            return None
+        return entry if purge or not entry.removed else None
+
+    missing: list[str] = []
+    if prefix:
+        listings = (pages(client, f"{names[0]}/", removed=removed) for removed in (False, True)[: 1 + purge])
+        entries = [entry for listing in listings async for page in listing for entry in page.entries]
+    else:
+        found = await gather_each(names, newest)
+        entries = [entry for entry in found if entry]
+        missing = [name for name, entry in zip(names, found, strict=True) if not entry]
+    return RemovalPage(
+        [PlannedRemoval(one.key, 0 if one.removed else one.version) for one in entries], "", missing, {}, 0
+    )
