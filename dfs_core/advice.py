@@ -5,7 +5,7 @@ start the node, plug in the disk, wait. A step is only suggested in a situation 
 advice, `tests/cluster/test_advice.py` creates that situation, follows the advice, and compares the copies before and
 after.
 
-Each reason that `health` or an alert reports describes a problem, optionally followed by `ARROW` and the advice.
+Errors and findings keep their problem and their advice apart, in an `Explanation`; only their message joins them.
 Fill in a node with its short id, never with its name: `with_labels` shows the name where that is safe.
 """
 
@@ -13,8 +13,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from dataclasses import dataclass, replace
 
-STILL_READABLE = ", but files with a reachable copy can be read"  # part of the error of a node without a majority
+# Part of the error of a node without a majority. Do not reword: released gateways remove it.
+STILL_READABLE = ", but files with a reachable copy can be read"
 ARROW = " → "
 INVITE = "dfs-core invite"  # the command that adds a node, except in a local cluster
 _COMMAND_OR_ID = re.compile(
@@ -194,19 +196,55 @@ SEE_UNSYNCED_FILES = Advice("'dfs-core folder list' shows why; each file is sync
 STORE_AGAIN = Advice("fix the cause and run that command again, or drop the job: 'dfs-core queue remove {job}'")
 
 
+@dataclass(frozen=True)
+class Explanation:
+    """A problem and the advice on it, as fields. `str` joins them into the message. It is false if it is empty.
+
+    `public_problem`, if given, replaces `problem` for the users of a gateway, who may not list the cluster's files and
+    cannot read them without a majority.
+    """
+
+    problem: str = ""
+    advice: str = ""
+    separator: str = ARROW
+    public_problem: str = ""
+    kind: str = ""  # if it becomes a `HealthFinding`
+
+    def __str__(self) -> str:
+        return self.separator.join(filter(None, (self.problem, self.advice)))
+
+    def __bool__(self) -> bool:
+        return bool(self.problem or self.advice)
+
+    @property
+    def public(self) -> Explanation:
+        """The explanation for the users of a gateway."""
+        return replace(self, problem=self.public_problem or self.problem, public_problem="")
+
+    def map(self, change: Callable[[str], str]) -> Explanation:
+        """Return the explanation with `change` applied to each of its texts."""
+        public = change(self.public_problem)
+        return replace(self, problem=change(self.problem), advice=change(self.advice), public_problem=public)
+
+    def within(self, before: str = "", after: str = "") -> Explanation:
+        """Return the explanation with the texts `before` and `after` around its problem."""
+        public = self.public_problem and f"{before}{self.public_problem}{after}"
+        return replace(self, problem=f"{before}{self.problem}{after}", public_problem=public)
+
+
+def explained(problem: str, *steps: str, public_problem: str = "", kind: str = "") -> Explanation:
+    """Return the explanation that reads "problem → step; step"."""
+    return Explanation(problem, "; ".join(filter(None, steps)), public_problem=public_problem, kind=kind)
+
+
+def as_explanation(message: str | Explanation) -> Explanation:
+    """Return `message` as an explanation. A text is a problem without advice."""
+    return message if isinstance(message, Explanation) else Explanation(message)
+
+
 def with_advice(problem: str, *steps: str) -> str:
-    """Join the description of a problem and its advice into one message: "problem → step; step"."""
-    return ARROW.join(filter(None, (problem, "; ".join(filter(None, steps)))))
-
-
-def strip_advice(reason: str) -> str:
-    """Return only the problem from a message of the form "problem → advice"."""
-    return reason.partition(ARROW)[0]
-
-
-def advice_in(reason: str) -> str:
-    """Return only the advice from a message of the form "problem → advice", or "" if it has none."""
-    return reason.partition(ARROW)[2]
+    """Return the message "problem → step; step", to be displayed. Errors and findings take `explained` instead."""
+    return str(explained(problem, *steps))
 
 
 def with_labels(text: str, label: Callable[[str], str | None]) -> str:

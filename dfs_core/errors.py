@@ -43,9 +43,9 @@
     ├── NodeNotRunning          not_running   the user: start the node
     └── NodeFailed              node_failed   the user: see the node's log
 
-Callers should check types and fields, never message texts. `code` identifies the error on the wire and determines the
-exit code of the command line. `facts()` and `from_wire` transfer errors between processes. Bugs raise ValueError,
-TypeError or AssertionError instead.
+Callers should check types and fields, never message texts. Every error has the fields `problem` and `advice`. `code`
+identifies the error on the wire and determines the exit code of the command line. `facts()` and `from_wire` transfer
+errors between processes. Bugs raise ValueError, TypeError or AssertionError instead.
 """
 
 from __future__ import annotations
@@ -55,7 +55,6 @@ from typing import Any, ClassVar, Self
 
 from dfs_core.advice import (
     ADD,
-    ARROW,
     AWAIT_LEADER,
     FOLLOW_HEALTH,
     FORCE,
@@ -63,11 +62,12 @@ from dfs_core.advice import (
     SEE_HEALTH,
     START,
     UPGRADE,
-    advice_in,
+    Explanation,
+    as_explanation,
+    explained,
     it,
-    strip_advice,
-    with_advice,
 )
+from dfs_core.released_texts import STALE_MARK, decode_error
 
 
 class DfsError(Exception):
@@ -75,10 +75,41 @@ class DfsError(Exception):
 
     code: ClassVar[str] = "error"
     fields: ClassVar[tuple[str, ...]] = ()  # attributes sent over the wire: only text, numbers, lists and maps of text
+    later_fields: ClassVar[tuple[str, ...]] = ()  # the same, but released nodes do not send them
+    _explanation = Explanation()
+
+    def __init__(self, *args: object) -> None:
+        super().__init__(*args)
+        if args and isinstance(args[0], Explanation):
+            self.reword(args[0])
+
+    @property
+    def explanation(self) -> Explanation:
+        """The message in parts."""
+        return self._explanation if str(self._explanation) == str(self) else Explanation(str(self))
+
+    @property
+    def problem(self) -> str:
+        """What happened: the message without `advice`."""
+        return self.explanation.problem
+
+    @property
+    def advice(self) -> str:
+        """What to do about it, or "" if the error has no separate advice."""
+        return self.explanation.advice
+
+    def reword(self, explanation: Explanation) -> Self:
+        """Replace the message, and return the error."""
+        self._explanation, self.args = explanation, (str(explanation),)
+        return self
 
     def facts(self) -> dict[str, Any]:
         """Return the error's fields by name, from which another process can recreate it with `from_wire`."""
-        return {name: getattr(self, name) for name in self.fields}
+        explanation = self.explanation
+        facts = {name: getattr(self, name) for name in (*self.fields, *self.later_fields)}
+        # The problem is the beginning of the message. It is not sent twice, since a reply may hold many errors.
+        facts |= {"problem_length": len(explanation.problem), "advice": explanation.advice}
+        return facts | ({"public_problem": explanation.public_problem} if explanation.public_problem else {})
 
 
 class ConfigError(DfsError):
@@ -91,29 +122,28 @@ class InvalidInput(DfsError):
     """An argument is malformed. The message says what is expected."""
 
     code = "invalid"
+    later_fields = ("invalid_key",)
+
+    invalid_key = ""  # the argument, if it is no key because of its slashes or dots
 
 
 class NotFound(DfsError):
     """The requested object does not exist."""
 
     code = "not_found"
+    later_fields = ("stale",)
 
-    @property
-    def stale(self) -> bool:
-        """Whether no leader confirmed the error, so that the object may exist after all."""
-        return _STALE_MARK in str(self)
+    stale = False  # no leader confirmed the error, so the object may exist after all
 
     def set_stale(self, stale: bool) -> Self:
-        """Add or remove the mark `stale`, and return the error. The mark replaces the advice in the message."""
+        """Set the field `stale`, and return the error. A change replaces the advice."""
         if stale != self.stale:
-            fact = str(self).rsplit(f"; {_STALE_MARK}" if self.stale else "; 'dfs-core ", 1)[0]
-            self.args = (f"{fact}; {MAYBE_STALE}" if stale else fact,)
+            self.stale = stale
+            self.reword(Explanation(self.problem, MAYBE_STALE if stale else "", "; "))
         return self
 
 
-# Do not reword: in the text of a NotFound, this is how nodes of all releases mark the error as stale.
-_STALE_MARK = "this node may not know the newest files"
-MAYBE_STALE = f"{_STALE_MARK}: {SEE_HEALTH()}"
+MAYBE_STALE = f"{STALE_MARK}: {SEE_HEALTH()}"
 
 
 class KeyNotFound(NotFound):
@@ -123,7 +153,7 @@ class KeyNotFound(NotFound):
     fields = ("key",)
 
     def __init__(self, key: str, advice: str = "'dfs-core ls' lists what is stored", *, noun: str = "key") -> None:
-        super().__init__(f"no such {noun}: {key!r}; {advice}")
+        super().__init__(Explanation(f"no such {noun}: {key!r}", advice, "; "))
         self.key = key
 
 
@@ -134,7 +164,9 @@ class VersionNotFound(NotFound):
     fields = ("key", "version")
 
     def __init__(self, key: str, version: int) -> None:
-        super().__init__(f"{key!r} has no version {version}; 'dfs-core history' lists its versions")
+        super().__init__(
+            Explanation(f"{key!r} has no version {version}", "'dfs-core history' lists its versions", "; ")
+        )
         self.key, self.version = key, version
 
 
@@ -204,9 +236,10 @@ class PeerError(DfsError):
     code = "peer"
     fields: ClassVar[tuple[str, ...]] = ("node", "reason")
 
-    def __init__(self, node: str, reason: str) -> None:
-        super().__init__(f"{node[:12] if len(node) == 64 else node}: {reason}")  # ids are shortened, addresses not
-        self.node, self.reason = node, reason
+    def __init__(self, node: str, reason: str | Explanation) -> None:
+        name = node[:12] if len(node) == 64 else node  # ids are shortened, addresses not
+        super().__init__(as_explanation(reason).within(f"{name}: "))
+        self.node, self.reason = node, str(reason)
 
 
 class PeerUnreachable(PeerError):
@@ -233,7 +266,7 @@ class PeerRefused(PeerError):
     code = "peer_refused"
     fields = ("node", "reason", "peer_code")
 
-    def __init__(self, node: str, reason: str, peer_code: str = "error") -> None:
+    def __init__(self, node: str, reason: str | Explanation, peer_code: str = "error") -> None:
         super().__init__(node, reason)
         self.peer_code = peer_code
 
@@ -242,12 +275,15 @@ class NotAllowed(DfsError):
     """The caller's role does not permit this request."""
 
     code = "not_allowed"
+    later_fields = ("is_removed",)
+
+    is_removed = False  # a node cannot join, because its id was removed from the cluster
+    is_system_node = False  # this user may not use the node of this machine; no operator certificate would help
 
 
-LOSES_MAJORITY = "the cluster would lose its majority"  # part of a refusal to remove a node; force does not override it
-PORT_IN_USE = "another program uses that port"  # part of the error of a node that cannot listen
+LOSES_MAJORITY = "the cluster would lose its majority"  # released clients look for it in a refusal to remove a node
 NO_ROOM = "it has too little room"  # a node's failure reason in NotEnoughCopies; matched across releases
-LARGEST_RESERVATIONS = " (the largest: "  # precedes the keys of other uploads in a refusal for lack of space
+LARGEST_RESERVATIONS = " (the largest: "  # precedes the keys of other uploads; released gateways cut the text there
 
 
 class NotEnoughCopies(DfsError):
@@ -262,7 +298,7 @@ class NotEnoughCopies(DfsError):
     def __init__(self, needed: int, reached: int, failures: Mapping[str, str]) -> None:
         why = "; ".join(f"{node[:12]}: {reason}" for node, reason in failures.items()) or "no other node is known"
         step = FREE_SPACE() if NO_ROOM in failures.values() else FOLLOW_HEALTH() if failures else ADD()
-        super().__init__(with_advice(f"only {reached} of {needed} required copies could be made: {why}", step))
+        super().__init__(explained(f"only {reached} of {needed} required copies could be made: {why}", step))
         self.needed, self.reached, self.failures = needed, reached, dict(failures)
 
     @property
@@ -273,9 +309,7 @@ class NotEnoughCopies(DfsError):
     @property
     def public_text(self) -> str:
         """The message without the keys of other uploads, for a user who may not list the cluster's files."""
-        problem, _, keys_and_advice = str(self).partition(LARGEST_RESERVATIONS)
-        _, arrow, advice = keys_and_advice.rpartition(ARROW)  # a key may contain an arrow, too
-        return with_advice(problem, advice if arrow else "")
+        return str(self.explanation.public)
 
 
 class NoMajority(DfsError):
@@ -289,11 +323,13 @@ class NoMajority(DfsError):
     code = "majority"
     fields = ("missing",)
 
-    def __init__(self, missing: Sequence[str], detail: str = "", *, lost: bool = False, why: str = "") -> None:
+    def __init__(
+        self, missing: Sequence[str], detail: str = "", *, lost: bool = False, why: str | Explanation = ""
+    ) -> None:
         names, they = ", ".join(node[:12] for node in missing), it(len(missing))
         fact = f"no majority of the voters responds{detail}" + (f"; unreachable: {names}" if names else "")
         steps = [START(it=they), *([FORCE(it=they)] if lost else [])] if names else [AWAIT_LEADER()]
-        super().__init__(with_advice(strip_advice(why) + detail, advice_in(why)) if why else with_advice(fact, *steps))
+        super().__init__(as_explanation(why).within(after=detail) if why else explained(fact, *steps))
         self.missing = list(missing)
 
 
@@ -328,7 +364,7 @@ class Refused(DfsError):
     code = "refused"
     fields: ClassVar[tuple[str, ...]] = ("reason",)
 
-    def __init__(self, reason: str, text: str) -> None:
+    def __init__(self, reason: str, text: str | Explanation) -> None:
         super().__init__(text)
         self.reason = reason
 
@@ -351,7 +387,7 @@ class PeerTooOld(Refused):
     def __init__(self, receiver: str, release: str = "") -> None:
         older = f"an older dfs ({release})" if release else "an older dfs"
         fact = f"{receiver} runs {older}, which does not support this request"
-        super().__init__("version", with_advice(fact, UPGRADE(it="it")))
+        super().__init__("version", explained(fact, UPGRADE(it="it")))
 
 
 class ChunksCondemned(Refused):
@@ -412,10 +448,13 @@ class FileUnusable(DfsError):
 
     code = "file"
     fields: ClassVar[tuple[str, ...]] = ("path",)
+    later_fields = ("reason",)
 
-    def __init__(self, path: str, reason: str) -> None:
-        super().__init__(f"{path}: {reason}")
-        self.path = path
+    reason = ""  # the message without the path
+
+    def __init__(self, path: str, reason: str | Explanation) -> None:
+        super().__init__(as_explanation(reason).within(f"{path}: "))
+        self.path, self.reason = path, str(reason)
 
 
 class FileThere(FileUnusable):
@@ -454,9 +493,11 @@ class Unconfirmed(FileUnusable):
     went_back = False
     deletes = True
 
-    def __init__(self, path: str, reason: str, count: int, wish: str = wish, fact: str = "", about: str = "") -> None:
+    def __init__(
+        self, path: str, reason: str | Explanation, count: int, wish: str = wish, fact: str = "", about: str = ""
+    ) -> None:
         super().__init__(path, reason)
-        self.count, self.wish, self.fact, self.about = count, wish, fact or reason, about
+        self.count, self.wish, self.fact, self.about = count, wish, fact or str(reason), about
 
 
 class CatalogHalted(StoreError):
@@ -491,7 +532,7 @@ class NodeNotRunning(DfsError):
     fields = ("socket",)
 
     def __init__(self, socket: str, advice: str = "start one with 'dfs-core node' or 'dfs-core local up'") -> None:
-        super().__init__(f"no node is running {f'at {socket}' if socket else 'here'}; {advice}")
+        super().__init__(Explanation(f"no node is running {f'at {socket}' if socket else 'here'}", advice, "; "))
         self.socket = socket
 
 
@@ -522,12 +563,22 @@ def from_wire(code: str, text: str, facts: Mapping[str, Any], *, node: str = "th
     the caller must not conclude that one of its own files is damaged.
     """
     kind = _BY_CODE.get(code)
+    length, advice = facts.get("problem_length"), facts.get("advice")
+    if isinstance(length, int) and isinstance(advice, str):
+        separator, public = text[length : len(text) - len(advice)], str(facts.get("public_problem", ""))
+        explanation = Explanation(text[:length], advice, separator, public)
+    else:
+        explanation, decoded = decode_error(code, text)
+        facts = {**decoded, **facts}
+    if str(explanation) != text:
+        explanation = Explanation(text)
     if kind is FileDamaged:
-        return PeerUnreachable(node, text)
+        return PeerUnreachable(node, explanation)
     if kind is None or not all(name in facts for name in kind.fields):
-        return PeerRefused(node, text, code)
+        return PeerRefused(node, explanation, code)
     error = kind.__new__(kind)
-    Exception.__init__(error, text)
-    for name in kind.fields:
-        setattr(error, name, facts[name])
+    error.reword(explanation)
+    for name in (*kind.fields, *kind.later_fields):
+        if name in facts:
+            setattr(error, name, facts[name])
     return error

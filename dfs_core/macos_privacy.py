@@ -11,8 +11,8 @@ import errno
 import os
 import sys
 
-LOCAL_NETWORK = "System Settings > Privacy & Security > Local Network"
-DISK_ACCESS = "System Settings > Privacy & Security > Full Disk Access"
+from dfs_core.released_texts import DISK_ACCESS as DISK_ACCESS
+from dfs_core.released_texts import LOCAL_NETWORK as LOCAL_NETWORK
 
 
 def applies() -> bool:
@@ -33,11 +33,6 @@ def interpreter() -> str:
     import psutil  # only needed after an error
 
     return str(psutil.Process().exe())  # the path that was run may be a symlink, or a launcher for Python.app
-
-
-def has_advice(text: str) -> bool:
-    """Return whether the text of an error names one of the privacy settings."""
-    return LOCAL_NETWORK in text or DISK_ACCESS in text
 
 
 def file_error_text(error: OSError) -> str:

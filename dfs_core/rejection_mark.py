@@ -18,12 +18,11 @@ from dfs_core.advice import (
     FORCE_FIRST,
     REJOIN_AGAIN,
     REJOIN_HERE,
-    advice_in,
-    strip_advice,
     with_advice,
 )
 from dfs_core.disk import fsync, presence
 from dfs_core.disk.damage_tolerant_open import open_file, read_small
+from dfs_core.released_texts import decode_message, decode_refusal
 from dfs_core.util.format import shell_word
 
 REJECTED_NAME = "rejected"
@@ -75,10 +74,10 @@ def rejection_message(data_dir: Path, reason: str) -> str:
 
     The advice in `reason` is replaced, because the peer knows no paths and may run a release without `recovery rejoin`.
     """
-    forced = advice_in(reason).partition("--destroyed ")[2].partition("'")[0]
+    forced = decode_refusal(reason).destroyed
     folder, has_catalog = shell_word(str(data_dir)), os.path.lexists(data_dir / "catalog.sqlite")
     return with_advice(
-        f"the cluster has permanently rejected this node: {strip_advice(reason)}. Its data stays on the disk",
+        f"the cluster has permanently rejected this node: {decode_message(reason).problem}. Its data stays on the disk",
         FORCE_FIRST(node=forced) if forced else "",
         REJOIN_HERE(option=f" --data-dir {folder}"),
         FIND_LOST_FILES(folder=folder) if has_catalog and not forced else "",

@@ -11,6 +11,7 @@ import os
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+from dfs_core.advice import Explanation
 from dfs_core.cli.command_hints import (
     is_marked_remote,
     is_top_level_command,
@@ -51,7 +52,7 @@ async def check_arguments(client: Client, old: str, new: str, *, move: bool, rec
             error = _local_side_error(old, new, words, is_invalid=is_invalid, is_key=is_key)
             if hint := await synced_path_hint(client, old):
                 if move or slash_error(new.removesuffix("/")):  # only `cp PATH KEY` may be meant as an upload
-                    raise (InvalidInput if is_invalid else NotFound)(f"{old} is not a key; {hint}")
+                    raise (InvalidInput if is_invalid else NotFound)(Explanation(f"{old} is not a key", hint, "; "))
                 error.add_note(hint)
             raise error
     elif not is_file and not recursive:

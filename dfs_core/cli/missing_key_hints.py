@@ -71,17 +71,16 @@ async def with_right_key(client: Client, error: InvalidInput) -> InvalidInput:
 
     No key is suggested that the command would not find.
     """
-    if not str(error).startswith("not a key"):
+    if not error.invalid_key:
         return error
-    problem = str(error).partition("; did you mean ")[0]
     typed = [text for _, text in typed_arguments()] if is_top_level_command() else []
-    invalid = next((text for text in typed if repr(text) in problem or repr(text.rstrip("/")) in problem), None)
+    invalid = next((text for text in typed if error.invalid_key in (text, text.rstrip("/"))), None)
     if invalid is not None:
         if hint := await synced_path_hint(client, invalid):
             return InvalidInput(f"not a key: {invalid!r}; {hint}")
         with suppress(DfsError):
             if _must_exist(invalid, typed) and not await has_existed(client, plain_key(invalid)):
-                return InvalidInput(f"{problem}; {suggest('dfs-core ls', 'lists the keys')}")
+                return InvalidInput(f"{error.problem}; {suggest('dfs-core ls', 'lists the keys')}")
     command = _with_plain_keys()
     return with_commands(error, {"use the plain key": command}) if command else error
 
@@ -97,7 +96,7 @@ async def note_synced_path(client: Client, error: NotFound) -> None:
     if isinstance(error, VersionNotFound | ChunkNotFound):  # the key itself was found
         return
     hint = await synced_path_hint(client)
-    if hint and not any(hint in line for line in (str(error), *getattr(error, "__notes__", ()))):
+    if hint and hint not in (error.advice, *getattr(error, "__notes__", ())):
         error.add_note(hint)
 
 

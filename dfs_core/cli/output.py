@@ -7,9 +7,9 @@ from typing import Any
 
 import msgspec
 
-from dfs_core.advice import advice_in
 from dfs_core.cli.terminal import out, printable
 from dfs_core.client import Client
+from dfs_core.model.health_finding import HealthFinding
 from dfs_core.util.format import short_id
 from dfs_core.util.sudo import with_sudo
 
@@ -84,14 +84,14 @@ def out_fields(fields: Iterable[tuple[str, str]]) -> None:
         out(f"{name.ljust(width)}  {value}")
 
 
-def health_lines(state: str, reasons: Sequence[str]) -> list[tuple[str, str]]:
+def health_lines(state: str, findings: Sequence[HealthFinding]) -> list[tuple[str, str]]:
     """Return the lines of `out_fields` for the cluster's health: one line, or one per reason.
 
     The reasons get separate lines if one line would be too long, or if a reason would read as part of earlier advice.
     """
-    reasons = [*map(with_sudo, reasons)]
+    reasons = [with_sudo(each.text) for each in findings]
     line = "; ".join((state, *reasons))
-    if len(line) <= _HEALTH_LINE_MAX and not any(map(advice_in, reasons[:-1])):
+    if len(line) <= _HEALTH_LINE_MAX and not any(each.advice for each in findings[:-1]):
         return [("health", line)]
     return [("health", f"{state}; {reasons[0]}"), *(("", reason) for reason in reasons[1:])]
 

@@ -21,6 +21,7 @@ from dfs_core.encoding.control_messages import RetrieveFile
 from dfs_core.encoding.message_base import Message
 from dfs_core.errors import DfsError, NodeNotRunning, NotAdmitted, PeerError, PeerTimeout, PeerUnreachable
 from dfs_core.limits import CLIENT_REPLY_TIMEOUT_S, DIAL_STAGGER_S, NODE_SILENT_S
+from dfs_core.released_texts import reworded
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -147,8 +148,6 @@ async def dial_first(meant: SelectedNode, timeout_s: float) -> Link:
 
 
 THE_NODE = "the node"  # names the client's node in errors, instead of the long path of its control socket
-# The wording of a link's reason is matched between nodes, so it is only changed here, where a user reads it.
-_STOPPING = {"it said goodbye: the node is stopping": "it is stopping"}
 # Delays before each retry; in total long enough for the node to restart
 RECONNECT_DELAYS_S = (0.0, 0.5, 1.0, 2.0, 4.0, 8.0)
 RETRY_RESET_S = (
@@ -198,7 +197,7 @@ def label_link_errors(link: Link) -> Iterator[None]:
         if not is_own_link_error(error, link):
             raise
         kind = PeerTimeout if isinstance(error, PeerTimeout) else PeerUnreachable
-        raise kind(THE_NODE, _STOPPING.get(error.reason, error.reason)) from error
+        raise kind(THE_NODE, reworded(error.reason)) from error
 
 
 @contextlib.contextmanager

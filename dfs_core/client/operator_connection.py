@@ -21,6 +21,7 @@ from typing import NoReturn
 
 from msgspec.structs import replace
 
+from dfs_core.advice import Explanation
 from dfs_core.client.connection import first_link
 from dfs_core.crypto.identity import Identity
 from dfs_core.disk.fsync import fsync_path
@@ -30,8 +31,8 @@ from dfs_core.encoding.operator_file_format import OPERATOR_NAME, OperatorRecord
 from dfs_core.encoding.peer_messages import AskMembers, MembersKnown
 from dfs_core.errors import ConfigError, DfsError, InvalidInput, NotAdmitted, PeerUnreachable
 from dfs_core.model.ids import NodeId
-from dfs_core.model.incarnation import REFUSED
 from dfs_core.model.member import check_addresses, split_host_port
+from dfs_core.released_texts import decode_refusal
 from dfs_core.transport.hello import Hello, HelloFields
 from dfs_core.transport.link import Link, connect_tls
 from dfs_core.transport.link_state_machine import Timing
@@ -65,10 +66,9 @@ class Operator:
                     raise ConfigError(f"{key} is readable by other users: run 'chmod 600 {key}'")
                 return cls(folder, Identity.from_pem(file.read()), record)
         except OSError as error:
-            raise ConfigError(
-                f"{folder} is not an operator directory ({error.strerror or error}): create one with 'dfs-core join'"
-                " and an invitation from 'dfs-core invite --role operator'"
-            ) from error
+            problem = f"{folder} is not an operator directory ({error.strerror or error})"
+            advice = "create one with 'dfs-core join' and an invitation from 'dfs-core invite --role operator'"
+            raise ConfigError(Explanation(problem, advice, ": ")) from error
 
     @property
     def members(self) -> MembersKnown:
@@ -224,9 +224,8 @@ def _operator_error(address: str, error: PeerUnreachable) -> PeerUnreachable:
             "the node belongs to another cluster, or this client's list of members is too old; to update the list, run"
             " 'dfs-core status --connect ADDRESS' once with the address of an older node or vault",
         )
-    _, refused, why = error.reason.partition(REFUSED)
-    if refused:
-        return NotAdmitted(address, f"the node rejected this operator: {why.partition(';')[0]}")
+    if why := decode_refusal(error.reason).summary:
+        return NotAdmitted(address, f"the node rejected this operator: {why}")
     if isinstance(error, NotAdmitted):
         return NotAdmitted(
             address, "the node disconnected after the handshake; it may not know this operator's certificate"

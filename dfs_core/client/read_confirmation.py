@@ -11,9 +11,11 @@ import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from typing import TYPE_CHECKING
 
+from dfs_core.advice import explained
 from dfs_core.encoding.control_messages import KeyPage, ListKeys
 from dfs_core.errors import DfsError, NoMajority
 from dfs_core.limits import CLIENT_REPLY_TIMEOUT_S
+from dfs_core.model.health_finding import findings_of
 
 if TYPE_CHECKING:
     from dfs_core.encoding.control_messages import NodeStatus
@@ -34,7 +36,8 @@ def unconfirmed_error(status: NodeStatus) -> NoMajority:
     """Return the error for a read that no leader has confirmed, with the reason that the node's `status` gives."""
     up = {peer.node for peer in status.peers if peer.liveness in ("self", "up")}
     missing = [voter for voter in status.voters if voter not in up]
-    why = "" if status.leader else next(iter(status.reasons), "")
+    found = [] if status.leader else findings_of(status)
+    why = explained(found[0].problem, found[0].advice) if found else ""
     return NoMajority(missing, "; the list of stored files may be out of date", why=why)
 
 

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from dfs_core.advice import Explanation
 from dfs_core.client import upload
 from dfs_core.client.connection import Calls
 from dfs_core.client.filename_key_mapping import is_folder_key
@@ -94,8 +95,12 @@ class HistoryCalls(Calls):
                                 break
                             return entry
         raise NotFound(
-            f"{key!r} did not exist on {at.astimezone():%Y-%m-%d at %H:%M:%S}, or its version from that time has"
-            " expired; 'dfs-core history' lists the versions"
+            Explanation(
+                f"{key!r} did not exist on {at.astimezone():%Y-%m-%d at %H:%M:%S}, or its version from that time has"
+                " expired",
+                "'dfs-core history' lists the versions",
+                "; ",
+            )
         ).set_stale(reads.stale)
 
     async def page_removal(

@@ -12,6 +12,7 @@ from dfs_core.encoding.message_base import CLIENTS, FULL, LOCAL, ClientRequest, 
 from dfs_core.encoding.space_messages import Room
 from dfs_core.limits import BAN_S_DEFAULT
 from dfs_core.model.access_rules import BucketScope, KeyPolicy
+from dfs_core.model.health_finding import HealthFinding
 
 # -- folders
 
@@ -121,6 +122,7 @@ class HealthReport(msgspec.Struct, frozen=True):
     surplus_wait: str = ""  # why the surplus copies still exist, and until when
     most_copies: int = 0  # the highest number of copies that applies to a file; 0 without files or from an older node
     behind_s: int = 0  # the counts are this much older than the report, because partitions wait for their audit
+    findings: list[HealthFinding] = []  # `reasons` as fields; `findings_of` also reads the reports of older nodes
 
 
 class HealthItem(msgspec.Struct, frozen=True):
@@ -184,6 +186,7 @@ class HealthFound(Message, frozen=True, tag="health_found"):
     state: str
     reasons: list[str]
     age_s: float
+    findings: list[HealthFinding] = []  # `reasons` as fields; `findings_of` also reads the reports of older nodes
 
 
 class GetHealth(ClientRequest, frozen=True, tag="get_health"):
@@ -526,6 +529,7 @@ class LayoutPreviewed(Message, frozen=True, tag="layout_previewed"):
     lost_unknown: str = ""
     removal_refused: str = ""
     folder_copies: int = 0  # the highest number of a folder with files, as far as there were enough nodes for it
+    removal_refusal_kind: str = ""  # the `reason` of the error in `removal_refused`; empty from an older node
 
 
 class PreviewLayout(ClientRequest, frozen=True, tag="preview_layout"):

@@ -15,6 +15,7 @@ import msgspec
 from dfs_core.encoding.message_base import CLIENTS, LOCAL, RECOVERY, ClientRequest, Done, Message
 from dfs_core.encoding.space_messages import DataSize, HeldHere, Reservation, Room
 from dfs_core.model.file_version import VersionsLost
+from dfs_core.model.health_finding import HealthFinding
 
 # -- keys and files
 
@@ -584,6 +585,7 @@ class VaultCover(msgspec.Struct, frozen=True):
     snapshot_on: dict[str, int] = {}
     deleted: int = 0  # the part of `newer` that are purged or expired versions, which the snapshot may still list
     receipts: dict[str, VaultReceipt] = {}  # by id of the vault
+    summary: str = ""  # what the vaults could restore, or why they could not; empty from an older leader
 
 
 class PendingFree(msgspec.Struct, frozen=True):
@@ -759,6 +761,7 @@ class NodeStatus(Message, frozen=True, tag="node_status"):
     surplus_wait: str = ""
     most_copies: int = 0
     data: DataSize = DataSize()
+    findings: list[HealthFinding] = []  # `reasons` as fields; `findings_of` also reads the reports of older nodes
 
 
 class GetStatus(ClientRequest, frozen=True, tag="get_status"):

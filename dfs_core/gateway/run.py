@@ -13,7 +13,7 @@ from typing import NoReturn
 
 from aiohttp import web
 
-from dfs_core.advice import REMOVE_PASSWORD, with_advice
+from dfs_core.advice import REMOVE_PASSWORD, explained
 from dfs_core.client import Client, ConfigError, InvalidInput
 from dfs_core.client.gateway_sync_registration import keep_announced
 from dfs_core.gateway.client_url import url_for_clients
@@ -66,9 +66,7 @@ def tls_context(certificate: Path, key: Path | None) -> ssl.SSLContext:
 
 def _refuse_password(key: Path) -> NoReturn:
     """Raise ConfigError for an encrypted private key: a gateway that starts at boot cannot prompt for a password."""
-    raise ConfigError(
-        with_advice(f"the private key in {key} has a password", REMOVE_PASSWORD(key=shell_word(str(key))))
-    )
+    raise ConfigError(explained(f"the private key in {key} has a password", REMOVE_PASSWORD(key=shell_word(str(key)))))
 
 
 async def watch_certificate(context: ssl.SSLContext, certificate: Path, key: Path | None) -> NoReturn:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from urllib.parse import parse_qsl
 
-from dfs_core.advice import STILL_READABLE, advice_in, strip_advice, with_advice
+from dfs_core.advice import explained
 from dfs_core.client import DfsError, NoMajority
 from dfs_core.gateway.buckets import NULL
 from dfs_core.gateway.errors import S3Error
@@ -37,11 +37,11 @@ def is_allowed(method: str, raw_query: str, *, every_read: bool) -> bool:
 
 def refusal(method: str, error: NoMajority) -> NoMajority:
     """Return `error` reworded for a gateway that, unlike the command line, serves no reads without a majority."""
-    problem, steps = strip_advice(str(error)).replace(STILL_READABLE, ""), [advice_in(str(error))]
+    problem, steps = error.explanation.public.problem, [error.advice]
     if method in _READS:
         problem += "; this gateway refuses reads that may be out of date"
         steps.append("to allow them, start it with --allow-stale-reads (in a node, set s3_stale_reads to 'on')")
-    return NoMajority(error.missing, why=with_advice(problem, *steps))
+    return NoMajority(error.missing, why=explained(problem, *steps))
 
 
 def needs_confirmation(error: S3Error | DfsError) -> bool:

@@ -23,6 +23,7 @@ from typing import TypeVar
 
 import msgspec
 
+from dfs_core.advice import with_labels
 from dfs_core.client import Client, DfsError, InvalidInput, NodeNotRunning
 from dfs_core.disk import presence
 from dfs_core.errors import NodeFailed, NoMajority, StoreError
@@ -40,8 +41,8 @@ from dfs_core.local.state import (
     record_of,
     with_defaults,
 )
-from dfs_core.model.incarnation import WAS_REMOVED
 from dfs_core.paths import local_root
+from dfs_core.released_texts import WAS_REMOVED
 from dfs_core.store.data_dir import MARKER_NAME
 from dfs_core.util.format import short_id
 from dfs_core.util.shield import shield
@@ -417,9 +418,8 @@ class LocalCluster:
             try:
                 return [wish.invitation or (await client.invite()).line for wish in wishes]
             except NoMajority as error:
-                for node in state.load(self.root).nodes:
-                    if node.node_id:
-                        error.args = (str(error).replace(short_id(node.node_id), node.name),)
+                names = {short_id(node.node_id): node.name for node in state.load(self.root).nodes if node.node_id}
+                error.reword(error.explanation.map(lambda text: with_labels(text, names.get)))
                 raise
 
     async def _join(self, wish: NodeWish, at: int, lines: asyncio.Task[list[str]], report: OnProgress) -> NodeRecord:

@@ -15,6 +15,7 @@ from dfs_core import macos_privacy
 from dfs_core.client.sync_service.config import load_folders
 from dfs_core.client.sync_service.state import read_state
 from dfs_core.errors import DfsError
+from dfs_core.released_texts import names_privacy_setting
 
 WAIT_S = 5.0
 _POLL_S = 0.2
@@ -30,7 +31,7 @@ def folders_warning(started_ms: int = 0) -> str:
         states = [read_state(folder) for folder in folders]
         tried = [state for state in states if state.state != "starting" and state.since_ms >= started_ms]
         for text in (text for state in tried for text in (state.problem, *state.problems)):
-            if macos_privacy.has_advice(text):
+            if names_privacy_setting(text):
                 return f"the sync service lacks a permission: {text}"
         if len(tried) == len(states):
             return ""
@@ -53,7 +54,7 @@ async def _blocked_peer(data_dir: Path) -> str:
     async with asyncio.timeout(WAIT_S), Client.connect(data_dir=data_dir) as client:
         while unreached := [member for member in await client.examine() if member.error]:
             for member in unreached:
-                if macos_privacy.has_advice(member.error):
+                if names_privacy_setting(member.error):
                     return f"the service cannot reach {member.name}: {member.error}"
             await asyncio.sleep(_POLL_S)
     return ""

@@ -23,8 +23,8 @@ from dfs_core.errors import DfsError, NodeFailed
 from dfs_core.limits import NODE_START_TIMEOUT_S, NODE_STOP_TIMEOUT_S
 from dfs_core.local import process, state
 from dfs_core.local.state import HOST, NodeRecord, choose_port, port_was_in_use
-from dfs_core.model.incarnation import WAS_REMOVED
 from dfs_core.rejection_mark import why_rejected
+from dfs_core.released_texts import WAS_REMOVED, child_error
 from dfs_core.store.data_dir import marker_of
 from dfs_core.transport.sockets import owner_of, user_name
 from dfs_core.util.format import shell_word
@@ -155,7 +155,7 @@ class NodeProcesses:
             if line is None and not process.is_running(record.pid, record.mark):
                 self._reap()
                 last_lines = process.log_tail(folder, 1) or ["its log is empty"]
-                raise NodeFailed(record.name, f"exited during startup: {last_lines[0].removeprefix('dfs-core: ')}")
+                raise NodeFailed(record.name, f"exited during startup: {child_error(last_lines[0])}")
             return line
 
         try:

@@ -25,6 +25,7 @@ from dfs_core.disk.mounts import boot_id
 from dfs_core.errors import NodeFailed
 from dfs_core.limits import NODE_LOG_BYTES_MAX, NODE_START_TIMEOUT_S
 from dfs_core.paths import DATA_NAME
+from dfs_core.released_texts import child_error
 from dfs_core.util.child_python import python_command, python_environment
 from dfs_core.util.shield import shield
 
@@ -204,7 +205,7 @@ async def run(
         log.write(stderr)
     if child.returncode:
         lines = stderr.decode(errors="replace").strip().splitlines() or [f"exited with code {child.returncode}"]
-        raise NodeFailed(plan.name, lines[-1].removeprefix("dfs-core: "))
+        raise NodeFailed(plan.name, child_error(lines[-1]))
     return output
 
 

@@ -22,11 +22,12 @@ import msgspec
 
 from dfs_core.disk import presence
 from dfs_core.disk.fsync import fsync_path
-from dfs_core.errors import PORT_IN_USE, ConfigError, DfsError, InvalidInput, NodeFailed, StoreError
+from dfs_core.errors import ConfigError, DfsError, InvalidInput, NodeFailed, StoreError
 from dfs_core.limits import CAPACITY_BYTES_MAX, CHUNK_BYTES_MAX
 from dfs_core.local import process
 from dfs_core.local.process import OWN_NAMES, wait_until
 from dfs_core.paths import CLUSTER_NAME, DATA_NAME, read_cluster, surviving_nodes
+from dfs_core.released_texts import says_port_in_use
 from dfs_core.store.data_dir import IGNORED_NAMES, MARKER_NAME
 
 STATE_NAME = CLUSTER_NAME
@@ -260,7 +261,7 @@ def is_free(port: int) -> bool:
 
 def port_was_in_use(error: NodeFailed, port: int) -> bool:
     """Return whether a node failed to start because another program was using its port, even if only briefly."""
-    return not is_free(port) or PORT_IN_USE in str(error)
+    return not is_free(port) or says_port_in_use(error.reason)
 
 
 def choose_port(preferred: int, taken: Collection[int]) -> int:

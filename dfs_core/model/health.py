@@ -44,11 +44,11 @@ from dfs_core.advice import (
     START,
     UNDO_DRAIN,
     it,
-    strip_advice,
     with_advice,
 )
 from dfs_core.limits import SNAPSHOTS_KEPT
 from dfs_core.model.fullness import why_full
+from dfs_core.model.health_finding import HealthFinding, finding
 from dfs_core.model.ids import EMPTY_SUM, PARTITION_COUNT, Address, NodeId, PartitionSum, digest_term
 from dfs_core.model.layout import Layout
 from dfs_core.model.member import Member
@@ -380,7 +380,7 @@ def cluster_health(
     add_command: str = INVITE,
     crowded: Collection[NodeId] = (),
     chunk_bytes: int = 0,
-) -> tuple[str, list[str]]:
+) -> tuple[str, list[HealthFinding]]:
     """Return the health state of the cluster and the reasons for it. Runs on the leader.
 
     `counting` are the nodes whose copies count, `without_space` the nodes whose disks are full, `behind` the nodes that
@@ -388,7 +388,7 @@ def cluster_health(
     `crowded` are the nodes whose disks other data has filled. `chunk_bytes` is the cluster's setting.
     """
     failed = totals.failed
-    state, reasons = HEALTHY, [failure_text(node, storage) for node, storage in failed.items()]
+    state, reasons = HEALTHY, [failure_finding(node, storage) for node, storage in failed.items()]
     # Older versions and catalog snapshots may want more copies than any current file.
     wanted = max([totals.most_copies(layout), *(of for _, of in totals.by_shortfall)])
     placed = len(layout.storing())
@@ -396,7 +396,14 @@ def cluster_health(
     absent = [each for each in nodes if each.node not in reachable or each.node in failed]
     if expected := [node for each in absent if (node := each.node) in layout.intermittent.difference(rejected, failed)]:
         steps = (START(it=it(len(expected))),) if totals.under_chunks else ()
-        reasons.append(with_advice(f"intermittent nodes that are offline, as expected: {_names(expected)}", *steps))
+        reasons.append(
+            finding(
+                f"intermittent nodes that are offline, as expected: {_names(expected)}",
+                *steps,
+                kind="unreachable",
+                nodes=expected,
+            )
+        )
     out = [each.node for each in nodes if each.state == "out"]
     replaced = [each.node for each in absent if each.node in out]
     if placed < (wanted or layout.copies) or totals.under_chunks or totals.uncounted_partitions:
@@ -408,7 +415,9 @@ def cluster_health(
         if any(each.stores_chunks for each in away):
             state = DEGRADED
     if replaced:
-        reasons.append(f"nodes that are marked out, and whose copies were replaced: {_names(replaced)}")
+        reasons.append(
+            finding(f"nodes that are marked out, and whose copies were replaced: {_names(replaced)}", nodes=replaced)
+        )
     if behind := [node for node in behind if node not in failed]:
         state = _worse(state, DEGRADED)
         reasons += _lagging_reasons([node for node in behind if layout.has_role(node, "full")], behind)
@@ -417,31 +426,33 @@ def cluster_health(
     if totals.uncounted_partitions:
         state = _worse(state, DEGRADED)
         done = PARTITION_COUNT - totals.uncounted_partitions
-        reasons.append(f"copies are being counted: {done:,} of {PARTITION_COUNT:,} partitions are done")
+        reasons.append(finding(f"copies are being counted: {done:,} of {PARTITION_COUNT:,} partitions are done"))
     elif silent:
         state = _worse(state, DEGRADED)
-        reasons.append(f"the leader has no list of stored chunks yet from {_names(silent)}")
+        reasons.append(finding(f"the leader has no list of stored chunks yet from {_names(silent)}"))
     if totals.lost_of_snapshots:
         state = _worse(state, DEGRADED)
         reasons.append(
-            f"in catalog snapshots, {_chunks(totals.lost_of_snapshots)} no copy anywhere; no file is affected, and"
-            f" this ends after {SNAPSHOTS_KEPT} newer snapshots"
+            finding(
+                f"in catalog snapshots, {_chunks(totals.lost_of_snapshots)} no copy anywhere; no file is affected, and"
+                f" this ends after {SNAPSHOTS_KEPT} newer snapshots"
+            )
         )
     if lost_of_files := totals.lost - totals.lost_of_snapshots:
         state = LOST
-        reasons.append(with_advice(f"{_chunks(lost_of_files)} no copy anywhere", FIND_DISK(), IMPORT_CHUNKS()))
+        reasons.append(finding(f"{_chunks(lost_of_files)} no copy anywhere", FIND_DISK(), IMPORT_CHUNKS()))
     if totals.absent:
         state = _worse(state, AT_RISK)
-        reasons.append(f"{_chunks(totals.absent)} no reachable copy; an offline node may have one")
+        reasons.append(finding(f"{_chunks(totals.absent)} no reachable copy; an offline node may have one"))
     for copies, of in sorted(few for few in totals.by_shortfall if few[0]):
         state = _worse(state, AT_RISK if copies == 1 else DEGRADED)
-        reasons.append(f"{_chunks(totals.by_shortfall[copies, of])} {copies} of {of} copies")
+        reasons.append(finding(f"{_chunks(totals.by_shortfall[copies, of])} {copies} of {of} copies"))
     if single := [path for path, copies in totals.folder_copies.items() if copies == 1]:
         folders = ", ".join(single[:_NAMES_MAX]) + (" and others" if len(single) > _NAMES_MAX else "")
-        reasons.append(f"these folders are set to 1 copy, so a disk failure loses files: {folders}")
+        reasons.append(finding(f"these folders are set to 1 copy, so a disk failure loses files: {folders}"))
     reasons += space_reasons(without_space, crowded, chunk_bytes)
     if layout.vault_copies and layout.vaults and layout.vaults.issubset(without_space):
-        reasons.append(with_advice("new files get no copy on a vault, because every vault is full", MAKE_VAULT_SPACE()))
+        reasons.append(finding("new files get no copy on a vault, because every vault is full", MAKE_VAULT_SPACE()))
     if placed < wanted:
         state = _worse(state, AT_RISK if placed <= 1 else DEGRADED)
         reasons.append(_too_few_nodes_reason(totals, layout, wanted, away, add_command))
@@ -450,18 +461,16 @@ def cluster_health(
 
 def space_reasons(
     without_space: Collection[NodeId], crowded: Collection[NodeId], chunk_bytes: int = 0
-) -> Iterator[str]:
+) -> Iterator[HealthFinding]:
     """Name the nodes that are full, and those whose disks other data has filled, with the advice for each cause.
 
     If `chunk_bytes`, the cluster's setting, is given, the text says how much space a chunk needs.
     """
     if crowded:
-        yield with_advice(
-            f"the disk or quota of {_names(crowded)} is full of other data", *space_advice(crowded, crowded)
-        )
+        yield finding(f"the disk or quota of {_names(crowded)} is full of other data", *space_advice(crowded, crowded))
     if full := [node for node in without_space if node not in crowded]:
         why = f" ({why_full(chunk_bytes)})" if chunk_bytes else ""
-        yield with_advice(f"no room for another chunk on {_names(full)}{why}", FREE_SPACE())
+        yield finding(f"no room for another chunk on {_names(full)}{why}", FREE_SPACE())
 
 
 def space_advice(lacking: Collection[NodeId], crowded: Collection[NodeId]) -> Iterator[str]:
@@ -472,50 +481,53 @@ def space_advice(lacking: Collection[NodeId], crowded: Collection[NodeId]) -> It
         yield FREE_SPACE()
 
 
-def _unreachable_reasons(away: Sequence[NodeId], rejected: Collection[NodeId]) -> Iterator[str]:
+def _unreachable_reasons(away: Sequence[NodeId], rejected: Collection[NodeId]) -> Iterator[HealthFinding]:
     if offline := [node for node in away if node not in rejected]:
         # No total: a report can be older than the list of members that is shown beside it.
         nodes = "1 node" if len(offline) == 1 else f"{len(offline)} nodes"
         text = f"{nodes} cannot be reached: {_names(offline)}"
-        yield with_advice(text, START(it=it(len(offline))))
-    yield from (rejected_node_text(node) for node in away if node in rejected)
+        yield finding(text, START(it=it(len(offline))), kind="unreachable", nodes=offline)
+    yield from (rejected_node_finding(node) for node in away if node in rejected)
 
 
-def failure_text(node: NodeId, storage: Storage) -> str:
+def failure_finding(node: NodeId, storage: Storage) -> HealthFinding:
     """Return the description of a node whose storage has failed, with advice."""
-    return with_advice(f"{_failure_of(node)}{storage.reason}", REPAIR_STORAGE())
+    return finding(
+        f"the storage of {node.short} has failed: {storage.reason}",
+        REPAIR_STORAGE(),
+        kind="storage_failed",
+        nodes=[node],
+    )
 
 
-def is_named_as_failed(node: NodeId, reasons: Sequence[str]) -> bool:
-    """Return whether one of `reasons` contains the `failure_text` of `node`."""
-    return any(_failure_of(node) in reason for reason in reasons)
-
-
-def _failure_of(node: NodeId) -> str:
-    return f"the storage of {node.short} has failed: "
+def is_named_as_failed(node: NodeId, reasons: Sequence[HealthFinding]) -> bool:
+    """Return whether one of `reasons` is the `failure_finding` of `node`."""
+    return any(reason.kind == "storage_failed" and node.short in reason.nodes for reason in reasons)
 
 
 def with_storage_reasons(
-    state: str, reasons: list[str], failed: Mapping[NodeId, Storage], slow: Collection[NodeId]
-) -> tuple[str, list[str]]:
+    state: str, reasons: list[HealthFinding], failed: Mapping[NodeId, Storage], slow: Collection[NodeId]
+) -> tuple[str, list[HealthFinding]]:
     """Add the slow nodes to the leader's report, and the failed ones that it does not name.
 
     The leader may be of an older release, or its audit may hang on its own disk.
     """
     unnamed = [node for node in failed if not is_named_as_failed(node, reasons)]
-    reasons = [*reasons, *(failure_text(node, failed[node]) for node in unnamed)]
+    reasons = [*reasons, *(failure_finding(node, failed[node]) for node in unnamed)]
     if slow:
-        reasons.append(f"the storage of {_names(slow)} is slow: {WHY_SLOW}")
+        reasons.append(finding(f"the storage of {_names(slow)} is slow: {WHY_SLOW}"))
     return _worse(state, DEGRADED) if unnamed else state, reasons
 
 
-def rejected_node_text(node: NodeId) -> str:
+def rejected_node_finding(node: NodeId) -> HealthFinding:
     """Return the description of a member that was rejected permanently, with advice."""
     fact = f"{node.short} is rejected, because it ran on an outdated copy of its data directory"
-    return with_advice(fact, f"unless the current data directory still exists, {REJOIN(node=node.short)}")
+    return finding(fact, f"unless the current data directory still exists, {REJOIN(node=node.short)}", nodes=[node])
 
 
-def _too_few_nodes_reason(totals: Totals, layout: Layout, wanted: int, away: Sequence[Member], add_command: str) -> str:
+def _too_few_nodes_reason(
+    totals: Totals, layout: Layout, wanted: int, away: Sequence[Member], add_command: str
+) -> HealthFinding:
     """Return the reason and the advice for a cluster that has fewer storing nodes than `wanted` copies.
 
     Lowering the target is suggested only if no node is out or draining, since it could otherwise delete existing
@@ -538,36 +550,39 @@ def _too_few_nodes_reason(totals: Totals, layout: Layout, wanted: int, away: Seq
         advice = ADD_OR_FEWER(copies=placed)
     else:
         advice = ADD_OR_FEWER_IN(copies=placed)
-    return with_advice(
+    return finding(
         f"{subject} should have {wanted} {'copy' if wanted == 1 else 'copies'}, but only {storing} chunks{besides}",
         advice,
         UNDO_DRAIN(node=draining[0].short) if draining else "",
     )
 
 
-def _lagging_reasons(full: Collection[NodeId], behind: Collection[NodeId]) -> Iterator[str]:
+def _lagging_reasons(full: Collection[NodeId], behind: Collection[NodeId]) -> Iterator[HealthFinding]:
     if full:
-        yield with_advice(f"nodes that are not catching up with the cluster's log: {_names(full)}", SEE_STATUS())
+        yield finding(f"nodes that are not catching up with the cluster's log: {_names(full)}", SEE_STATUS())
     if witnesses := [node for node in behind if node not in full]:
         fact = f"the witness {_names(witnesses)} lags behind: if a full node fails, nothing can be stored"
-        yield with_advice(fact, SEE_STATUS())
+        yield finding(fact, SEE_STATUS())
 
 
-def displayed_health(state: str, reasons: list[str], age_s: float, *, leaderless: str) -> tuple[str, list[str]]:
+def displayed_health(
+    state: str, reasons: list[HealthFinding], age_s: float, *, leaderless: HealthFinding | None
+) -> tuple[str, list[HealthFinding]]:
     """Return the health state and reasons that a node displays, given the leader's last report of age `age_s`.
 
-    `leaderless` explains why there is no leader, or is empty if there is one. Without a leader nothing is repaired, so
+    `leaderless` explains why there is no leader, or is None if there is one. Without a leader nothing is repaired, so
     this reason comes first, and the advice in the report is dropped because it may no longer work. The same goes for a
     report that is outdated: it never counts as HEALTHY.
     """
-    known = [f"as last counted, {age_s:.0f} s ago: {'; '.join(map(strip_advice, reasons))}"] if reasons else []
+    counted = f"as last counted, {age_s:.0f} s ago: {'; '.join(reason.problem for reason in reasons)}"
+    known = [HealthFinding(counted, nodes=[node for reason in reasons for node in reason.nodes])] if reasons else []
     if leaderless:
         return _worse(state or AT_RISK, AT_RISK), [leaderless, *known]
     if not state:
-        return DEGRADED, ["copies are being counted: the leader has not reported yet"]
+        return DEGRADED, [finding("copies are being counted: the leader has not reported yet")]
     if age_s >= OUTDATED_S:
         unknown = f"the state of the copies is unknown: the leader last counted them all {age_s:.0f} s ago"
-        return _worse(state, DEGRADED), [unknown, *known]
+        return _worse(state, DEGRADED), [finding(unknown), *known]
     return state, reasons
 
 
@@ -604,8 +619,10 @@ class LatestSnapshot:
     is_reachable: bool = True
 
 
-def restorable(vaults: int, full_nodes: int, missing: int, sealed: LatestSnapshot, age: str = "") -> tuple[bool, str]:
-    """Return whether the vaults alone could restore the cluster, and a text that quotes their receipt.
+def restorable(
+    vaults: int, full_nodes: int, missing: int, sealed: LatestSnapshot, age: str = ""
+) -> tuple[bool, str, str]:
+    """Return whether the vaults alone could restore the cluster, a text that quotes their receipt, and its summary.
 
     A receipt is not enough, since a vault may have lost its data unnoticed: the audit must also find every referenced
     chunk on a vault. `missing` is the number of chunks that are on none, or -1 if the audit is incomplete. `age` is
@@ -615,9 +632,9 @@ def restorable(vaults: int, full_nodes: int, missing: int, sealed: LatestSnapsho
         nodes = {1: "the only full node", 2: "both full nodes"}.get(full_nodes, f"all {full_nodes} full nodes")
         files = "1 file" if sealed.files == 1 else f"all {sealed.files:,} files"
         lost = f": losing {nodes} would lose {files}" if sealed.files else ""
-        return False, with_advice(f"no, there is no vault{lost}", ADD_VAULT())
+        return False, with_advice(f"no, there is no vault{lost}", ADD_VAULT()), ""
     if missing < 0:
-        return False, "not known yet: copies are being counted"
+        return False, "not known yet: copies are being counted", ""
     taken = datetime.datetime.fromtimestamp(sealed.taken_ms / 1000, datetime.UTC)
     as_of = f"as of {taken:%Y-%m-%d %H:%M} UTC"
     if sealed.issuers:
@@ -625,13 +642,13 @@ def restorable(vaults: int, full_nodes: int, missing: int, sealed: LatestSnapsho
     last = f"; the last restore point is {as_of}" if sealed.issuers and sealed.is_intact else ""
     if missing:
         why = f"; {sealed.held_up}" if sealed.held_up else ""
-        return False, f"no: {_counted(missing, 'chunk')} not on any reachable vault{why}{last}"
+        return _not_restorable(f"{_counted(missing, 'chunk')} not on any reachable vault", why + last)
     if not sealed.taken_ms:
-        return False, "no: no vault has completed a restore point yet"
+        return _not_restorable("no vault has completed a restore point yet")
     if not sealed.is_reachable:
-        return False, f"no: no reachable vault has a restore point{last}"
+        return _not_restorable("no reachable vault has a restore point", last)
     if not sealed.is_intact and not sealed.deleted:
-        return False, f"no: chunks are missing from the restore point {as_of}"
+        return _not_restorable(f"chunks are missing from the restore point {as_of}")
     later = f"; {_counted(sealed.newer, 'later change')} not included yet" if sealed.newer else ""
     if sealed.deleted:
         later += f", of which {sealed.deleted:,} deleted a version permanently"
@@ -640,7 +657,11 @@ def restorable(vaults: int, full_nodes: int, missing: int, sealed: LatestSnapsho
     has_older = sealed.past_ms and sealed.past_ms // 60_000 < sealed.taken_ms // 60_000
     earlier = f"; older snapshots back to {oldest:%Y-%m-%d %H:%M} UTC" if has_older else ""
     what = "the remaining files" if sealed.deleted and not (sealed.issuers and sealed.is_intact) else "everything"
-    return True, f"yes, {what} {as_of}{later}{earlier}"
+    return True, f"yes, {what} {as_of}{later}{earlier}", f"{what} {as_of}"
+
+
+def _not_restorable(why: str, remarks: str = "") -> tuple[bool, str, str]:
+    return False, f"no: {why}{remarks}", why
 
 
 def _counted(count: int, what: str) -> str:

@@ -15,6 +15,7 @@ from typing import ClassVar, NamedTuple, Self, TypeVar
 import msgspec
 from blake3 import blake3
 
+from dfs_core.advice import Explanation
 from dfs_core.errors import InvalidInput
 from dfs_core.limits import KEY_BYTES_MAX
 
@@ -124,8 +125,10 @@ def check_key(text: str) -> str:
         raise InvalidInput(f"a key must have 1 to {KEY_BYTES_MAX} bytes, this one has {size}")
     if "\0" in text:
         raise InvalidInput("a key cannot contain a NUL character")
-    if problem := slash_error(text):
-        raise InvalidInput(f"not a key: {text!r}; {problem}")
+    if why := _slash_explanation(text):
+        error = InvalidInput(why.within(f"not a key: {text!r}; "))
+        error.invalid_key = text
+        raise error
     return text
 
 
@@ -156,18 +159,26 @@ def known_normal_form(key: str, known: Callable[[str], object]) -> str:
     return key if len(found) == 1 else next((one for one in found if known(one)), key)
 
 
+_VALID = Explanation()
+
+
 def slash_error(text: str) -> str:
     """Return why the slashes or dots in a key are invalid, with a suggested key, or "" if they are valid."""
+    return str(_slash_explanation(text))
+
+
+def _slash_explanation(text: str) -> Explanation:
     parts = text.split("/")
     if not {"", ".", ".."}.intersection(parts):
-        return ""
+        return _VALID
     meant = "/".join(part for part in parts if part not in ("", "."))
     why = "a key's parts cannot be empty, '.' or '..'"
     if text.startswith("/"):
         why = "a key cannot begin with '/'"
     elif text.endswith("/"):
         why = "a key cannot end with '/'"
-    return f"{why}; did you mean {meant!r}?" if meant and ".." not in parts and "://" not in text else why
+    is_plain = meant and ".." not in parts and "://" not in text
+    return Explanation(why, f"did you mean {meant!r}?" if is_plain else "", "; ")
 
 
 Value = TypeVar("Value")

@@ -23,22 +23,10 @@ from dataclasses import dataclass, replace
 from dfs_core.advice import FORCE_FIRST, REJOIN, REJOIN_HERE, RESTORE, with_advice
 from dfs_core.model.ids import NodeId
 from dfs_core.model.raft_types import TERMS_SKIPPED
+from dfs_core.released_texts import COPIED, ORIGINAL_RUNS, REFUSED
 
-REFUSED = "refused: "  # the prefix of every reason; the refused node recognises its own refusal by it
-WAS_REMOVED = "it was removed from the cluster"
-REMOVED = f"{REFUSED}{WAS_REMOVED}, and its id never returns; 'dfs-core join' into an empty folder"
-GIVEN_UP = "a forced recovery went on without it"  # must not change: it is also matched in reasons from older releases
-# Must not change either. A full node that finds it in a refusal rejoins, with this generation number and id.
-STILL_MEMBER = "It is still a member of generation"
 # A `log_end` that means: the node knows that it lost entries, and will not help to elect a leader that may lack them.
 KNOWN_LOSS = 2**62
-# REMOVED and _COPY must not change either: `is_permanent_refusal` looks for them in reasons from other releases.
-_COPY = "Its folder was copied or put back from a backup, and must not be used again"
-# Must not change: `recovery rejoin` looks for it in the reason that a data directory has recorded.
-ORIGINAL_RUNS = "another process is still running as the same node"
-# A temporary refusal, which therefore lacks the prefix REFUSED.
-WAIT = "an earlier process of the same node may still be running; this one is accepted as soon as that one is gone"
-STOPPED = "this node is stopped"  # also temporary: `recovery force-quorum` is using the node's identity
 
 
 @dataclass(frozen=True, slots=True)
@@ -128,36 +116,9 @@ class Incarnations:
         return True
 
 
-def is_permanent_refusal(reason: str) -> bool:
-    """Return whether `reason` says that a node is refused permanently: it was removed, or its data directory is a copy.
-
-    A ban is not permanent, since it expires. This does not detect a node that a forced recovery left out; look for
-    GIVEN_UP in the reason for that.
-    """
-    return reason.startswith(REMOVED) or (reason.startswith(REFUSED) and _COPY in reason)
-
-
 def clone_refusal() -> str:
     """Return the reason for permanently refusing a process whose original is running."""
-    return with_advice(f"{REFUSED}{ORIGINAL_RUNS}. {_COPY}", REJOIN_HERE(option=""))
-
-
-def reworded(reason: str) -> str:
-    """Return the reason for a refusal as users should read it.
-
-    Other releases match REMOVED and _COPY, so these are sent unchanged, although they advise to discard the directory.
-    """
-    removed = with_advice(WAS_REMOVED, REJOIN_HERE(option=""))
-    copied = "Its data directory was copied or restored from a backup"
-    return reason.replace(REMOVED.removeprefix(REFUSED), removed).replace(_COPY, copied)
-
-
-def will_not_return(error: str) -> bool:
-    """Return whether a disconnected node is refused permanently, so that restarting it cannot help.
-
-    `error` is its connection error, as `dfs-core peers` shows it.
-    """
-    return is_permanent_refusal(REFUSED + error.partition(REFUSED)[2])
+    return with_advice(f"{REFUSED}{ORIGINAL_RUNS}. {COPIED}", REJOIN_HERE(option=""))
 
 
 def _has_noticed_loss(known: Incarnation, met: Incarnation) -> bool:
@@ -191,4 +152,4 @@ def _refusal_reason(node: NodeId, known: Incarnation, met: Incarnation, by_vault
         return ""
     rejoin = f"if the other nodes still have a majority, {REJOIN(node=node.short)}"
     steps = [FORCE_FIRST(node=node.short), REJOIN_HERE(option="")] if decides else [rejoin]
-    return with_advice(f"{REFUSED}{what}. {_COPY}", *steps, *([RESTORE()] if by_vault else []))
+    return with_advice(f"{REFUSED}{what}. {COPIED}", *steps, *([RESTORE()] if by_vault else []))

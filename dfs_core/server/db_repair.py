@@ -25,7 +25,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any
 
-from dfs_core.advice import FORCE_AGAIN, REJOIN_AS_NEW_NODE, with_advice
+from dfs_core.advice import FORCE_AGAIN, REJOIN_AS_NEW_NODE, explained
 from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.log import LogStore
 from dfs_core.catalog.log_salvage import readable_entries
@@ -120,7 +120,7 @@ class DatabaseRepairs:
                 f"{cause}. This node's databases were damaged {REPAIRS_MAX + 1} times within an hour, so the disk is"
                 " failing. Replace it"
             )
-            raise StoreError(with_advice(problem, REJOIN_AS_NEW_NODE())) from cause
+            raise StoreError(explained(problem, REJOIN_AS_NEW_NODE())) from cause
         self._repaired_at.append(now)
         _log.warning("%s. The node moves the file to quarantine/ and restarts with a new one", cause)
         quarantine_database(path)
@@ -159,7 +159,7 @@ def open_log_and_catalog(
     node, FileDamaged if a file is damaged, and StoreError if the disk fails or a forced recovery was interrupted.
     """
     if presence.exists(data_dir / NEXT_LOG_NAME):  # the catalog may already belong to the new log
-        raise StoreError(with_advice("a forced recovery was interrupted on this node", FORCE_AGAIN()))
+        raise StoreError(explained("a forced recovery was interrupted on this node", FORCE_AGAIN()))
     applier = Applier(data_dir / CATALOG_NAME)
     log: LogStore | None = None
     try:

@@ -49,6 +49,7 @@ from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import Layout
 from dfs_core.model.node_names import resolve_node
 from dfs_core.model.raft_types import COMMAND, CONFIGURATION, Configuration, LogEntry
+from dfs_core.released_texts import decode_event
 from dfs_core.replication.event_bus import EventBus
 from dfs_core.replication.log.member_list import members_in
 from dfs_core.replication.log.rollback_detection import StartCounter
@@ -60,7 +61,6 @@ from dfs_core.server.members.abandoned_log import apply_whole_log, forget_rejoin
 from dfs_core.server.members.heartbeat import save_members
 from dfs_core.server.node import Node
 from dfs_core.server.node_dependencies import Environment
-from dfs_core.server.peer_events import LOST_LINK
 from dfs_core.server.quorum_survey import QuorumSurvey, UnreadableFile, open_survey
 from dfs_core.store.data_dir import DataDir
 from dfs_core.store.node_state import NodeState
@@ -470,7 +470,8 @@ def _without_lost_links() -> Iterator[None]:
     """Keep lost links out of the command's output. They are expected, because a survivor restarts to rejoin."""
 
     def is_shown(record: logging.LogRecord) -> bool:
-        return not record.getMessage().startswith(LOST_LINK)
+        event = decode_event(record.getMessage())
+        return not (event and event.lost)
 
     logger = logging.getLogger(EventBus.__module__)
     logger.addFilter(is_shown)

@@ -20,9 +20,9 @@ from dfs_core.encoding.admin_messages import HealthFound
 from dfs_core.encoding.control_messages import FileStored, NodeStatus
 from dfs_core.errors import FileDamaged, IntegrityError, NotAllowed, StoreError
 from dfs_core.model.ids import ClusterId, NodeId, VersionId, check_key
-from dfs_core.model.incarnation import reworded
 from dfs_core.model.member import check_listen
 from dfs_core.rejection_mark import mark_rejected
+from dfs_core.released_texts import reworded
 from dfs_core.replication.event_bus import EventBus
 from dfs_core.replication.files.writer import BytesSource, UploadRequest
 from dfs_core.replication.log.node_context import NodeContext

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 
 from blake3 import blake3
 
-from dfs_core.advice import REJOIN_HERE, with_advice
+from dfs_core.advice import REJOIN_HERE, explained
 from dfs_core.crypto.identity import Identity
 from dfs_core.disk import presence
 from dfs_core.errors import ConfigError, InvalidInput, StoreError
@@ -151,7 +151,7 @@ def read_identity(data_dir: DataDir) -> Identity:
     except InvalidInput as error:
         problem = f"{data_dir.path}/identity/{IDENTITY_NAME}: {error}. Restore this file from a backup, if you have one"
         raise StoreError(
-            with_advice(problem, REJOIN_HERE(option=f" --data-dir {shell_word(str(data_dir.path))}"))
+            explained(problem, REJOIN_HERE(option=f" --data-dir {shell_word(str(data_dir.path))}"))
         ) from None
     if identity.node_id != data_dir.marker.node:
         raise StoreError(

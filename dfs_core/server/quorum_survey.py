@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import re
 from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
 from dataclasses import dataclass
@@ -29,10 +28,11 @@ from dfs_core.encoding.peer_messages import (
 )
 from dfs_core.errors import DfsError, NotAllowed
 from dfs_core.model.ids import Address, NodeId
-from dfs_core.model.incarnation import GIVEN_UP, KNOWN_LOSS, STOPPED
+from dfs_core.model.incarnation import KNOWN_LOSS
 from dfs_core.model.member import check_listen
 from dfs_core.model.placement import holders
 from dfs_core.model.raft_types import SnapshotWanted
+from dfs_core.released_texts import STOPPED, decode_refusal
 from dfs_core.replication.log.member_list import member_of
 from dfs_core.replication.log.snapshots import INCOMING_NAME, SnapshotTransfer
 from dfs_core.server.config import NodeConfig
@@ -133,7 +133,7 @@ class QuorumSurvey:
 
     def forced_elsewhere(self) -> list[NodeId]:
         """Return the full nodes that already run a log from another forced recovery."""
-        refusing = {node for node in self._full if GIVEN_UP in self.mesh.why_down(node)}
+        refusing = {node for node in self._full if decode_refusal(self.mesh.why_down(node)).is_given_up}
         return sorted(self._forced | refusing)
 
     def newest_generation(self) -> int:
@@ -141,8 +141,8 @@ class QuorumSurvey:
 
         Each forced recovery starts a new generation of the log.
         """
-        found = (re.search(rf"{GIVEN_UP} as generation (\d{{1,9}})", self.mesh.why_down(node)) for node in self.others)
-        return max((int(each[1]) for each in found if each and int(each[1]) < GENERATIONS_MAX), default=0)
+        found = (decode_refusal(self.mesh.why_down(node)).generation for node in self.others)
+        return max((each for each in found if each < GENERATIONS_MAX), default=0)
 
     async def wait_for_nodes(self, destroyed: Collection[NodeId]) -> None:
         """Wait until all nodes have sent a report, or their time is up. The `destroyed` nodes get less time."""

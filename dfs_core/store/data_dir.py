@@ -35,7 +35,7 @@ from typing import Literal, Self
 import msgspec
 from blake3 import blake3
 
-from dfs_core.advice import REJOIN_AS_NEW_NODE, with_advice
+from dfs_core.advice import REJOIN_AS_NEW_NODE, explained
 from dfs_core.disk import presence
 from dfs_core.disk.damage_tolerant_open import check_file_type, open_file, restore_owner_access, truncate_trailing_hole
 from dfs_core.disk.io_error_classification import is_damage, read_or_empty, skip_damaged_file, translate_os_errors
@@ -611,7 +611,7 @@ class Marker:
     def decode(cls, data: bytes, path: Path) -> Marker:
         """Decode a marker file. Raises StoreError, naming `path`, if it is damaged or from a newer dfs."""
         damaged = StoreError(
-            with_advice(
+            explained(
                 f"{path} is damaged. Check the disk; if no other file is affected, restore it from a backup",
                 REJOIN_AS_NEW_NODE(),
             )

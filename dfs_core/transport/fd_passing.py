@@ -78,7 +78,7 @@ async def pass_file(
         except FileUnusable as error:
             if error.path != THE_FILE:
                 raise
-            raise FileUnusable(str(path), str(error).removeprefix(f"{THE_FILE}: ")) from error
+            raise FileUnusable(str(path), error.reason) from error
         finally:
             if token:
                 try:

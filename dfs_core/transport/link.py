@@ -32,11 +32,11 @@ from dfs_core.errors import (
 )
 from dfs_core.limits import CLIENT_REPLY_TIMEOUT_S, PING_INTERVAL_S, SEND_QUEUE_BYTES_MAX
 from dfs_core.model.ids import NodeId
+from dfs_core.released_texts import GOODBYE
 from dfs_core.transport.exchange import Exchange, Handler, Responder, Signal, failure
 from dfs_core.transport.hello import CODECS as CODEC_NAMES
 from dfs_core.transport.hello import Hello, HelloFields
 from dfs_core.transport.link_state_machine import (
-    HELLO_MISSED,
     LOCAL_TIMING,
     Connection,
     CreditReceived,
@@ -53,6 +53,7 @@ from dfs_core.transport.link_state_machine import (
     StreamDrained,
     StreamMoved,
     Timing,
+    hello_missed,
 )
 from dfs_core.transport.sockets import Wire, open_local, open_tls, start_tls
 from dfs_core.util.shield import shield
@@ -354,8 +355,7 @@ class Link:
                 if not self._opened.done():
                     self._opened.set_result(event.hello)
             elif isinstance(event, GoodbyeReceived):
-                # `mesh` and the rollback check look for "goodbye: " in this reason.
-                self.wire.close(f"it said goodbye: {event.reason}" if event.reason else "it said goodbye")
+                self.wire.close(f"{GOODBYE}{event.reason}" if event.reason else "it said goodbye")
             elif event.exchange.owner is not None:
                 self._exchange_event(event.exchange.owner, event)
         self._may_send.wake()
@@ -487,8 +487,9 @@ async def connect_tls(
     except PeerUnreachable as error:
         if wire.received_bytes or wire.reason == _NO_HELLO:
             raise
-        if (wire.reason or "").startswith(HELLO_MISSED):  # the link's own deadline came before `timeout_s`
-            raise PeerUnreachable(link.name, _SILENT.format((timing or Timing()).hello_s)) from error
+        hello_s = (timing or Timing()).hello_s
+        if wire.reason == hello_missed(hello_s):  # the link's own deadline came before `timeout_s`
+            raise PeerUnreachable(link.name, _SILENT.format(hello_s)) from error
         # In TLS 1.3 the dialler's handshake completes before the listener has checked the dialler's certificate.
         reason = f"it disconnected after the handshake; it may not know this node as a member yet ({error.reason})"
         raise NotAdmitted(name, reason) from error

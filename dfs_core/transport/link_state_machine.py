@@ -345,7 +345,11 @@ _RTT_EVERY = 2.125  # between two measurements of the round trip on a busy link,
 _RTT_EARLY = 1.75  # after this long, the measurement is sent along with the next one-way message
 _PINGS_REMEMBERED = 16  # unanswered pings; on a congested network, a PONG may arrive several pings later
 _SUSPENDED_S = 1.0  # a deadline check that is later than this means that the process was suspended
-HELLO_MISSED = "the handshake timed out"
+
+
+def hello_missed(hello_s: float) -> str:
+    """Return the reason for closing a link on which no HELLO has arrived within `hello_s` seconds."""
+    return f"the handshake timed out: no HELLO within {hello_s:g} s"
 
 
 class Timing(msgspec.Struct, frozen=True):
@@ -425,7 +429,7 @@ class Deadlines:
         if due is not None and (late_s := now - max(due, checked_at)) > _SUSPENDED_S:
             self._extend_deadlines(late_s + _SUSPENDED_S)  # plus a moment to read what arrived in the meantime
         if self._hello_due is not None and now >= self._hello_due:
-            return f"{HELLO_MISSED}: no HELLO within {self._timing.hello_s:g} s"
+            return hello_missed(self._timing.hello_s)
         if self._frame_due is not None and now >= self._frame_due:
             return f"the connection is too slow: a frame took longer than {self._timing.frame_s:g} s to arrive"
         if self._hello_due is None and self._timing.ping_s is not None and now >= self._silent_due:

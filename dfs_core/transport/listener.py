@@ -22,11 +22,15 @@ from typing import Any, Protocol
 from dfs_core import __version__
 from dfs_core.crypto.identity import Identity
 from dfs_core.encoding.message_base import Done
-from dfs_core.errors import PORT_IN_USE, InvalidInput, NotAllowed, PeerUnreachable, StoreError
+from dfs_core.errors import InvalidInput, NotAllowed, PeerUnreachable, StoreError
 from dfs_core.limits import HELLO_TIMEOUT_S, JOINER_MESSAGE_BYTES_MAX, JOINER_REQUESTS_MAX, LINKS_MAX
 from dfs_core.model.ids import NodeId
-from dfs_core.model.incarnation import REFUSED, REMOVED, STILL_MEMBER, STOPPED, WAIT, WAS_REMOVED
 from dfs_core.model.member import split_host_port
+from dfs_core.released_texts import (
+    PORT_IN_USE,
+    decode_refusal,
+    reworded,
+)
 from dfs_core.transport.data_lanes import LaneServer
 from dfs_core.transport.exchange import Exchange, Handler
 from dfs_core.transport.fd_passing import PassedFiles, is_passing_file
@@ -41,7 +45,6 @@ from dfs_core.transport.tls import Contexts, node_of
 _log = logging.getLogger(__name__)
 _BACKLOG = 128
 _ACCEPT_PAUSE_S = 0.5  # after `accept` fails, as when file descriptors run out
-_EXPECTED_REFUSALS = (STILL_MEMBER, STOPPED, WAIT)  # normal steps of a forced recovery or a restart
 
 
 Greet = Callable[[socket.socket], Awaitable[Link | None]]
@@ -112,9 +115,8 @@ class Acceptor:
         try:
             link = await greet(accepted)
         except PeerUnreachable as error:
-            level = logging.INFO if any(text in error.reason for text in _EXPECTED_REFUSALS) else logging.WARNING
-            # REMOVED ends with outdated advice, which older releases need in order to recognise it.
-            _log.log(level, "%s: dropped: %s", address, error.reason.replace(REMOVED, f"{REFUSED}{WAS_REMOVED}"))
+            level = logging.INFO if decode_refusal(error.reason).is_expected else logging.WARNING
+            _log.log(level, "%s: dropped: %s", address, reworded(error.reason, advised=False))
             return
         if link is None:
             return

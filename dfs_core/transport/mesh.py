@@ -21,7 +21,6 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from dfs_core import macos_privacy
 from dfs_core.clock import Clock
 from dfs_core.crypto.identity import node_id_of_certificate
 from dfs_core.encoding.message_base import Message
@@ -29,9 +28,9 @@ from dfs_core.encoding.peer_messages import FetchChunk, FetchChunks, StoreChunk,
 from dfs_core.errors import DfsError, PeerUnreachable, RemoteProtocolError
 from dfs_core.limits import DIAL_BACKOFF_S_MAX, DIAL_BACKOFF_S_MIN, HELLO_TIMEOUT_S, RECONNECT_WAIT_S
 from dfs_core.model.ids import ClusterId, NodeId
-from dfs_core.model.incarnation import REFUSED, REMOVED, WAIT
 from dfs_core.model.liveness import Liveness, PeerState
 from dfs_core.model.member import Member, split_host_port
+from dfs_core.released_texts import REMOVED, decode_refusal, names_privacy_setting
 from dfs_core.transport.data_lanes import Lane, LaneLost, LanePool, LaneServer
 from dfs_core.transport.exchange import Buffer, Handler
 from dfs_core.transport.hello import CODECS, Hello, HelloFields
@@ -220,7 +219,8 @@ class Peer:
         """Return a human-readable reason why the peer is down, or "" if it is up."""
         if self.link is None:
             # A rejected node exits, so the latest error would only say that nothing listens at its address.
-            return self.error if f"goodbye: {REFUSED}" in self.error else self._rejection(self.node) or self.error
+            refusal = decode_refusal(self.error)
+            return self.error if refusal.by_peer and refusal.reason else self._rejection(self.node) or self.error
         return "" if self.up(now) else f"no response for {self._liveness.silent_s(now):.0f} s"
 
     def status(self, now: float) -> PeerLink:
@@ -650,9 +650,9 @@ class Mesh:
             try:
                 link = await self._network.dial(address, self._callbacks, expected=peer.node, role=self._role)
             except PeerUnreachable as error:
-                is_refused = error.reason.partition("goodbye: ")[2].startswith((REFUSED, WAIT))
+                is_refused = decode_refusal(error.reason).by_peer
                 if not peer.links and (is_refused or not is_blocked):
-                    peer.error, is_blocked = f"{address}: {error.reason}", macos_privacy.has_advice(error.reason)
+                    peer.error, is_blocked = f"{address}: {error.reason}", names_privacy_setting(error.reason)
                 _log.debug("%s: %s", address, error)
                 if is_refused:  # also at its other addresses
                     return False

@@ -20,7 +20,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from dfs_core.advice import RUN_AS, with_advice
+from dfs_core.advice import RUN_AS, explained
 from dfs_core.clock import awake_timeout
 from dfs_core.encoding.frame import HEADER_BYTES
 from dfs_core.errors import NodeNotRunning, NotAllowed, PeerUnreachable, RemoteProtocolError, StoreError
@@ -369,7 +369,9 @@ async def open_local(path: Path | str, *, timeout_s: float) -> tuple[asyncio.Tra
     wire = Wire()
     system = _system_node_at(Path(path))
     if system is not None and not may_use(system, os.getuid()):
-        raise NotAllowed(refusal(system, user_name(os.getuid())))
+        denial = NotAllowed(refusal(system, user_name(os.getuid())))
+        denial.is_system_node = True
+        raise denial
     try:
         async with awake_timeout(timeout_s):
             connected = await _connect_unix(str(path))
@@ -377,14 +379,14 @@ async def open_local(path: Path | str, *, timeout_s: float) -> tuple[asyncio.Tra
             if (uid := peer_uid(connected)) not in (expected, os.getuid()):  # that user would get our files
                 connected.close()
                 user, wanted = user_name(uid), user_name(os.getuid() if expected is None else expected)
-                raise PeerUnreachable("the node", with_advice(f"it runs as {user}, not as {wanted}", RUN_AS(user=user)))
+                raise PeerUnreachable("the node", explained(f"it runs as {user}, not as {wanted}", RUN_AS(user=user)))
             transport, _ = await asyncio.get_running_loop().create_unix_connection(lambda: wire, sock=connected)
     except PermissionError as error:
         if system is not None:  # a node of an older release is still running, which has no shared socket
             raise NodeNotRunning(str(path)) from error
         owner = _visible_owner(Path(path))
         raise NotAllowed(
-            with_advice(f"{path} belongs to {owner}, and only that user may control the node", RUN_AS(user=owner))
+            explained(f"{path} belongs to {owner}, and only that user may control the node", RUN_AS(user=owner))
         ) from error
     except (OSError, TimeoutError) as error:
         raise NodeNotRunning(str(path)) from error

@@ -73,7 +73,7 @@ def lost(view: ClusterView, now: float) -> list[Cell]:
         waits = max(link.retry_at - now, 0.0)
         when = f"retrying in {fmt.age(waits + 0.999)}, " if waits > 0 else "trying again now, "
         first = ((head, "warn"), (when, "dim"), *_key_hint(key, " tries now"))
-    if link.needs_certificate and "--role operator" not in link.reason:
+    if link.needs_certificate and not link.advised:
         why.append(cell(f"{CERTIFICATE[0].upper()}{CERTIFICATE[1:]}"))
     if not view.attached:
         return [first, *why]

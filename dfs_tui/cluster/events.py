@@ -53,6 +53,8 @@ class LinkLost(msgspec.Struct, frozen=True):
     reason: str
     retry_at: float
     denied: bool = False
+    is_system_node: bool = False  # it is the node of this machine that refuses the user
+    advised: bool = False  # `reason` ends with advice
 
 
 class LinkDropped(msgspec.Struct, frozen=True):

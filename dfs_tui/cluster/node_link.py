@@ -23,6 +23,7 @@ from dfs_core.client import (
     NotAdmitted,
     NotAllowed,
     PeerConnected,
+    PeerError,
     PeerLost,
     ProtocolError,
     StatusReported,
@@ -30,6 +31,7 @@ from dfs_core.client import (
     TransferReported,
     WorkerReported,
     WorkerStatus,
+    findings_of,
 )
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.clock import awake_timeout
@@ -101,8 +103,8 @@ class NodeLink:
         backoff_s = BACKOFF_FIRST_S
         try:
             while True:
-                reason = "the node closed the connection"
-                was_up = denied = False
+                reason = why = "the node closed the connection"
+                was_up = denied = is_system_node = advised = False
                 try:
                     async with await self._dial() as client:
                         self.client = client
@@ -114,18 +116,20 @@ class NodeLink:
                         await self._watch(client)
                 except DfsError as error:
                     reason, denied = str(error), isinstance(error, DENIED)
+                    is_system_node, advised = isinstance(error, NotAllowed) and error.is_system_node, bool(error.advice)
+                    # The log line already starts with the node's name.
+                    why = error.reason if isinstance(error, PeerError) and error.node == "the node" else reason
                 except TimeoutError:
-                    reason = f"nothing received for {SILENCE_S:.0f} s"
+                    reason = why = f"nothing received for {SILENCE_S:.0f} s"
                 finally:
                     self.client = None
-                self._emit(LinkLost(self.name, reason, self._clock.now() + backoff_s, denied))
+                self._emit(LinkLost(self.name, reason, self._clock.now() + backoff_s, denied, is_system_node, advised))
                 if was_up:
-                    why = reason.removeprefix("the node: ")  # the log line already starts with the node's name
                     self._emit(Noted(Level.WARNING, f"does not answer any more: {why}", self.name))
                 self._nodes_changed()
                 await self._wait_for_retry(backoff_s)
                 if self._retries_stopped.is_set():
-                    self._emit(LinkLost(self.name, reason, NEVER, denied))
+                    self._emit(LinkLost(self.name, reason, NEVER, denied, is_system_node, advised))
                     await self._retry_requested.wait()
                     self._retries_stopped.clear()
                     backoff_s = BACKOFF_FIRST_S
@@ -264,4 +268,7 @@ def with_names(status: NodeStatus, resolve_names: NameResolver) -> NodeStatus:
         replace(peer, name=peer.name or short_id(peer.node), error=resolve_names(peer.error)) for peer in status.peers
     ]
     copies = status.wanted_copies or status.copies
-    return replace(status, copies=copies, reasons=list(map(resolve_names, status.reasons)), peers=peers, transfers=[])
+    findings = [each.map(resolve_names) for each in findings_of(status)]
+    return replace(
+        status, copies=copies, reasons=[each.text for each in findings], findings=findings, peers=peers, transfers=[]
+    )

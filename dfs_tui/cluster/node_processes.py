@@ -143,7 +143,7 @@ class Supervisor:
             cause = error.__cause__
             name = cause.node if isinstance(cause, NodeFailed) else expected.name
             if name not in known:
-                why = str(error).removeprefix(f"{name}: ")
+                why = cause.reason if isinstance(cause, NodeFailed) else str(error)
                 # Drop the invitation: it may still be valid, and events may be written to a recording.
                 self._failed[name] = (replace(new, invitation="", replaces=name), why)
                 self._changed()

@@ -81,11 +81,13 @@ class Link(msgspec.Struct, frozen=True):
     retry_at: float = 0.0
     tries: int = 0
     denied: bool = False  # the node is reachable but refuses this dashboard
+    is_system_node: bool = False  # this and `advised` are as in `LinkLost`
+    advised: bool = False
 
     @property
     def needs_certificate(self) -> bool:
         """Whether an operator certificate is the remedy. A refusal by the system node names a sudo command instead."""
-        return self.denied and "sudo" not in self.reason
+        return self.denied and not self.is_system_node
 
 
 class ReceivedReport(msgspec.Struct, frozen=True):
@@ -254,6 +256,7 @@ def reduce(view: ClusterView, event: events.ClusterEvent, now: float) -> Cluster
             lost = before if before is not None and not before.up else Link(up=False, lost_at=now)
             tries = lost.tries + (event.retry_at >= 0)
             lost = replace(lost, reason=event.reason, retry_at=event.retry_at, tries=tries, denied=event.denied)
+            lost = replace(lost, is_system_node=event.is_system_node, advised=event.advised)
             return replace(view, links={**view.links, name: lost})
         case events.LinkDropped(link=name):
             removed = bool(view.local) and name not in view.local  # unlike a stopped node, it loses its last report

@@ -6,10 +6,11 @@ from typing import TYPE_CHECKING
 
 from rich.cells import cell_len
 
-from dfs_core.advice import ADD_VAULT, advice_in, strip_advice
-from dfs_core.client import NodeStatus, UnfinishedMove
+from dfs_core.advice import ADD_VAULT
+from dfs_core.client import HealthFinding, NodeStatus, UnfinishedMove, findings_of
 from dfs_core.client.space_text import data_size_text
 from dfs_core.client.unfinished_move_text import finish_advice
+from dfs_core.released_texts import decode_vault_summary
 from dfs_tui.cluster.empty_view_placeholders import brief
 from dfs_tui.cluster.state import Connection
 from dfs_tui.nodes.load_graphs import overload_summary
@@ -67,7 +68,7 @@ def _problems(view_model: ViewModel, report: NodeStatus, width: int, *, advised:
     if tone == "dim":
         problems = [[cell(f"{glyphs.starting} Nodes are starting.", "accent")]]
     else:
-        texts = [_own_advice(reason, view_model) if advised else strip_advice(reason) for reason in report.reasons]
+        texts = [_own_advice(each, view_model) if advised else each.problem for each in findings_of(report)]
         reasons = [wrapped(text, "warn" if tone == "good" else tone) for text in texts]
         first, *others = reasons or [[_summary(view_model, report, width)]]
         progress = repair_progress(report, glyphs)
@@ -76,11 +77,11 @@ def _problems(view_model: ViewModel, report: NodeStatus, width: int, *, advised:
     return [*filter(None, problems), *map(wrapped, _warnings(view_model, report))]
 
 
-def _own_advice(reason: str, view_model: ViewModel) -> str:
-    """Return `reason` without the advice to check the network, if the missing nodes were stopped on this machine."""
+def _own_advice(finding: HealthFinding, view_model: ViewModel) -> str:
+    """Return `finding` without the advice to check the network, if the missing nodes were stopped on this machine."""
     states = {row.state for row in node_rows(view_model.view)} & (GONE | UNRESPONSIVE)
     stopped_here = states and states <= {NodeState.KILLED, NodeState.STOPPED}
-    return strip_advice(reason) if stopped_here and "check the network" in advice_in(reason) else reason
+    return finding.problem if stopped_here and finding.kind == "unreachable" else finding.text
 
 
 def _first_lines(problems: list[list[Cell]], most: int, width: int, ellipsis: str) -> list[Cell]:
@@ -176,10 +177,10 @@ def _vault_summary(report: NodeStatus) -> str:
         return ""
     if not vaults.vaults:
         return f"No vault: a fire could destroy all copies. {ADD_VAULT()}"
-    answer = vaults.text.partition("; ")[0]
+    answer = vaults.summary or decode_vault_summary(vaults.text)
     if vaults.restorable:
-        return f"Vaults alone can restore {answer.removeprefix('yes, ')}"
-    return f"Vaults alone cannot restore everything yet: {answer.removeprefix('no: ')}"
+        return f"Vaults alone can restore {answer}"
+    return f"Vaults alone cannot restore everything yet: {answer}"
 
 
 def space_of(report: NodeStatus) -> tuple[int, int]:

@@ -355,7 +355,7 @@ class LocalPaneActions(Controller):
         self.compare_again()
         if question is None:
             return
-        text = [tasks.without_advice(str(question)), "", f"{question.wish[:1].upper()}{question.wish[1:]}?"]
+        text = [question.problem, "", f"{question.wish[:1].upper()}{question.wish[1:]}?"]
         text += ["", "To restore the files instead, press esc, then ctrl+s, and reverse the direction."]
         proceed = ("y", "Yes, continue", lambda: self._synchronise(pair, request, {}, question.count))
         missed = f"{pair.shown}: some changes need your confirmation; press ctrl+s to sync again."

@@ -240,7 +240,7 @@ class _SyncWatcher:
         self.problems.append(problem.text)
 
     def noted(self, path: str, text: str) -> None:
-        self.notes.append(without_advice(text))
+        self.notes.append(text)
 
     def begins(self, total: int, files: int) -> None:
         """Do nothing. The size of the sync is already known from the preview."""
@@ -265,7 +265,10 @@ def _synchroniser(
     from dfs_core.client.folders.sync import Synchroniser
 
     options = SyncOptions(
-        sync_policy(Direction(request.direction), delete=request.removes), dry_run=dry_run, confirmed=confirmed
+        sync_policy(Direction(request.direction), delete=request.removes),
+        dry_run=dry_run,
+        confirmed=confirmed,
+        suggests_options=False,
     )
     return Synchroniser(client, Path(pair.path), pair.key, options, watcher)
 
@@ -353,11 +356,6 @@ async def synchronise(
         state = TransferState.FAILED if action.failed else TransferState.DONE
         bridge.receive(TransferEnded(name, state, action.outcome, shown))
     return questions[0] if questions else None
-
-
-def without_advice(warning: str) -> str:
-    """Return the sync's warning about a mass deletion, without its closing advice about command-line options."""
-    return warning.partition(". With --")[0]
 
 
 def describe_steps(counts: Counter[str], *, would: bool = False) -> str:

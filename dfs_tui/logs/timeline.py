@@ -9,7 +9,6 @@ steps are shown relative to its beginning.
 from __future__ import annotations
 
 import itertools
-import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
@@ -17,6 +16,7 @@ import msgspec
 from msgspec.structs import replace
 
 from dfs_core.client import NodeStatus
+from dfs_core.released_texts import LoggedEvent, decode_event
 from dfs_tui.cluster.events import Noted
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.state import ClusterView, Connection, node_names
@@ -143,10 +143,6 @@ class IncidentTotals:
 
 INCIDENTS_MAX = 20
 LEAD_S = 120.0  # include lost connections from up to this long before the cluster's health changed
-# Matches the texts of events that nodes record, including nodes of older releases.
-_RECORDED_EVENT = re.compile(
-    r"(?P<back>connected to )|lost the link to (?P<lost>[^:]+)|the cluster is (?P<state>[A-Z]+)"
-)
 _SIGNS: dict[Level, tuple[str, Tone]] = {
     Level.INFO: ("done", "good"), Level.WARNING: ("attention", "warn"), Level.ERROR: ("down", "bad")
 }  # fmt: skip
@@ -204,7 +200,7 @@ class Timeline:
         self._states: dict[str, NodeState] = {}
         self._ids = map("{:06}".format, itertools.count(1))  # ids for steps
         self._ended: list[Incident] = []
-        self._past: list[tuple[Noted, re.Match[str]]] = []  # recorded events since the cluster was last healthy
+        self._past: list[tuple[Noted, LoggedEvent]] = []  # recorded events since the cluster was last healthy
         self._history_node = ""  # the one node whose recorded events are used
         self._now = self._wall_s = 0.0  # the time of the view being processed
 
@@ -214,20 +210,20 @@ class Timeline:
         `opened_s` is the time at which the dashboard was opened.
         """
         for note in notes:
-            matched = _RECORDED_EVENT.match(note.text) if 0 < note.wall_s < opened_s and note.node else None
+            matched = decode_event(note.text) if 0 < note.wall_s < opened_s and note.node else None
             if matched is None or (self._history_node and note.node != self._history_node):
                 continue
             self._history_node = note.node
             self._past.append((note, matched))
-            if matched["state"] == "HEALTHY":
+            if matched.state == "HEALTHY":
                 self._recall_incident(opened_s)
                 self._past = []
 
     def _recall_incident(self, opened_s: float) -> None:
-        first_s = next(note.wall_s for note, matched in self._past if matched["state"]) - LEAD_S
-        past = [*itertools.dropwhile(lambda each: each[1]["back"] or each[0].wall_s < first_s, self._past)]
+        first_s = next(note.wall_s for note, matched in self._past if matched.state) - LEAD_S
+        past = [*itertools.dropwhile(lambda each: each[1].is_back or each[0].wall_s < first_s, self._past)]
         begun_s, repaired_s = past[0][0].wall_s, past[-1][0].wall_s
-        title = next((matched["lost"] for _, matched in past if matched["lost"]), "the cluster")
+        title = next((matched.lost for _, matched in past if matched.lost), "the cluster")
         incident = Incident(title, begun_s - opened_s, begun_s, repaired_at=repaired_s - opened_s)
         incident.steps = [
             IncidentStep(next(self._ids), note.wall_s - opened_s, note.wall_s, *_SIGNS[note.level], note.text)

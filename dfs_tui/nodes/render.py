@@ -13,7 +13,7 @@ from dfs_core.client.change_preview_text import Effect, changed_shares, effects_
 from dfs_tui.cluster.empty_view_placeholders import why_empty
 from dfs_tui.cluster.state import ClusterView, Connection
 from dfs_tui.nodes.metrics_history import NodeRates
-from dfs_tui.nodes.state import EDIT_HINT, GONE, NodeRow, NodeState
+from dfs_tui.nodes.state import GONE, NodeRow, NodeState
 from dfs_tui.widgets import charts
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Column, Glyphs, MenuItem, Row, Tone, cell, widen_column
@@ -179,7 +179,7 @@ def node_detail(row: NodeRow, view_model: ViewModel, load: str = "") -> list[Cel
     report = next((t.report for t in view_model.view.reports.values() if t.report.node == row.node), None)
     lines: list[Cell] = [(("state     ", "dim"), state_label(row, glyphs))]
     if row.wish is not None:
-        why = fmt.wrap(row.note.removeprefix(EDIT_HINT), _WIDTH)
+        why = fmt.wrap(row.failure, _WIDTH)
         lines += [(("          ", ""), (line, "warn")) for line in why]
     elif row.note:
         lines.append((("          ", ""), (fmt.printable(row.note), "good" if row.safe else "warn")))

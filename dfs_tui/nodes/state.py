@@ -9,6 +9,7 @@ import msgspec
 from msgspec.structs import replace
 
 from dfs_core.client import Load, PeerStatus
+from dfs_core.released_texts import without_subject
 from dfs_tui.cluster.shared_value_types import NOT_RUNNING, LocalNode, NewNode, ProcessState, address_of, with_defaults
 from dfs_tui.cluster.state import ClusterView, Connection, Link, ReceivedReport
 from dfs_tui.cluster.trends import CounterId
@@ -64,6 +65,7 @@ class NodeRow(msgspec.Struct, frozen=True):
     safe: bool = False  # it is fully drained and safe to remove
     stale: bool = False
     wish: NewNode | None = None  # the requested settings, if creating the node failed
+    failure: str = ""  # why the process of a local node has failed
 
     @property
     def duty(self) -> str:
@@ -206,6 +208,7 @@ def _local_row(view: ClusterView, local: LocalNode, peer: PeerStatus | None) -> 
         state, note = _PROCESS_STATES[local.state], local.error
     row = NodeRow(
         id=local.name,
+        failure=local.error,
         name=local.name,
         state=state,
         node=local.node,
@@ -238,7 +241,7 @@ def _other_row(view: ClusterView, peer: PeerStatus, own: tuple[str, ReceivedRepo
         state = NodeState.OUT
     elif peer.member_state == "draining" and state is NodeState.UP:
         state = NodeState.DRAINING
-    note = peer.error.removeprefix(f"{address_of(peer)}: ")  # the row shows the address before the note
+    note = without_subject(peer.error, f"{address_of(peer)}: ")  # the row shows the address before the note
     received = own[1] if own is not None else None
     if own is not None and not view.is_up(own[0]) and peer.liveness == "self":
         link = view.links.get(own[0])

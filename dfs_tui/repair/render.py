@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from dfs_core.advice import ARROW
 from dfs_core.client import KeyEntry, NodeStatus
+from dfs_core.released_texts import decode_message
 from dfs_tui.cluster.trends import CounterId
 from dfs_tui.nodes.state import GONE, count_writable, node_rows
 from dfs_tui.widgets import charts
@@ -66,7 +67,8 @@ def surplus_lines(report: NodeStatus) -> list[Cell]:
     if not report.surplus_copies:
         return []
     count = fmt.plural(report.surplus_copies, "surplus copy", "surplus copies")
-    why = fmt.printable(report.surplus_wait).replace(", ", ",\n").replace(ARROW, f"\n{ARROW.lstrip()}")
+    wait = decode_message(fmt.printable(report.surplus_wait))
+    why = (wait.problem + (wait.advice and f"\n{ARROW.lstrip()}{wait.advice}")).replace(", ", ",\n")
     return [((count, "warn"),), *(((line, "dim"),) for line in why.splitlines())]
 
 

@@ -23,9 +23,9 @@ from dfs_tui.widgets.path_dialogs import PathDialog
 KEYS_SHOWN = 5
 IF_EXISTS_CHOICES = (IfExists.NUMBER, IfExists.SKIP, IfExists.REPLACE)
 IF_EXISTS_TEXTS = {
-    IfExists.NUMBER: "if a file exists, the new one gets a number",
-    IfExists.SKIP: "if a file exists, it stays and the new one is skipped",
-    IfExists.REPLACE: "if a file exists, the new one replaces it",
+    IfExists.NUMBER: "if {} exists, the new one gets a number",
+    IfExists.SKIP: "if {} exists, it stays and the new one is skipped",
+    IfExists.REPLACE: "if {} exists, the new one replaces it",
 }
 
 
@@ -151,9 +151,10 @@ class RetrieveDialog(PathDialog[tuple[DownloadRequest, ...]]):
 
     def _footer_lines(self) -> Sequence[Cell]:
         warns = self._if_exists is IfExists.REPLACE
-        words = (f"{self.glyphs.attention} " if warns else "") + IF_EXISTS_TEXTS[self._if_exists]
+        what = "a file"
         if self._if_exists is IfExists.NUMBER and any(entry.key.endswith("/") for entry in self._entries):
-            words = words.replace("a file", "a file or folder" if self._many else "the folder")
+            what = "a file or folder" if self._many else "the folder"
+        words = (f"{self.glyphs.attention} " if warns else "") + IF_EXISTS_TEXTS[self._if_exists].format(what)
         if_exists = option_line("ctrl+t", ("number", "skip", "overwrite"), IF_EXISTS_CHOICES.index(self._if_exists))
         lines: list[Cell] = [if_exists, ((f"        {words}", "warn" if warns else "dim"),)]
         if self._many:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from dfs_core.client import WatchedFolder
+from dfs_core.released_texts import without_subject
 from dfs_tui.cluster.state import ClusterView
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Glyphs, Row, cell
@@ -27,7 +28,7 @@ def watched_cells(folder: WatchedFolder, wall_s: float, glyphs: Glyphs, *, name_
     name = f"{fmt.printable(folder.key)}/"
     shown = fmt.clip_middle(name, name_width - 2, glyphs.ellipsis) if name_width else name
     if folder.problem:
-        problem = folder.problem.removeprefix(f"{folder.path}/")
+        problem = without_subject(folder.problem, f"{folder.path}/")
         status: Cell = cell(f"{glyphs.attention} {fmt.printable(problem)}", "warn")
     elif folder.changed:
         age = fmt.age(wall_s - folder.changed_ms / 1000)

@@ -409,7 +409,7 @@ def test_rolled_back_voters_point_to_the_up_to_date_one_and_cannot_remove_it(tmp
         await asyncio.sleep(15.0)
         one, name = restored[0], newest.node_id.short
         for node in (newest, *restored):
-            why = node.ready.full.consensus.why_unavailable()
+            why = str(node.ready.full.consensus.why_unavailable())
             assert f"stop {name}" in why and "--destroyed" not in why, why
         await kill(cluster, one)
         with pytest.raises(InvalidInput, match=r"has newer changes.*run 'dfs-core recovery force-quorum' there"):
@@ -444,7 +444,7 @@ def test_a_removed_node_does_not_advise_forcing_a_quorum(tmp_path):
         await asyncio.sleep(2.0)
         await cluster.start(removed)
         await asyncio.sleep(2.0)
-        why = removed.ready.full.consensus.why_unavailable()
+        why = str(removed.ready.full.consensus.why_unavailable())
         assert "it was removed" in why and "force-quorum" not in why, why
         await kill(cluster, removed)
 

@@ -185,8 +185,8 @@ def test_a_refused_voter_first_advises_to_start_the_offline_one(tmp_path):
         await asyncio.sleep(2.0)  # until the third node has it too
         await restore(cluster, [one, two], [offline])
         why = one.ready.full.consensus.why_unavailable
-        await cluster.until(lambda: "is outdated" in why(), "the node is refused", 60.0)
-        assert f"→ first start {offline.node_id.short}," in why()
+        await cluster.until(lambda: "is outdated" in str(why()), "the node is refused", 60.0)
+        assert f"→ first start {offline.node_id.short}," in str(why())
         await cluster.start(offline)
         await cluster.kill(two, silently=False)
         assert (await cluster.force_quorum(two, [one], last_voter=True)).source == offline.node_id

@@ -90,7 +90,7 @@ async def states(size, keep, *, read_only=False):
     async with after(HEALTHY[0], events.SourceFailed(WHY)) as drive:
         await _keep_views(drive, keep, "error", LAYOUTS)
     opened = events.SourceOpened(NAS, can_run_nodes=False, attached=NAS)
-    async with after(opened, events.LinkLost(NAS, REFUSED, 1009.0, denied=True)) as drive:
+    async with after(opened, events.LinkLost(NAS, REFUSED, 1009.0, denied=True, advised=True)) as drive:
         await _keep_views(drive, keep, "denied", LAYOUTS)
     async with after(opened, events.LinkLost(NAS, UNREACHABLE, 1009.0)) as drive:
         await _keep_views(drive, keep, "away", ("cluster", "logs"))

@@ -2,6 +2,7 @@ import msgspec
 import pytest
 
 from dfs_core import errors
+from dfs_core.advice import explained
 from dfs_core.errors import DfsError, KeyNotFound, NoMajority, NotEnoughCopies, PeerError, PeerRefused, from_wire
 
 NODE = "ab" * 32
@@ -114,3 +115,37 @@ def test_a_missing_majority_names_who_is_missing():
 def test_ids_are_shortened_and_addresses_are_not():
     assert str(PeerError(NODE, "why")) == f"{NODE[:12]}: why"
     assert str(PeerError("node.example.org:7420", "why")) == "node.example.org:7420: why"
+
+
+def test_problem_and_advice_cross_a_link_whatever_the_texts_contain():
+    key = f"a → b; {errors.MAYBE_STALE}"
+    for error in (KeyNotFound(key), KeyNotFound(key).set_stale(True)):
+        rebuilt = from_wire(error.code, str(error), error.facts())
+        assert (rebuilt.problem, rebuilt.advice, rebuilt.stale) == (f"no such key: {key!r}", error.advice, error.stale)
+        assert str(rebuilt) == f"{rebuilt.problem}; {rebuilt.advice}"
+    error = errors.FileUnusable("a → b", explained("it is locked", "wait", "try again"))
+    rebuilt = from_wire(error.code, str(error), error.facts())
+    assert (rebuilt.problem, rebuilt.advice) == ("a → b: it is locked", "wait; try again")
+
+
+@pytest.mark.parametrize(
+    ("code", "text", "facts", "fields"),
+    [
+        ("not_found", "no file; 'dfs-core ls' lists", {}, {"problem": "no file", "stale": False}),
+        ("not_found", "no; this node may not know the newest files: x", {}, {"problem": "no", "stale": True}),
+        ("invalid", "not a key: '/a'; a key cannot begin with '/'; did you mean 'a'?", {}, {"invalid_key": "/a"}),
+        ("not_allowed", "this node was removed from the cluster; join again", {}, {"is_removed": True}),
+        ("file", "the file: Is a directory", {"path": "the file"}, {"reason": "Is a directory"}),
+        ("majority", "no majority → start it", {"missing": []}, {"problem": "no majority", "advice": "start it"}),
+        (
+            "copies",
+            "full (the largest: 'a → b' on n1: 1 B) → free",
+            {"needed": 1, "reached": 0, "failures": {}},
+            {"public_text": "full → free"},
+        ),
+    ],
+)
+def test_the_error_of_a_released_node_gets_its_fields_from_its_text(code, text, facts, fields):
+    error = from_wire(code, text, facts)
+    assert str(error) == text
+    assert {name: getattr(error, name) for name in fields} == fields

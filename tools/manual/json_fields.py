@@ -73,6 +73,10 @@ COMMON: dict[str, str] = {  # fields that have the same meaning in several objec
     "data_dir": "the node's data directory",
     "up_s": "seconds since the node became ready",
     "reasons": "texts that explain the health state",
+    "findings": (
+        "the `reasons` as objects with `problem`, `advice`, `kind` (`unreachable`, `storage_failed` or empty) and"
+        " `nodes` (short ids); empty from a node older than 0.11.0"
+    ),
     "capacity": "storage space that the node makes available to the cluster",
     "free": "free space of the node in bytes",
     "copies_found": "a list whose item N is the number of chunks with N reachable copies",
@@ -414,6 +418,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
             "the highest number of copies that is set for any folder with files, but at most the number of nodes; 0"
             " if there is no such folder"
         ),
+        "removal_refusal_kind": "a keyword for `removal_refused`, such as `majority` or `last_copies`",
         "removal_refused": "if `remove` would refuse to remove the node without `--force`, the reason; otherwise empty",
     },
     SettingEntry: {
@@ -595,6 +600,8 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "notes": "remarks about the whole folder, such as directories that cannot be watched for changes",
         "recent": "the most recent sync actions, each with its time (`at_ms`), its kind (`act`) and the file's `name`",
         "wish_ms": "when you made the last request that the sync service has carried out, such as a confirmation",
+        "cause": "`problem` without its advice; may be empty although there is a `problem`",
+        "advice": "what to do about `cause`, or empty",
         "unwatched": (
             "number of directories that cannot be watched, and are instead checked for changes at intervals of 30 s"
             " or more"
@@ -624,6 +631,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
             " only in the deletion hold"
         ),
         "deleted": "number of versions that were purged or expired after the snapshot; `newer` includes them",
+        "summary": "the part of `text` that says what the vaults could restore, or why they could not",
         "receipts": (
             "for each vault's id, its newest restore point: the snapshot's `number` and time (`taken_ms`), when the"
             " vault completed it (`completed_ms`), its `chunks` there, whether they all still exist (`is_intact`), and"

@@ -45,9 +45,11 @@ from dfs_core.client.change_preview_text import UNDRAIN_NOTE, changed_shares, dr
 from dfs_core.client.space_text import data_size_text
 from dfs_core.client.unfinished_move_text import describe_move
 from dfs_core.encoding.space_messages import Room
-from dfs_core.errors import LOSES_MAJORITY, InvalidInput, Refused
+from dfs_core.errors import InvalidInput, Refused
 from dfs_core.limits import BAN_S_DEFAULT
+from dfs_core.model.health_finding import findings_of
 from dfs_core.paths import local_add_command
+from dfs_core.released_texts import decode_removal_refusal
 from dfs_core.util.format import counted, format_duration, format_size, short_id
 from dfs_core.util.sudo import with_sudo
 
@@ -87,7 +89,7 @@ def _show_status(found: NodeStatus, mounts: Sequence[str]) -> None:
     nodes, chunks = counted(len(found.peers), "node"), counted(found.chunks, "chunk")
     out_fields(
         [
-            *health_lines(found.health, found.reasons),
+            *health_lines(found.health, findings_of(found)),
             *_repair_fields(found),
             *([("vault backup", found.vaults.text)] if found.vaults.text else []),
             *(("this node", with_sudo(alarm)) for alarm in found.alarms),
@@ -729,7 +731,8 @@ def remove(node: str, force: bool, yes: bool, where: NodeSelector) -> int:
         if chosen:
             preview = await with_wait_notice(client, client.preview_layout([_member_change(member, state="removed")]))
             show_preview(preview, await names_of(client))
-            if preview.removal_refused and (not force or LOSES_MAJORITY in preview.removal_refused):
+            kind = preview.removal_refusal_kind or decode_removal_refusal(preview.removal_refused)
+            if preview.removal_refused and (not force or kind == "majority"):
                 raise Refused("preview", preview.removal_refused)
             aftermath = "its process exits automatically. Keep its disk until 'dfs-core health' says HEALTHY"
             if preview.lost_chunks or preview.at_risk_chunks or preview.lost_files or preview.lost_unknown:

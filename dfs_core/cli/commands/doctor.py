@@ -53,8 +53,7 @@ from dfs_core.advice import (
     UPGRADE,
     USE_DYNAMIC_DNS,
     USE_NEWER_PYTHON,
-    advice_in,
-    strip_advice,
+    explained,
 )
 from dfs_core.cli.options import json_option, node_options
 from dfs_core.cli.output import out_json
@@ -63,10 +62,11 @@ from dfs_core.cli.terminal import out, printable
 from dfs_core.errors import ConfigError, DfsError, NodeNotRunning, NotAdmitted, PeerError
 from dfs_core.limits import RESERVE_BYTES_MIN
 from dfs_core.model.fullness import is_full
-from dfs_core.model.incarnation import reworded, will_not_return
+from dfs_core.model.health_finding import findings_of
 from dfs_core.node_record import DEFAULT_SERVICE
 from dfs_core.paths import local_cluster_of, meant_node, operator_dir
 from dfs_core.rejection_mark import why_rejected
+from dfs_core.released_texts import decode_message, decode_refusal, reworded
 from dfs_core.system_node import system_node_in
 from dfs_core.util.format import counted, format_duration, format_size, shell_word, short_id
 from dfs_core.util.installation import how_to_install
@@ -187,7 +187,8 @@ def _check_operator() -> list[Finding]:
 
 def _check_node(status: NodeStatus) -> Iterator[Finding]:
     yield Finding("node", "ok", f"{status.name}, {status.role}, running for {format_duration(status.up_s)}")
-    causes, steps = map(strip_advice, status.reasons), [*filter(None, map(advice_in, status.reasons))]
+    found = findings_of(status)
+    causes, steps = [each.problem for each in found], [each.advice for each in found if each.advice]
     if status.under_chunks and status.role == "full":
         steps.append(SEE_HEALTH_ITEMS())
     yield Finding(
@@ -266,11 +267,15 @@ def _check_members(status: NodeStatus, members: list[MemberExamined] | None) -> 
     yield from _check_zones(status)
     yield from _check_voters(status, members)
     yield from _check_often_offline(status, members)
-    offline = [member for member in members if member.error and (not member.away_s or will_not_return(member.error))]
+    offline = [
+        member
+        for member in members
+        if member.error and (not member.away_s or decode_refusal(member.error).is_permanent)
+    ]
     for member in offline:
         usual = START(it="it") + (f"; {REPLACE(it='it')}" if status.leader else "")
-        text = f"{member.name} cannot be reached: {strip_advice(reworded(member.error))}"
-        yield Finding("links", "wrong", text, advice_in(member.error) or usual)
+        text = f"{member.name} cannot be reached: {decode_message(reworded(member.error)).problem}"
+        yield Finding("links", "wrong", text, decode_message(member.error).advice or usual)
     if not offline:
         intermittent = [member.name for member in members if member.error]
         expected = f"; intermittent nodes that are offline: {', '.join(intermittent)}" if intermittent else ""
@@ -435,8 +440,9 @@ def _folder_finding(path: str, state: FolderState) -> Finding:
         return Finding("folders", "wrong", text, SEE_FOLDERS(which="this"))
     if not state.problem:
         return Finding("folders", "wrong", text, SEE_UNSYNCED_FILES())
-    text = f"{path} cannot be synced: {strip_advice(state.problem)}"
-    return Finding("folders", "wrong", text, advice_in(state.problem) or FIX_FOLDER())
+    why = explained(state.cause, state.advice) if state.cause else decode_message(state.problem)
+    text = f"{path} cannot be synced: {why.problem}"
+    return Finding("folders", "wrong", text, why.advice or FIX_FOLDER())
 
 
 def _check_sync_service() -> Iterator[Finding]:

@@ -23,6 +23,7 @@ from dfs_core.cli.terminal import StatusLine, confirmed, out, printable, say
 from dfs_core.client.change_preview_text import verification_summary
 from dfs_core.errors import ChunkCorrupt, DfsError, InvalidInput, KeyNotFound, NotFound
 from dfs_core.limits import CHUNKS_LISTED_MAX
+from dfs_core.model.health_finding import findings_of
 from dfs_core.model.ids import to_nfc
 from dfs_core.util.format import counted, format_duration, format_size, short_id
 
@@ -82,7 +83,7 @@ def health_fields(found: HealthFound) -> list[tuple[str, str]]:
     spread = ", ".join(f"{chunks:,} with {copies}" for copies, chunks in enumerate(report.copies_found) if chunks)
     misplaced = counted(report.surplus_copies, "copy"), report.surplus_wait
     fields = [
-        *health_lines(found.state, found.reasons),
+        *health_lines(found.state, findings_of(found)),
         ("counted", "not yet" if found.age_s < 0 else f"{format_duration(found.age_s)} ago"),
         ("chunks", "" if found.age_s < 0 else f"{report.chunks:,}, {format_size(report.bytes)}"),
         ("copies", spread),

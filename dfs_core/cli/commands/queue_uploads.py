@@ -35,6 +35,7 @@ from dfs_core.cli.terminal import out, printable, say
 from dfs_core.disk.fsync import fsync_path
 from dfs_core.errors import DfsError, NotFound
 from dfs_core.paths import home, meant_node, operator_dir
+from dfs_core.released_texts import child_error
 from dfs_core.system_node import is_administrator, system_node_in
 from dfs_core.util.child_python import python_command, python_environment
 from dfs_core.util.format import format_wall, shell_line
@@ -400,7 +401,7 @@ def _execute(job: Job) -> tuple[int, str]:
     except OSError as error:
         return 1, f"{job.folder}: {error.strerror}"
     lines = process.stderr.decode(errors="replace").strip().splitlines()
-    return process.returncode, lines[-1].removeprefix("dfs-core: ") if lines else ""
+    return process.returncode, child_error(lines[-1]) if lines else ""
 
 
 @queue.command()

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from dfs_core.advice import ADD_OR_FEWER, UPGRADE, with_advice
+from dfs_core.advice import ADD_OR_FEWER, UPGRADE, explained, with_advice
 from dfs_core.cli.options import json_option, label_of, with_node, yes_option
 from dfs_core.cli.output import out_json, out_table
 from dfs_core.cli.progress import with_wait_notice
@@ -86,7 +86,7 @@ def _select(found: SettingsListed, name: str | None) -> list[SettingEntry]:
     """Return the setting `name`, or all settings for None. Raises InvalidInput if there is no such setting."""
     chosen = [setting for setting in found.settings if name in (None, setting.name)]
     if not chosen and name == COMPRESS:
-        raise InvalidInput(with_advice("this node runs an older dfs, which cannot compress", UPGRADE(it="it")))
+        raise InvalidInput(explained("this node runs an older dfs, which cannot compress", UPGRADE(it="it")))
     if not chosen:
         known = ", ".join(setting.name for setting in found.settings)
         raise InvalidInput(f"unknown setting {name!r}; the settings are {known}")

@@ -21,6 +21,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import NamedTuple
 
+from dfs_core.advice import Explanation
 from dfs_core.client.client import Client
 from dfs_core.client.filename_key_mapping import folders_above, is_below, key_part
 from dfs_core.client.folders.content_index import rename_signature
@@ -314,7 +315,7 @@ class DeleteGuard:
         if lost := [step for step in gone if step.action is SyncAction.RETRIEVE]:
             does.append(f"retrieves {self._format_files(lost)} again")
             effect.append(f"retrieve {_format_count(lost)} to {path}")
-        text = f"{reason}. With {option}, sync {' and '.join(does)}{''.join(instead)}"
+        text = Explanation(reason, f"With {option}, sync {' and '.join(does)}{''.join(instead)}", ". ")
         error = Unconfirmed(str(path), text, len(gone), " and ".join(effect), reason, keys_digest(_keys(gone)))
         error.deletes = any(step.action is not SyncAction.RETRIEVE for step in gone)
         return error

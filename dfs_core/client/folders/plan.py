@@ -161,6 +161,7 @@ class SyncOptions(NamedTuple):
     confirmation: DeleteConfirmation = DeleteConfirmation()
     node_arguments: tuple[str, ...] = ()
     brings_back: bool = False
+    suggests_options: bool = True  # whether the warning of a dry run advises options of the command line
 
 
 class ComparisonSummary(NamedTuple):

@@ -30,7 +30,7 @@ from typing import Any, NamedTuple
 
 from blake3 import blake3
 
-from dfs_core.advice import WRITABLE, with_advice
+from dfs_core.advice import WRITABLE, explained, with_advice
 from dfs_core.client.folders.change_detection import SETTLE_S, UNKNOWN_NS, KnownFile
 from dfs_core.client.tree import FOLDER_MODE, STAT_CACHE_NAME, STATE_DIR, SYNC_BASE_NAME
 from dfs_core.disk import presence
@@ -459,7 +459,7 @@ class SyncBase:
         if self._state_file.is_blocked:
             self._is_reported = True
             text = f"is not synced, because dfs cannot read or save the sync state: {self._state_file.error_text}"
-            raise FileUnusable(folder, with_advice(text, WRITABLE()))
+            raise FileUnusable(folder, explained(text, WRITABLE()))
 
     def below(self, key: str) -> SyncBaseCursor:
         """Return a cursor over the entries of `key` and all keys below it.

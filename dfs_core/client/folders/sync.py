@@ -366,7 +366,9 @@ class _SyncPass:
         if lost := [step for step in gone if step.action is SyncAction.DELETE]:
             guard_error = guard.mass_deletion_error(gone, await first_removal_time(run.client, run.root.key, lost))
         if run.dry_run:
-            run.watcher.noted(guard_error.path, str(guard_error))
+            run.watcher.noted(
+                guard_error.path, str(guard_error) if run.options.suggests_options else guard_error.problem
+            )
             return steps
         if not gone:
             raise guard_error

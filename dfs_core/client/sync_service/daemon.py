@@ -122,7 +122,11 @@ class SyncDaemon:
         self._log_for_folder(folder, f"internal error while syncing: {''.join(traceback.format_exception(error))}")
         if self._tasks.get(folder.id) is task:
             state = msgspec.structs.replace(
-                self._workers[folder.id].state, state="trouble", problem=f"internal error while syncing: {error!r}"
+                self._workers[folder.id].state,
+                state="trouble",
+                problem=f"internal error while syncing: {error!r}",
+                cause="",
+                advice="",
             )
             self._workers[folder.id].state = state
             self._mark_changed(folder.id)

@@ -86,6 +86,8 @@ class FolderState(msgspec.Struct, frozen=True):
     recent: tuple[RecentAction, ...] = ()  # the newest first
     wish_ms: int = 0  # `at_ms` of the last `FolderRequest` that was carried out
     unwatched: int = 0  # the number of directories in which changes are noticed only by polling
+    cause: str = ""  # this and `advice` are the parts of `problem`; empty from an older daemon
+    advice: str = ""
 
 
 def read_state(folder: SyncedFolder, config_dir: Path | None = None) -> FolderState:

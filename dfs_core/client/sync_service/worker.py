@@ -21,6 +21,7 @@ from typing import Any, NoReturn
 import msgspec
 
 from dfs_core import macos_privacy
+from dfs_core.advice import Explanation
 from dfs_core.client import confined_disk as disk
 from dfs_core.client.client import Client
 from dfs_core.client.excludes import Excluded
@@ -112,7 +113,8 @@ class FolderWorker:
             try:
                 await self._watch_and_sync()
             except (DfsError, OSError) as error:
-                self._set(state="trouble", problem=str(error))
+                why = error.explanation if isinstance(error, DfsError) else Explanation(str(error))
+                self._set(state="trouble", problem=str(why), cause=why.problem, advice=why.advice)
                 if isinstance(error, _TRANSIENT_ERRORS):
                     pauses = UNAVAILABLE_RETRY_S
             else:  # the directory is missing
@@ -346,6 +348,8 @@ class FolderWorker:
     def _set(self, **changes: Any) -> None:
         if changes.get("state", self.state.state) != self.state.state:
             changes["since_ms"] = now_ms()
+        if "problem" in changes:
+            changes = {"cause": "", "advice": "", **changes}
         state = msgspec.structs.replace(self.state, **changes)
         if state != self.state:
             self.state = state

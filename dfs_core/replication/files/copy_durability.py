@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 
-from dfs_core.advice import FOLLOW_HEALTH, with_advice
+from dfs_core.advice import FOLLOW_HEALTH, explained
 from dfs_core.errors import ChunksCondemned, NotEnoughCopies
 from dfs_core.model.file_version import Version
 from dfs_core.model.ids import Address, is_hidden, split_addresses
@@ -67,5 +67,5 @@ class AddedCopies:
         except ChunksCondemned:
             error = NotEnoughCopies(needed, 0, {})
             problem = f"the new key needs {needed} durable copies, but no reachable node has all of the file's content"
-            error.args = (with_advice(problem, FOLLOW_HEALTH()),)
+            error.reword(explained(problem, FOLLOW_HEALTH()))
             raise error from None

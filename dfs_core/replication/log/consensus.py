@@ -33,9 +33,9 @@ from dfs_core.advice import (
     SEE_TWO_HISTORIES,
     START,
     STILL_READABLE,
-    advice_in,
+    Explanation,
+    explained,
     it,
-    with_advice,
 )
 from dfs_core.catalog.apply_context import ApplyResult
 from dfs_core.catalog.log import LogStore
@@ -70,7 +70,6 @@ from dfs_core.errors import (
 )
 from dfs_core.limits import COMMIT_TIMEOUT_S, ENTRY_COMMANDS_MAX, FULL_WAIT_S
 from dfs_core.model.ids import NodeId
-from dfs_core.model.incarnation import will_not_return
 from dfs_core.model.raft import Raft
 from dfs_core.model.raft_types import (
     AppendEntries,
@@ -88,6 +87,7 @@ from dfs_core.model.raft_types import (
 from dfs_core.model.raft_witness import committed_here, shared_position
 from dfs_core.model.round_trips import FAR_S
 from dfs_core.model.storage_state import Operations
+from dfs_core.released_texts import decode_refusal
 from dfs_core.replication.log.follower_relay import EntryCipher, EntryForwarder
 from dfs_core.replication.log.outbox import RaftOutbox
 from dfs_core.replication.log.proposals import EXTRA_SUBMITTERS, Proposals
@@ -186,8 +186,10 @@ class Consensus:
         on_disk_full: Callable[[], object] = lambda: None,
         seals: EntryCipher | None = None,
         loss_command: Callable[[], bytes] | None = None,
-        why_voters_wait: Callable[[Sequence[NodeId], Sequence[NodeId]], str] = lambda awaited, voters: "",
-        why_refused: Callable[[Sequence[NodeId]], str] = lambda voters: "",
+        why_voters_wait: Callable[[Sequence[NodeId], Sequence[NodeId]], Explanation] = lambda awaited, voters: (
+            Explanation()
+        ),
+        why_refused: Callable[[Sequence[NodeId]], Explanation] = lambda voters: Explanation(),
         admit: Callable[[Sequence[AnyCommand]], Awaitable[None]] | None = None,
         log_writes: Operations | None = None,
     ) -> None:
@@ -329,40 +331,39 @@ class Consensus:
         missing = [] if self.majority_alive() else self.missing_voters()
         why = self.why_unavailable()
         if not why and self.leader is not None:  # the default advice is to wait for an election
-            why = with_advice(f"the leader {self.leader.short} did not confirm the request in time", SEE_HEALTH())
+            why = explained(f"the leader {self.leader.short} did not confirm the request in time", SEE_HEALTH())
         return NoMajority(missing, detail, lost=True, why=why)
 
-    def why_unavailable(self) -> str:
-        """Return why this node cannot commit changes, with advice for the user, or "" if there is nothing to report."""
+    def why_unavailable(self) -> Explanation:
+        """Return why this node cannot commit changes, with advice. It is empty if there is nothing to report."""
         if self.waits_for_space:
-            return with_advice("the disk of this node is full, so it cannot write to its log", FREE_DISK())
+            return explained("the disk of this node is full, so it cannot write to its log", FREE_DISK())
         if self.has_other_history:
             fact = "this node cannot follow the leader, whose log contradicts changes that this node has committed"
-            return with_advice(fact, SEE_TWO_HISTORIES())
+            return explained(fact, SEE_TWO_HISTORIES())
         majority, missing = self.majority_alive(), self.missing_voters()
         voters = [NodeId(voter) for voter in self.configuration.voters]
-        waiting = self._why_voters_wait(self.awaited_voters(), voters) if self.leader is None else ""
+        waiting = self._why_voters_wait(self.awaited_voters(), voters) if self.leader is None else Explanation()
         if missing and not majority:
             self._electable_since = self._clock.now()  # `HealthBoard` calls this method every second
             if refused := self._why_refused(voters):
                 return refused
             names, they = ", ".join(voter[:12] for voter in missing), it(len(missing))
-            fact = (
-                f"no majority of the voters can be reached ({names} missing), so nothing can be stored or changed"
-                + STILL_READABLE
-            )
-            if all(will_not_return(self._peers.why_down(NodeId.parse(voter))) for voter in missing):
+            fact = f"no majority of the voters can be reached ({names} missing), so nothing can be stored or changed"
+            if all(decode_refusal(self._peers.why_down(NodeId.parse(voter))).is_permanent for voter in missing):
                 force = FORCE_NOW(node=self._node.short if self._node in voters else "a remaining full node")
-                return with_advice(f"{fact}. Restarting {they} will not help; 'dfs-core peers' shows why", force)
-            return with_advice(fact, *([advice_in(waiting)] if waiting else [START(it=they), FORCE(it=they)]))
+                futile = f". Restarting {they} will not help; 'dfs-core peers' shows why"
+                return explained(fact + STILL_READABLE, force, public_problem=fact).within(after=futile)
+            steps = [waiting.advice] if waiting else [START(it=they), FORCE(it=they)]
+            return explained(fact + STILL_READABLE, *steps, public_problem=fact, kind="unreachable")
         if self.leader is not None or waiting:
             return waiting
         if not majority:  # no voter is known: this node has just joined and has not received the log yet
-            return ""
+            return Explanation()
         if self._clock.now() - self._electable_since > ELECTION_S_MAX:
             fact = "no leader is known although most voters are reachable, so nothing can be stored or changed"
-            return with_advice(fact, CHECK_VOTERS())
-        return with_advice("no leader is known, so nothing can be stored or changed", AWAIT_LEADER())
+            return explained(fact, CHECK_VOTERS(), kind="unreachable")
+        return explained("no leader is known, so nothing can be stored or changed", AWAIT_LEADER())
 
     def majority_alive(self, *, without: NodeId | None = None) -> bool:
         """Return whether a majority of the voters is reachable, or would be after the removal of node `without`."""
@@ -535,7 +536,7 @@ class Consensus:
     async def _check_admitted(self, commands: Sequence[AnyCommand]) -> None:
         if self._log_writes.hangs:  # the others would commit the commands, but this node could not learn the outcome
             raise NoMajority(
-                [], why=with_advice("the disk of this node hangs, so it cannot write to its log", SEE_HEALTH())
+                [], why=explained("the disk of this node hangs, so it cannot write to its log", SEE_HEALTH())
             )
         if self._admit is not None:
             await self._admit(commands)

@@ -8,7 +8,7 @@ import threading
 from collections.abc import Awaitable, Callable
 from typing import NamedTuple, Self
 
-from dfs_core.advice import GET_NEW_INVITATION, with_advice
+from dfs_core.advice import GET_NEW_INVITATION, explained
 from dfs_core.clock import Clock
 from dfs_core.crypto.identity import Identity, node_id_of_certificate
 from dfs_core.crypto.invitation import INVITATION_SECRET_BYTES, Invitation, secret_hash, verify_redeem_proof
@@ -191,7 +191,7 @@ class Admission:
         text = self._issued.invitation_role(spent)
         issued = _InvitationTerms.decode(text) if text is not None else None
         if issued is None or (issued.asked_by is not None and not self._is_listed(issued.asked_by)):
-            raise NotAllowed(with_advice("this invitation is invalid or has expired", GET_NEW_INVITATION()))
+            raise NotAllowed(explained("this invitation is invalid or has expired", GET_NEW_INVITATION()))
         if request.cluster not in (b"", self._cluster.digest):
             raise NotAllowed(
                 "this invitation is from another cluster than the data directory: ask a node of the directory's cluster"
@@ -245,7 +245,9 @@ class Admission:
             Admit(self._token(16), spent, record, self._identity.node_id.digest, level)
         )
         if outcome.reason:
-            raise NotAllowed(outcome.text)
+            refusal = NotAllowed(outcome.text)
+            refusal.is_removed = outcome.reason == "removed"
+            raise refusal
         if has_presence:
             await self._consensus.propose(SetPresence(self._token(16), record.node, record.away_ms, record.witness))
         self._issued.mark_used(spent)

@@ -17,7 +17,7 @@ from collections.abc import Callable, Mapping, Sequence
 from heapq import nlargest
 from math import inf
 
-from dfs_core.advice import FREE_DISK, USE_ANOTHER_NODE, with_advice
+from dfs_core.advice import FREE_DISK, USE_ANOTHER_NODE, explained
 from dfs_core.encoding.commands import AnyCommand, BeginMove, Commit, KeepSnapshot
 from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.errors import NO_ROOM, NotEnoughCopies
@@ -114,5 +114,5 @@ class LogAdmission:
 
 def _refusal(lacking: Sequence[NodeId], problem: str, *advice: str) -> NotEnoughCopies:
     error = NotEnoughCopies(1, 0, dict.fromkeys(map(str, lacking), NO_ROOM))
-    error.args = (with_advice(problem, *advice),)
+    error.reword(explained(problem, *advice))
     return error

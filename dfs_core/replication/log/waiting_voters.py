@@ -8,14 +8,14 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
 
-from dfs_core.advice import FORCE_ON, START, it, with_advice
+from dfs_core.advice import FORCE_ON, START, Explanation, explained, it
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.log.refusing_voters import why_refused
 
 
-def why_voters_wait(context: NodeContext, awaited: Collection[NodeId], voters: Collection[NodeId]) -> str:
-    """Return which nodes wait for which others, with advice, or "" if no waiting voter prevents an election.
+def why_voters_wait(context: NodeContext, awaited: Collection[NodeId], voters: Collection[NodeId]) -> Explanation:
+    """Return which nodes wait for which others, with advice. It is empty if no waiting voter prevents an election.
 
     `awaited` are the nodes that this node waits for, and `voters` are the voters as far as it knows.
     """
@@ -27,7 +27,7 @@ def why_voters_wait(context: NodeContext, awaited: Collection[NodeId], voters: C
     } | ({context.node: set(awaited)} if awaited else {})
     ready = (alive | {context.node}).intersection(voters) - waits.keys()
     if not waits or 2 * len(ready) > len(voters):
-        return ""
+        return Explanation()
     if refused := why_refused(context, voters):
         return refused
     missing = set[NodeId]().union(*waits.values())
@@ -37,7 +37,9 @@ def why_voters_wait(context: NodeContext, awaited: Collection[NodeId], voters: C
         f"no leader can be elected until {_names(waits)} can reach {_names(unreachable or missing)}: the log of"
         f" {_names(waits)} may lack entries, because it was copied, restored from a backup or damaged"
     )
-    return with_advice(fact, START(it=they), _force_advice(context, waits, voters, they) if unreachable else "")
+    return explained(
+        fact, START(it=they), _force_advice(context, waits, voters, they) if unreachable else "", kind="unreachable"
+    )
 
 
 def _force_advice(context: NodeContext, waits: Mapping[NodeId, object], voters: Collection[NodeId], they: str) -> str:

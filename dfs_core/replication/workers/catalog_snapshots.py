@@ -16,7 +16,7 @@ from typing import BinaryIO, NamedTuple
 
 import msgspec
 
-from dfs_core.advice import MAKE_SPACE, with_advice
+from dfs_core.advice import MAKE_SPACE, explained
 from dfs_core.catalog.query import ClusterInfo, KeptSnapshot
 from dfs_core.catalog.snapshot import CatalogState, catalog_state, write_snapshot
 from dfs_core.crypto.identity import Identity
@@ -105,7 +105,7 @@ def _write_copy(catalog: Path, size_bytes: int, target: Path) -> CatalogState:
         free_bytes = shutil.disk_usage(catalog.parent).free
     if not has_room(log_room(free_bytes, RESERVE_BYTES_MIN, size_bytes, 0), size_bytes):
         problem = f"the disk of {catalog.parent} has no room for a copy of the catalog ({format_size(size_bytes)})"
-        raise StoreFull(with_advice(problem, MAKE_SPACE()))
+        raise StoreFull(explained(problem, MAKE_SPACE()))
     written = write_snapshot(catalog, target)
     return replace(catalog_state(target), size_bytes=written.size_bytes)
 

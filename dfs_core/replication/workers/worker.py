@@ -19,7 +19,7 @@ from typing import NamedTuple, Protocol
 
 import msgspec
 
-from dfs_core.advice import strip_advice
+from dfs_core.advice import Explanation
 from dfs_core.clock import Clock
 from dfs_core.encoding.admin_messages import WorkerReported, WorkerStatus
 from dfs_core.errors import DfsError, InvalidInput, NotFound
@@ -121,7 +121,7 @@ class WorkerRunner:
         self._state = "stopped"
         self._waiting: asyncio.Timeout | None = None
         self._wake_requested = self._ignore_hours = False
-        self._error, self._failed_at, self._failures = "", 0.0, 0
+        self._error, self._failed_at, self._failures = Explanation(), 0.0, 0
         self._rate, self._rate_bytes = Rate(), Rate()
 
     # -- control
@@ -174,7 +174,7 @@ class WorkerRunner:
             done_bytes=stats.done_bytes,
             rate=self._rate.per_s,
             rate_bytes=self._rate_bytes.per_s,
-            last_error=self._named(self._error if self._failures else strip_advice(self._error)),
+            last_error=self._named(str(self._error) if self._failures else self._error.problem),
             last_error_s=now - self._failed_at if self._error else -1.0,
             detail=self._named(
                 "; ".join(filter(None, (f"runs only in hours {self.hours}" * bool(self.hours), stats.detail)))
@@ -212,7 +212,7 @@ class WorkerRunner:
         try:
             worked = await self.worker.step()
         except DfsError as error:
-            self._failed(str(error))
+            self._failed(error.explanation)
             self._state = "resting"
             sleep_s = min(ERROR_BACKOFF_S_MIN * 2.0 ** min(self._failures - 1, 16), ERROR_BACKOFF_S_MAX)
             await self._unless_interrupted(self._clock.sleep(sleep_s))
@@ -228,11 +228,11 @@ class WorkerRunner:
             self._state, self._ignore_hours = "idle", self._wake_requested
             await self._unless_interrupted(self.worker.wait())
 
-    def _failed(self, text: str) -> None:
+    def _failed(self, why: Explanation) -> None:
         self._failures += 1
-        again = text == self._error
-        self._error, self._failed_at = text, self._clock.now()
-        _log.log(logging.DEBUG if again else logging.WARNING, "%s: %s", self.worker.name, text)
+        again = why == self._error
+        self._error, self._failed_at = why, self._clock.now()
+        _log.log(logging.DEBUG if again else logging.WARNING, "%s: %s", self.worker.name, why)
 
     async def _unless_interrupted(self, waiting: Awaitable[object]) -> None:
         """Await `waiting`, but return early if the worker is paused, resumed, reconfigured or woken by `run_now`."""

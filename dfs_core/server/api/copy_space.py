@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 
-from dfs_core.advice import with_advice
+from dfs_core.advice import explained
 from dfs_core.catalog.query import CatalogReader
 from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.errors import NO_ROOM, NotEnoughCopies
@@ -89,7 +89,7 @@ class CopySpace:
         problem = f"{subject} needs {copies} copies, and the additional {format_size(added_bytes)} do not fit"
         error = NotEnoughCopies(copies, 0, dict.fromkeys(map(str, lacking), NO_ROOM))
         advice = space_advice(lacking, self._chunks.space.crowded_nodes())
-        error.args = (with_advice(f"{problem}: they need {nodes}", *advice),)
+        error.reword(explained(f"{problem}: they need {nodes}", *advice))
         return error
 
     def _placed(self, layout: Layout) -> list[NeededCopies]:

@@ -136,10 +136,10 @@ class Dispatcher:
                 await handler(exchange)
         except DfsError as error:
             if isinstance(error, NotEnoughCopies) and exchange.link.hello.protocol_max < HIDES_KEYS_PROTOCOL:
-                error.args = (error.public_text,)
+                error.reword(error.explanation.public)
             if exchange.link.role in CLIENTS:
                 advice = REPAIR_ADVICE if isinstance(error, FileDamaged) else ""
-                error.args = (self._with_names(str(error)) + advice,)
+                error.reword(error.explanation.map(self._with_names).within(after=advice))
             raise
 
     async def _wait_until_caught_up(self, read_to: int) -> None:

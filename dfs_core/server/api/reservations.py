@@ -20,7 +20,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mappin
 from contextlib import asynccontextmanager, contextmanager
 from typing import NamedTuple
 
-from dfs_core.advice import FREE_SPACE, START, with_advice
+from dfs_core.advice import FREE_SPACE, START, explained
 from dfs_core.clock import Clock
 from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.encoding.space_messages import MakeRoom, PromiseRoom, Reservation, RoomPromised
@@ -392,25 +392,24 @@ class SpaceReservations:
         else:
             problem = f"{format_size(request.least)} do not fit{even}: {_names(full)} would be full, "
             problem += f"{format_size(missing)} more are needed"
-        if needed:
-            problem += self._other_uploads_text(node, request, needed)
+        others, keys = self._other_uploads_text(node, request, needed) if needed else ("", "")
         unreachable = [
             each for each in sorted(layout.possible_holders - available) if not _is_draining(layout.member(each))
         ]
         error = NotEnoughCopies(request.copies, 0, dict.fromkeys(map(str, full), NO_ROOM))
         for_space = [*space_advice(full, crowded_nodes(self._reports()))] or [FREE_SPACE()]
-        error.args = (with_advice(problem, START(it=_names(unreachable)) if unreachable else "", *for_space),)
-        return error
+        steps = (START(it=_names(unreachable)) if unreachable else "", *for_space)
+        return error.reword(explained(problem + others + keys, *steps, public_problem=problem + others))
 
-    def _other_uploads_text(self, node: NodeId, request: PromiseRoom, needed: int) -> str:
-        """Return the part of a refusal that names the reservations of other uploads, or "" if none is known."""
+    def _other_uploads_text(self, node: NodeId, request: PromiseRoom, needed: int) -> tuple[str, str]:
+        """Return the parts of a refusal that give the size and the keys of other uploads, or "" if none is known."""
         reported = reported_reservations(self._reports(), self._available_nodes())
         largest = [each for each in reported if (each.node, each.key) != (str(node), request.key)]
         if request.least < request.size:  # `needed` includes what this stream has reserved and written
             needed = sum(each.bytes for each in largest)
         names = (f"{each.key!r} on {NodeId.parse(each.node).short}: {format_size(each.bytes)}" for each in largest)
         named = f"{LARGEST_RESERVATIONS}{', '.join(names)})" if largest else ""
-        return f", and other uploads need {format_size(needed)}{named}" if needed else ""
+        return (f", and other uploads need {format_size(needed)}", named) if needed else ("", "")
 
 
 def _time_of(report: NodeReport | None) -> float:

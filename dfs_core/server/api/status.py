@@ -345,6 +345,7 @@ class StatusSource:
             up_s=self._clock.now() - info.ready_at,
             health=health.state,
             reasons=health.reasons,
+            findings=health.findings,
             copies=layout.target_copies(),
             wanted_copies=layout.copies,
             durable_copies=layout.durable_copies(),

@@ -51,7 +51,9 @@ class FolderCopiesApi:
             found = await with_actual_bytes(folders, self._catalog, self._chunks, counting=counting)
         named, crowded = self._context.events.name_nodes, self._chunks.space.crowded_nodes()
         uncounted = [named(node.short) for node in found.uncounted]
-        space_wait = [*map(named, space_reasons(found.awaited, sorted(crowded.intersection(found.awaited))))]
+        space_wait = [
+            named(each.text) for each in space_reasons(found.awaited, sorted(crowded.intersection(found.awaited)))
+        ]
         surplus_wait = self._health().report.surplus_wait
         await exchange.respond(CopiesListed(found.folders, counting, stale, surplus_wait, uncounted, space_wait))
 

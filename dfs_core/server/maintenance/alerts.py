@@ -42,7 +42,8 @@ from dfs_core.errors import DfsError, InvalidInput, NotFound
 from dfs_core.limits import DOWN_AFTER_S
 from dfs_core.model.alerts import AlertEvaluator, Problem, ReportedProblem
 from dfs_core.model.fullness import is_full
-from dfs_core.model.health import STATES, failure_text, rejected_node_text
+from dfs_core.model.health import STATES, failure_finding, rejected_node_finding
+from dfs_core.model.health_finding import findings_of
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.crowded_nodes import crowded_nodes
 from dfs_core.replication.log.node_context import FullContext
@@ -195,14 +196,14 @@ class Alerts:
             member = self._members.member(node)
             if member is not None and member.is_node and silent_s >= DOWN_AFTER_S:
                 name = label(node)
-                known_by = "health" if name in " ".join(seen.reasons) else ""
+                known_by = "health" if any(node.short in each.nodes for each in findings_of(seen)) else ""
                 delay_s = max(out_s, member.away_ms / 1000)
                 text = with_advice(f"{name} is offline", START(it="it"))
                 if node in self._peers.rejected():
-                    text = self._info.names.in_text(rejected_node_text(node))
+                    text = self._info.names.in_text(rejected_node_finding(node).text)
                 found[f"away {node}"] = Problem(text, delay_s, f"{name} is back", part_of=known_by)
         for node, storage in self._failed_nodes().items():  # unlike an offline node, it needs its owner
-            text = self._info.names.in_text(failure_text(node, storage))
+            text = self._info.names.in_text(failure_finding(node, storage).text)
             resolved = f"the storage of {label(node)} works again"
             found[f"storage {node}"] = Problem(text, min(out_s, AT_RISK_S), resolved, part_of="health")
         reports = (*self._info.reports.values(), *filter(None, [self._info.own_report]))

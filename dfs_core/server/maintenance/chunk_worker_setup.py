@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 
-from dfs_core.advice import RESUME, with_advice
+from dfs_core.advice import RESUME, Explanation, with_advice
 from dfs_core.catalog.apply_context import ApplyResult
 from dfs_core.encoding.control_messages import ChunkDamaged
 from dfs_core.encoding.peer_messages import MembersKnown, NodeReport
@@ -148,8 +148,8 @@ class ChunkService:
     def alarms(self) -> list[str]:
         return [*self.scrub.alarm(), *self._paused_alarms(), *(self.disk_space.alarm() if self.disk_space else [])]
 
-    def _why_voters_wait(self) -> str:
-        """Return a message that names the voters that cannot vote until they reach other nodes, or "" if none.
+    def _why_voters_wait(self) -> Explanation:
+        """Return which voters cannot vote until they reach other nodes. The result is empty if there are none.
 
         This is for a node without a catalog.
         """

@@ -11,7 +11,7 @@ from collections.abc import Callable
 
 import msgspec
 
-from dfs_core.advice import INVITE, RESTORE, START, with_advice
+from dfs_core.advice import INVITE, RESTORE, START, Explanation, explained
 from dfs_core.encoding.admin_messages import GetHealth, HealthChanged, HealthFound, HealthReport, ShareHealth
 from dfs_core.encoding.control_messages import Drilled, Repair, VaultCover, VaultReceipt
 from dfs_core.limits import SHARE_PACKET_S
@@ -28,6 +28,7 @@ from dfs_core.model.health import (
     restorable,
     with_storage_reasons,
 )
+from dfs_core.model.health_finding import HealthFinding, as_finding, findings_of
 from dfs_core.model.ids import NodeId
 from dfs_core.model.receipt import Receipt
 from dfs_core.model.storage_state import SLOW
@@ -57,14 +58,14 @@ class HealthBoard:
     def __init__(
         self,
         context: NodeContext,
-        leaderless: Callable[[], str] | None = None,
+        leaderless: Callable[[], Explanation] | None = None,
         *,
-        voters_wait: Callable[[], str] = str,
+        voters_wait: Callable[[], Explanation] = Explanation,
     ) -> None:
-        """On a full node, `leaderless()` returns why there is no leader, or "" if there is one.
+        """On a full node, `leaderless()` returns why there is no leader, which is empty if there is one.
 
         A vault passes None, and infers a missing leader from missing reports. `voters_wait()` then returns which voters
-        wait for other nodes, or "" if none does.
+        wait for other nodes, if any do.
         """
         self._context, self._clock, self._events = context, context.clock, context.events
         self._report, self._received_at = HealthReport(), context.clock.now()
@@ -83,22 +84,25 @@ class HealthBoard:
         silent_s = self._clock.now() - self._received_at
         report, age_s = self._report, silent_s + self._report.behind_s
         state, reasons = displayed_health(
-            report.state, report.reasons, age_s, leaderless=self._why_leaderless(silent_s)
+            report.state, findings_of(report), age_s, leaderless=self._leaderless_finding(silent_s)
         )
         state, reasons = with_storage_reasons(state, reasons, self._context.failed_nodes(), self._slow_nodes())
-        reasons = [self._events.name_nodes(reason) for reason in reasons]
+        reasons = [reason.map(self._events.name_nodes) for reason in reasons]
         if report.vaults.restorable and (why := self._why_vaults_are_unknown(age_s)):
-            vaults = msgspec.structs.replace(report.vaults, restorable=False, text=f"not known: {why}")
+            vaults = msgspec.structs.replace(
+                report.vaults, restorable=False, text=f"not known: {why}", summary=f"not known: {why}"
+            )
             report = msgspec.structs.replace(report, vaults=vaults)
         if report.surplus_copies:
             wait = self._events.name_nodes(report.surplus_wait or OLDER_LEADER_TEXT)
             report = msgspec.structs.replace(report, surplus_wait=wait)
         if report.vaults.receipts:
-            cover = msgspec.structs.replace(report.vaults, text=self._events.name_nodes(report.vaults.text))
+            text, summary = map(self._events.name_nodes, (report.vaults.text, report.vaults.summary))
+            cover = msgspec.structs.replace(report.vaults, text=text, summary=summary)
             report = msgspec.structs.replace(report, vaults=cover)
         if waits_for := [*map(self._events.name_nodes, report.repair.waits_for)]:
             report = msgspec.structs.replace(report, repair=msgspec.structs.replace(report.repair, waits_for=waits_for))
-        return HealthFound(report, state, reasons, age_s if has_report else -1.0)
+        return HealthFound(report, state, [each.text for each in reasons], age_s if has_report else -1.0, reasons)
 
     def _slow_nodes(self) -> list[NodeId]:
         context = self._context
@@ -109,7 +113,7 @@ class HealthBoard:
         if age_s >= OUTDATED_S:
             return f"the copies were last counted {age_s:.0f} s ago"
         failed = [node for node in self._context.failed_nodes() if self._context.members.layout.has_role(node, "vault")]
-        if any(not is_named_as_failed(node, self._report.reasons) for node in failed):
+        if any(not is_named_as_failed(node, findings_of(self._report)) for node in failed):
             return "the storage of a vault has just failed"
         return ""
 
@@ -117,15 +121,24 @@ class HealthBoard:
     async def _get_health(self, exchange: Exchange, _: GetHealth) -> None:
         await exchange.respond(self.current())
 
-    def _why_leaderless(self, silent_s: float) -> str:
+    def _leaderless_finding(self, silent_s: float) -> HealthFinding | None:
+        if not (why := self._why_leaderless(silent_s)):
+            return None
+        absent = set(self._context.members.voters) - self._context.peers.alive() - {self._context.node}
+        return as_finding(why, sorted(absent) if why.kind == "unreachable" else ())
+
+    def _why_leaderless(self, silent_s: float) -> Explanation:
         if self._leaderless is not None:
             return self._leaderless()
         if (silent_s > 2 * REPEAT_S or not self._report.state) and (why := self._voters_wait()):
             return why
         if silent_s < SILENT_S:
-            return ""
-        return with_advice(
-            f"no leader has reported to this vault for {silent_s:.0f} s", START(it="the full nodes"), RESTORE()
+            return Explanation()
+        return explained(
+            f"no leader has reported to this vault for {silent_s:.0f} s",
+            START(it="the full nodes"),
+            RESTORE(),
+            kind="unreachable",
         )
 
     async def run(self) -> None:
@@ -239,7 +252,8 @@ class HealthSharer:
         )
         return HealthReport(
             state=state,
-            reasons=reasons,
+            reasons=[each.text for each in reasons],
+            findings=reasons,
             term=self._consensus.term,
             number=self._report.number + 1,
             chunks=totals.chunks,
@@ -273,7 +287,7 @@ class HealthSharer:
         missing = -1 if totals.uncounted_partitions else totals.off_vaults
         age_s = self._clock.wall() - sealed.taken_ms / 1000
         age = format_duration(age_s) if age_s >= 60 else "under a minute"
-        answer, text = restorable(len(layout.vaults), full, missing, sealed, age)
+        answer, text, summary = restorable(len(layout.vaults), full, missing, sealed, age)
         drilled, vaults = self._drilled(), len(layout.vaults)
         if drilled.at_ms and vaults:
             text += f"; {describe_drill(drilled)}"
@@ -290,6 +304,7 @@ class HealthSharer:
             complete_on,
             sealed.deleted,
             {str(vault): _shown(receipt) for vault, receipt in sealed.receipts.items()},
+            summary,
         )
 
 

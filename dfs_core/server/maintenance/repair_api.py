@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 
-from dfs_core.advice import RESUME, with_advice
+from dfs_core.advice import RESUME, explained
 from dfs_core.encoding.admin_messages import (
     GetScrub,
     GetWorkers,
@@ -57,7 +57,7 @@ class WorkersApi:
     @answers(StartScrub)
     async def _start_scrub(self, exchange: Exchange, _: StartScrub) -> None:
         if self._worker_pool.status(self._scrub.name).paused:
-            raise InvalidInput(with_advice("scrub is paused on this node", RESUME(name="scrub")))
+            raise InvalidInput(explained("scrub is paused on this node", RESUME(name="scrub")))
         status = await self._scrub.start_now()
         self._worker_pool.run_now(self._scrub.name)
         self._events.record("info", f"scrub: checking all {status.total:,} chunks of this node now, on request")

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterator, Mapping
 
-from dfs_core.advice import ADD_VAULT, FIT_CAPACITY, SEE_HELD, with_advice
+from dfs_core.advice import ADD_VAULT, FIT_CAPACITY, SEE_HELD, explained, with_advice
 from dfs_core.clock import Clock
 from dfs_core.encoding.admin_messages import FindHeld, HeldDay, HeldFound
 from dfs_core.encoding.peer_messages import Arrival, ArrivalsTold, AskArrivals
@@ -200,7 +200,7 @@ class HoldApi:
     async def _find(self, exchange: Exchange, request: FindHeld) -> None:
         if self._store is None:
             raise NotAllowed(
-                with_advice(
+                explained(
                     "this is a full node, and only vaults have a deletion hold",
                     "run this command on the machine of a vault",
                     ADD_VAULT(),

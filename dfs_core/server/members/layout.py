@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 
-from dfs_core.advice import strip_advice
 from dfs_core.encoding.admin_messages import (
     ChangeLayout,
     GetLayout,
@@ -133,12 +132,12 @@ class LayoutApi:
             lost = [await self._only_on(node, LOST_FILES_MAX) for node in edits if edits[node].state == "removed"]
             unknown = ""
         except DfsError as error:
-            lost, unknown = [], "the copies are still being counted" if isinstance(error, NotLeader) else str(error)
+            lost, unknown = [], "the copies are still being counted" if isinstance(error, NotLeader) else error.problem
         at_risk, lost_chunks = found.at_risk_chunks, found.lost_chunks
         is_one_removal = len(edits) == len(lost) == 1
-        refusal = ""
+        refusal = kind = ""
         if [edit.state for edit in edits.values()] == ["removed"]:
-            refusal = await self._removal_refusal(next(iter(edits)), lost[0] if lost else None)
+            refusal, kind = await self._removal_refusal(next(iter(edits)), lost[0] if lost else None)
         if is_one_removal and not (lost[0].items or lost[0].key):
             # The estimate assumes that chunks are where they belong. The search has found copies on other nodes.
             at_risk, lost_chunks = at_risk + lost_chunks, 0
@@ -159,22 +158,23 @@ class LayoutApi:
                 storing_after=len(after.storing()),
                 lost_files=[item for each in lost for item in each.items][:LOST_FILES_MAX],
                 more_lost=any(each.key for each in lost) or sum(len(each.items) for each in lost) > LOST_FILES_MAX,
-                lost_unknown=self._info.names.in_text(strip_advice(unknown)),
+                lost_unknown=self._info.names.in_text(unknown),
                 removal_refused=refusal,
+                removal_refusal_kind=kind,
                 folder_copies=await self._folder_copies(before),
             )
         )
 
-    async def _removal_refusal(self, node: NodeId, lost: ItemsListed | None) -> str:
-        """Return why a removal of `node` without force would be refused, or "" if it would succeed.
+    async def _removal_refusal(self, node: NodeId, lost: ItemsListed | None) -> tuple[str, str]:
+        """Return the message and the kind of the refusal to remove `node` without force, or "" twice if there is none.
 
         If the files that would be `lost` are not known, only the reasons that force does not override are checked.
         """
         try:
             await self._removal.check(node, lost is None, lost)
         except Refused as error:
-            return self._info.names.in_text(str(error))
-        return ""
+            return self._info.names.in_text(str(error)), error.reason
+        return "", ""
 
     async def _estimate(self, before: Layout, after: Layout) -> tuple[Preview, int, bool]:
         """Estimate the effect of changing the layout from `before` to `after`.

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 
-from dfs_core.advice import ADD, DRAIN, FORCE_REMOVE, RETRY_SOON, START, with_advice
+from dfs_core.advice import ADD, DRAIN, FORCE_REMOVE, RETRY_SOON, START, explained
 from dfs_core.encoding.admin_messages import ItemsListed
 from dfs_core.encoding.control_messages import Invite, Invited, RemoveMember
 from dfs_core.encoding.peer_messages import AskLogPlace
@@ -74,7 +74,7 @@ class RemovalCheck:
         if self._consensus.majority_alive() and not self._consensus.majority_alive(without=node):
             raise Refused(
                 "majority",
-                with_advice(
+                explained(
                     f"cannot remove {name}: too many other voters are offline, so {LOSES_MAJORITY}",
                     START(it="them"),
                 ),
@@ -86,20 +86,20 @@ class RemovalCheck:
         except (NotLeader, PeerError) as error:
             raise Refused(
                 "not_counted",
-                with_advice(
+                explained(
                     f"it is not known yet which files exist only on {name} ({error or 'copies are being counted'})",
                     RETRY_SOON(),
                 ),
             ) from error
         if found.items or found.key:
-            raise Refused("last_copies", with_advice(_lost_files_text(name, found), *self._ways_to_keep_files(node)))
+            raise Refused("last_copies", explained(_lost_files_text(name, found), *self._ways_to_keep_files(node)))
         if not self._leaves_one(member):
             return
         in_use = await asyncio.to_thread(self._catalog.copies_in_use)
         if (target := max(in_use.values(), default=0)) > 1:
             raise Refused(
                 "one_copy",
-                with_advice(
+                explained(
                     f"without {name}, only one copy of each file would be left, but the target is {target}",
                     ADD(),
                 ),

@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable, Mapping
 
 import msgspec
 
+from dfs_core.advice import Explanation
 from dfs_core.clock import Clock
 from dfs_core.encoding.control_messages import ComposeFile, OperatorStatus, RemoveKeys, StoreFileWith, Watch
 from dfs_core.encoding.messages import permission_for
@@ -66,9 +67,12 @@ class Operators:
             needed, action = "manage", "changing an S3 bucket's configuration"
         if PERMISSIONS.index(member.can) < PERMISSIONS.index(needed):
             raise NotAllowed(
-                f"this operator can only {_PERMISSION_TEXT[member.can]}, but {action} needs permission to {needed}:"
-                " run it on a node's machine, or create an operator there with"
-                f" 'dfs-core invite --role operator --can {needed}'"
+                Explanation(
+                    f"this operator can only {_PERMISSION_TEXT[member.can]}, but {action} needs permission to {needed}",
+                    "run it on a node's machine, or create an operator there with"
+                    f" 'dfs-core invite --role operator --can {needed}'",
+                    ": ",
+                )
             )
         await self._record_seen(node)
 

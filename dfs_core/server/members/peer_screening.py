@@ -25,7 +25,8 @@ from dfs_core.clock import Clock
 from dfs_core.errors import StoreError
 from dfs_core.limits import SUSPECT_AFTER_S
 from dfs_core.model.ids import NodeId
-from dfs_core.model.incarnation import KNOWN_LOSS, WAIT, clone_refusal, is_permanent_refusal
+from dfs_core.model.incarnation import KNOWN_LOSS, clone_refusal
+from dfs_core.released_texts import WAIT, decode_refusal
 from dfs_core.store.node_state import NodeState
 from dfs_core.transport.hello import Hello
 from dfs_core.transport.link import Link
@@ -71,7 +72,7 @@ class PeerScreening:
         reason = self._check(node, hello)
         if not reason:
             self._remember(node, "")
-        elif is_permanent_refusal(reason) and original is None:
+        elif decode_refusal(reason).is_permanent and original is None:
             self._remember(node, reason)
         return reason
 

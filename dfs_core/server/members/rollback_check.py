@@ -14,7 +14,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import re
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, Protocol
@@ -27,16 +26,8 @@ from dfs_core.crypto.identity import AddressRecord
 from dfs_core.encoding.peer_messages import MembersKnown, Met
 from dfs_core.errors import InvalidInput, StoreError
 from dfs_core.model.ids import NodeId
-from dfs_core.model.incarnation import (
-    GIVEN_UP,
-    KNOWN_LOSS,
-    REFUSED,
-    STILL_MEMBER,
-    Incarnation,
-    Incarnations,
-    is_permanent_refusal,
-    reworded,
-)
+from dfs_core.model.incarnation import KNOWN_LOSS, Incarnation, Incarnations
+from dfs_core.released_texts import GIVEN_UP, REFUSED, STILL_MEMBER, TWICE, Refusal, decode_refusal, reworded
 from dfs_core.replication.log.member_list import MemberList
 from dfs_core.server.api.status import NodeInfo
 from dfs_core.server.members.abandoned_log import LogAbandoned, is_rejoining
@@ -51,11 +42,6 @@ _log = logging.getLogger(__name__)
 INCARNATIONS_NAME = "incarnations"
 
 CHECK_INTERVAL_S = 1.0
-
-# Must not change: nodes of all releases detect a split log by finding this exact text in a peer's refusal.
-TWICE = "was begun twice, by two forced recoveries. Decide which one goes on, and join the other's machines anew"
-
-_STILL_MEMBER = re.compile(rf"{STILL_MEMBER} (\d{{1,9}}) \(([0-9a-f]{{32}})\)")
 
 EXPELLED_CHECKS = 5  # consecutive checks before a refusal by most full nodes counts as final
 
@@ -239,7 +225,7 @@ class RollbackCheck:
         for reason in self._refusals:
             if reason not in was:
                 _log.error("%s", reason)
-            if TWICE in reason and self._info.role == "full":
+            if decode_refusal(reason).is_split and self._info.role == "full":
                 self._split = reason
         given_up, why = self._later_generation(mesh), self._permanent_refusal(mesh)
         self._expelled_checks = self._expelled_checks + 1 if why else 0
@@ -265,20 +251,18 @@ class RollbackCheck:
         if self._info.role != "full":
             return ""
         others = [each.node for each in self._members.layout.members if each.holds_secrets]
-        reasons = {node: _refusal(mesh, node) for node in others if node != self._info.node}
-        for node, reason in reasons.items():
-            if found := _STILL_MEMBER.search(reason):
-                self._abandon_log(node, int(found[1]), bytes.fromhex(found[2]))
-        removals = (reason for reason in reasons.values() if GIVEN_UP in reason and STILL_MEMBER not in reason)
+        refusals = {node: _refusal(mesh, node) for node in others if node != self._info.node}
+        for node, refusal in refusals.items():
+            if refusal.rejoin:
+                self._abandon_log(node, *refusal.rejoin)
+        removals = (each.reason for each in refusals.values() if each.is_given_up and not each.rejoin)
         return "" if self._abandoned else next(removals, "")
 
     def _permanent_refusal(self, mesh: Mesh) -> str:
         full = [each.node for each in self._members.layout.members if each.holds_secrets]
         others = [node for node in full if node != self._info.node]
-        reasons = list(
-            filter(is_permanent_refusal, (f"{REFUSED}{reason}" for node in others if (reason := _refusal(mesh, node))))
-        )
-        return reasons[0].removeprefix(REFUSED) if 2 * len(reasons) > len(others) else ""
+        reasons = [refusal.reason for node in others if (refusal := _refusal(mesh, node)).is_permanent]
+        return reasons[0] if 2 * len(reasons) > len(others) else ""
 
     def _handle_split(self, mesh: Mesh) -> None:
         """Handle a split of the cluster: two forced recoveries have each started a log with the same generation number.
@@ -339,15 +323,16 @@ def _signed_incarnations(state: NodeState) -> dict[NodeId, int]:
     return {record.node: record.sequence // SEQUENCES_PER_INCARNATION for record in records}
 
 
-def _refusal(mesh: Mesh, node: NodeId) -> str:
-    """Return the reason that `node` gives for refusing this node, or "" if it does not refuse it."""
-    return mesh.why_down(node).partition(f"goodbye: {REFUSED}")[2]
+def _refusal(mesh: Mesh, node: NodeId) -> Refusal:
+    """Return why `node` refuses this node. The result has no reason if it does not."""
+    refusal = decode_refusal(mesh.why_down(node))
+    return refusal if refusal.by_peer else decode_refusal("")
 
 
 def _refusals(members: MemberList, mesh: Mesh) -> list[str]:
     """Return one warning for each distinct reason that peers give for refusing this node."""
     found: dict[str, list[str]] = {}
     for member in members.layout.members:
-        if reason := _refusal(mesh, member.node):
+        if reason := _refusal(mesh, member.node).reason:
             found.setdefault(reason, []).append(member.node.short)
     return [f"{', '.join(nodes)}: this node is {REFUSED}{reworded(reason)}" for reason, nodes in found.items()]

@@ -16,7 +16,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Protocol
 
-from dfs_core.advice import RESTORE_SECRETS, with_advice
+from dfs_core.advice import RESTORE_SECRETS, explained
 from dfs_core.catalog.query import SecretEpochRecord
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.errors import InvalidInput, Refused, StoreError
@@ -46,7 +46,7 @@ def read_secrets(data_dir: SecretFiles, name: str) -> ClusterSecrets:
         except InvalidInput as error:
             why = str(error)
     steps = RESTORE_SECRETS(folder=shell_word(str(data_dir.path)))
-    raise StoreError(with_advice(f"{data_dir.path / 'secrets' / name}: {why}", steps))
+    raise StoreError(explained(f"{data_dir.path / 'secrets' / name}: {why}", steps))
 
 
 class Keyring:

@@ -32,11 +32,11 @@ from dfs_core.disk.fsync import fsync_path
 from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.encoding.peer_messages import Admitted, MemberRecord
 from dfs_core.errors import ConfigError, DfsError, InvalidInput, NotAllowed
-from dfs_core.model.incarnation import ORIGINAL_RUNS
 from dfs_core.model.member import check_zone
 from dfs_core.model.node_names import check_name
 from dfs_core.paths import expand_path
 from dfs_core.rejection_mark import REJOINING_NAME, rejection_reason
+from dfs_core.released_texts import decode_refusal
 from dfs_core.server.api.node_names import name_at_start
 from dfs_core.server.cluster_join import JoinAttempt, check_away, join_request, redeem, write_member_files
 from dfs_core.server.config import IDENTITY_NAME, OBJECTS_NAME, NodeConfig
@@ -187,7 +187,7 @@ def _warnings(data_dir: Path, config: NodeConfig) -> list[str]:
             f"{data_dir} does not record that the cluster has rejected its node. If the node still works, start it"
             " instead: this command gives up its identity and its vote permanently"
         )
-    if config.chunks and (not reason or ORIGINAL_RUNS in reason):
+    if config.chunks and (not reason or decode_refusal(reason).is_duplicate):
         warnings.append(
             f"the new member takes over the chunks in {config.chunks}. If another copy of this data directory is in"
             " use, stop that node first: it can never run again"
@@ -232,7 +232,7 @@ def _get_admitted(
     try:
         return attempt()
     except NotAllowed as error:
-        if "was removed from the cluster" not in str(error):  # the text is the same in all releases
+        if not error.is_removed:
             raise
     # An interrupted attempt was admitted, and its member was then removed.
     _delete_new_member(directory)

@@ -9,6 +9,7 @@ from aiohttp.test_utils import RawTestServer
 
 from dfs_core.advice import STILL_READABLE
 from dfs_core.client import Client, InvalidInput, NoMajority
+from dfs_core.errors import from_wire
 from dfs_core.gateway import buckets, server
 from dfs_core.gateway.server import S3Gateway
 from dfs_core.gateway.share_links import link_to
@@ -79,7 +80,9 @@ async def test_a_refused_read_names_the_option_that_allows_it(own_world):
         with own_world.without_leader():
             assert b"--allow-stale-reads" in (await send("GET", "/box/a"))[2]
             assert b"--allow-stale-reads" not in (await send("DELETE", "/box"))[2]
-    assert "can be read" not in str(refusal("GET", NoMajority([], why=f"no majority{STILL_READABLE}")))
+    assert "can be read" not in str(
+        refusal("GET", from_wire("majority", f"no majority{STILL_READABLE}", {"missing": []}))
+    )
 
 
 async def test_a_read_waits_for_a_new_or_distant_leader(own_world, expired_caches):

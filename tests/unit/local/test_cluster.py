@@ -10,13 +10,14 @@ from dfs_core.crypto.invitation import Invitation
 from dfs_core.encoding.admin_messages import GetLayout
 from dfs_core.encoding.control_messages import GetStatus, RemoveMember
 from dfs_core.encoding.message_base import Done
-from dfs_core.errors import PORT_IN_USE, InvalidInput, NodeFailed, NodeNotRunning
+from dfs_core.errors import InvalidInput, NodeFailed, NodeNotRunning
 from dfs_core.local import LocalCluster, NodeWish, process, state
 from dfs_core.local import cluster as cluster_module
 from dfs_core.local.cluster import SHEET_NAME
 from dfs_core.local.nodes import NodeProcesses
 from dfs_core.local.state import ClusterRecord, NodeRecord
 from dfs_core.model.ids import NodeId
+from dfs_core.released_texts import PORT_IN_USE
 from dfs_core.server import cluster_init
 
 

@@ -5,6 +5,7 @@ from random import Random
 
 import pytest
 
+from dfs_core.encoding.admin_messages import HealthReport
 from dfs_core.model.health import (
     AT_RISK,
     DEGRADED,
@@ -21,6 +22,7 @@ from dfs_core.model.health import (
     expected_copies,
     restorable,
 )
+from dfs_core.model.health_finding import finding, findings_of
 from dfs_core.model.ids import (
     EMPTY_SUM,
     PARTITION_COUNT,
@@ -34,6 +36,7 @@ from dfs_core.model.ids import (
 from dfs_core.model.layout import Layout
 from dfs_core.model.member import Member
 from dfs_core.model.placement import holders, ranked
+from dfs_core.model.storage_state import FAILED, Storage
 
 NODES = [NodeId(bytes([number]) * 32) for number in range(1, 5)]
 NAMES = [str(node)[:12] for node in NODES]
@@ -60,7 +63,7 @@ def counted(found: dict[int, int], copies: int = 3, **more: int) -> Totals:
 
 def judged(totals=WELL, layout=LAYOUT, reachable=NODES, counting=None):
     state, reasons = cluster_health(totals, layout, reachable, reachable if counting is None else counting)
-    return state, "; ".join(reasons)
+    return state, "; ".join(each.text for each in reasons)
 
 
 def test_a_cluster_with_all_nodes_and_copies_is_healthy_without_reasons():
@@ -131,7 +134,7 @@ def test_a_node_without_an_inventory_or_behind_the_log_is_named():
     assert f"no list of stored chunks yet from {NAMES[3]}" in reasons
     state, (reason,) = cluster_health(WELL, LAYOUT, NODES, NODES, behind=NODES[3:])
     assert state == DEGRADED
-    assert f"not catching up with the cluster's log: {NAMES[3]}" in reason
+    assert f"not catching up with the cluster's log: {NAMES[3]}" in reason.problem
 
 
 @pytest.mark.parametrize(("state", "is_there"), [("joined", False), ("out", False), ("draining", True), ("out", True)])
@@ -163,7 +166,7 @@ def test_the_advice_to_add_a_node_names_the_command_of_a_local_cluster():
     layout, totals = replace(LAYOUT, members=(member(0), member(1, "out"))), Totals(stored=True)
     for reachable in (NODES[:1], NODES[:2]):
         _, reasons = cluster_health(totals, layout, reachable, reachable, add_command="dfs-core local add")
-        assert reasons[-1].endswith("node: 'dfs-core local add'")
+        assert reasons[-1].advice.endswith("node: 'dfs-core local add'")
 
 
 def test_long_lists_of_names_are_shortened():
@@ -173,17 +176,17 @@ def test_long_lists_of_names_are_shortened():
 
 
 def test_without_a_leader_the_cluster_is_at_risk_and_keeps_its_last_counts():
-    assert displayed_health(HEALTHY, [], 2.0, leaderless="no majority") == (AT_RISK, ["no majority"])
-    state, reasons = displayed_health(LOST, ["2 chunks"], 7.4, leaderless="no majority")
+    assert displayed_health(HEALTHY, [], 2.0, leaderless=finding("no majority")) == (AT_RISK, [finding("no majority")])
+    state, reasons = displayed_health(LOST, [finding("2 chunks", "advice")], 7.4, leaderless=finding("no majority"))
     assert state == LOST
-    assert reasons == ["no majority", "as last counted, 7 s ago: 2 chunks"]
-    assert displayed_health("", [], 0.0, leaderless="no majority")[0] == AT_RISK
+    assert [each.text for each in reasons] == ["no majority", "as last counted, 7 s ago: 2 chunks"]
+    assert displayed_health("", [], 0.0, leaderless=finding("no majority"))[0] == AT_RISK
 
 
 def test_before_the_first_report_the_health_is_unknown():
-    state, reasons = displayed_health("", [], 0.0, leaderless="")
+    state, reasons = displayed_health("", [], 0.0, leaderless=None)
     assert state == DEGRADED
-    assert "not reported yet" in reasons[0]
+    assert "not reported yet" in reasons[0].text
 
 
 def test_findings_add_up():
@@ -416,7 +419,7 @@ SEALED = LatestSnapshot(1_700_000_000_000, 0, 1_204)
     ],
 )
 def test_whether_a_cluster_can_be_restored_is_answered_with_a_reason(vaults, full, missing, sealed, answer, words):
-    found, text = restorable(vaults, full, missing, sealed)
+    found, text, _ = restorable(vaults, full, missing, sealed)
     assert found is answer
     assert words in text
 
@@ -451,3 +454,10 @@ def test_the_bounds_of_a_partition_enclose_exactly_its_addresses(bucket):
     if before is not None:
         assert before.partition == bucket - 1
         assert int.from_bytes(before.digest, "big") + 1 == int.from_bytes(first, "big")
+
+
+def test_the_findings_of_a_released_node_are_those_that_a_new_node_sends():
+    totals = Totals(failed={NODES[0]: Storage(FAILED, "it is gone")})
+    _, found = cluster_health(totals, LAYOUT, NODES[:3], NODES[:3])
+    assert [(each.kind, each.nodes) for each in found] == [("storage_failed", NAMES[:1]), ("unreachable", NAMES[3:])]
+    assert findings_of(HealthReport(reasons=[each.text for each in found])) == found

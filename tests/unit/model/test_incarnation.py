@@ -3,7 +3,8 @@
 import pytest
 
 from dfs_core.model.ids import NodeId
-from dfs_core.model.incarnation import REMOVED, Incarnation, Incarnations, is_permanent_refusal
+from dfs_core.model.incarnation import Incarnation, Incarnations
+from dfs_core.released_texts import REMOVED, decode_refusal
 
 NODE, OTHER = NodeId(b"n" * 32), NodeId(b"o" * 32)
 MET = Incarnation(boot=7, nonce=b"a", term=3, log_end=100)
@@ -42,7 +43,7 @@ def test_a_rolled_back_node_is_refused_with_a_reason_and_a_remedy(met, start, sa
     assert said in reason
     assert f"then run 'dfs-core remove {str(NODE)[:12]}'" in reason
     assert len(reason) < 1000, "a goodbye carries it"
-    assert is_permanent_refusal(reason)
+    assert decode_refusal(reason).is_permanent
     assert met.get(NODE) == MET
 
 
@@ -55,9 +56,9 @@ def test_a_node_whose_entries_were_truncated_by_a_later_leader_is_accepted(met):
 
 
 def test_a_removal_is_a_permanent_refusal_and_other_reasons_are_not():
-    assert is_permanent_refusal(REMOVED)
+    assert decode_refusal(REMOVED).is_permanent
     for reason in ("", "no answer", "banned here for a while", "refused: it is of generation 0 of the log"):
-        assert not is_permanent_refusal(reason)
+        assert not decode_refusal(reason).is_permanent
 
 
 def test_only_incarnations_seen_since_startup_are_shared(met):

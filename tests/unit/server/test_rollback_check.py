@@ -10,7 +10,7 @@ import pytest
 from dfs_core.encoding.peer_messages import MemberRecord, MembersKnown, Met
 from dfs_core.errors import StoreFull
 from dfs_core.model.ids import NodeId
-from dfs_core.model.incarnation import REMOVED, is_permanent_refusal
+from dfs_core.released_texts import REMOVED, decode_refusal
 from dfs_core.replication.log.member_list import MemberList
 from dfs_core.server.members.rollback_check import CHECK_INTERVAL_S, EXPELLED_CHECKS, SAVE_PERIOD_S, RollbackCheck
 from dfs_core.server.members.surplus_copy_grace import DOCUMENT, OFTEN_RETURNS, ReturnGrace
@@ -107,7 +107,7 @@ def test_a_restored_node_with_one_vault_gets_working_advice(bench, role, said):
     assert bench.meet(OTHER, 7) == ""
     reason = bench.meet(OTHER, 6)
     assert ("if no full node is left, run 'dfs-core recovery restore'" in reason) == said
-    assert is_permanent_refusal(reason)
+    assert decode_refusal(reason).is_permanent
 
 
 def test_links_to_an_outdated_process_of_a_node_are_closed(bench):

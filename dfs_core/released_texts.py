@@ -1,0 +1,184 @@
+"""The decoder for texts that arrive without fields. No other module may look into a message that dfs has worded.
+
+Released nodes and sync services send only sentences, and search ours for certain phrases. These phrases are therefore
+part of the protocol, and must never change. Some channels carry only text in every release: the reason in a goodbye,
+the event log, the mark of a rejected node, and the error output of a child process.
+
+The phrases of released programs are written out here, so that rewording today's messages changes no behaviour.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import NamedTuple
+
+from dfs_core.advice import ARROW, REJOIN_HERE, Explanation, with_advice
+
+# -- errors and findings
+
+STALE_MARK = "this node may not know the newest files"
+PORT_IN_USE = "another program uses that port"
+LOCAL_NETWORK = "System Settings > Privacy & Security > Local Network"
+DISK_ACCESS = "System Settings > Privacy & Security > Full Disk Access"
+_READABLE_OR_KEYS = re.compile(r", but files with a reachable copy can be read| \(the largest: .*", re.DOTALL)
+
+
+def decode_message(text: str) -> Explanation:
+    """Return the problem and the advice in a message of the form "problem → advice"."""
+    # The keys of other uploads may contain an arrow, too.
+    problem, arrow, advice = text.rpartition(ARROW) if " (the largest: " in text else text.partition(ARROW)
+    if not arrow:
+        problem, advice = text, ""
+    public = _READABLE_OR_KEYS.sub("", problem)
+    return Explanation(problem, advice, public_problem=public if public != problem else "")
+
+
+def decode_error(code: str, text: str) -> tuple[Explanation, dict[str, object]]:
+    """Return the explanation of a released node's error, and the fields that only its text contains."""
+    if code in ("not_found", "key_not_found", "version_not_found", "chunk_not_found"):
+        found = re.fullmatch(rf"(.*); ({STALE_MARK}.*)", text, re.DOTALL)
+        stale, found = bool(found), found or re.fullmatch(r"(.*); ('dfs-core .*)", text, re.DOTALL)
+        return Explanation(found[1], found[2], "; ") if found else Explanation(text), {"stale": stale}
+    if code == "invalid" and (found := re.fullmatch(r"(not a key: (.*); a key.*?)(?:; (did you mean .*))?", text)):
+        import ast  # imported late: most commands never get here
+
+        try:
+            return Explanation(found[1], found[3] or "", "; "), {"invalid_key": str(ast.literal_eval(found[2]))}
+        except (ValueError, SyntaxError):
+            return Explanation(text), {}
+    if code == "file":
+        return decode_message(text), {"reason": text.partition(": ")[2]}
+    if code == "not_allowed":
+        return decode_message(text), {"is_removed": "was removed from the cluster" in text}
+    return decode_message(text), {}
+
+
+def decode_health_reason(text: str) -> tuple[Explanation, str, list[str]]:
+    """Return the explanation of a released node's health reason, its kind, and the short ids of its nodes."""
+    explanation = decode_message(text)
+    nodes = re.findall(r"\b[0-9a-f]{12}\b", explanation.problem)
+    if re.match(r"the storage of \S+ has failed: ", text):
+        return explanation, "storage_failed", nodes[:1]
+    return explanation, "unreachable" if "check the network" in explanation.advice else "", nodes
+
+
+def decode_vault_summary(text: str) -> str:
+    """Return the `VaultCover.summary` that a released leader's `VaultCover.text` contains."""
+    return text.partition("; ")[0].removeprefix("yes, ").removeprefix("no: ")
+
+
+def decode_removal_refusal(text: str) -> str:
+    """Return "majority" if a released node refuses to remove a member for that reason, and otherwise ""."""
+    return "majority" if "the cluster would lose its majority" in text else ""
+
+
+def without_subject(text: str, subject: str) -> str:
+    """Return a peer's or a folder's error without the address or path that it begins with."""
+    return text.removeprefix(subject)
+
+
+def names_privacy_setting(text: str) -> bool:
+    """Return whether an error that another process has reported names one of the privacy settings of macOS."""
+    return LOCAL_NETWORK in text or DISK_ACCESS in text
+
+
+# -- the error output of a child process
+
+
+def child_error(line: str) -> str:
+    """Return the message in the last line that a failed `dfs-core` process has printed."""
+    return line.removeprefix("dfs-core: ")
+
+
+def says_port_in_use(message: str) -> bool:
+    """Return whether the `child_error` of a node says that it could not listen on its port."""
+    return PORT_IN_USE in message
+
+
+# -- the event log
+
+LOST_LINK = "lost the link to "
+
+
+class LoggedEvent(NamedTuple):
+    """The meaning of a line of the event log. One of its fields is set."""
+
+    is_back: bool  # a node has connected
+    lost: str  # the node to which the link was lost
+    state: str  # the cluster's new health state
+
+
+def decode_event(text: str) -> LoggedEvent | None:
+    """Return the meaning of a line of the event log, or None if it is about neither a link nor the health."""
+    found = re.match(rf"(connected to )|{LOST_LINK}([^:]+)|the cluster is ([A-Z]+)", text)
+    return LoggedEvent(bool(found[1]), found[2] or "", found[3] or "") if found else None
+
+
+# -- why a node refuses a link
+
+GOODBYE = "it said goodbye: "  # in the error of a link, this precedes the reason that the other side has sent
+REFUSED = "refused: "  # the prefix of every lasting refusal
+WAS_REMOVED = "it was removed from the cluster"
+REMOVED = f"{REFUSED}{WAS_REMOVED}, and its id never returns; 'dfs-core join' into an empty folder"
+COPIED = "Its folder was copied or put back from a backup, and must not be used again"
+GIVEN_UP = "a forced recovery went on without it"
+STILL_MEMBER = "It is still a member of generation"  # followed by the number and the id of that generation
+TWICE = "was begun twice, by two forced recoveries. Decide which one goes on, and join the other's machines anew"
+ORIGINAL_RUNS = "another process is still running as the same node"
+# These two refusals are temporary, and therefore lack the prefix REFUSED.
+WAIT = "an earlier process of the same node may still be running; this one is accepted as soon as that one is gone"
+STOPPED = "this node is stopped"  # `recovery force-quorum` is using the node's identity
+
+
+class Refusal(NamedTuple):
+    """What the error of a link says about a refusal. All fields are false if it contains none."""
+
+    reason: str  # of a lasting refusal, without the prefix REFUSED
+    by_peer: bool  # the other side refuses this node, lastingly or with WAIT
+    is_removed: bool
+    is_permanent: bool  # the node was removed, or its data directory is a copy; a ban expires
+    is_duplicate: bool  # another process may be running as the same node
+    is_given_up: bool  # a forced recovery has left the node out
+    is_split: bool  # two forced recoveries have begun the same generation of the log
+    is_expected: bool  # a normal step of a forced recovery or a restart
+    generation: int  # of the log that has continued without the node, or 0
+    rejoin: tuple[int, bytes] | None  # the number and id of the generation of which the node is still a member
+    destroyed: str  # the node that the advice names for `recovery force-quorum --destroyed`
+
+    @property
+    def summary(self) -> str:
+        """The `reason` without the remarks that follow it."""
+        return self.reason.partition(";")[0]
+
+
+def decode_refusal(text: str) -> Refusal:
+    """Return the refusal in `text`: the error of a link, or a reason as it is sent or recorded in a data directory."""
+    reason = text.partition(REFUSED)[2]
+    generation = re.search(rf"{GIVEN_UP} as generation (\d{{1,9}})", text)
+    member = re.search(rf"{STILL_MEMBER} (\d{{1,9}}) \(([0-9a-f]{{32}})\)", text)
+    is_removed = f"{REFUSED}{reason}".startswith(REMOVED)
+    return Refusal(
+        reason=reason,
+        by_peer=text.partition(GOODBYE)[2].startswith((REFUSED, WAIT)),
+        is_removed=is_removed,
+        is_permanent=is_removed or COPIED in reason,
+        is_duplicate=WAIT in text or ORIGINAL_RUNS in text,
+        is_given_up=GIVEN_UP in text,
+        is_split=TWICE in text,
+        is_expected=any(phrase in text for phrase in (STILL_MEMBER, STOPPED, WAIT)),
+        generation=int(generation[1]) if generation else 0,
+        rejoin=(int(member[1]), bytes.fromhex(member[2])) if member else None,
+        destroyed=decode_message(text).advice.partition("--destroyed ")[2].partition("'")[0],
+    )
+
+
+def reworded(text: str, *, advised: bool = True) -> str:
+    """Return the error of a link, or the reason for a refusal, as users should read it.
+
+    REMOVED and COPIED are sent unchanged, although they advise to discard the data directory.
+    """
+    if text == f"{GOODBYE}the node is stopping":
+        return "it is stopping"
+    removed = with_advice(WAS_REMOVED, REJOIN_HERE(option="") if advised else "")
+    copied = "Its data directory was copied or restored from a backup"
+    return text.replace(REMOVED.removeprefix(REFUSED), removed).replace(COPIED, copied)
