@@ -19,7 +19,7 @@ _MOVED = {
     "dfs_core.client.sync": "dfs_core.client.blocking_client",
     "dfs_core.client.writing": "dfs_core.client.local_writer",
     "dfs_core.client.names": "dfs_core.client.filename_key_mapping",
-    "dfs_core.client.folders.replace": "dfs_core.client.folders.safe_replace",
+    "dfs_core.client.folders.replace": "dfs_core.client.folders.execute.safe_replace",
     "dfs_core.client.folders.folder_transfer": "dfs_core.client.operations.folder_transfer",
     "dfs_core.client.folders.restore": "dfs_core.client.operations.restore",
     "dfs_core.encoding.upkeep_messages": "dfs_core.encoding.admin_messages",

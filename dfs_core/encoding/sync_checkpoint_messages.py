@@ -1,4 +1,4 @@
-"""The request with which a sync finds out whether its node was rolled back (`client/folders/sync_checkpoint.py`)."""
+"""The request with which a sync finds out whether its node was rolled back (see `sync_checkpoint`)."""
 
 from __future__ import annotations
 

@@ -28,7 +28,7 @@ from dfs_tui.widgets.shell_commands import path_and_key
 if TYPE_CHECKING:
     from dfs_core.client import Client, Found, Problem
     from dfs_core.client.folders.check import Mismatch
-    from dfs_core.client.folders.plan import Step
+    from dfs_core.client.folders.plan.steps import Step
     from dfs_core.client.folders.sync import Synchroniser, Unconfirmed
     from dfs_core.client.folders.sync_pass_state import SyncOutcome
     from dfs_tui.app.event_bridge import Bridge
@@ -261,7 +261,7 @@ def _synchroniser(
     confirmed: int = 0,
 ) -> Synchroniser:
     from dfs_core.client.folders.comparison_policy import Direction, sync_policy
-    from dfs_core.client.folders.plan import SyncOptions
+    from dfs_core.client.folders.plan.steps import SyncOptions
     from dfs_core.client.folders.sync import Synchroniser
 
     options = SyncOptions(

@@ -49,6 +49,6 @@ def _direct_calls(path: Path) -> set[str]:
 
 
 def test_no_module_of_folder_transfers_calls_the_disk_directly():
-    paths = [path for path in (CLIENT / "folders").glob("*.py") if path.name not in STATE_MODULES]
+    paths = [path for path in (CLIENT / "folders").rglob("*.py") if path.name not in STATE_MODULES]
     paths += [CLIENT / f"{name}.py" for name in MODULES.split()]
     assert {(str(path.relative_to(CLIENT)), name) for path in paths for name in _direct_calls(path)} == ALLOWED

@@ -139,7 +139,7 @@ async def retrieve_folder(
         use_batches = release_of(await with_reconnect(client.node_version)) >= BATCHING_RELEASE
         recording: contextlib.AbstractAsyncContextManager[RetrieveWatcher] = contextlib.nullcontext(watcher)
         if leave_base and prefix and at is None:
-            from dfs_core.client.folders.transfer_base import recording_base  # other calls need no SQLite
+            from dfs_core.client.folders.record.transfer_base import recording_base  # other calls need no SQLite
 
             recording = recording_base(client, watcher, [folder], prefix, skips_unread=if_exists is IfExists.SKIP)
         async with recording as recorder:

@@ -26,8 +26,8 @@ from dfs_core.client.client import Client
 from dfs_core.client.excludes import is_ignore_file
 from dfs_core.client.filename_key_mapping import folder_key, folders_above
 from dfs_core.client.folders.changing_files import ChangingFiles
-from dfs_core.client.folders.content_index import rename_signature
-from dfs_core.client.folders.plan import Step, SyncAction
+from dfs_core.client.folders.plan.content_index import rename_signature
+from dfs_core.client.folders.plan.steps import Step, SyncAction
 from dfs_core.client.folders.sync_pass_state import SyncRun
 from dfs_core.client.folders.transfer_queue import Batch, TransferQueue, transfer_size
 from dfs_core.client.folders.tree_diff import is_at_or_below

@@ -224,7 +224,9 @@ def leaving_base(
     """Return a context with a stand-in for `watcher` that leaves a sync base for each of the uploaded `directories`."""
     if not directories:
         return contextlib.nullcontext(watcher)
-    from dfs_core.client.folders.transfer_base import recording_base  # imported here, since other calls need no SQLite
+    from dfs_core.client.folders.record.transfer_base import (
+        recording_base,  # imported here, since other calls need no SQLite
+    )
 
     return recording_base(client, watcher, directories)
 

@@ -28,37 +28,41 @@ from dfs_core.client.filename_key_mapping import folder_key, folders_above, is_f
 from dfs_core.client.folders.batch_listing_and_hashing import BATCHING_RELEASE, release_of
 from dfs_core.client.folders.change_detection import UNKNOWN_NS
 from dfs_core.client.folders.comparison_policy import Direction
-from dfs_core.client.folders.comparison_scope import ComparisonScope
-from dfs_core.client.folders.confirmed_deletions import confirmed_elsewhere, record_confirmation
-from dfs_core.client.folders.database_units import DatabaseUnits
-from dfs_core.client.folders.delete_guard import DeleteGuard, first_removal_time
-from dfs_core.client.folders.delete_propagation import (
+from dfs_core.client.folders.execute.confirmed_deletions import confirmed_elsewhere, record_confirmation
+from dfs_core.client.folders.execute.database_units import DatabaseUnits
+from dfs_core.client.folders.execute.delete_propagation import (
     delete_files,
     has_surviving_folders,
     remove_empty,
     remove_keys,
     with_returning_folders,
 )
-from dfs_core.client.folders.ignore_file_changes import IgnoreFileChanges
-from dfs_core.client.folders.leftover_files import LeftoverFiles, remove_abandoned_downloads, without_leftover_folders
-from dfs_core.client.folders.mount_guard import check_no_mount
+from dfs_core.client.folders.execute.leftover_files import (
+    LeftoverFiles,
+    remove_abandoned_downloads,
+    without_leftover_folders,
+)
+from dfs_core.client.folders.execute.readonly_dirs import ReadOnlyDirs
+from dfs_core.client.folders.execute.real_names import restore_real_names
+from dfs_core.client.folders.execute.rename import find_on_disk, rename_keys
+from dfs_core.client.folders.execute.renamed_folder_copies import RenamedFolderCopies
+from dfs_core.client.folders.execute.safe_replace import prepare_overwrites, prepare_uploads, resolve_name_clashes
+from dfs_core.client.folders.execute.withheld_links import WithheldLinks
 from dfs_core.client.folders.name_mapping import find_folder, looks_like_substitute
-from dfs_core.client.folders.plan import ComparisonSummary, Step, SyncAction, SyncOptions
-from dfs_core.client.folders.readonly_dirs import ReadOnlyDirs
-from dfs_core.client.folders.real_names import restore_real_names
-from dfs_core.client.folders.rename import find_on_disk, rename_keys
-from dfs_core.client.folders.renamed_folder_copies import RenamedFolderCopies
+from dfs_core.client.folders.observe.mount_guard import check_no_mount
+from dfs_core.client.folders.plan.comparison_scope import ComparisonScope
+from dfs_core.client.folders.plan.delete_guard import DeleteGuard, first_removal_time
+from dfs_core.client.folders.plan.ignore_file_changes import IgnoreFileChanges
+from dfs_core.client.folders.plan.revert_guard import RevertGuard
+from dfs_core.client.folders.plan.steps import ComparisonSummary, Step, SyncAction, SyncOptions
+from dfs_core.client.folders.record.sync_checkpoint import advance_checkpoint, missing_versions, read_checkpoint
 from dfs_core.client.folders.retrieve import folder_of, retrieve_entries
-from dfs_core.client.folders.revert_guard import RevertGuard
-from dfs_core.client.folders.safe_replace import prepare_overwrites, prepare_uploads, resolve_name_clashes
 from dfs_core.client.folders.scheduler import Scheduler
 from dfs_core.client.folders.state_db import StatCache, SyncBase, SyncBaseEntry
 from dfs_core.client.folders.store import FolderUploader, SentFile, UploadCandidate
-from dfs_core.client.folders.sync_checkpoint import advance_checkpoint, missing_versions, read_checkpoint
 from dfs_core.client.folders.sync_pass_state import SyncRun, SyncWatcher
 from dfs_core.client.folders.transfer_queue import Batch, transfer_size
 from dfs_core.client.folders.tree_diff import is_at_or_below
-from dfs_core.client.folders.withheld_links import WithheldLinks
 from dfs_core.client.read_confirmation import unconfirmed_error
 from dfs_core.client.read_scope import confirmed_reads, track_reads
 from dfs_core.client.tree import Found, Problem, Root, identity_of, root_of

@@ -21,11 +21,11 @@ from dfs_core.client.concurrent_work import PER_FILE_ERRORS
 from dfs_core.client.connection import with_reconnect
 from dfs_core.client.filename_key_mapping import file_name, folder_key, key_part
 from dfs_core.client.folders.attribute_merge import merge_modes, mode_to_record
-from dfs_core.client.folders.base_entries import downloaded_entry, read_entry, uploaded_version
 from dfs_core.client.folders.comparison_policy import Direction
-from dfs_core.client.folders.directory_modes import created_directories
 from dfs_core.client.folders.merge_join import Pair
-from dfs_core.client.folders.plan import Planner, SyncOptions
+from dfs_core.client.folders.observe.directory_modes import created_directories
+from dfs_core.client.folders.plan.steps import Planner, SyncOptions
+from dfs_core.client.folders.record.base_entries import downloaded_entry, read_entry, uploaded_version
 from dfs_core.client.folders.retrieve import LocalFiles
 from dfs_core.client.folders.state_db import StatCache, SyncBase, SyncBaseEntry
 from dfs_core.client.tree import Found, Problem, Root, path_below

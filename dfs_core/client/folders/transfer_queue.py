@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from itertools import chain
 
 from dfs_core.client.client import Client, connect_again
-from dfs_core.client.folders.plan import Step, SyncAction
+from dfs_core.client.folders.plan.steps import Step, SyncAction
 from dfs_core.client.folders.sync_pass_state import SyncRun
 from dfs_core.limits import MIB
 

@@ -16,8 +16,8 @@ from dfs_core.client.client import Client
 from dfs_core.client.connection import with_reconnect
 from dfs_core.client.excludes import Excluded, Rules
 from dfs_core.client.filename_key_mapping import key_part
-from dfs_core.client.folders.mount_guard import check_no_mount
 from dfs_core.client.folders.name_mapping import find_folder
+from dfs_core.client.folders.observe.mount_guard import check_no_mount
 from dfs_core.client.folders.state_db import SyncBase
 from dfs_core.client.sync_service.config import SyncedFolder, check_new, edit_folders, load_folders, now_ms
 from dfs_core.client.sync_service.move import move, moved_to

@@ -28,7 +28,7 @@ from dfs_core.client.excludes import Excluded
 from dfs_core.client.filename_key_mapping import is_folder_key, original_name
 from dfs_core.client.folders.comparison_policy import Direction, sync_policy
 from dfs_core.client.folders.delete_confirmation import DeleteConfirmation
-from dfs_core.client.folders.plan import Step, SyncAction, SyncOptions
+from dfs_core.client.folders.plan.steps import Step, SyncAction, SyncOptions
 from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.folders.sync_loop import SyncLoop
 from dfs_core.client.folders.sync_pass_state import SyncOutcome

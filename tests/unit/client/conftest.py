@@ -9,7 +9,7 @@ import pytest
 import pytest_asyncio
 
 from dfs_core.client import Client
-from dfs_core.client.folders import ignore_file_saves
+from dfs_core.client.folders.plan import ignore_file_saves
 from dfs_core.client.tree import STAT_CACHE_NAME, STATE_DIR
 from dfs_core.encoding.control_messages import FileFollows, SmallFile
 from dfs_core.transport.fd_passing import PassedFiles

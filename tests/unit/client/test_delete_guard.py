@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from dfs_core.client.folders import delete_guard as guarding
 from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.delete_confirmation import DeleteConfirmation
+from dfs_core.client.folders.plan import delete_guard as guarding
 from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.disk.mounts import Mount
 from dfs_core.errors import Unconfirmed

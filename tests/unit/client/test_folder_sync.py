@@ -22,13 +22,13 @@ from hypothesis import strategies as st
 from dfs_core.client import Client, FileUnusable, KeyNotFound, NoMajority, local_writer, paged_listing, tree, upload
 from dfs_core.client import confined_disk as disk
 from dfs_core.client.filename_key_mapping import FOLDER_PART
-from dfs_core.client.folders import delete_guard as guarding
-from dfs_core.client.folders import delete_propagation as remove
 from dfs_core.client.folders import state_db as records
 from dfs_core.client.folders import store, sync
 from dfs_core.client.folders.comparison_policy import Direction, sync_policy
-from dfs_core.client.folders.plan import Planner, SyncOptions
-from dfs_core.client.folders.readonly_dirs import ReadOnlyDirs
+from dfs_core.client.folders.execute import delete_propagation as remove
+from dfs_core.client.folders.execute.readonly_dirs import ReadOnlyDirs
+from dfs_core.client.folders.plan import delete_guard as guarding
+from dfs_core.client.folders.plan.steps import Planner, SyncOptions
 from dfs_core.client.folders.state_db import StatCache, SyncBase, SyncBaseEntry
 from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.folders.sync_pass_state import SyncRun

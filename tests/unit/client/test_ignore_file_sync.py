@@ -6,9 +6,9 @@ import shutil
 
 import pytest
 
-from dfs_core.client.folders import ignore_file_changes, ignore_file_saves
 from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.delete_confirmation import DeleteConfirmation
+from dfs_core.client.folders.plan import ignore_file_changes, ignore_file_saves
 from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.local_writer import PartialFile, partial_name
 from dfs_core.errors import Unconfirmed

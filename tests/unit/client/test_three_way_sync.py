@@ -11,9 +11,9 @@ from unittest.mock import patch
 import pytest
 
 from dfs_core.client import Client, retrieve_folder
-from dfs_core.client.folders import sync_checkpoint, transfer_base
 from dfs_core.client.folders.delete_confirmation import DeleteConfirmation
 from dfs_core.client.folders.file_list_upload import store_named
+from dfs_core.client.folders.record import sync_checkpoint, transfer_base
 from dfs_core.client.folders.state_db import SyncBase
 from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.sync_service.status_text import details

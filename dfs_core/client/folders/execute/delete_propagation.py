@@ -18,9 +18,9 @@ from dfs_core.client import confined_disk as disk
 from dfs_core.client.atomic_file_swap import seems_unchanged
 from dfs_core.client.concurrent_work import PER_FILE_ERRORS, as_async, run_concurrently
 from dfs_core.client.filename_key_mapping import file_name, folder_key, folders_above, is_folder_key, key_part
-from dfs_core.client.folders.directory_modes import needs_step
-from dfs_core.client.folders.plan import Step, SyncAction
-from dfs_core.client.folders.safe_replace import conflict_name, is_dispensable, is_unchanged, restat
+from dfs_core.client.folders.execute.safe_replace import conflict_name, is_dispensable, is_unchanged, restat
+from dfs_core.client.folders.observe.directory_modes import needs_step
+from dfs_core.client.folders.plan.steps import Step, SyncAction
 from dfs_core.client.folders.state_db import SyncBaseEntry
 from dfs_core.client.folders.sync_pass_state import SyncRun
 from dfs_core.client.local_writer import BAD_NAME_ERRNOS, is_untouched, random_partial_name, rename_no_replace

@@ -24,12 +24,12 @@ from typing import NamedTuple
 from dfs_core.advice import Explanation
 from dfs_core.client.client import Client
 from dfs_core.client.filename_key_mapping import folders_above, is_below, key_part
-from dfs_core.client.folders.content_index import rename_signature
 from dfs_core.client.folders.delete_confirmation import keys_digest
 from dfs_core.client.folders.merge_join import Pair
-from dfs_core.client.folders.plan import Step, SyncAction, SyncOptions
+from dfs_core.client.folders.observe.tree_overlap import MASS_DELETION_MIN, Overlap
+from dfs_core.client.folders.plan.content_index import rename_signature
+from dfs_core.client.folders.plan.steps import Step, SyncAction, SyncOptions
 from dfs_core.client.folders.state_db import SyncBase
-from dfs_core.client.folders.tree_overlap import MASS_DELETION_MIN, Overlap
 from dfs_core.client.operations.restore import removed_below
 from dfs_core.client.tree import Root, has_files, has_mtime
 from dfs_core.disk.mounts import mounts_of

@@ -15,7 +15,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from dfs_core.client import confined_disk as disk
 from dfs_core.client.filename_key_mapping import folders_above, is_below
-from dfs_core.client.folders.plan import Step, SyncAction
+from dfs_core.client.folders.plan.steps import Step, SyncAction
 from dfs_core.client.folders.sync_pass_state import SyncRun
 from dfs_core.client.operations.folder_transfer import copies_changes, numbers_of_copies
 from dfs_core.errors import InvalidInput, NotEnoughCopies, PeerTooOld, Refused

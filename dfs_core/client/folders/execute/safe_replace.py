@@ -29,9 +29,9 @@ from dfs_core.client.folders.batch_listing_and_hashing import local_hash, stored
 from dfs_core.client.folders.change_detection import KnownFile, attributes_match
 from dfs_core.client.folders.comparison_policy import SymlinkPolicy
 from dfs_core.client.folders.content_comparison import recorded_hash
-from dfs_core.client.folders.leftover_files import move_leftover_aside
+from dfs_core.client.folders.execute.leftover_files import move_leftover_aside
 from dfs_core.client.folders.merge_join import Pair
-from dfs_core.client.folders.plan import Step, SyncAction
+from dfs_core.client.folders.plan.steps import Step, SyncAction
 from dfs_core.client.folders.state_db import SyncBaseEntry
 from dfs_core.client.folders.sync_pass_state import SyncRun
 from dfs_core.client.local_writer import numbered, rename_no_replace, set_metadata, substitute_name, where_supported

@@ -18,24 +18,27 @@ import asyncio
 from collections.abc import Callable, Collection, Iterable, Sequence
 from functools import cache, partial
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from dfs_core.client import confined_disk as disk
 from dfs_core.client.connection import with_reconnect
 from dfs_core.client.excludes import IGNORE_NAME, changes_rules, is_kept_copy
 from dfs_core.client.filename_key_mapping import file_name, folders_above, is_below, is_folder_key, key_part
 from dfs_core.client.folders.comparison_policy import Direction, SymlinkPolicy
-from dfs_core.client.folders.ignore_file_saves import IgnoreFileSaves
 from dfs_core.client.folders.linked_files import LinkedFiles
 from dfs_core.client.folders.name_mapping import looks_like_substitute
-from dfs_core.client.folders.plan import Step, SyncAction
+from dfs_core.client.folders.observe.tree_overlap import MASS_DELETION_MIN
+from dfs_core.client.folders.plan.ignore_file_saves import IgnoreFileSaves
+from dfs_core.client.folders.plan.steps import Step, SyncAction
 from dfs_core.client.folders.state_db import SyncBase
-from dfs_core.client.folders.sync_pass_state import SyncRun
 from dfs_core.client.folders.tree_diff import is_at_or_below
-from dfs_core.client.folders.tree_overlap import MASS_DELETION_MIN
 from dfs_core.client.local_writer import substitute_name
 from dfs_core.client.sqlite_files import JOURNALS, database_key
 from dfs_core.client.tree import Problem
 from dfs_core.model.ids import normal_forms
+
+if TYPE_CHECKING:
+    from dfs_core.client.folders.sync_pass_state import SyncRun
 
 _KEYS_MAX = 1000  # with more keys, comparing everything is faster
 _WAITS_MAX = 2  # how often one pass waits for ignore files that are being saved

@@ -21,8 +21,8 @@ from dfs_core.client.filename_key_mapping import folder_key, is_folder_key
 from dfs_core.client.folders.attribute_merge import with_mode
 from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.content_comparison import Compared
+from dfs_core.client.folders.observe.tree_overlap import Overlap
 from dfs_core.client.folders.state_db import SyncBase, SyncBaseEntry
-from dfs_core.client.folders.tree_overlap import Overlap
 from dfs_core.client.tree import FOLDER_MODE, Found, needs_entry
 
 _USUAL = stat.S_IFDIR | FOLDER_MODE

@@ -34,10 +34,10 @@ from dfs_core.client.folders.change_detection import UNKNOWN_NS
 from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.content_comparison import Contents, recorded_hash
 from dfs_core.client.folders.directory_maker import DirectoryMaker
-from dfs_core.client.folders.journal_owners import has_foreign_journal
+from dfs_core.client.folders.execute.safe_replace import is_unchanged, make_conflict_copy, restat
 from dfs_core.client.folders.merge_join import Pair
-from dfs_core.client.folders.plan import Step, SyncAction, decide
-from dfs_core.client.folders.safe_replace import is_unchanged, make_conflict_copy, restat
+from dfs_core.client.folders.observe.journal_owners import has_foreign_journal
+from dfs_core.client.folders.plan.steps import Step, SyncAction, decide
 from dfs_core.client.folders.state_db import SyncBaseEntry
 from dfs_core.client.folders.sync_pass_state import SyncRun
 from dfs_core.client.folders.tree_diff import IgnoredKeys

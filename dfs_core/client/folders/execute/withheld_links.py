@@ -18,8 +18,8 @@ from dfs_core.client import confined_disk as disk
 from dfs_core.client.concurrent_work import PER_FILE_ERRORS, as_async, run_concurrently
 from dfs_core.client.download import is_symlink_target, may_lead_outside
 from dfs_core.client.filename_key_mapping import file_name, folders_above, is_below
-from dfs_core.client.folders.delete_propagation import unlink_unchanged
-from dfs_core.client.folders.plan import Step, SyncAction
+from dfs_core.client.folders.execute.delete_propagation import unlink_unchanged
+from dfs_core.client.folders.plan.steps import Step, SyncAction
 from dfs_core.client.folders.retrieve import stored_link_text
 from dfs_core.client.folders.sync_pass_state import SyncRun
 from dfs_core.client.local_writer import random_partial_name

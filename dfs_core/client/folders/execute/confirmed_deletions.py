@@ -17,7 +17,7 @@ from blake3 import blake3
 from dfs_core.client.client import Client
 from dfs_core.client.concurrent_work import PER_FILE_ERRORS
 from dfs_core.client.connection import with_reconnect
-from dfs_core.client.folders.plan import Step, SyncAction
+from dfs_core.client.folders.plan.steps import Step, SyncAction
 from dfs_core.errors import NotEnoughCopies
 from dfs_core.model.ids import UPLOADS
 

@@ -18,6 +18,7 @@ import contextlib
 import re
 import time
 from collections.abc import Collection, Sequence
+from typing import TYPE_CHECKING
 
 from dfs_core.client.concurrent_work import as_async, run_concurrently
 from dfs_core.client.excludes import is_ignore_file
@@ -25,13 +26,15 @@ from dfs_core.client.filename_key_mapping import folders_above
 from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.content_comparison import hash_files
 from dfs_core.client.folders.delete_confirmation import keys_digest
-from dfs_core.client.folders.ignore_file_changes import drops_rules, excluded_in_cluster
-from dfs_core.client.folders.plan import Step, SyncAction
-from dfs_core.client.folders.sync_pass_state import SyncRun
+from dfs_core.client.folders.plan.ignore_file_changes import drops_rules, excluded_in_cluster
+from dfs_core.client.folders.plan.steps import Step, SyncAction
 from dfs_core.client.folders.tree_diff import is_at_or_below
 from dfs_core.errors import KeyNotFound, Unconfirmed
 from dfs_core.limits import METADATA_OPS_IN_FLIGHT
 from dfs_core.util.format import counted, shell_line
+
+if TYPE_CHECKING:
+    from dfs_core.client.folders.sync_pass_state import SyncRun
 
 MANY_FILES = 10
 _FEW_FILES = 3  # this many count as many if they are most of the folder

@@ -12,15 +12,17 @@ import stat
 import time
 from collections import Counter
 from collections.abc import Collection, Sequence
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from dfs_core.client import confined_disk as disk
 from dfs_core.client.excludes import is_ignore_file, is_kept_copy
 from dfs_core.client.filename_key_mapping import folders_above
-from dfs_core.client.folders.plan import Step, SyncAction
-from dfs_core.client.folders.sync_pass_state import SyncRun
+from dfs_core.client.folders.plan.steps import Step, SyncAction
 from dfs_core.client.folders.tree_diff import is_at_or_below
 from dfs_core.client.symlink_following import open_followed
+
+if TYPE_CHECKING:
+    from dfs_core.client.folders.sync_pass_state import SyncRun
 
 REST_S = 1.0
 EMPTY_REST_S = 5.0  # for an ignore file that is empty or missing

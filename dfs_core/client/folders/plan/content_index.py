@@ -5,11 +5,14 @@ from __future__ import annotations
 import stat
 from collections import defaultdict, deque
 from collections.abc import Iterator, Sequence
+from typing import TYPE_CHECKING
 
 from dfs_core.client.folders.content_comparison import hash_files, recorded_hash, with_hashes
-from dfs_core.client.folders.plan import Step
-from dfs_core.client.folders.sync_pass_state import SyncRun
+from dfs_core.client.folders.plan.steps import Step
 from dfs_core.client.tree import TIME_STEP_MAX_NS
+
+if TYPE_CHECKING:
+    from dfs_core.client.folders.sync_pass_state import SyncRun
 
 Hashed = list[tuple[Step, str]]
 

@@ -30,14 +30,15 @@ from dfs_core.client.filename_key_mapping import (
     is_folder_key,
 )
 from dfs_core.client.folders.attribute_merge import outdated_sides, with_usual_mode
-from dfs_core.client.folders.base_correction import BaseCorrector, normalize_key
 from dfs_core.client.folders.comparison_policy import SYNC, Direction, FolderPolicy, ReadPolicy, SymlinkPolicy
 from dfs_core.client.folders.content_comparison import ContentComparer, Contents, with_hashes
 from dfs_core.client.folders.delete_confirmation import DeleteConfirmation
-from dfs_core.client.folders.directory_modes import DirectoryModes, needs_step
 from dfs_core.client.folders.linked_files import SeenLinks
 from dfs_core.client.folders.merge_join import Pair, unreadable_below
 from dfs_core.client.folders.name_mapping import may_differ, substitutes_for
+from dfs_core.client.folders.observe.base_correction import BaseCorrector, normalize_key
+from dfs_core.client.folders.observe.directory_modes import DirectoryModes, needs_step
+from dfs_core.client.folders.observe.tree_overlap import Overlap
 from dfs_core.client.folders.state_db import (
     EXCLUDED_NS,
     NEVER_SHARED_NS,
@@ -48,7 +49,6 @@ from dfs_core.client.folders.state_db import (
     SyncBaseEntry,
 )
 from dfs_core.client.folders.tree_diff import IgnoredKeys, TreeDiff, is_at_or_below, merge_remapped
-from dfs_core.client.folders.tree_overlap import Overlap
 from dfs_core.client.paged_listing import PageRetry
 from dfs_core.client.tree import PackedStat, Problem, Root, Walked
 from dfs_core.disk.mounts import devices_without_ctime, devices_without_modes

@@ -21,6 +21,7 @@ import os
 import stat
 from collections.abc import Collection, Sequence
 from functools import cache, partial
+from typing import TYPE_CHECKING
 
 from blake3 import blake3
 
@@ -28,9 +29,8 @@ from dfs_core.client import confined_disk as disk
 from dfs_core.client.connection import with_reconnect
 from dfs_core.client.excludes import IGNORE_BYTES_MAX, KEPT_PREFIX, Rules, is_ignore_file
 from dfs_core.client.filename_key_mapping import folder_key, folders_above, is_below, is_folder_key
-from dfs_core.client.folders.plan import Step, SyncAction
+from dfs_core.client.folders.plan.steps import Step, SyncAction
 from dfs_core.client.folders.state_db import SyncBase
-from dfs_core.client.folders.sync_pass_state import SyncRun
 from dfs_core.client.folders.tree_diff import IgnoredKeys, is_at_or_below
 from dfs_core.client.ignore_file_syntax import parse_ignore_file
 from dfs_core.client.symlink_following import open_followed
@@ -38,6 +38,9 @@ from dfs_core.client.tree import FOLDER_MODE, Found, Problem, Walked
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import FileUnusable, KeyNotFound, Refused
 from dfs_core.util.typed_text import TypingMistake
+
+if TYPE_CHECKING:
+    from dfs_core.client.folders.sync_pass_state import SyncRun
 
 _DELETED = "dfs-deleted:"  # stored, followed by the name of an ignore file; the value is the version that was deleted
 _RESTORED = "dfs-restored:"  # the same, for the version that a restore from a backup replaced or deleted

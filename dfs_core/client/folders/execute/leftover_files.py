@@ -24,8 +24,8 @@ from dfs_core.client.connection import with_reconnect
 from dfs_core.client.excludes import IGNORE_BYTES_MAX, is_ignore_file, is_kept_copy
 from dfs_core.client.filename_key_mapping import folder_key, folders_above, is_below, is_folder_key
 from dfs_core.client.folders.comparison_policy import Direction
-from dfs_core.client.folders.ignore_file_changes import write_kept_copy
-from dfs_core.client.folders.plan import Step, SyncAction
+from dfs_core.client.folders.plan.ignore_file_changes import write_kept_copy
+from dfs_core.client.folders.plan.steps import Step, SyncAction
 from dfs_core.client.folders.sync_pass_state import SyncRun
 from dfs_core.client.folders.tree_diff import IgnoredKeys
 from dfs_core.client.local_writer import numbered, partial_prefix, remove_unused_partial, rename_no_replace

@@ -18,10 +18,10 @@ from dfs_core.client import confined_disk as disk
 from dfs_core.client.client import Client
 from dfs_core.client.connection import with_reconnect
 from dfs_core.client.filename_key_mapping import FOLDER_PART, file_name, is_folder_key, key_part
-from dfs_core.client.folders.base_entries import downloaded_entry, read_entry, uploaded_version
-from dfs_core.client.folders.directory_modes import created_directories
+from dfs_core.client.folders.observe.directory_modes import created_directories
+from dfs_core.client.folders.record.base_entries import downloaded_entry, read_entry, uploaded_version
+from dfs_core.client.folders.record.sync_checkpoint import advance_checkpoint
 from dfs_core.client.folders.state_db import SyncBase, SyncBaseEntry, delete_unused_bases
-from dfs_core.client.folders.sync_checkpoint import advance_checkpoint
 from dfs_core.client.tree import Found, Problem
 from dfs_core.encoding.control_messages import FileStored, KeyEntry
 from dfs_core.errors import FileThere

@@ -23,10 +23,10 @@ from dfs_core.client.concurrent_work import PER_FILE_ERRORS, as_async, run_concu
 from dfs_core.client.filename_key_mapping import folders_above, is_folder_key, key_part
 from dfs_core.client.folders.attribute_merge import outdated_sides
 from dfs_core.client.folders.change_detection import UNKNOWN_NS, KnownFile, attributes_match
-from dfs_core.client.folders.content_index import ContentIndex, hash_lookalikes
+from dfs_core.client.folders.execute.renamed_folder_copies import RenamedFolderCopies
 from dfs_core.client.folders.merge_join import Pair
-from dfs_core.client.folders.plan import Step, SyncAction
-from dfs_core.client.folders.renamed_folder_copies import RenamedFolderCopies
+from dfs_core.client.folders.plan.content_index import ContentIndex, hash_lookalikes
+from dfs_core.client.folders.plan.steps import Step, SyncAction
 from dfs_core.client.folders.state_db import SyncBaseEntry
 from dfs_core.client.folders.sync_pass_state import SyncRun
 from dfs_core.client.folders.tree_diff import is_at_or_below

@@ -16,8 +16,8 @@ from dfs_core.client import confined_disk as disk
 from dfs_core.client.connection import with_reconnect
 from dfs_core.client.filename_key_mapping import file_name, folders_above
 from dfs_core.client.folders.comparison_policy import Direction
-from dfs_core.client.folders.leftover_files import move_leftover_aside
-from dfs_core.client.folders.plan import Step, SyncAction
+from dfs_core.client.folders.execute.leftover_files import move_leftover_aside
+from dfs_core.client.folders.plan.steps import Step, SyncAction
 from dfs_core.client.folders.sync_pass_state import SyncRun
 from dfs_core.client.local_writer import SupportedNames, rename_no_replace, substitute_name
 from dfs_core.client.sqlite_files import require_replaceable
