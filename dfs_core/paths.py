@@ -231,12 +231,17 @@ def uses_operator() -> bool:
     return _is_operator() and default_node() is None and not _has_local_cluster()
 
 
+def uses_local_cluster() -> bool:
+    """Return whether commands without options use a local cluster that exists."""
+    return default_node() is None and _has_local_cluster()
+
+
 def local_cluster_warning() -> str:
     """Return a warning if commands that name no node use the local cluster although this user is an operator, or "".
 
     Scripts rely on that choice. But the user may have created the local cluster only to try dfs, and forgotten it.
     """
-    if not (_is_operator() and default_node() is None and _has_local_cluster()):
+    if not (_is_operator() and uses_local_cluster()):
         return ""
     return (
         "this uses the local cluster. For the cluster that you have joined, add --operator-dir"

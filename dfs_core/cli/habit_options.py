@@ -25,7 +25,7 @@ _BY_COMMAND = {
     "retrieve": _COPY | _KEEP_EXISTING,
     "share": {"--expires-in": "--for", "--expire": "--for"},
     "sync": dict.fromkeys(("-r", "--recursive", "-v", "--verbose", "-p", "-t"), "")
-    | {"-a": "--links keep", "-l": "--links keep", "-c": "--checksum"},
+    | {"-a": "--links keep", "-l": "--links keep", "-c": "--checksum", "-n": "--dry-run", "-z": ""},
 }
 _BY_PROGRAM = {"df": {"-h": ""}, "rsync": {"-n": "--dry-run", "-h": "", "-z": "", "-t": ""}}
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from itertools import islice
 from pathlib import Path
 
@@ -16,6 +16,7 @@ import click
 from dfs_core.cli.command_hints import is_marked_remote, plain_key, with_commands
 from dfs_core.cli.habit_copies import copy_readings, rsync_folders
 from dfs_core.cli.habit_options import WITH_VALUE, own_words
+from dfs_core.paths import uses_local_cluster
 from dfs_core.util.format import shell_line
 
 SYNONYMS = {  # a command of another program → the command of dfs that takes the same arguments
@@ -53,15 +54,12 @@ SYNONYMS = {  # a command of another program → the command of dfs that takes t
     "pull": "get",
     "push": "put",
     "replicas": "copies",
-    "restart": "service restart",
     "run": "node",
     "save": "store",
     "scp": "cp",
     "search": "find",
     "show": "cat",
     "size": "du -s",
-    "start": "node",
-    "stop": "local down",
     "undelete": "restore",
     "unlink": "rm",
     "up": "local up",
@@ -71,11 +69,25 @@ SYNONYMS = {  # a command of another program → the command of dfs that takes t
 }
 _WITHOUT_ARGUMENTS = {  # commands whose meaning depends on whether they have an argument → without one, with one
     "df": ("layout", "du -s"),
-    "log": ("service status", "history"),
-    "logs": ("service status", "history"),
+    "log": ("", "history"),
+    "logs": ("", "history"),
     "trash": ("ls --deleted", "rm"),
     "undo": ("ls --deleted", "restore"),
 }
+_SUBCOMMANDS = {  # words after a command of another program, which the command of dfs does without
+    "config": ("list", "ls", "show", "view", "dump", "get", "set"),
+    "nodes": ("list", "ls"),
+    "replicas": ("list", "ls", "get", "set"),
+    "trash": ("list", "ls"),
+    "vault": ("add", "create"),
+}
+_LIFE_CYCLE = {  # → the commands for the local cluster, and those for a machine's own node
+    "start": (("local up",), ("node",)),
+    "stop": (("local down",), ("service --help",)),
+    "restart": (("local down", "local up"), ("service restart",)),
+}
+_RECURSIVE = ("rm", "restore", "get", "retrieve", "cp", "mv")  # commands that need -r for a stored folder
+_FILES_ONLY = ("cat", "history", "share")
 _FILTERS = ("head", "tail", "less", "more", "wc")  # programs that read a file from a pipe
 _CHECKSUMS = ("md5sum", "sha1sum", "sha256sum", "sha512sum", "b3sum")
 _ASKING = re.compile("-[rRfv]*[iI][rRfv]*")  # options with which rm(1) asks first
@@ -99,6 +111,23 @@ class _NoEquivalent(Exception):
     """The command that would be suggested lacks one of the user's options, and might do harm without it."""
 
 
+class _OtherArguments(Exception):
+    """The command that would be suggested, which is the message, does not take the user's arguments."""
+
+
+def _is_complete(command: click.Command, values: Mapping[str, object]) -> bool:
+    """Return whether the parsed `values` include all that `command` requires, and only choices that it offers."""
+    if isinstance(command, click.Group):
+        return command.invoke_without_command
+    for param in command.params:
+        value = values.get(param.name or "")
+        if param.required and not (isinstance(value, str | list | tuple) and value):
+            return False
+        if isinstance(param.type, click.Choice) and isinstance(value, str) and value not in param.type.choices:
+            return False
+    return True
+
+
 class _Line:
     """A command line, split into its command, arguments, options that select the node, and other options."""
 
@@ -116,17 +145,25 @@ class _Line:
             found = [word, *islice(rest, word in WITH_VALUE)]
             self.rest += found
             (self.options if is_option else self.arguments).extend(found)
+        if self.arguments and self.arguments[0] in _SUBCOMMANDS.get(self.name, ()):
+            self.rest.remove(self.arguments.pop(0))
 
     def command(self, name: str, *words: str) -> str:
-        """Return a command with the options that select the node. Raises _NoEquivalent if it lacks one in `words`."""
+        """Return a command with the options that select the node.
+
+        Raises _NoEquivalent if it lacks an option in `words`, and _OtherArguments if they do not fit it otherwise.
+        """
         end = words.index("--") if "--" in words else len(words)
         context = self._find([*name.split(), *words])
+        own = [*name.split(), *words][len(context.command_path.split()) - 1 :]
         try:
-            context.command.make_parser(context).parse_args(list(words))
+            values, extra, _ = context.command.make_parser(context).parse_args([*self.node, *own])
         except click.NoSuchOption as error:
             raise _NoEquivalent(f"the closest command, '{context.command_path}', has no {error.option_name}") from None
-        except click.UsageError:  # such as a missing value, which the suggested command reports
-            pass
+        except click.UsageError:  # such as a missing value
+            raise _OtherArguments(context.command_path) from None
+        if values.get("help") is not True and (extra or not _is_complete(context.command, values)):
+            raise _OtherArguments(context.command_path)
         return shell_line(["dfs-core", *name.split(), *words[:end], *self.node, *words[end:]])
 
     def with_options(self, name: str, *words: str) -> str:
@@ -150,6 +187,9 @@ def add_meant_commands(error: Exception, words: Sequence[str], known: Sequence[s
             commands = {"": line.command(line.name, *line.rest)}
     except _NoEquivalent as reason:
         error.add_note(str(reason))
+    except _OtherArguments as closest:
+        if line.name not in known:  # otherwise the error already points to this help
+            with_commands(error, {"see how the closest command is used": f"{closest} --help"})
     else:
         with_commands(error, commands)
 
@@ -161,6 +201,11 @@ def _meant_commands(line: _Line, known: Sequence[str]) -> dict[str, str]:
         raise _NoEquivalent(f"to search the content of files, run {line.name} in a mount; see 'dfs-core mount --help'")
     if line.name in _FOLDER_REMOVALS and keys:
         return {"remove a folder with everything in it": line.with_options("rm", "-r", *keys)}
+    if line.name in ("log", "logs") and (not keys or (line.options and all(map(str.isdigit, keys)))):  # as in '-n 5'
+        return {"read the nodes' log, open the dashboard's Log view": shell_line(["dfs-tui", *line.node])}
+    if line.name in _LIFE_CYCLE:
+        names = _LIFE_CYCLE[line.name][bool(line.node) or not uses_local_cluster()]
+        return {"": " && ".join(line.command(name, *line.rest) for name in names)}
     if line.name == "undo" and not keys:
         return {"list the files that 'dfs-core restore' can bring back": line.with_options("ls --deleted")}
     if line.name == "rm" and keys and any(map(_ASKING.fullmatch, line.options)):
@@ -267,7 +312,23 @@ def _with_own_words(line: _Line, known: Sequence[str]) -> str:
         rest = [*filter(None, map(_unmarked, rest))]  # the top folder needs no argument
     elif name in ("mv", "cp") or (name != line.name and name in ("rm", "mkdir", "stat", "history", "restore", "share")):
         rest = [*map(_unmarked, rest)]
+    if name != line.name and line.arguments and not {"-r", "-R", "--recursive"} & {*rest}:
+        return _for_file_or_folder(line, name, rest)
     return line.command(name, *rest)
+
+
+def _for_file_or_folder(line: _Line, name: str, words: Sequence[str]) -> str:
+    """Return the command `name`, in the form that it needs if the first argument of `line` is a folder."""
+    command, first = line.command(name, *words), line.arguments[0]
+    if name in ("put", "store") and Path(first).is_dir():
+        return line.command(name, "-r", *words)
+    if name in (*_RECURSIVE, *_FILES_ONLY):
+        from dfs_core.cli.habit_lookup import is_stored_folder  # imports the client
+
+        key = plain_key(first).rstrip("/")
+        if is_stored_folder(key, line.node, removed=name == "restore"):
+            return line.command(name, "-r", *words) if name in _RECURSIVE else line.command("ls -l", f"{key}/")
+    return command
 
 
 def _similar_command(line: _Line, known: Sequence[str]) -> str:

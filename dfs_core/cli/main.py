@@ -43,20 +43,18 @@ SECTIONS: dict[str, dict[str, CommandEntry]] = {
         "queue": CommandEntry("commands.queue_uploads", "queue", "List uploads that are queued to be retried."),
         "check": CommandEntry("commands.check_directory", "check", "Compare a local directory with the stored files."),
         "cat": CommandEntry("commands.retrieve", "cat", "Write stored files to standard output."),
-        "ls": CommandEntry("commands.list_keys", "ls", "List keys."),
+        "ls": CommandEntry("commands.list_keys", "ls", "List files."),
         "tree": CommandEntry("commands.list_keys", "tree", "Show a folder as a tree."),
         "du": CommandEntry("commands.du_diff", "du", "Show the largest folders."),
         "diff": CommandEntry("commands.du_diff", "diff", "List what changed in a folder."),
-        "stat": CommandEntry(
-            "commands.keys_and_versions", "stat", "Show the details of a key, or a folder's settings."
-        ),
-        "find": CommandEntry("commands.list_keys", "find", "Find keys that contain a string or match a pattern."),
-        "history": CommandEntry("commands.keys_and_versions", "history", "List the stored versions of a key."),
-        "restore": CommandEntry("commands.keys_and_versions", "restore", "Restore an older version or a removed key."),
-        "rm": CommandEntry("commands.rm_mkdir", "rm", "Remove keys."),
+        "stat": CommandEntry("commands.keys_and_versions", "stat", "Show a file's details, or a folder's settings."),
+        "find": CommandEntry("commands.list_keys", "find", "Find files that contain a string or match a pattern."),
+        "history": CommandEntry("commands.keys_and_versions", "history", "List the stored versions of a file."),
+        "restore": CommandEntry("commands.keys_and_versions", "restore", "Restore an older version or a removed file."),
+        "rm": CommandEntry("commands.rm_mkdir", "rm", "Remove files."),
         "mkdir": CommandEntry("commands.rm_mkdir", "mkdir", "Create an empty folder."),
-        "mv": CommandEntry("commands.mv_cp", "mv", "Rename a key or a folder."),
-        "cp": CommandEntry("commands.mv_cp", "cp", "Copy a key or a folder."),
+        "mv": CommandEntry("commands.mv_cp", "mv", "Rename a file or a folder."),
+        "cp": CommandEntry("commands.mv_cp", "cp", "Copy a file or a folder."),
         "import": CommandEntry("commands.import_s3", "import_command", "Copy the objects of another S3 service."),
         "share": CommandEntry("commands.share", "share", "Print a presigned URL for downloading a file."),
     },
@@ -81,7 +79,7 @@ SECTIONS: dict[str, dict[str, CommandEntry]] = {
         "held": CommandEntry("commands.held_chunks", "held", "Show or free deleted chunks that this vault keeps."),
         "scrub": CommandEntry("commands.maintenance", "scrub", "Check all chunks of a node, or show the progress."),
         "repair": CommandEntry("commands.maintenance", "repair", "Start all pending repairs now."),
-        "verify": CommandEntry("commands.maintenance", "verify", "Check every copy of the given keys."),
+        "verify": CommandEntry("commands.maintenance", "verify", "Check every copy of the given files."),
         "lost": CommandEntry(
             "commands.maintenance", "lost", "List files with lost chunks; restore them or give them up."
         ),
@@ -111,6 +109,25 @@ SECTIONS: dict[str, dict[str, CommandEntry]] = {
 # All commands by name. Tests import this table under earlier releases too, so it keeps its name.
 VERBS: dict[str, CommandEntry] = {name: entry for section in SECTIONS.values() for name, entry in section.items()}
 ALIASES = {"put": "store", "get": "retrieve", "gc": "collect", "umount": "unmount"}
+
+# `--help` has to fit 80x24, so it has these commands in two columns. `help --all` has all of them.
+EVERYDAY = (
+    (("put", "store files or folders"), ("folder", "keep a folder in sync")),
+    (("get", "get files or folders"), ("sync", "sync a folder once")),
+    (("ls", "list files"), ("mount", "browse as a directory")),
+    (("cat", "print a file"), ("share", "make a download link")),
+    (("find", "search by name"), ("status", "show the cluster's state")),
+    (("cp", "copy within the cluster"), ("doctor", "find and explain problems")),
+    (("mv", "move or rename"), ("local", "run a practice cluster")),
+    (("rm", "delete files"), ("init", "create a cluster")),
+    (("history", "list a file's versions"), ("invite", "invite another machine")),
+    (("restore", "undo a change or deletion"), ("join", "join with an invitation")),
+)
+EXAMPLES = (
+    ("dfs-core local up", "start a practice cluster on this machine"),
+    ("dfs-core put -r photos", "store the directory photos"),
+    ("dfs-core get photos/cat.jpg", "get one of its files back"),
+)
 
 
 class LazyCommandGroup(click.Group):
@@ -155,6 +172,18 @@ class LazyCommandGroup(click.Group):
             refuse_paths_in_mounts(ctx, args)
         return super().resolve_command(ctx, args)
 
+    def format_help(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        self.format_usage(ctx, formatter)
+        formatter.write_paragraph()
+        formatter.write_text(self.get_short_help_str(limit=formatter.width * 10))
+        with formatter.section("Examples"):
+            formatter.write_dl(EXAMPLES)
+        with formatter.section("Everyday commands"):
+            for (left, left_text), (right, right_text) in EVERYDAY:
+                formatter.write(f"  {left:<9}{left_text:<29}{right:<8}{right_text}\n")
+        formatter.write_paragraph()
+        formatter.write_text("'dfs-core help --all' lists all commands; 'dfs-core help put' explains one.")
+
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         for title, commands in SECTIONS.items():
             with formatter.section(title):
@@ -166,7 +195,7 @@ class LazyCommandGroup(click.Group):
 @click.group(cls=LazyCommandGroup, context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 110})
 @click.version_option(dfs_core.__version__, prog_name="dfs-core", message="%(prog)s %(version)s")
 def dfs_core_command() -> None:
-    """Store files on several of your own machines, and retrieve them from any of them.
+    """Store files on several of your own machines, and get them from any of them.
 
     Commands use this machine's node ('dfs-core init' or 'join') or, if there is none, the local cluster ('dfs-core
     local up'), or else the cluster that this machine has joined as an operator. --connect, --data-dir and --control

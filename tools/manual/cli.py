@@ -27,7 +27,8 @@ Use this page to look up the [commands](#commands), [options](#options) and [exi
 the rules that all commands share. For everyday tasks, start with the [guide to files](../files.md). For scripts, see
 also the [fields that `--json` prints](json.md).
 
-`dfs-core COMMAND --help` describes one command in full. You can also start the program as `python -m dfs_core`.
+`dfs-core --help` lists the everyday commands, `dfs-core help --all` all of them, and `dfs-core COMMAND --help`
+describes one in full. You can also start the program as `python -m dfs_core`.
 """
 RULES = """
 ## Which node a command uses

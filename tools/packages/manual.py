@@ -13,6 +13,7 @@ from unittest import mock
 import click
 
 from dfs_core import __version__
+from dfs_core.cli.commands.help_version import full_help
 from dfs_core.cli.main import VERBS, dfs_core_command
 from dfs_core.cli.run import MEANINGS
 from dfs_tui.__main__ import options_of
@@ -27,7 +28,7 @@ def pages(date: str) -> dict[str, str]:
         dfs_core_command, info_name="dfs-core", terminal_width=_WIDTH, help_option_names=["-h", "--help"]
     )
     exit_codes = [line for code, meaning in MEANINGS.items() for line in (".TP", f".B {code}", _escaped(meaning))]
-    main = [*_converted(root.get_help(), ".SH"), '.SH "EXIT STATUS"', *exit_codes]
+    main = [*_converted(full_help(root), ".SH"), '.SH "EXIT STATUS"', *exit_codes]
     commands = [f"dfs-core-{name}" for name in VERBS]
     found = {
         "dfs-core": ("Store files on several of your own machines", main, ["dfs-tui", *commands]),

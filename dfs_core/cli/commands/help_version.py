@@ -25,6 +25,13 @@ def _described(context: click.Context, words: tuple[str, ...]) -> click.Context:
     return context
 
 
+def full_help(context: click.Context) -> str:
+    """Return the help of a command with all its options and subcommands, also if its `--help` is shortened."""
+    formatter = context.make_formatter()
+    click.Command.format_help(context.command, context, formatter)
+    return formatter.getvalue().rstrip("\n")
+
+
 def _complete(context: click.Context, param: click.Parameter, typed: str) -> list[CompletionItem[str]]:
     described = _described(context, context.params.get("words") or ())
     return described.command.shell_complete(described, typed)
@@ -32,10 +39,12 @@ def _complete(context: click.Context, param: click.Parameter, typed: str) -> lis
 
 @click.command("help")
 @click.argument("words", metavar="[COMMAND]...", nargs=-1, shell_complete=_complete)
+@click.option("--all", "-a", "everything", is_flag=True, help="List all commands.")
 @click.pass_context
-def help_command(context: click.Context, words: tuple[str, ...]) -> None:
-    """List the commands, or describe COMMAND."""
-    out(_described(context, words).get_help())
+def help_command(context: click.Context, words: tuple[str, ...], everything: bool) -> None:
+    """List the everyday commands, or describe COMMAND."""
+    described = _described(context, words)
+    out(full_help(described) if everything else described.get_help())
 
 
 @click.command()

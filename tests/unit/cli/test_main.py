@@ -13,7 +13,7 @@ import click
 import pytest
 
 import dfs_core
-from dfs_core.cli.main import dfs_core_command
+from dfs_core.cli.main import ALIASES, EVERYDAY, EXAMPLES, VERBS, dfs_core_command
 
 
 def commands(group, *words):
@@ -40,6 +40,17 @@ def test_every_command_and_option_has_a_help_text(run, words, monkeypatch):
             assert param.help and param.help.endswith((".", ")")), f"{param.opts}: {param.help}"
     assert run(*words, "--help").code == 0
     assert words in (("ls",), ("du",)) or run(*words, "-h").code == 0, "for these two, -h is 'human-readable'"
+
+
+def test_the_help_fits_one_screen_and_help_all_has_every_command(run, monkeypatch):
+    monkeypatch.setenv("COLUMNS", "80")
+    lines = run("--help").out.splitlines()
+    assert len(lines) < 24 and max(map(len, lines)) < 80
+    first = lines.index("Everyday commands:") + 1
+    assert [line.split()[0] for line in lines[first : first + 2]] == ["put", "get"]
+    named = {name for row in EVERYDAY for name, _ in row} | {example.split()[1] for example, _ in EXAMPLES}
+    listed = {line.split()[0] for line in run("help", "--all").out.splitlines() if line.startswith("  ")}
+    assert named < {*VERBS, *ALIASES} <= listed
 
 
 @pytest.mark.parametrize("group", ["", "local", "recovery"])
