@@ -7,7 +7,8 @@ first, and a listing that fails halfway changes nothing.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Sequence
+from contextlib import suppress
 from typing import NamedTuple, TypeVar
 
 from dfs_core.client import Client, DfsError
@@ -207,10 +208,13 @@ class Comparison:
         again: dict[str, list[SourceObject]] = {}
         async for batch in self._source_keys():
             again |= {listed[0].key: listed for listed in batch if listed[0].key in self._not_returned}
+        marked = await self._with_delete_marker(again)
 
         async def compare(name: str) -> None:
-            listed = again.get(name, [])
-            if {each.version_id for each in self._not_returned[name]} - {each.version_id for each in listed}:
+            listed = [] if name in marked else again.get(name, [])
+            if name in marked:
+                self._report(f"{self._folder}/{name}: the source still lists it, but has a delete marker for it")
+            elif {each.version_id for each in self._not_returned[name]} - {each.version_id for each in listed}:
                 what = "a version was" if listed else "was"
                 self._report(f"{self._folder}/{name}: {what} deleted at the source during the import")
             try:
@@ -219,6 +223,19 @@ class Comparison:
                 raise DfsError(f"the source lists it, but does not return it: {error}") from None
 
         await for_each(self._not_returned, lambda name: self.guarded(f"{self._folder}/{name}", compare(name)))
+
+    async def _with_delete_marker(self, names: Collection[str]) -> set[str]:
+        """Return those of the listed `names` whose newest version is a delete marker, as far as the source tells.
+
+        SeaweedFS keeps listing an object from before versioning after it was deleted.
+        """
+        found: set[str] = set()
+        with suppress(DfsError):  # then each of them is reported as a failure
+            if names and not self._lists_versions and await self._source.has_versions():
+                async for versions in self._source.versions():
+                    if versions[-1].removed and versions[-1].key in names:
+                        found.add(versions[-1].key)
+        return found
 
     async def _compare_unlisted(self, key: str) -> None:
         await self.guarded(f"{self._folder}/{self._local.source_key(key)}", self._compare(key, []))
