@@ -174,7 +174,7 @@ class Commands(Controller):
                 self.app.enter("repair")
             case _ if name in VIEW_NAMES:
                 self.app.enter(name)
-                self.app.lists.filter_by(command.filter)
+                self.app.lists.filter_by(command.filter, everywhere=True)
                 if words:
                     self._show_transfers_tab(words[0])
             case "store":

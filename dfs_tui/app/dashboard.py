@@ -197,6 +197,7 @@ class DfsApp(App[None]):
             with Horizontal(id="filter-row"):
                 yield Static("/", id="filter-sign", markup=False)
                 yield FilterLine()
+                yield Static("", id="filter-scope", markup=False)
         yield Hints()
         yield Static("", id="too-small", markup=False)
 
@@ -482,9 +483,10 @@ class DfsApp(App[None]):
         """Process a key press normally, once the drop handler has found that it is not part of a dropped path."""
         if self.return_code is not None or self.drops.opens_field(event.key):
             return
-        if isinstance(self.focused, FilterLine) and event.key in ("enter", "escape"):
-            await self.lists.close_filter(self.focused, keep=event.key == "enter")
-        else:
+        field = self.focused if isinstance(self.focused, FilterLine) else None
+        if field is not None and event.key in ("enter", "escape"):
+            await self.lists.close_filter(field, keep=event.key == "enter")
+        elif field is None or event.key != "tab" or not await self.lists.switch_scope(field):
             await super().on_event(event)
 
     def on_key(self, event: events.Key) -> None:

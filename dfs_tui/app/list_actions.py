@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from textual.containers import Container
+from textual.widgets import Static
 
 from dfs_core.client import KeyDetail, KeyEntry
 from dfs_tui.app.clipboard import Copyable, items_of
@@ -36,6 +37,7 @@ _COLUMNS = {
 }
 _TITLES = {"key": "Name", "keys": "Files", "age": "Changed"}  # the columns whose heading differs from their name
 _KEY_EXAMPLE = "words   *.jpg   !without   ~fzy   size>1g   copies<3   age<1d   node:n3"
+_SCOPES = {False: " in this folder; tab: all folders ", True: " in all folders; tab: this folder "}
 _DEFAULT_ORDER = "-"  # menu id for the default order; no column has this name
 
 
@@ -46,6 +48,7 @@ class ListActions(Controller):
 
     def prepare(self) -> None:
         self._filtered: VirtualTable | None = None  # the table whose filter is being typed
+        self._everywhere = False  # whether that filter searches all folders of the Files view
 
     # -- marks
 
@@ -120,7 +123,22 @@ class ListActions(Controller):
         self.app.draw_soon()  # the field may be lower than the message that it replaces
         field.placeholder = _KEY_EXAMPLE if table.table == "keys" else example(table.columns if table.noun else ())
         field.value = self._filter_of(table)
+        self._everywhere = not self.bridge.folders.is_shown(self.bridge.listed)
+        self._show_scope()
         self.app.main_screen.set_focus(field)  # immediately, because the next keys are meant for the field
+
+    async def switch_scope(self, field: FilterLine) -> bool:
+        """Switch the filter being typed between the open folder and all folders. Returns False for other lists."""
+        if self._filtered is None or self._filtered.table != "keys":
+            return False
+        self._everywhere, self.bridge.folders.flat = not self._everywhere, False
+        self._show_scope()
+        self.apply_typed_filter(await field.settled_value())
+        return True
+
+    def _show_scope(self) -> None:
+        is_files = self._filtered is not None and self._filtered.table == "keys"
+        self.app.main_widget(Static, "#filter-scope").update(_SCOPES[self._everywhere] if is_files else "")
 
     def _target_table(self) -> VirtualTable:
         """Return the focused table if it can be filtered, otherwise the view's main table."""
@@ -135,13 +153,13 @@ class ListActions(Controller):
     def apply_typed_filter(self, text: str) -> None:
         """Apply the filter text as the user types it. Does nothing if the field has been closed in the meantime."""
         if self._filtered is not None:
-            self.filter_by(text, self._filtered)
+            self.filter_by(text, self._filtered, everywhere=self._everywhere)
 
     async def close_filter(self, field: FilterLine, *, keep: bool) -> None:
         """Apply or clear the filter, and give the focus back to the table before the next key is handled."""
         text = await field.settled_value()
         table, self._filtered = self._filtered or self.app.pane.main_table(), None
-        self.filter_by(text if keep else "", table)
+        self.filter_by(text if keep else "", table, everywhere=self._everywhere)
         self.app.main_screen.set_focus(table)
 
     def end_filter_line(self) -> None:
@@ -149,11 +167,11 @@ class ListActions(Controller):
         self.app.main_widget(Container, "#message-row").remove_class("-filtering")
         self.app.draw_soon()
 
-    def filter_by(self, text: str, table: VirtualTable | None = None) -> None:
-        """Apply the filter `text` to `table`, which defaults to the main table of the current view."""
+    def filter_by(self, text: str, table: VirtualTable | None = None, *, everywhere: bool = False) -> None:
+        """Apply the filter `text` to `table`, by default the main one. `everywhere` searches all folders of Files."""
         table = table or self.app.pane.main_table()
         if table.table == "keys":
-            self.app.inspector.filter_by(text)
+            self.app.inspector.filter_by(text, everywhere=everywhere)
         elif table.table == MACHINE:
             self.app.local_pane.filter_by(text)
         elif table.table == "logs":

@@ -16,6 +16,7 @@ from dfs_tui.files.target_copies_lookup import TargetCopies
 from dfs_tui.widgets import charts
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, Tone, cell
+from dfs_tui.widgets.filter import Filter
 
 FOLDER_SORTS = ("key", "size", "keys", "copies", "age")
 NATURAL_ROWS_MAX = 200_000  # in a list with more rows, names are in byte order: natural order would block the screen
@@ -48,26 +49,29 @@ class FolderList:
         self.all = Totals()  # totals of the whole open folder
         self.largest = 0  # size of the largest row
         self._rows: Sequence[str] = ()
+        self._matching: tuple[object, object, Sequence[str]] = ((), (), ())  # all rows, the matching files, the result
         self._rows_basis: tuple[object, ...] = ()  # the arguments of the last computation of the rows
         self._totals_basis: tuple[object, ...] = ()
         self._flat: tuple[Sequence[str], Sequence[str]] = ((), ())  # the last flat list, and its natural order
 
     def is_shown(self, index: KeyIndex) -> bool:
-        """Return whether the view shows a single folder. It does not in flat mode or while a filter is active."""
-        return not self.flat and not index.filter
+        """Return whether the view shows a single folder. It does not in flat mode or while all are searched."""
+        return not self.flat and not (index.filter and index.filter.folder is None)
 
     def order_of(self, index: KeyIndex) -> Order:
         """Return the sort order in effect: usually the folder listing's if it is shown, or else that of `index`."""
         return self.order if self.is_shown(index) and not index.sorts_folders else index.order
 
     def rows(self, index: KeyIndex) -> Sequence[str]:
-        """Return the row ids of the files and subfolders in the open folder.
+        """Return the row ids of the files and subfolders in the open folder that match the filter.
 
-        If the folder no longer exists, its nearest existing ancestor is opened instead.
+        If the folder no longer exists, its nearest existing ancestor is opened instead. A filter ends with its folder.
         """
         order = index.order if index.sorts_folders else self.order
         while self.path and not index.loading and not index.has(self.path):
             self.path = parent_of(self.path)
+        if index.filter.folder not in (None, self.path):
+            index.set_filter(Filter(), 0.0)
         if self._totals_basis != (basis := (index, index.changes, self.target_copies)):
             self._totals_basis, self.totals = basis, RowTotals(index.entries, self.target_copies)
         changes = index.changes if order.column == "copies" else index.key_changes, index.folders.changes
@@ -78,7 +82,26 @@ class FolderList:
                 self.all = Totals(len(level.keys), index.entries.aggregate(sum, "size", level.keys))
                 empty = [row for row in index.folders.subfolders(self.path) if not index.entries.below(row)]
                 self.largest, self._rows = level.largest(), _sorted(level, order, empty)
-        return self._rows
+        return self._matching_rows(index) if index.filter and index.filter.folder is not None else self._rows
+
+    @property
+    def row_count(self) -> int:
+        """The number of files and subfolders in the open folder, whatever the filter."""
+        return len(self._rows) - bool(self.path)
+
+    def _matching_rows(self, index: KeyIndex) -> Sequence[str]:
+        """Return the matching files, and the subfolders whose own name matches a filter that tests only names."""
+        if self._matching[0] is not self._rows or self._matching[1] is not index.visible:
+            with index.computing():
+                files, wanted = set(index.visible), index.filter
+                by_name = not wanted.depends_on_values
+                rows = [
+                    row
+                    for row in self._rows
+                    if row in files or (by_name and row.endswith("/") and wanted.matches_words(leaf_of(row)))
+                ]
+            self._matching = self._rows, index.visible, rows
+        return self._matching[2]
 
     def flat_rows(self, index: KeyIndex) -> Sequence[str]:
         """Return the row ids of the flat list or of the search results."""

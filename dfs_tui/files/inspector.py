@@ -151,9 +151,14 @@ class KeyInspector(Controller):
             self._has_new_locations = False
             self.bridge.keys.refresh(self.bridge.wall())
 
-    def filter_by(self, text: str) -> None:
-        """Filter the key list by the expression `text`. If it filters by node, start fetching the keys' locations."""
-        self.bridge.listed.set_filter(filters.parse(text), self.bridge.wall())
+    def filter_by(self, text: str, *, everywhere: bool = False) -> None:
+        """Filter the open folder by the expression `text`, or search all folders if `everywhere` or in the flat list.
+
+        If it filters by node, start fetching the keys' locations.
+        """
+        folders = self.bridge.folders
+        folder = None if everywhere or folders.flat else folders.path
+        self.bridge.listed.set_filter(filters.parse(text, folder), self.bridge.wall())
         if self.bridge.keys.filter.nodes:
             self.run(self._fetch_locations(), "places", "places", exclusive=True)
 

@@ -343,19 +343,21 @@ class KeyTable(MutableMapping[str, KeyEntry]):
 
     # -- searching
 
-    def search(self, words: Sequence[str], accepts: Sequence[Callable[[str], object]] = ()) -> Sequence[int]:
-        """Return the positions of the keys that contain all of `words` and pass all tests in `accepts`.
+    def search(self, words: Sequence[str], accepts: Sequence[Callable[[str], object]], among: range) -> Sequence[int]:
+        """Return the positions in `among` of the keys that contain all of `words` and pass all tests in `accepts`.
 
         Both are applied to the `search_form` of a key.
         """
         if not words and not accepts:
-            return range(len(self))
+            return among
         found = array("I")
         for start, page in zip(self._page_starts, self._pages, strict=False):
+            if start >= among.stop:
+                break
             text = search_form(page.text)
             if all(word in text for word in words):
                 names = text.split("\0")
-                here: Sequence[int] = range(len(names))
+                here: Sequence[int] = range(max(among.start - start, 0), min(among.stop - start, len(names)))
                 for word in words:
                     here = [at for at in here if word in names[at]]
                 for test in accepts:

@@ -109,7 +109,9 @@ class FolderNavigation(Controller):
         """Leave a search or the flat list for the folder of the file under the cursor."""
         row = self.app.keys.pane.table.cursor_id
         if self.bridge.folders.is_shown(self.bridge.listed):
-            self.show_message("This folder is open already. After a search (/), J opens the folder of a result.")
+            self.show_message(
+                "This folder is open already. After a search of all folders, J opens the folder of a result."
+            )
         elif not row:
             self.show_message("No file is selected.", Level.WARNING)
         else:
@@ -124,10 +126,15 @@ class FolderNavigation(Controller):
             self.show_message("This is the top level.", Level.WARNING)
 
     def do_folders(self) -> None:
-        """Toggle between the folder listing and the flat list of all keys, keeping the cursor on its key."""
+        """Toggle between the folder listing and the flat list of all keys, keeping the cursor on its key.
+
+        A filter stays, and applies to what is then shown.
+        """
         folders, index = self.bridge.folders, self.bridge.listed
         if index.filter:
-            self.show_message("A filter searches in all folders; esc removes it.", Level.WARNING)
+            everywhere, folders.flat = folders.is_shown(index), False
+            self.app.inspector.filter_by(index.filter.text, everywhere=everywhere)
+            self._select(self.app.keys.pane.table.cursor_id)
             return
         row = self.app.keys.pane.table.cursor_id
         folders.flat = not folders.flat

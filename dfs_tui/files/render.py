@@ -52,7 +52,9 @@ def keys_empty(view_model: ViewModel) -> list[Cell]:
     """Return the lines to show instead of an empty key list, which explain why it is empty."""
     if view_model.listed.filter and view_model.listed.entries:
         wanted = fmt.printable(view_model.listed.filter.text)
-        found: list[Cell] = [(("No file matches ", ""), (wanted, "strong"), (".", ""))]
+        here = view_model.listed.filter.folder is not None
+        nothing = "Nothing in this folder matches " if here else "No file matches "
+        found: list[Cell] = [((nothing, ""), (wanted, "strong"), (".", ""))]
         if odd := next((word for word in view_model.listed.filter.words if set(word) & set("<>=:")), ""):
             found += [
                 (),

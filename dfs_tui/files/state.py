@@ -329,7 +329,7 @@ class KeyIndex:
 
     def set_filter(self, filtered: Filter, wall_s: float) -> None:
         """Set the filter and update `visible`."""
-        if filtered.text != self.filter.text:
+        if (filtered.text, filtered.folder) != (self.filter.text, self.filter.folder):
             self.filter = filtered
             self._needs_filter = True
         self.refresh(wall_s)

@@ -29,8 +29,8 @@ class VersionRequest(msgspec.Struct, frozen=True):
 class VersionsDialog(ListDialog[VersionRequest]):
     """A dialog that lists the versions of a key, newest first.
 
-    Space marks the version to compare with. If none is marked, the selected version is compared with the next older
-    one.
+    Space marks the version to compare with. If none is marked, an older version is compared with the current one, and
+    the current one with the version before it.
     """
 
     BINDINGS: ClassVar[list[BindingType]] = [
@@ -82,11 +82,11 @@ class VersionsDialog(ListDialog[VersionRequest]):
         version = self._versions[row]
         rows = list(self._versions)
         if what == "compare":
-            marked = next(iter(self._marked), "") or next(iter(rows[rows.index(row) + 1 :]), "")
-            if not marked or marked == row:
-                self._show_footer("No version to compare with; press space on another one to mark it.")
-                return
-            self.dismiss(VersionRequest(what, version, self._versions[marked]))
+            others = [*self._marked, *(each for each in rows if not self._versions[each].removed), *rows]
+            if other := next((each for each in others if each != row), ""):
+                self.dismiss(VersionRequest(what, version, self._versions[other]))
+            else:
+                self._show_footer("This file has only one version.")
         elif version.removed:
             kind = "rename" if version.renamed_to else "deletion"
             self._show_footer(f"This entry is a {kind} and has no content; choose an older version.")

@@ -196,7 +196,8 @@ class KeysPane(Pane):
         folder = fmt.clip_middle(fmt.printable(view_model.folders.path), 60, view_model.glyphs.ellipsis)
         past = view_model.past
         when = "" if past is None else "deleted" if past.deleted else f"as of {fmt.when(past.at_s)}"
-        parts = ["Files", folder if one_folder else "", when]
+        searched = "all folders" if view_model.listed.filter else ""
+        parts = ["Files", folder if one_folder else searched, when]
         return f" {view_model.glyphs.crumb} ".join(part for part in parts if part)
 
     def _subtitle(self, view_model: ViewModel, *, one_folder: bool) -> str:
@@ -212,11 +213,15 @@ class KeysPane(Pane):
             marked += f"{dot}range: v ends it"
         if index.filter:
             text = fmt.clip(fmt.printable(index.filter.text), 40, view_model.glyphs.ellipsis)
-            jump = f"{dot}J opens its folder" if index.visible and not marked else ""
+            if one_folder:
+                found = f"{fmt.count(len(folders.rows(index)))} of {fmt.count(folders.row_count)}"
+                hint = f"{dot}e searches all folders"
+            else:
+                found = f"{fmt.count(len(index.visible))} of {total}"
+                hint = f"{dot}J opens its folder" if index.visible else ""
             undecided = len(index.unlocated) + index.uncounted_for_filter
             unknown = f"{dot}{fmt.count(undecided)} unknown" if undecided else ""
-            found = f"{fmt.count(len(index.visible))} of {total}{' so far' * index.loading}"
-            return f"{found}{dot}/{text}{unknown}{marked}{jump}"
+            return f"{found}{' so far' * index.loading}{dot}/{text}{unknown}{marked or hint}"
         if index.loading and index.entries:
             return f"loading, {total} so far{marked}"
         if not index.entries:

@@ -97,6 +97,7 @@ class Filter(msgspec.Struct, frozen=True):
     tests: tuple[Test, ...] = ()
     nodes: tuple[str, ...] = ()  # nodes that must hold a copy; not checked by `select`, but by `KeyIndex`
     patterns: tuple[NamePattern, ...] = ()
+    folder: str | None = None  # match only the names of the files directly in this folder; None for all folders
 
     def matches_words(self, *texts: str) -> bool:
         """Return whether a name, or the cells of a row, match the filter's words (`word`, `!word`, `~fuzzy`, `*.jpg`).
@@ -122,13 +123,14 @@ class Filter(msgspec.Struct, frozen=True):
 
     def select(self, entries: KeyTable, wall_s: float) -> Sequence[int]:
         """Return the positions of the matching entries. `wall_s` is the current time, for age comparisons."""
+        accepts: list[Callable[[str], object]] = [*map(_lacks, self.without), *(each.search for each in self.fuzzy)]
+        if self.folder is not None:
+            depth = self.folder.count("/")
+            accepts = [lambda key: key.count("/") == depth, *map(_on_name, [*map(_has, self.words), *accepts])]
         found = entries.search(
             [*self.words, *(part for pattern in self.patterns for part in pattern.required)],
-            [
-                *map(_lacks, self.without),
-                *(pattern.search for pattern in self.fuzzy),
-                *(pattern.accepts for pattern in self.patterns),
-            ],
+            [*accepts, *(pattern.accepts for pattern in self.patterns)],
+            entries.below(self.folder or ""),
         )
         for column, test in self.tests:
             values = array("q", entries.column(column))
@@ -139,17 +141,25 @@ class Filter(msgspec.Struct, frozen=True):
         return bool(self.words or self.without or self.fuzzy or self.patterns or self.tests or self.nodes)
 
 
+def _on_name(test: Callable[[str], object]) -> Callable[[str], object]:
+    return lambda key: test(key.rpartition("/")[2])
+
+
+def _has(word: str) -> Callable[[str], bool]:
+    return lambda text: word in text
+
+
 def _lacks(word: str) -> Callable[[str], bool]:
     return lambda text: word not in text
 
 
-def parse(text: str) -> Filter:
-    """Parse the text of a filter for the list of keys. Any text is valid."""
+def parse(text: str, folder: str | None = None) -> Filter:
+    """Parse the text of a filter for the keys in `folder`, or for all keys. Any text is valid."""
     nodes = [part.partition(":")[2] for part in text.casefold().split() if _ON_NODE.fullmatch(part)]
     words, tests = split_terms(
         " ".join(part for part in text.split() if not _ON_NODE.fullmatch(part.casefold())), _comparison
     )
-    return replace(words, text=text.strip(), tests=tests, nodes=tuple(nodes))
+    return replace(words, text=text.strip(), tests=tests, nodes=tuple(nodes), folder=folder)
 
 
 def split_terms(text: str, comparison: Callable[[str], T | None]) -> tuple[Filter, tuple[T, ...]]:

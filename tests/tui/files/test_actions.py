@@ -270,7 +270,8 @@ async def test_folders_are_sorted_filtered_copied_retrieved_and_deleted_like_key
         below = sorted(key for key in drive.cluster.keys if key.startswith(folder))
         assert sorted(drive.app.keys.selected()) == below
         await drive.filter(below[0])
-        assert table.cursor_id == below[0], "a filter searches in all folders"
+        await drive.press("e")
+        assert table.cursor_id == below[0]
         await drive.press("escape")
         table.select(folder)
         await drive.press("y")

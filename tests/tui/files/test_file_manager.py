@@ -25,6 +25,31 @@ async def opened(drive: Drive, *keys: str) -> None:
     drive.app.folders.open(keys[0].rpartition("/")[0] + "/")
 
 
+async def test_a_filter_stays_in_the_open_folder_until_the_search_is_widened():
+    async with dashboard(folders=True, keys=0) as drive:
+        await opened(drive, "raw/a.jpg", "raw/b.txt", "raw/raw.jpg", "raw/raw too/c.jpg", "wedding/d.jpg", "e.jpg")
+        table = drive.app.keys.pane.table
+        for text, rows in (
+            ("raw", ["raw/raw too/", "raw/raw.jpg"]),
+            ("!raw", ["raw/a.jpg", "raw/b.txt"]),
+            ("size>1", ["raw/a.jpg", "raw/b.txt", "raw/raw.jpg"]),
+            ("*.jpg", ["raw/a.jpg", "raw/raw.jpg"]),
+        ):
+            drive.app.lists.filter_by(text)
+            assert list(table.ids) == rows, text
+        await drive.press("ctrl+a", "delete")
+        await drive.sees("Delete 2 files")
+        await drive.press("escape", "escape", "slash")
+        assert "in this folder; tab: all folders" in drive.text
+        await drive.press("tab", "enter")
+        assert len(table.ids) == 5
+        assert "Files ▸ all folders" in drive.text
+        await drive.press("e")
+        assert "2 of 4 · /*.jpg · e searches all folders" in drive.text
+        await drive.press("backspace")
+        assert list(table.ids) == ["raw/", "wedding/", "e.jpg"], "the filter ends with its folder"
+
+
 @pytest.mark.parametrize("drop", ["ask", "instant"])
 async def test_a_dropped_file_goes_into_the_folder_that_is_open(drop, tmp_path):
     (tmp_path / "list.txt").write_text("bread")

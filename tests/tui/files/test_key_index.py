@@ -48,7 +48,7 @@ def test_the_table_behaves_like_a_dictionary(steps):
             assert list(table.column("size", table.below(folder))) == [wanted[key].size for key in below]
         for words in ([], ["b"], ["ss"], ["a", "/"]):
             found = [key for key in keys if all(word in key.casefold() for word in words)]
-            assert [table.name(at) for at in table.search(words)] == found
+            assert [table.name(at) for at in table.search(words, (), range(len(table)))] == found
 
 
 def test_rows_are_found_in_any_order():

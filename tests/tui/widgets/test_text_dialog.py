@@ -108,18 +108,16 @@ async def test_versions_are_listed_without_control_characters_in_the_name():
             assert text in dialog.text
 
 
-async def test_a_version_is_compared_with_the_next_older_or_the_marked_one():
+async def test_a_version_is_compared_with_the_marked_one_or_else_the_newest_other():
     async with shown(dialog_of) as dialog:
         await dialog.press("c")
+        assert dialog.app.answers == [VersionRequest("compare", VERSIONS[0], VERSIONS[2])], "a deletion has no content"
+    async with shown(dialog_of) as dialog:
+        await dialog.press("j", "space", "g", "enter")
         assert dialog.app.answers == [VersionRequest("compare", VERSIONS[0], VERSIONS[1])]
     async with shown(dialog_of) as dialog:
-        await dialog.press("G", "space", "g", "enter")
-        assert dialog.app.answers == [VersionRequest("compare", VERSIONS[0], VERSIONS[2])]
-    async with shown(dialog_of) as dialog:
         await dialog.press("G", "c")
-        assert "No version to compare with" in dialog.text
-        await dialog.press("space", "space", "c")
-        assert dialog.app.answers == []
+        assert dialog.app.answers == [VersionRequest("compare", VERSIONS[2], VERSIONS[0])]
 
 
 async def test_only_an_older_version_can_be_restored():
