@@ -15,7 +15,6 @@ import logging
 import os
 import stat
 import struct
-import time
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 
@@ -92,7 +91,7 @@ class FuseServer:
         self._handles = itertools.count(1)
         self._tasks: set[asyncio.Future[None]] = set()
         self._unmounted = asyncio.Event()
-        self._owner, self._started_ns = (os.getuid(), os.getgid()), time.time_ns()
+        self._owner = os.getuid(), os.getgid()
         self._handlers: dict[int, Callable[[int, bytes], Awaitable[_Reply]]] = {
             _INIT: self._init,
             _LOOKUP: self._lookup,
@@ -177,9 +176,12 @@ class FuseServer:
     # -- names and attributes
 
     def _attributes(self, node: Node) -> bytes:
-        size, modified_ns, changed_ns = 0, self._started_ns, self._started_ns  # the cluster has no dates of folders
         if isinstance(node, File):
             size, modified_ns, changed_ns = node.version.size, node.version.mtime_ns, node.version.stored_ms * 10**6
+        else:
+            assert isinstance(node, Directory)
+            size, modified_ns = 0, node.modified_ns
+            changed_ns = modified_ns
         accessed_ns = MARK_NS if stat.S_ISLNK(node.mode) else modified_ns  # uploads must not follow a stored symlink
         seconds, nanoseconds = zip(*(divmod(ns, 10**9) for ns in (accessed_ns, modified_ns, changed_ns)), strict=True)
         blocks, links, device = -(-size // 512), 1, 0  # for a directory, one link means "subdirectories not counted"

@@ -38,6 +38,7 @@ _LISTED_AGES = ("1h-ago", "1d-ago", "7d-ago")
 _LISTED_DAYS_MAX = 366
 _VERSION_NAME = re.compile(r"\d{4}-\d\d-\d\d \d\d.\d\d.\d\d v(\d{1,20}) ")
 _PERMISSIONS = 0o755
+_MINUTE_NS = 60 * 10**9
 
 
 class PresentFolder(Folder):
@@ -64,6 +65,10 @@ class History(Directory):
         self.inode = folder.inode_of(f"{name}/")  # a stored folder may take the name while the kernel knows this node
         self._prefix = folder.prefix
 
+    @property
+    def modified_ns(self) -> int:
+        return time.time_ns() // _MINUTE_NS * _MINUTE_NS  # the listed points in time come and go by themselves
+
     async def lookup(self, name: str) -> Node:
         if name == _VERSIONS_NAME:
             return Versions(self, name, "", self._prefix)
@@ -86,6 +91,10 @@ class Versions(Directory):
     def __init__(self, parent: Directory, name: str, key: str, prefix: str) -> None:
         super().__init__(parent, name, _PERMISSIONS, parent.view)
         self._key, self._prefix = key, prefix
+
+    @property
+    def modified_ns(self) -> int:
+        return max(map(self.listings.dates.of, (self._prefix, self._key[: self._key.rfind("/") + 1])))
 
     async def lookup(self, name: str) -> Node:
         if self._key and (numbered := _VERSION_NAME.match(name)):

@@ -53,6 +53,7 @@ class Listings:
     def __init__(self, connection: Connection, cache: DiskCache) -> None:
         self._connection, self._cache = connection, cache
         self._table = PageTable()
+        self.dates = self._table.dates
         self._fetching: dict[Place, asyncio.Task[Page]] = {}
         self._changes_meanwhile: dict[Place, list[KeyEntry] | None] = {}  # for each fetch; None if some are missing
         self._last_parent: Place | None = None

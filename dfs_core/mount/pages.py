@@ -20,6 +20,7 @@ import msgspec
 
 from dfs_core.client import KeyEntry
 from dfs_core.client.filename_key_mapping import FOLDER_PART
+from dfs_core.mount.directory_dates import DirectoryDates
 
 # The views of a directory. A positive view is a point in time in Unix milliseconds.
 PRESENT, REMOVED, VERSIONS = 0, -1, -2
@@ -101,6 +102,7 @@ class PageTable:
         self._recent: OrderedDict[Page, None] = OrderedDict()
         self._views = Counter[int]()  # the number of pages of each view
         self._memory = 0
+        self.dates = DirectoryDates()
 
     def covering(self, place: Place, name: str) -> Page | None:
         """Return the page in whose range `name` lies, or None."""
@@ -146,17 +148,31 @@ class PageTable:
             del self._views[page.place.view]
 
     def outdate_all(self) -> None:
+        self.dates.advance_all(_FRESH_S if self._recent else 0.0)
         for page in self._recent:
             page.outdated = True
 
     def note_change(self, entry: KeyEntry) -> None:
         """Mark the names that a change affects. A purge has no time, so it also affects the past."""
+        self._advance_dates(entry)
         for view in self._views:
             if view == VERSIONS:
                 for page in self._pages.get(Place(entry.key, view), ()):
                     page.outdated = True
             elif view <= 0 or entry.stored_ms <= view:
                 self._note_change_of_path(entry.key, view, adds=view == PRESENT and not entry.removed)
+
+    def _advance_dates(self, entry: KeyEntry) -> None:
+        """Advance the date of the changed key's directory, and of those above it that may gain or lose a folder."""
+        for depth, (prefix, name) in enumerate(steps_up(entry.key)):
+            page = self.covering(Place(prefix, PRESENT), name)
+            items, changed = (page.items, page.changed) if page is not None and not page.outdated else ({}, ())
+            if depth and not entry.removed and name in items and name not in changed:
+                return
+            is_flooded = page is not None and (page.outdated or len(page.changed) == _CHANGED_NAMES_MAX)
+            self.dates.advance(prefix, _FRESH_S if is_flooded else 0.0)
+            if any(other != name and other not in changed for other in items):
+                return  # the directory existed before and still does
 
     def _note_change_of_path(self, key: str, view: int, *, adds: bool) -> None:
         """Mark `key`, and the folders above it that may appear, vanish or get another mode."""

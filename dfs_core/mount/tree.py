@@ -104,6 +104,11 @@ class Directory(Node, ABC):
     def listings(self) -> Listings:
         return self.view.listings
 
+    @property
+    @abstractmethod
+    def modified_ns(self) -> int:
+        """A time that changes whenever the entries do."""
+
     @abstractmethod
     async def lookup(self, name: str) -> Node:
         """Return the child with this name. Raises ENOENT if there is none."""
@@ -133,6 +138,11 @@ class Folder(Directory):
     def __init__(self, parent: Directory | None, name: str, prefix: str, view: View, mode: int = 0) -> None:
         super().__init__(parent, name, _folder_permissions(mode), view)
         self.prefix = prefix
+
+    @property
+    def modified_ns(self) -> int:
+        view = self.view.use()
+        return self.listings.dates.of(self.prefix) if view == PRESENT else view * 10**6
 
     async def lookup(self, name: str) -> Node:
         place, part = Place(self.prefix, self.view.use()), key_part(name)

@@ -120,6 +120,24 @@ def test_walking_and_reading_a_tree_takes_few_requests(node, mounts, tmp_path):
     assert {key: (mounted / key.removeprefix("many/")).read_bytes() for key in files} == files
 
 
+def test_the_date_of_a_directory_changes_with_its_entries(node, mounts):
+    node.store_many({"dated/a/one": b"", "dated/b/one": b""})
+    mounted = mounts.start("dated", *node.option)
+
+    def dates():
+        assert [*mounted.rglob("*")]
+        return {name: (mounted / name).stat().st_mtime_ns for name in (".", "a", "b")}
+
+    def changed_by(change):
+        before = dates()
+        change()
+        eventually_sync(lambda: dates()["a"] > before["a"])
+        return [name for name, date in dates().items() if date != before[name]]
+
+    assert changed_by(lambda: node.store("dated/a/new/deep/file")) == ["a"]
+    assert changed_by(lambda: node.run(node.client.remove("dated/a/new/deep/file"))) == ["a"]
+
+
 def test_changes_appear_and_an_open_file_keeps_its_version(node, mounts):
     old, new = content("old", 2 * MIB), content("new", MIB)
     for key, data in (("live/file", old), ("live/purged", old), ("live/gone/deep/file", b"x")):
