@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 import shutil
 import sqlite3
 import tempfile
@@ -43,6 +44,8 @@ _RETRY_S = (0.0, 0.01, 0.05, 0.1, 0.3)
 _WAL_HEADER_BYTES = 32  # they change whenever SQLite starts the WAL again from its beginning
 _SETTLED_NS = 2 * 10**9  # a later change cannot have the same file times as one that is this old
 _ABANDONED_S = 86400
+# Since 3.44, SQLite also checks virtual tables, after all pages. That takes the functions and data of their program.
+_VIRTUAL_TABLE_FINDING = re.compile(r"unable to validate |malformed inverted index |fts5: |In RTree ")
 
 Stamps = tuple[tuple[int, ...], ...]
 
@@ -169,9 +172,11 @@ def require_sound(copy: Path, path: Path) -> None:
         with contextlib.closing(sqlite3.connect(f"{copy.absolute().as_uri()}?immutable=1", uri=True)) as database:
             database.execute("PRAGMA writable_schema = ON")
             database.execute("PRAGMA ignore_check_constraints = ON")
-            is_sound = database.execute("PRAGMA quick_check(1)").fetchall() == [("ok",)]
+            (finding,) = database.execute("PRAGMA quick_check(1)").fetchone()
+            is_sound = finding == "ok" or bool(_VIRTUAL_TABLE_FINDING.match(finding))
     except sqlite3.Error as error:  # other errors mean that it needs an extension of its program
-        is_sound = getattr(error, "sqlite_errorcode", 0) & 0xFF != sqlite3.SQLITE_CORRUPT
+        code = getattr(error, "sqlite_errorcode", 0)
+        is_sound = code & 0xFF != sqlite3.SQLITE_CORRUPT or code == sqlite3.SQLITE_CORRUPT_VTAB
     if not is_sound:
         text = (
             "this database is damaged, or has the journal of another one, so it is not synced. Replace it by a sound "

@@ -472,3 +472,13 @@ async def test_a_file_that_replaces_the_directory_of_an_open_database_is_no_conf
     await sync(b, only=["d/db"])
     assert on_disk(b) == {"d": b"file", "other": b"other"}
     assert (await sync(a)).acts == []
+
+
+async def test_an_index_that_only_its_program_can_check_is_no_damage(sync, a):
+    """SQLite checks such an index from 3.44 on."""
+    for _ in range(2):
+        with contextlib.closing(sqlite3.connect(a / "db", isolation_level=None)) as database:
+            database.create_function("pack", 1, lambda value: value)
+            database.execute("CREATE VIRTUAL TABLE IF NOT EXISTS n USING fts4(row, compress=pack, uncompress=pack)")
+            database.execute("INSERT INTO n VALUES ('text')")
+        assert "store db" in (await sync(a)).acts
