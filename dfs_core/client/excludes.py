@@ -5,7 +5,8 @@ matching pattern wins. Files in deeper directories come after those in their par
 last. Everything inside an excluded directory is excluded, except for what the caller explicitly includes.
 
 `sync` makes two kinds of copies of a `.dfsignore` file, and both apply next to it: conflict copies, and "kept" copies
-of rules that no user removed (`folders.ignore_file_changes`). Kept copies are themselves always excluded.
+of rules that no user removed (`folders.ignore_file_changes`). Kept copies are themselves always excluded. No pattern
+excludes any other ignore file, because the machines that lack it would upload the files that it names.
 """
 
 from __future__ import annotations
@@ -162,6 +163,8 @@ class Rules(NamedTuple):
         """
         if is_kept_copy(path):
             return True
+        if IGNORE_NAME in path and not (is_folder or self.left_out) and is_ignore_file(path):
+            return False
         if self.included is not None:
             wanted = self.included.decide(path, is_folder=is_folder)
             if wanted is not None:

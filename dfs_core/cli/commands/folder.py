@@ -97,7 +97,8 @@ def add(
     of all machines. If a file differs between them, both versions are kept, one of them as NAME.conflict-…, unless dfs
     has stored or retrieved this directory before and only one side has changed since.
 
-    To give a synced folder the address of another node, add it again with another --connect.
+    To exclude more files from a synced folder, add it again with --exclude. To give it the address of another node, add
+    it again with another --connect.
 
     Example: dfs-core folder add ~/Documents
     """

@@ -18,7 +18,7 @@ from dfs_core.client import confined_disk as disk
 from dfs_core.client.client import Client
 from dfs_core.client.concurrent_work import PER_FILE_ERRORS, as_async, run_concurrently
 from dfs_core.client.connection import with_reconnect
-from dfs_core.client.excludes import Excluded
+from dfs_core.client.excludes import Excluded, is_ignore_file
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.folders.batch_listing_and_hashing import (
     BATCH_FILES,
@@ -37,6 +37,7 @@ from dfs_core.client.folders.change_detection import ContentMatch, compare, has_
 from dfs_core.client.folders.comparison_policy import STORE, FolderPolicy, VanishedPolicy
 from dfs_core.client.folders.merge_join import FolderScan, Pair, unreadable_below
 from dfs_core.client.folders.name_mapping import NameMapper, fetch_listing, resolve_root
+from dfs_core.client.ineffective_patterns import ineffective_lines
 from dfs_core.client.read_scope import confirmed_reads
 from dfs_core.client.tree import (
     FOLDER_MODE,
@@ -502,7 +503,7 @@ class FolderUploader:
                 self._watcher.failed(Problem(candidate.found.path, outcome, candidate.found.key))
             else:
                 self._watcher.moved(source.size)
-                self._watcher.stored(candidate.found, outcome)
+                await self._report(candidate.found, outcome)
 
     def _remember_stored(
         self, ready: Sequence[tuple[UploadCandidate, FileSource]], outcomes: Sequence[FileStored | DfsError]
@@ -569,7 +570,12 @@ class FolderUploader:
                 found.path, f"{found.path}: grew while it was read; only its first {source.size:,} bytes were stored"
             )
         self._remember(found, outcome.version, source)
+        await self._report(found, outcome)
+
+    async def _report(self, found: Found, outcome: FileStored) -> None:
         self._watcher.stored(found, outcome)
+        for warning in await asyncio.to_thread(ineffective_lines, found.path) if is_ignore_file(found.key) else ():
+            self._note(found.path, warning)
 
     def _remember(self, found: Found, version: int, source: FileSource) -> None:
         if self._stat_cache is not None and not source.touched:

@@ -19,7 +19,7 @@ from dfs_core.client.filename_key_mapping import key_part
 from dfs_core.client.folders.name_mapping import find_folder
 from dfs_core.client.folders.observe.mount_guard import check_no_mount
 from dfs_core.client.folders.state_db import SyncBase
-from dfs_core.client.sync_service.config import SyncedFolder, check_new, edit_folders, load_folders, now_ms
+from dfs_core.client.sync_service.config import NodeTarget, SyncedFolder, check_new, edit_folders, load_folders, now_ms
 from dfs_core.client.sync_service.move import move, moved_to
 from dfs_core.client.tree import has_files
 from dfs_core.disk import presence
@@ -60,7 +60,7 @@ def default_key(path: Path) -> str:
 async def examine(client: Client, requested: SyncedFolder, config_dir: Path | None = None) -> CheckedFolder:
     """Check the local directory and the key prefix of a folder that the user wants to sync, and assign it an id.
 
-    A folder that is already synced keeps its id if it was moved, or if `requested` gives it another node's address.
+    A folder that is already synced keeps its id if it was moved, or if `requested` adds excludes or a node's address.
     Raises InvalidInput if the key is invalid or the folder overlaps one that is already synced. Raises FileUnusable if
     the directory cannot be used.
     """
@@ -70,8 +70,8 @@ async def examine(client: Client, requested: SyncedFolder, config_dir: Path | No
     moved = await asyncio.to_thread(moved_to, folders, path)
     if moved is not None and moved.key in normal_forms(key):
         return _continuation_of(moved, requested)
-    if known := await asyncio.to_thread(_with_other_address, folders, requested, key):
-        return _readdressed(known, requested, (await with_reconnect(client.status)).cluster)
+    if known := await asyncio.to_thread(_changed_by, folders, requested, key):
+        return _changed(known, requested, (await with_reconnect(client.status)).cluster)
     await asyncio.to_thread(check_new, folders, requested.path, key)
     key, is_stored = await find_folder(client, key)
     cluster = (await with_reconnect(client.status)).cluster
@@ -101,28 +101,44 @@ async def examine(client: Client, requested: SyncedFolder, config_dir: Path | No
     return CheckedFolder(found, warning, note)
 
 
-def _with_other_address(folders: list[SyncedFolder], requested: SyncedFolder, key: str) -> SyncedFolder | None:
-    """Return the synced folder for which `requested` names another remote node, or None. Does blocking I/O."""
+def _with_changes(known: SyncedFolder, requested: SyncedFolder, reach: NodeTarget | None = None) -> SyncedFolder:
+    """Return `known` with the excludes of `requested` after its own, and with `reach` or a requested remote node."""
+    added = tuple(pattern for pattern in requested.excludes if pattern not in known.excludes)
+    return msgspec.structs.replace(
+        known,
+        excludes=known.excludes + added,
+        exclude_caches=known.exclude_caches or requested.exclude_caches,
+        reach=reach or (requested.reach if requested.reach.connect else known.reach),
+    )
+
+
+def _changed_by(folders: list[SyncedFolder], requested: SyncedFolder, key: str) -> SyncedFolder | None:
+    """Return the synced folder that `requested` gives more excludes or another node, or None. Does blocking I/O."""
     path = os.path.realpath(requested.path)
     same = (one for one in folders if os.path.realpath(one.path) == path and one.key in normal_forms(key))
-    return next((one for one in same if requested.reach.connect and one.reach != requested.reach), None)
+    return next((one for one in same if _with_changes(one, requested) != one), None)
 
 
-def _readdressed(known: SyncedFolder, requested: SyncedFolder, cluster: str) -> CheckedFolder:
-    """Return the folder `known` with the node of `requested`, which belongs to `cluster`.
+def _changed(known: SyncedFolder, requested: SyncedFolder, cluster: str) -> CheckedFolder:
+    """Return the folder `known` with the excludes and the node of `requested`, which belongs to `cluster`.
 
-    Raises InvalidInput if more than the node would change.
+    Raises InvalidInput if anything else would change.
     """
-    remove = shell_line(("dfs-core", "folder", "remove", known.path))
+    remove, changed = shell_line(("dfs-core", "folder", "remove", known.path)), _with_changes(known, requested)
     if known.cluster and known.cluster != cluster:
         raise InvalidInput(f"{known.path} is already synced with another cluster; to change that, first run: {remove}")
-    if _has_other_options(requested, known):
+    if _has_other_options(msgspec.structs.replace(requested, excludes=()), changed):
         raise InvalidInput(
-            f"{known.path} is already synced with other options. To change only the address, leave out the options. To"
-            f" change them too, first run: {remove}"
+            f"{known.path} is already synced with other options. To change only the address or add excludes, leave out"
+            f" the other options. To change them too, first run: {remove}"
         )
-    note = f"the sync now connects to {requested.reach.connect}, and continues with the same options"
-    return CheckedFolder(msgspec.structs.replace(known, reach=requested.reach), note=note)
+    notes = [f"the sync now connects to {changed.reach.connect}"] if changed.reach != known.reach else []
+    if (changed.excludes, changed.exclude_caches) != (known.excludes, known.exclude_caches):
+        options = shell_line(Excluded(changed.excludes, changed.exclude_caches).arguments())
+        notes.append(f"the sync now uses {options}. Excluded files stay where they are, also in the cluster")
+    else:
+        notes.append("continues with the same options")
+    return CheckedFolder(changed, note=", and ".join(notes))
 
 
 def _has_other_options(requested: SyncedFolder, known: SyncedFolder) -> bool:
@@ -215,8 +231,8 @@ def add(folder: SyncedFolder, config_dir: Path | None = None) -> None:
             if one.id == folder.id and one.path != folder.path:  # `examine` has found that it was moved
                 move(folders, index, Path(folder.path), is_certain=False)
                 return
-            if one.id == folder.id and one.reach != folder.reach:
-                folders[index] = msgspec.structs.replace(one, reach=folder.reach)
+            if one.id == folder.id and one != (changed := _with_changes(one, folder, folder.reach)):
+                folders[index] = changed
                 return
         check_new(folders, folder.path, folder.key)
         try:

@@ -24,7 +24,7 @@ from dfs_core import macos_privacy
 from dfs_core.advice import Explanation
 from dfs_core.client import confined_disk as disk
 from dfs_core.client.client import Client
-from dfs_core.client.excludes import Excluded
+from dfs_core.client.excludes import Excluded, is_ignore_file
 from dfs_core.client.filename_key_mapping import is_folder_key, original_name
 from dfs_core.client.folders.comparison_policy import Direction, sync_policy
 from dfs_core.client.folders.delete_confirmation import DeleteConfirmation
@@ -306,6 +306,8 @@ class FolderWorker:
         }
 
     def synced(self, done: SyncOutcome, sent: int) -> None:
+        if is_ignore_file(done.key) and done.path:  # the warnings about its lines are outdated
+            self._set(notes=tuple(note for note in self.state.notes if not note.startswith(f"{done.path}, ")))
         if is_folder_key(done.key):
             return
         for key in (done.key, done.other):
@@ -333,7 +335,7 @@ class FolderWorker:
         if text in self.state.notes:
             return
         self._log(text)
-        if path in self._root_paths:
+        if path in self._root_paths or is_ignore_file(path):
             self._set(notes=(text, *self.state.notes))
 
     def begins(self, total: int, files: int) -> None:

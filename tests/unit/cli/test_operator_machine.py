@@ -113,7 +113,7 @@ async def test_commands_and_the_dashboard_use_the_joined_cluster_and_warn_if_a_l
     assert "letters" in (await dfs("ls", "--operator-dir", operator_dir())).out
 
 
-async def test_adding_a_folder_again_changes_only_its_address(own_world, tmp_path):
+async def test_adding_a_folder_again_changes_only_its_address_and_excludes(own_world, tmp_path):
     await become_operator(own_world)
     adding = ("folder", "add", tmp_path / "letters", "--yes", "--connect")
     old, new = address(own_world.node), address(own_world.node).replace("127.0.0.1", "localhost")
@@ -125,6 +125,8 @@ async def test_adding_a_folder_again_changes_only_its_address(own_world, tmp_pat
     assert f"now connects to {new}" in (await dfs(*adding, new)).err
     (after,) = load_folders()
     assert (after.id, after.excludes, after.reach.connect) == (before.id, ("*.tmp",), new)
+    assert (await dfs(*adding, new, "--exclude", "/videos")).code == 0
+    assert [(one.id, one.excludes) for one in load_folders()] == [(before.id, ("*.tmp", "/videos"))]
 
 
 async def test_the_doctor_names_the_remote_node(own_world):

@@ -433,3 +433,31 @@ async def test_bringing_back_newer_files_deletes_none_that_the_cluster_excludes(
     await settle(world, a)
     assert set(await in_store(world)) == {".dfsignore", *"123"}
     assert a.files() == {".dfsignore", *"123", ".env", "private/key"}
+
+
+@pytest.mark.parametrize("patterns", [".*\n*.key", "/*\n!/letter", ".dfsignore\n*.key"])
+async def test_an_ignore_file_that_matches_itself_applies_on_all_machines(world, a, b, patterns):
+    fill(a.path, "letter")
+    write(a / ".dfsignore", patterns)
+    fill(b.path, "server.key")
+    await a.sync()
+    await b.sync()
+    assert set(await in_store(world)) == {".dfsignore", "letter"}
+
+
+@pytest.mark.parametrize(
+    ("lines", "warning"),
+    [
+        ("private/\n!private/plan", "line 2: this has no effect"),
+        (".dfsignore", "always uploaded"),
+        ("Private", "write private"),
+        ("a/private/plan", "write private/plan"),
+        ("private/plan/", "write private/plan"),
+        (r".*\.log$", "another program"),
+        ("private/*\n!private/plan\n.*\nmissing\nPRIVATE/pay\n~$*", ""),
+    ],
+)
+async def test_a_line_that_cannot_work_is_reported(a, lines, warning):
+    fill(a.path, "private/plan", "private/pay")
+    write(a / ".dfsignore", lines)
+    assert [warning in note for note in (await a.sync()).notes] == [True] * bool(warning)
