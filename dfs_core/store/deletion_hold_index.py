@@ -275,11 +275,17 @@ class DeletionHoldIndex(SharedDatabase):
     # -- catalog snapshots
 
     def add_root(self, root: Address, size_bytes: int, up_s: float, wall_s: float) -> None:
-        """Record the arrival of a snapshot root. The earliest arrival time wins, even if it is reported later."""
-        self.add_roots([(root, up_s, RootArrival(size_bytes, wall_s))])
+        """Record that a snapshot root is here now, unless its arrival is known.
+
+        A lower `up_s` does not make this an earlier arrival, because a vault that is killed loses running time.
+        """
+        with self.reading() as connection:
+            is_known = connection.execute("SELECT 1 FROM root WHERE address = ?", (root.digest,)).fetchall()
+        if not is_known:
+            self.add_roots([(root, up_s, RootArrival(size_bytes, wall_s))])
 
     def add_roots(self, arrived: Iterable[tuple[Address, float, RootArrival]]) -> None:
-        """Record when the root chunks of several catalog snapshots arrived on this vault.
+        """Record when the root chunks of catalog snapshots arrived. The earliest time wins, even if reported later.
 
         Each item is (the chunk's address, the vault's running time at its arrival, its size and wall clock time).
         """

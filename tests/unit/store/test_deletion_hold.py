@@ -289,6 +289,19 @@ async def test_a_root_older_than_the_index_is_recorded_on_read_unless_the_disk_i
     assert [root.address for root in read_roots(vault.folder / HELD_NAME)] == [Address.of(ROOT)]
 
 
+async def test_reading_a_root_after_a_kill_does_not_change_when_it_arrived(vault):
+    store = vault.start()
+    vault.clock.advance(100)
+    await store.put(Address.of(ROOT), ROOT)
+    arrived_s = vault.clock.wall()
+    store.index.close()  # without saving the running time
+    vault.clock.advance(86_400)
+    store = vault.start()
+    await store.get(Address.of(ROOT))
+    assert [root.wall_s for root in read_roots(vault.folder / HELD_NAME)] == [arrived_s]
+    await store.close()
+
+
 async def test_a_lost_index_restarts_the_hold(vault):
     store = vault.start()
     await store.put(TEA, b"tea")
