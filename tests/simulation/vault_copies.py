@@ -12,15 +12,16 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import nullcontext
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from random import Random
 from typing import NamedTuple
 from unittest.mock import patch
 
-from dfs_core.client import Client
+from dfs_core.client import Client, upload
 from dfs_core.crypto.recovery import RecoverySheet
 from dfs_core.limits import CHUNK_BYTES_MIN
-from dfs_core.model.ids import Address, NodeId
+from dfs_core.model.ids import Address, NodeId, VersionId
 from dfs_core.model.receipt import Receipt, has_partners
 from dfs_core.replication.workers import snapshot_base
 from dfs_core.server.recovery.surviving_nodes import Survivors
@@ -157,7 +158,7 @@ class VaultSimulation:
         before = self._files.get(key, b"")
         is_edit = len(before) > CHUNK_BYTES_MIN and self._random.random() < 0.7
         content = edited(self._random, before) if is_edit else new_content(self._random, self._random.choice(SIZES))
-        await self._command(lambda client: client.store(key, content), "a file is stored")
+        await self._command(lambda client: client.store(key, content, mtime_ns=1), "a file is stored")
         self._files[key] = content
         self._record()
 
@@ -362,5 +363,6 @@ def simulate_vaults(seed: int, script: Sequence[str] = ()) -> tuple[dict[str, in
 
     # These catalogs are small, so they would always be stored whole. Even seeds store chains of log segments.
     segments = patch.multiple(snapshot_base, WHOLE_BELOW_BYTES=0, SEGMENT_BYTES_MIN=2000)
-    with nullcontext() if seed % 2 else segments:
+    ids = patch.object(upload, "new_upload_id", partial(Random(f"uploads {seed}").randbytes, VersionId.size))
+    with ids, nullcontext() if seed % 2 else segments:
         return run_seed(seed, run)
