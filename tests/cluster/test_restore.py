@@ -166,6 +166,44 @@ def test_a_restore_has_the_newest_intact_version_of_each_file_and_names_the_earl
     simulated(tmp_path, scenario, nodes=2, copies=3)
 
 
+def test_a_restore_point_is_restored_although_its_pointer_never_reached_the_vault(tmp_path, monkeypatch):
+    async def scenario(cluster: RecoveryCluster) -> None:
+        first, vault = cluster.nodes
+        await store_all(cluster, "old 1")
+        await snapshot_catalog(cluster)
+        monkeypatch.setattr(vault.ready.pointers, "add", lambda _: None)
+        await store_all(cluster, "new 1")
+        await cluster.command(first, lambda client: client.take_snapshot())
+        sheet, number = sheet_of(cluster), first.ready.full.catalog.snapshots()[-1].number
+        points = vault.ready.hold.points
+        await cluster.until(lambda: number in [each.number for each in points.receipts], "it is complete", 20.0)
+        await cluster.kill(first, silently=False)
+        await cluster.restore(sheet, [vault])
+        assert (cluster.restored.number, cluster.restored.keys) == (number, 2)
+
+    simulated(tmp_path, scenario)
+
+
+def test_a_vault_that_has_missed_many_rotations_follows_the_restored_cluster(tmp_path):
+    async def scenario(cluster: RecoveryCluster) -> None:
+        first, vault = cluster.nodes
+        await store_all(cluster, "file 1")
+        await snapshot_catalog(cluster)
+        await cluster.until(lambda: bool(vault.ready.hold.points.receipts), "it has a restore point", 20.0)
+        await cluster.stop(vault)
+        for _ in range(5):
+            await cluster.command(first, lambda client: client.rotate_secret())
+        sheet = sheet_of(cluster)
+        await cluster.kill(first, silently=False)
+        await cluster.start(vault)
+        new = await cluster.restore(sheet, [vault])
+        await cluster.start(new)
+        await cluster.until(lambda: bool(new.ready.context.peers.alive()), "the vault follows", 30.0)
+        assert await cluster.ask(new, new.ready.retrieve("file")) == content("file 1")
+
+    simulated(tmp_path, scenario)
+
+
 def test_no_version_is_given_up_if_its_chunks_belong_on_a_vault_that_is_off(tmp_path):
     async def scenario(cluster: RecoveryCluster) -> None:
         first, *vaults = cluster.nodes

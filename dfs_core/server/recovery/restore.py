@@ -192,23 +192,22 @@ class _Remains(VaultSources):
         return tuple(str(node) for node in dict.fromkeys(listed) if str(node) not in read)
 
 
-async def _rescue_newest(sheet: RecoverySheet, remains: _Remains, temporary: Path, catalog: Path) -> RescuedCatalog:
-    """Install the newest snapshot that can be read from `remains`, as `rescue_catalog` does.
-
-    A full vault receives pointers without the chunks, so its last complete snapshot may be older than all its pointers.
-    """
-    snapshots = VaultSnapshots(sheet, remains, temporary.parent)
+async def _rescue_newest(
+    sheet: RecoverySheet,
+    remains: _Remains,
+    snapshots: VaultSnapshots,
+    temporary: Path,
+    catalog: Path,
+    progress: Callable[[int, int], None] = lambda done, states: None,
+) -> RescuedCatalog:
+    """Fill `snapshots`, and install the newest one that can be read from `remains`, as `rescue_catalog` does."""
     if remains.stored:  # they have no pointers, and may be ahead of the nodes that respond
-        await snapshots.find_snapshots()
+        await snapshots.find_snapshots(progress)
         return await rescue_catalog(sheet, snapshots.snapshots[::-1], remains, temporary, catalog)
-    pointers = remains.survivors.pointers()
-    with suppress(NotFound):
-        return await rescue_catalog(sheet, pointers, remains, temporary, catalog)
-    with suppress(DfsError):  # the reasons why the pointers failed say more
-        await snapshots.find_snapshots()
-    roots = {pointer.root for pointer in pointers}
-    earlier = [state for state in reversed(snapshots.snapshots) if state.root not in roots]
-    return await rescue_catalog(sheet, [*pointers, *earlier], remains, temporary, catalog)
+    with suppress(DfsError):  # the pointers may still work, and the reasons why they fail say more
+        await snapshots.find_snapshots(progress)
+    candidates = snapshots.newest_first(remains.survivors.pointers())
+    return await rescue_catalog(sheet, candidates, remains, temporary, catalog)
 
 
 async def lost_versions(catalog: CatalogReader, lacking: Lacking) -> tuple[LostVersion, ...]:
@@ -558,9 +557,7 @@ async def _rescue_default(
     catalog: Path,
 ) -> tuple[RescuedCatalog, int]:
     """Install the newest snapshot, or the one before a mass removal. Return it with the number of removals undone."""
-    rescued = await _rescue_newest(sheet, remains, temporary, catalog)
-    with suppress(DfsError):  # the search is optional: the restore works without it
-        await snapshots.find_snapshots(request.progress)
+    rescued = await _rescue_newest(sheet, remains, snapshots, temporary, catalog, request.progress)
     before_removal, removed = await _before_removal(snapshots, rescued.pointer)
     if before_removal is None:
         return rescued, 0
@@ -801,8 +798,8 @@ async def drill_in(
     """Run a restore drill in an existing directory; see `drill`. Files larger than `size_max` are not sampled."""
     async with Survivors(sheet) as survivors:
         await survivors.connect_vaults_only(addresses)
-        catalog = directory / "catalog.sqlite"
-        rescued = await _rescue_newest(sheet, _Remains(survivors), directory / "snapshot.sqlite", catalog)
+        temporary, catalog, remains = directory / SNAPSHOT_NAME, directory / "catalog.sqlite", _Remains(survivors)
+        rescued = await _rescue_newest(sheet, remains, VaultSnapshots(sheet, remains, directory), temporary, catalog)
         reader = await asyncio.to_thread(CatalogReader, catalog)
         try:
             lost = await lost_versions(reader, survivors.lacking)

@@ -113,9 +113,6 @@ CHECK_INTERVAL_S = 3.0  # between attempts to reach disconnected vaults
 DIAL_TIMEOUT_S = 5.0
 
 
-AUTHORITIES_TRIED = 3  # a vault that was offline during rotations knows only an earlier authority
-
-
 class Introducer:
     """Send the member list to vaults that know none of the current full nodes.
 
@@ -162,17 +159,26 @@ class Introducer:
         epoch, authority = self._keyring.authority
         voters = list(self._context.consensus.configuration.voters)
         known = msgspec.structs.replace(self._members.known, voters=voters)
-        for number in sorted(self._keyring.secrets.epochs, reverse=True)[:AUTHORITIES_TRIED]:
+        reached: set[NodeId] = set()
+
+        def role(node: NodeId) -> str | None:
+            reached.add(node)
+            return "nobody" if node in vaults else None
+
+        # A vault knows only the authority from when it was last online, which may be any number of rotations ago.
+        for number in sorted(self._keyring.secrets.epochs, reverse=True):
             try:
-                await self._send(address, number, vaults, Introduce(known, epoch, authority))
+                await self._send(address, number, role, Introduce(known, epoch, authority))
             except DfsError as error:
                 _log.debug("the vault at %s did not accept the new member list: %s", address, error)
+                if reached.isdisjoint(vaults):  # no vault is there, so another key cannot help
+                    break
                 continue
             _log.info("the vault at %s accepted the new member list", address)
             return True
         return False
 
-    async def _send(self, address: str, epoch: int, vaults: Sequence[NodeId], message: Introduce) -> None:
+    async def _send(self, address: str, epoch: int, role: Callable[[NodeId], str | None], message: Introduce) -> None:
         host, port = split_host_port(address)
         authority, context = await self._credentials(epoch)
         hello = Hello.of(HelloFields(), cluster=self._context.cluster.digest, node=authority.digest, purpose="control")
@@ -182,7 +188,7 @@ class Introducer:
             context=context,
             expected=None,
             hello=hello,
-            role=lambda node: "nobody" if node in vaults else None,
+            role=role,
             timeout_s=DIAL_TIMEOUT_S,
         )
         try:

@@ -27,7 +27,7 @@ from typing import NamedTuple
 
 from dfs_core.catalog.given_up import files_only_in
 from dfs_core.catalog.untrusted_snapshot import Difference, Totals, check_untrusted, delete_catalog, difference, totals
-from dfs_core.crypto.recovery import ROOT_MARKER, RecoverySheet, number_of_root
+from dfs_core.crypto.recovery import ROOT_MARKER, RecoverySheet, SnapshotPointer, number_of_root
 from dfs_core.errors import ChunkNotFound, DfsError, IntegrityError, NotFound, StoreFull
 from dfs_core.model.ids import Address
 from dfs_core.model.receipt import Receipt
@@ -284,6 +284,24 @@ class VaultSnapshots:
         path = await self.catalog(state)
         self._unpacked.pop(state, None)
         return path
+
+    def newest_first(self, pointers: Sequence[SnapshotPointer]) -> list[SnapshotPointer | VaultSnapshot]:
+        """Return `pointers`, which must be ordered newest first, and between them the snapshots that have no pointer.
+
+        Pointers travel apart from the chunks: a vault can complete a restore point before its pointer arrives, and a
+        full vault receives pointers without the chunks. A snapshot passes a pointer only if its log index and its place
+        in `snapshots` agree on that, because a thief can forge the one, and a new vault confuses the other.
+        """
+        places, roots = {state.root: at for at, state in enumerate(self.snapshots)}, {each.root for each in pointers}
+        left = [state for state in reversed(self.snapshots) if state.root not in roots]
+        found: list[SnapshotPointer | VaultSnapshot] = []
+        for pointer in pointers:
+            place = places.get(pointer.root, -1)
+            later = [state for state in left if state.taken_at > pointer.taken_at and places[state.root] > place]
+            found += [*later, pointer]
+            roots.update(state.root for state in later)
+            left = [state for state in left if state.root not in roots]
+        return [*found, *left]
 
     def before(self, root: Address, at_ms: int | None) -> list[VaultSnapshot]:
         """Return a selection of the snapshots from before the one with this `root`, newest first.
