@@ -7,6 +7,7 @@ there before all deletion holds have expired, because a read takes chunks out of
 """
 
 import asyncio
+import math
 import shutil
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
@@ -314,6 +315,9 @@ class VaultSimulation:
                 for vault in vaults:
                     await cluster.start(vault)
                 await asyncio.sleep(EXPIRY_S)
+                # A copy has lost some running time, like a vault that was killed, so its holds may last longer.
+                indexes = [vault.ready.hold.store.index for vault in vaults]
+                await cluster.until(lambda: not any(each.due(math.inf, 1) for each in indexes), "the holds end", 600.0)
                 at_ms = await _arrival_ms(sheet, vaults, copy.receipts[0]) if is_chosen else None
                 node = await cluster.restore(sheet, vaults, at_ms=at_ms)
                 await cluster.start(node)
