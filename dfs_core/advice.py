@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from dataclasses import dataclass, replace
+from typing import NamedTuple
 
 # Part of the error of a node without a majority. Do not reword: released gateways remove it.
 STILL_READABLE = ", but files with a reachable copy can be read"
@@ -196,8 +196,7 @@ SEE_UNSYNCED_FILES = Advice("'dfs-core folder list' shows why; each file is sync
 STORE_AGAIN = Advice("fix the cause and run that command again, or drop the job: 'dfs-core queue remove {job}'")
 
 
-@dataclass(frozen=True)
-class Explanation:
+class Explanation(NamedTuple):  # importing dataclasses would slow the start of every command
     """A problem and the advice on it, as fields. `str` joins them into the message. It is false if it is empty.
 
     `public_problem`, if given, replaces `problem` for the users of a gateway, who may not list the cluster's files and
@@ -219,17 +218,17 @@ class Explanation:
     @property
     def public(self) -> Explanation:
         """The explanation for the users of a gateway."""
-        return replace(self, problem=self.public_problem or self.problem, public_problem="")
+        return self._replace(problem=self.public_problem or self.problem, public_problem="")
 
     def map(self, change: Callable[[str], str]) -> Explanation:
         """Return the explanation with `change` applied to each of its texts."""
         public = change(self.public_problem)
-        return replace(self, problem=change(self.problem), advice=change(self.advice), public_problem=public)
+        return self._replace(problem=change(self.problem), advice=change(self.advice), public_problem=public)
 
     def within(self, before: str = "", after: str = "") -> Explanation:
         """Return the explanation with the texts `before` and `after` around its problem."""
         public = self.public_problem and f"{before}{self.public_problem}{after}"
-        return replace(self, problem=f"{before}{self.problem}{after}", public_problem=public)
+        return self._replace(problem=f"{before}{self.problem}{after}", public_problem=public)
 
 
 def explained(problem: str, *steps: str, public_problem: str = "", kind: str = "") -> Explanation:

@@ -9,10 +9,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Sequence
+from typing import TYPE_CHECKING
 
-from dfs_core.client.client import Client
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import InvalidInput, NotFound
+
+if TYPE_CHECKING:
+    from dfs_core.client.client import Client
 
 TOGETHER_MS = 5000  # files that are removed within this time count as deleted together
 

@@ -9,11 +9,14 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
 from itertools import pairwise
+from typing import TYPE_CHECKING
 
-from dfs_core.client.client import Client
 from dfs_core.client.filename_key_mapping import folders_above, is_below, is_folder_key
 from dfs_core.encoding.admin_messages import KeyChange
 from dfs_core.encoding.control_messages import KeyEntry
+
+if TYPE_CHECKING:
+    from dfs_core.client.client import Client
 
 
 @dataclass

@@ -124,8 +124,10 @@ class HealthBoard:
     def _leaderless_finding(self, silent_s: float) -> HealthFinding | None:
         if not (why := self._why_leaderless(silent_s)):
             return None
+        if why.kind != "unreachable":
+            return as_finding(why)
         absent = set(self._context.members.voters) - self._context.peers.alive() - {self._context.node}
-        return as_finding(why, sorted(absent) if why.kind == "unreachable" else ())
+        return as_finding(why, sorted(absent))
 
     def _why_leaderless(self, silent_s: float) -> Explanation:
         if self._leaderless is not None:

@@ -460,7 +460,7 @@ async def test_without_a_desktop_a_file_is_opened_in_the_users_editor(opened, tm
     await drive.press("4")
     drive.app.keys.pane.table.select(key)
     await drive.press("l")
-    await drive.sees("1 file")
+    await drive.sees("1 file exists")
     await drive.press("enter")
     await drive.until(lambda: drive.cluster.keys[key].entry.size != size)
     assert not opened

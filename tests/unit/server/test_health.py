@@ -7,6 +7,7 @@ from unittest.mock import patch
 
 import pytest
 
+from dfs_core.advice import Explanation
 from dfs_core.encoding.admin_messages import HealthChanged, HealthItem, HealthReport, ListItems, Repair
 from dfs_core.encoding.control_messages import EventRecorded
 from dfs_core.errors import InvalidInput, NoMajority
@@ -65,7 +66,7 @@ def report(term, number, state="HEALTHY", *reasons):
 
 def test_a_node_keeps_the_newest_report_and_a_vault_notices_when_reports_stop():
     clock = ManualClock(now=1000.0)
-    board = HealthBoard(context(clock=clock))
+    board = HealthBoard(context(clock=clock, members=known_members(1, 3, []), peers=SimpleNamespace(alive=set)))
     assert (board.current().age_s, board.current().state) == (-1.0, "DEGRADED")
     board.receive(report(3, 5, "DEGRADED", "why"))
     for late in (report(2, 99, "LOST"), report(3, 4, "LOST"), report(9, 9, "nonsense")):
@@ -95,7 +96,7 @@ def test_a_node_keeps_the_newest_report_and_a_vault_notices_when_reports_stop():
 async def test_watchers_are_notified_of_changes_only(assumed, states, recorded):
     clock = ManualClock(now=1000.0)  # the machine has run for a while
     events, heard, changed = EventBus(clock), [], []
-    watcher, board = events.subscribe(), HealthBoard(context(clock=clock, events=events), lambda: assumed)
+    watcher, board = events.subscribe(), HealthBoard(context(clock=clock, events=events), lambda: Explanation(assumed))
     running = asyncio.create_task(board.run())
     for number, state in enumerate(states):
         await clock.sleeping()
@@ -126,7 +127,7 @@ def test_a_changed_report_is_sent_within_a_second_and_an_equal_one_rarely():
         alive=lambda: frozenset(up), rejected=frozenset, notify=lambda node, _, within_s: told.append(node)
     )
     audit = SimpleNamespace(totals=lambda: totals, counted_nodes=lambda: everybody, why_surplus_waits=lambda _: "")
-    board = HealthBoard(context(clock=clock))
+    board = HealthBoard(context(clock=clock, members=known_members(1, 3, []), peers=SimpleNamespace(alive=set)))
     here = context(node=ME, members=MemberList(members), peers=peers, clock=clock, consensus=SimpleNamespace(term=3))
     sharer = HealthSharer(here, board, without_space=list)
 
@@ -156,7 +157,7 @@ def test_repair_has_a_remaining_time_only_if_the_missing_copies_fit(full, free, 
     clock, everybody = ManualClock(now=1000.0), (ME, OTHER, VAULT)
     members = known_members(1, 3, [Member(node, b"", "full", "", 1 << 40, "joined", (), 0) for node in everybody])
     peers = SimpleNamespace(alive=frozenset, rejected=frozenset)
-    board = HealthBoard(context(clock=clock))
+    board = HealthBoard(context(clock=clock, members=known_members(1, 3, []), peers=SimpleNamespace(alive=set)))
     here = context(node=ME, members=MemberList(members), peers=peers, clock=clock, consensus=SimpleNamespace(term=3))
     sharer = HealthSharer(here, board, without_space=lambda: full, has_room=lambda _, size: size <= free)
     for each in (500, 400):
