@@ -122,6 +122,8 @@ CLIENT_BLOCK_BYTES = MIB  # size of one read or write of a local file; a transfe
 FILES_IN_FLIGHT = 16  # per directory tree: hides commit latency without crowding out other clients
 METADATA_OPS_IN_FLIGHT = 256  # for commands that transfer no files: the leader batches them into one entry
 DELTA_BYTES_MIN = 2 * KIB  # a remote client uploads less than this as it is, and uses no smaller file as a base
+# A remote client sends at most this much of a file beyond its last receipt, so an interruption wastes no more.
+UNRECEIPTED_BYTES_MAX = 15 * MIB
 CLIENT_REPLY_TIMEOUT_S = 60.0  # from the last byte sent to the response: the node times out long before
 NODE_SILENT_S = 5.0  # after this long without a sign of life from a local node, a client switches to another
 DIAL_STAGGER_S = 1.0  # a client also dials the next node if the previous one has not responded by then

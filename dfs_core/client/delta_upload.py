@@ -4,12 +4,16 @@ The client first requests a base: a version with the same content or, failing th
 sends a delta stream (`transport/delta_stream.py`). A base is only a shortcut. If it cannot be read, or the rebuilt file
 has the wrong hash, nothing is stored and the file is sent again without one. Data that has no base and does not
 compress is sent as from a local client.
+
+For a large file, the node also issues receipts (`upload_journal.py`). A later attempt sends them in place of the
+sections that still have the same content. They are a shortcut like a base, and are given up in the same way.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+from collections import deque
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
@@ -20,6 +24,7 @@ from blake3 import blake3
 from dfs_core.client import upload
 from dfs_core.client.connection import is_own_link_error
 from dfs_core.client.upload import FileSource, OutcomeQueries, Progress, Source
+from dfs_core.client.upload_journal import UploadJournal
 from dfs_core.encoding.control_messages import FileMoved, FilesStored, FileStored, FileVersion, SmallFile, StoreFile
 from dfs_core.encoding.delta_messages import (
     BASE_UNUSABLE,
@@ -28,14 +33,23 @@ from dfs_core.encoding.delta_messages import (
     BasesFound,
     BaseVersion,
     FindBases,
+    SectionStored,
     SignVersions,
     StoreDelta,
     StoreFilesDelta,
 )
 from dfs_core.errors import DfsError, NotFound, PeerError, Refused, RemoteProtocolError
-from dfs_core.limits import CLIENT_REPLY_TIMEOUT_S, FILE_BYTES_MAX, KIB, MIB, REQUEST_TIMEOUT_S
+from dfs_core.limits import (
+    CHUNK_BYTES_MAX,
+    CLIENT_REPLY_TIMEOUT_S,
+    FILE_BYTES_MAX,
+    KIB,
+    MIB,
+    REQUEST_TIMEOUT_S,
+    UNRECEIPTED_BYTES_MAX,
+)
 from dfs_core.model.block_matching import BlockLayout, BlockMatcher, Copy, Piece
-from dfs_core.transport.delta_stream import END, Segment, compress, encode, encode_next, send_segment
+from dfs_core.transport.delta_stream import END, Segment, compress, encode, encode_next, encode_receipt, send_segment
 
 if TYPE_CHECKING:
     from dfs_core.transport.exchange import Exchange
@@ -105,25 +119,34 @@ async def store(
     """Upload `source` like `upload.store`. A source that can be read only once is compressed, but gets no base."""
 
     async def send(base: _Base | None, content: _Content) -> FileStored:
-        delta = StoreDelta(**msgspec.structs.asdict(request), base=base.version if base else None)
+        receipts = content.journal is not None
+        delta = StoreDelta(**msgspec.structs.asdict(request), base=base.version if base else None, receipts=receipts)
         exchange = await link.open(delta, timeout_s=REQUEST_TIMEOUT_S)
         describe = partial(upload.describe, link, delta, attributes)
         transfer = _DeltaTransfer(exchange, content, progress or (lambda _: None), describe)
-        return await upload.run_transfer(exchange, delta, transfer.send, lambda: transfer.end_sent, client)
+        stored = await upload.run_transfer(exchange, delta, transfer.send, lambda: transfer.end_sent, client)
+        if content.journal is not None:
+            await asyncio.to_thread(content.journal.delete)
+        return stored
 
     if not isinstance(source, FileSource):
         return await send(None, _Content(source))
     base, content_hash = await _base_of(link, request.key, source)
-    if base is not None:
+    journal = None
+    if source.size > CHUNK_BYTES_MAX and link.supports(StoreDelta, "receipts"):
+        journal = await asyncio.to_thread(UploadJournal, link.hello.cluster, request.key)
+    if base is not None or (journal is not None and journal.sections):
         try:
-            return await send(base, _Content(source, base, content_hash))
+            return await send(base, _Content(source, base, content_hash, journal))
         except Refused as error:
             if not _is_base_error(error):
                 raise
         source.rewind()
+        if journal is not None:
+            await asyncio.to_thread(journal.delete)
         request = msgspec.structs.replace(request, id=upload.new_upload_id())  # the node may have barred the old one
-    if await asyncio.to_thread(_seems_compressible, source):
-        return await send(None, _Content(source))
+    if journal is not None or await asyncio.to_thread(_seems_compressible, source):
+        return await send(None, _Content(source, journal=journal))
     return await upload.store(link, request, source, client, progress, attributes)
 
 
@@ -154,8 +177,10 @@ def _seems_compressible(source: FileSource) -> bool:
 class _Content:
     """The segments of one upload. `hash` is that of the file, once the last segment has been yielded."""
 
-    def __init__(self, source: Source, base: _Base | None = None, content_hash: str = "") -> None:
-        self._source, self._base, self.hash = source, base, content_hash
+    def __init__(
+        self, source: Source, base: _Base | None = None, content_hash: str = "", journal: UploadJournal | None = None
+    ) -> None:
+        self._source, self._base, self.hash, self.journal = source, base, content_hash, journal
 
     def segments(self) -> AsyncGenerator[Segment, None]:
         return self._copied() if self._base is not None and self._base.signature is None else self._read()
@@ -172,10 +197,13 @@ class _Content:
         source, base, hasher = self._source, self._base, blake3()
         matcher = await asyncio.to_thread(BlockMatcher, base.signature or b"", base.size) if base else None
 
+        earlier = _EarlierSections(self.journal.sections if self.journal else {})
+
         def encode_block(block: bytes, last: bool = False) -> list[Segment]:
             if not isinstance(source, FileSource):  # which hashes what it reads
                 hasher.update(block)
-            return encode_next(matcher, block, last=last)
+            segments, rest = earlier.feed(block, last=last)
+            return segments + encode_next(matcher, rest, last=last)
 
         async for block in source.blocks():
             for segment in await asyncio.to_thread(encode_block, block):
@@ -185,6 +213,27 @@ class _Content:
         self.hash = source.content_hash() if isinstance(source, FileSource) else hasher.hexdigest()
 
 
+class _EarlierSections:
+    """Encodes the beginning of a file, as far as earlier uploads have receipts for it."""
+
+    def __init__(self, sections: Mapping[int, SectionStored]) -> None:
+        self._sections, self._at, self._held = sections, 0, bytearray()
+
+    def feed(self, block: bytes, *, last: bool) -> tuple[list[Segment], bytes]:
+        """Return the segments for the sections that `block` completes, and the bytes after all sections. CPU-bound."""
+        if self._at not in self._sections:
+            return [], block
+        self._held += block
+        segments: list[Segment] = []
+        while (section := self._sections.get(self._at)) and len(self._held) >= section.length:
+            data = bytes(self._held[: section.length])
+            del self._held[: section.length]
+            is_same = blake3(data).digest() == section.hash
+            segments += [encode_receipt(section.receipt, len(data))] if is_same else encode([memoryview(data)])
+            self._at += section.length
+        return segments, bytes(self._held) if section is None or last else b""
+
+
 class _DeltaTransfer:
     """The transfer of one delta stream. Once `end_sent` is true, the node may commit the file."""
 
@@ -192,7 +241,9 @@ class _DeltaTransfer:
         self, exchange: Exchange, content: _Content, progress: Progress, describe: Callable[[], Awaitable[None]]
     ) -> None:
         self._exchange, self._content, self._progress, self._describe = exchange, content, progress, describe
-        self._rebuilt = 0
+        self._rebuilt = self._receipted = 0  # positions in the file
+        self._unreceipted: deque[tuple[int, int]] = deque()  # the end in the file and the size of each such segment
+        self._unreceipted_bytes = 0
         self._moved = asyncio.Event()
         self.end_sent = False
 
@@ -216,22 +267,37 @@ class _DeltaTransfer:
         sent = 0
         async with contextlib.aclosing(self._content.segments()) as segments:
             async for segment in segments:
-                while sent - self._rebuilt > _AHEAD_BYTES_MAX and not rebuilding.done():
+                while self._is_too_far_ahead(sent, segment) and not rebuilding.done():
                     self._moved.clear()
                     await self._moved.wait()
                 if rebuilding.done():  # the node has refused the upload
                     return
                 await send_segment(self._exchange.send, segment)
                 sent += segment.length
+                if self._content.journal is not None:
+                    self._unreceipted.append((sent, segment.size))
+                    self._unreceipted_bytes += segment.size
         with contextlib.suppress(NotFound):  # the node has aborted this upload, and its reply carries the reason
             await self._describe()
         await self._exchange.send(END)
+
+    def _is_too_far_ahead(self, sent: int, segment: Segment) -> bool:
+        """Return whether `segment`, which begins at the offset `sent` of the file, must wait for the node."""
+        while self._unreceipted and self._unreceipted[0][0] <= self._receipted:
+            self._unreceipted_bytes -= self._unreceipted.popleft()[1]
+        expects_receipt = bool(self._unreceipted) and sent - self._receipted >= CHUNK_BYTES_MAX
+        is_full = self._unreceipted_bytes + segment.size > UNRECEIPTED_BYTES_MAX
+        return (expects_receipt and is_full) or sent - self._rebuilt > _AHEAD_BYTES_MAX
 
     async def _follow_node(self) -> str:
         """Report the node's progress, and return the hash of the file that it has rebuilt."""
         try:
             while (moved := await self._exchange.interim()) is not None:
-                if isinstance(moved, FileMoved):
+                if isinstance(moved, SectionStored) and self._content.journal is not None:
+                    await asyncio.to_thread(self._content.journal.add, moved)
+                    self._receipted = moved.start + moved.length
+                    self._moved.set()
+                elif isinstance(moved, FileMoved):
                     self._rebuilt = moved.done
                     self._moved.set()
                     self._progress(moved.done)
@@ -296,7 +362,7 @@ def _encode_batch(
             pieces.append(Copy(start + piece.offset, piece.length) if isinstance(piece, Copy) else piece)
         start += base.size if base else 0
     segments, sizes = encode(pieces), [len(file.content) for file in files]
-    if sum(len(segment.head) + len(segment.body) for segment in segments) >= sum(sizes):
+    if sum(segment.size for segment in segments) >= sum(sizes):
         return None
     hasher = blake3()
     for file in files:

@@ -63,12 +63,27 @@ class StoreDelta(StoreFileWith, frozen=True, tag="store_delta"):
     """A `StoreFileWith` request whose stream is a delta stream, which may refer to `base`.
 
     The node reports its progress with `FileMoved`, and finally the hash of the file that it has rebuilt. The client
-    confirms the hash by ending its stream.
+    confirms the hash by ending its stream. With `receipts`, the node also sends `SectionStored`, and the stream may
+    contain the receipts of earlier uploads.
     """
 
     base: FileVersion | None = None
+    receipts: bool = False
     protocol = 13
-    field_protocols = {}
+    field_protocols = {"receipts": 14}
+
+
+class SectionStored(Message, frozen=True, tag="section_stored"):
+    """A progress message: the `length` bytes from `start`, whose BLAKE3 is `hash`, have reached their write quorum.
+
+    A later upload can send `receipt` in their place. It is empty if the bytes could not be stored.
+    """
+
+    start: int
+    length: int
+    hash: bytes
+    receipt: bytes
+    protocol = 14
 
 
 class StoreFilesDelta(StoreFiles, frozen=True, tag="store_files_delta"):

@@ -6,6 +6,8 @@
 A segment has `new` new bytes. They are a zstd frame if `sent` is less than `new`. Each copy stands for the next
 `before` new bytes, followed by a range of the base; the remaining new bytes come last. A segment of zeros, or the end
 of the stream, ends the file. The decoder checks each number before it allocates memory for it.
+
+If `copies` is RECEIPT, the `sent` bytes are a receipt, which stands for a section of an interrupted upload.
 """
 
 from __future__ import annotations
@@ -26,6 +28,7 @@ HEADER, COPY = struct.Struct(">III"), struct.Struct(">IQI")
 END = bytes(HEADER.size)
 NEW_BYTES_MAX = 8 * MIB
 COPIES_MAX = 16 * KIB
+RECEIPT, _RECEIPT_BYTES_MAX = 2**32 - 1, 256 * KIB
 _SAMPLED_BYTES_MIN = 128 * KIB  # trying to compress less than this costs little more than sampling it
 
 ReadInto = Callable[[memoryview], Awaitable[int]]  # fills the buffer, except at the end of the stream
@@ -38,6 +41,11 @@ class Segment(NamedTuple):
     head: bytes
     body: bytes | memoryview
     length: int
+
+    @property
+    def size(self) -> int:
+        """The number of bytes that are sent."""
+        return len(self.head) + len(self.body)
 
 
 def compress(data: memoryview) -> bytes | None:
@@ -84,6 +92,11 @@ def _segment(copies: list[bytes], new: list[memoryview], copied: int) -> Segment
     return Segment(HEADER.pack(len(copies), len(plain), len(body)) + b"".join(copies), body, len(plain) + copied)
 
 
+def encode_receipt(receipt: bytes, length: int) -> Segment:
+    """Return the segment that stands for the `length` bytes for which a node has issued `receipt`."""
+    return Segment(HEADER.pack(RECEIPT, 0, len(receipt)), receipt, length)
+
+
 def encode_next(matcher: BlockMatcher | None, data: bytes | memoryview, *, last: bool = False) -> list[Segment]:
     """Return the segments for the next bytes of a file. `matcher` is None if there is no base. CPU-bound."""
     return encode([memoryview(data)] if matcher is None else matcher.feed(data, last=last))
@@ -108,8 +121,13 @@ class DeltaDecoder:
         *,
         malformed: type[DfsError] = InvalidInput,
         on_segment: Callable[[], Awaitable[None]] | None = None,
+        redeem: Callable[[memoryview], Awaitable[bytes]] | None = None,
     ) -> None:
-        """`malformed` is raised for a damaged stream. `on_segment` is awaited when a segment has been read."""
+        """`malformed` is raised for a damaged stream. `on_segment` is awaited when a segment has been read.
+
+        `redeem` returns the bytes that a receipt stands for. Without it, the stream must have no receipts.
+        """
+        self._redeem = redeem
         self._read_into, self._read_base, self._malformed, self._on_segment = (
             read_into,
             read_base,
@@ -157,6 +175,11 @@ class DeltaDecoder:
             self._ended = True
             return
         copies, new, sent = HEADER.unpack(header)
+        if copies == RECEIPT and self._redeem is not None and sent <= _RECEIPT_BYTES_MAX:
+            receipt = memoryview(bytearray(sent))
+            await self._fill(receipt)
+            self._pieces.append(memoryview(await self._redeem(receipt)))
+            return
         if copies > COPIES_MAX or not min(new, 1) <= sent <= new <= NEW_BYTES_MAX:
             raise self._error(f"a segment announces {copies} ranges, and {new} new bytes that take {sent}")
         if not copies and sent == new:

@@ -188,13 +188,12 @@ class FileReader:
 
     def open_part(self, version: Version, sealed: bytes, part: int) -> bytes:
         """Decrypt one part of a version's manifest. `part` is 0 for the head, and otherwise the page number."""
+        return self.open_sealed(sealed, version.key, VersionId(version.version_id), part)
+
+    def open_sealed(self, sealed: bytes, key: str, version_id: VersionId, part: int) -> bytes:
+        """Decrypt the result of `FileWriter.seal_part`. Raises SealBroken if it was made with other arguments."""
         return open_manifest_part(
-            sealed,
-            secrets=self._secrets(),
-            cluster_id=self._cluster,
-            key=version.key,
-            version_id=VersionId(version.version_id),
-            part=part,
+            sealed, secrets=self._secrets(), cluster_id=self._cluster, key=key, version_id=version_id, part=part
         )
 
     async def page(self, opened: OpenVersion, number: int) -> tuple[Page, ManifestPage]:

@@ -26,7 +26,7 @@ import logging
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 import msgspec
 from blake3 import blake3
@@ -111,6 +111,16 @@ class BytesSource:
 Confirm = Callable[[bytes], Awaitable[None]]
 
 
+class SentSection(NamedTuple):
+    """The `length` bytes from `start` of an upload, which `batch` is sending. `hash` is their BLAKE3."""
+
+    start: int
+    length: int
+    hash: bytes
+    epoch: int
+    batch: ChunkBatch
+
+
 @dataclass(frozen=True, slots=True)
 class UploadRequest:
     """The parameters of one upload: the key, id and metadata of the new version.
@@ -125,6 +135,7 @@ class UploadRequest:
     - `source` is the version of which the new one is a copy with the same attributes.
     - `is_from_older_client` says that the client's protocol is older than NODE_LOCKS_PROTOCOL.
     - `committed` is called with the number of the new version, before the client gets it.
+    - `sent` is called for each batch of chunks, in order, when it starts on its way to the holders.
     """
 
     key: str
@@ -141,6 +152,7 @@ class UploadRequest:
     source: Version | None = None
     is_from_older_client: bool = False
     committed: Callable[[int], Awaitable[None]] | None = None
+    sent: Callable[[SentSection], None] | None = None
 
 
 Admit = Callable[[Sequence[UploadRequest]], Awaitable[Sequence[UploadRequest]]]
@@ -197,7 +209,7 @@ class Upload:
         self._encoder = encoder
         self._writer, self._request, self._epoch, self._progress = writer, request, epoch, progress
         self._chunk_bytes, self._copies, self._needed = chunk_bytes, copies, writer.write_quorum(request, copies)
-        self._hash = blake3()
+        self._hash, self._batch_hash = blake3(), blake3()
         self._memory = BudgetShare(writer.windows.upload, writer.window)  # limits the chunks that are still being sent
         self._open_batch: ChunkBatch | None = None
         self._page: list[ChunkBatch] = []
@@ -235,9 +247,6 @@ class Upload:
                 adding.cancel()  # its thread uses `buffer` and the batch's memory until it finishes
                 await finish_future(asyncio.gather(adding, return_exceptions=True))
                 raise
-            self.size += length
-            if not batch.can_fit(self._chunk_bytes):
-                self._send()
             buffer, spare, length = spare, buffer, next_length
         check_size(self._request, self.size)
         self._send()
@@ -249,9 +258,14 @@ class Upload:
 
         def seal_and_hash() -> None:
             self._hash.update(content)
+            if self._request.sent is not None:
+                self._batch_hash.update(content)
             batch.seal(buffer, length, self._epoch, self._progress, encoding)
 
         await finish_in_thread(seal_and_hash)
+        self.size += length
+        if not batch.can_fit(self._chunk_bytes):  # now, because a client may wait for its receipt before it sends more
+            self._send()
 
     async def _next_batch(self, length: int) -> ChunkBatch:
         """Return the batch for the next chunk, which has `length` bytes, starting a new batch if necessary.
@@ -295,6 +309,10 @@ class Upload:
         self._sending.add(sending)
         sending.add_done_callback(lambda _: self._on_sent(sending, batch))
         batch.release()
+        if self._request.sent is not None:
+            length = sum(ref.length for ref in batch.refs)
+            self._request.sent(SentSection(self.size - length, length, self._batch_hash.digest(), self._epoch, batch))
+            self._batch_hash.reset()
 
     def _on_sent(self, sending: asyncio.Task[None], batch: ChunkBatch) -> None:
         self._sending.discard(sending)

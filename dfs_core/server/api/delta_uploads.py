@@ -38,6 +38,7 @@ from dfs_core.replication.files.batch_writer import BATCHED_FILE_BYTES_MAX
 from dfs_core.replication.files.reader import FileReader, OpenVersion
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.key_operations import Lookup
+from dfs_core.server.api.upload_receipts import Receipts
 from dfs_core.transport.delta_stream import DeltaDecoder
 from dfs_core.transport.exchange import Exchange
 
@@ -176,17 +177,22 @@ class DeltaSource:
     other uploads. The source then has the hash confirmed itself, before it reports the end of the file.
     """
 
-    def __init__(self, exchange: Exchange, size: int, base: _BaseReader | None) -> None:
+    def __init__(self, exchange: Exchange, size: int, base: _BaseReader | None, receipts: Receipts | None) -> None:
         self._exchange, self._size = exchange, size
-        self._decoder = DeltaDecoder(exchange.read_into, base.read if base else None)
+        self._decoder = DeltaDecoder(
+            exchange.read_into, base.read if base else None, redeem=receipts.redeem if receipts else None
+        )
         self._hasher = blake3() if 0 <= size <= BATCHED_FILE_BYTES_MAX else None
         self.confirm = self._confirm if self._hasher is None else None
         self._done = 0
 
     @classmethod
-    async def open(cls, exchange: Exchange, request: StoreDelta, lookup: Lookup, reader: FileReader) -> DeltaSource:
+    async def open(
+        cls, exchange: Exchange, request: StoreDelta, lookup: Lookup, reader: FileReader, receipts: Receipts
+    ) -> DeltaSource:
         bases = await _open_bases(lookup, [request.base] if request.base else [])
-        return cls(exchange, request.size, _BaseReader(reader, bases[0]) if bases else None)
+        base = _BaseReader(reader, bases[0]) if bases else None
+        return cls(exchange, request.size, base, receipts if request.receipts else None)
 
     async def read_into(self, buffer: memoryview) -> int:
         """Fill `buffer` and return the number of bytes, which is smaller only at the end of the file."""

@@ -74,6 +74,7 @@ from dfs_core.server.api.delta_downloads import DeltaTarget
 from dfs_core.server.api.delta_uploads import DeltaSource, rebuild_batch
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.key_operations import KeyDescriber, Lookup
+from dfs_core.server.api.upload_receipts import Receipts
 from dfs_core.server.api.version_admission import VersionAdmission, is_older_client
 from dfs_core.transport.exchange import Exchange
 from dfs_core.transport.fd_passing import OFFSET_BYTES, TOKEN_BYTES, PassedFile, PassedFiles
@@ -432,6 +433,7 @@ class FilesApi(DownloadApi):
         self._admission = admission
         self._consensus, self._token, self._writer, self._levels = context.consensus, context.token, writer, levels
         self._batcher, self._buffers = UploadBatcher(writer), BufferPool()
+        self._receipts = Receipts(writer, reader)
         self._attributes: dict[bytes, Attributes] = {}  # the attributes of uploads in progress, by upload id
 
     @answers(StoreFile)
@@ -443,7 +445,7 @@ class FilesApi(DownloadApi):
         if not 0 <= request.min_copies <= COPIES_MAX:
             raise InvalidInput(f"--min-copies must be between 1 and {COPIES_MAX}")
         if isinstance(request, StoreDelta):
-            rebuilt = await DeltaSource.open(exchange, request, self._lookup, self._reader)
+            rebuilt = await DeltaSource.open(exchange, request, self._lookup, self._reader, self._receipts)
             await self._store(exchange, request, rebuilt, rebuilt.confirm)
             return
         if not request.lent:
@@ -484,11 +486,15 @@ class FilesApi(DownloadApi):
                 store, expects=request.expects, attributes=lambda: self._attributes[request.id], lock=request.lock
             )
         cancelled = f"the upload of {store.key!r} was cancelled; nothing was stored"
+        has_receipts = isinstance(request, StoreDelta) and request.receipts
         async with (
             self._transfers.running("store", store.key, store.size, exchange, cancelled) as transfer,
             self._admission.reserve(store, source) as reserved,
+            self._receipts.issuing(exchange) if has_receipts else nullcontext() as sent,
         ):
-            stored = await self._batcher.store(store, reserved, reserved.track_progress(transfer.moved))
+            stored = await self._batcher.store(
+                replace(store, sent=sent), reserved, reserved.track_progress(transfer.moved)
+            )
         self._count_bytes(stored.size, 0)
         await exchange.respond(stored)
 

@@ -9,13 +9,16 @@ import pytest_asyncio
 
 from dfs_core.client import Client, FileChanged, KeyNotFound, NotAllowed, VersionChanged, delta_upload, upload
 from dfs_core.client.local_writer import partial_name
+from dfs_core.client.tree import STATE_DIR
 from dfs_core.encoding.control_messages import FileVersion, SmallFile
 from dfs_core.encoding.delta_messages import FindBases
 from dfs_core.encoding.message_base import protocol_of
 from dfs_core.limits import KIB, MIB
+from dfs_core.paths import home
 from dfs_core.server.cluster_join import join
 from dfs_core.transport.link import Link
 from tests.support.edits import edited, text
+from tests.support.virtual_time import advance
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 SIZE = 3 * MIB // 2  # more than one block of a local file
@@ -88,6 +91,23 @@ def before_upload(monkeypatch, action):
     monkeypatch.setattr(delta_upload, "StoreDelta", request)
 
 
+async def interrupt(client, path, key, at):
+    """Start an upload, and cancel it when the node has stored the first `at` bytes."""
+    source = await upload.open_file(path)
+    blocks = source.blocks()
+
+    async def stuck():
+        for _ in range(at // MIB):
+            yield await anext(blocks)
+        await asyncio.Event().wait()
+
+    source.blocks = stuck
+    task = asyncio.create_task(client.store_source(source, key))
+    await advance(1)
+    task.cancel()
+    await asyncio.wait([task])
+
+
 def small(world, name, content):
     return SmallFile(world.key(name), upload.new_upload_id(), 0, 0, content)
 
@@ -106,6 +126,39 @@ async def test_content_that_the_cluster_has_is_not_sent(world, laptop, file, mon
         entry, _ = await world.client.find(world.key(name))
         assert (entry.mtime_ns, entry.mode & 0o777, [entry.hash], progress[-1]) == (10**18, 0o640, hashes, SIZE)
         assert await world.client.retrieve(world.key(name)) == file.read_bytes()
+
+
+@pytest.mark.parametrize("meanwhile", ["nothing", "edited", "cut off", "chunks deleted"])
+async def test_an_interrupted_upload_continues_with_the_file_as_it_is_now(world, laptop, tmp_path, meanwhile):
+    path, content = tmp_path / "film", bytearray(Random(world.folder).randbytes(10 * MIB))
+    path.write_bytes(content)
+    await interrupt(laptop.client, path, world.key("a"), 9 * MIB)
+    if meanwhile == "edited":
+        content[3 * MIB] ^= 1
+    elif meanwhile == "cut off":
+        del content[8 * MIB + 5 :]
+    elif meanwhile == "chunks deleted":
+        world.chunks[world.node.node_id].chunks.clear()
+    path.write_bytes(content)
+    second = await laptop.cost(laptop.client.store_path(path, world.key("a")))
+    assert await world.client.retrieve(world.key("a")) == content
+    assert meanwhile == "chunks deleted" or second < 4 * MIB
+    assert not list((home() / STATE_DIR / "uploads").iterdir())
+
+
+async def test_a_client_sends_at_most_16_mib_that_have_no_receipt(world, laptop, tmp_path, monkeypatch):
+    (path := tmp_path / "film").write_bytes(Random(world.folder).randbytes(18 * MIB))
+    written, put = asyncio.Event(), world.node.full.writer.chunks.replicate
+
+    async def slow_disks(*arguments, **options):
+        await written.wait()
+        return await put(*arguments, **options)
+
+    monkeypatch.setattr(world.node.full.writer.chunks, "replicate", slow_disks)
+    storing = asyncio.create_task(laptop.client.store_path(path, world.key("a")))
+    assert 8 * MIB < await laptop.cost(advance(1)) <= 16 * MIB
+    written.set()
+    assert (await storing).size == 18 * MIB
 
 
 @pytest.mark.parametrize("seed", range(4))
