@@ -642,11 +642,11 @@ def restorable(
     last = f"; the last restore point is {as_of}" if sealed.issuers and sealed.is_intact else ""
     if missing:
         why = f"; {sealed.held_up}" if sealed.held_up else ""
-        return _not_restorable(f"{_counted(missing, 'chunk')} not on any reachable vault", why + last)
+        return _not_restorable(f"{_counted(missing, 'chunk')} not on any reachable vault{last}", why)
     if not sealed.taken_ms:
         return _not_restorable("no vault has completed a restore point yet")
     if not sealed.is_reachable:
-        return _not_restorable("no reachable vault has a restore point", last)
+        return _not_restorable(f"no reachable vault has a restore point{last}")
     if not sealed.is_intact and not sealed.deleted:
         return _not_restorable(f"chunks are missing from the restore point {as_of}")
     later = f"; {_counted(sealed.newer, 'later change')} not included yet" if sealed.newer else ""

@@ -424,6 +424,15 @@ def test_whether_a_cluster_can_be_restored_is_answered_with_a_reason(vaults, ful
     assert words in text
 
 
+@pytest.mark.parametrize(("missing", "is_reachable"), [(0, True), (0, False), (2, True)])
+def test_the_summary_for_the_dashboard_quotes_the_receipt_also_of_a_vault_that_is_off_or_behind(missing, is_reachable):
+    vault = NodeId(bytes(32))
+    sealed = LatestSnapshot(SEALED.taken_ms, issuers=[vault], is_reachable=is_reachable)
+    _, text, summary = restorable(1, 3, missing, sealed, "5 min")
+    assert f"(5 min ago, receipt from {vault.short})" in summary
+    assert summary in text
+
+
 @pytest.mark.parametrize(
     ("arrived_s", "ending"), [(-60, "; older snapshots back to 2023-11-14 22:12 UTC"), (-1, ""), (60, "")]
 )
