@@ -28,9 +28,9 @@ from dfs_tui.widgets.shell_commands import path_and_key
 if TYPE_CHECKING:
     from dfs_core.client import Client, Found, Problem
     from dfs_core.client.folders.check import Mismatch
-    from dfs_core.client.folders.plan.steps import Step
+    from dfs_core.client.folders.plan import Step
     from dfs_core.client.folders.sync import Synchroniser, Unconfirmed
-    from dfs_core.client.folders.sync_pass_state import SyncOutcome
+    from dfs_core.client.folders.sync_reports import SyncOutcome
     from dfs_tui.app.event_bridge import Bridge
     from dfs_tui.files.preview import FilePreview, PieceMissing
     from dfs_tui.widgets.filter import Filter
@@ -261,7 +261,7 @@ def _synchroniser(
     confirmed: int = 0,
 ) -> Synchroniser:
     from dfs_core.client.folders.comparison_policy import Direction, sync_policy
-    from dfs_core.client.folders.plan.steps import SyncOptions
+    from dfs_core.client.folders.plan import SyncOptions
     from dfs_core.client.folders.sync import Synchroniser
 
     options = SyncOptions(
@@ -289,11 +289,11 @@ async def preview_sync(bridge: Bridge, pair: FolderPair, request: SyncRequest) -
         await nearest_directory(pair.path)  # fails quickly if the disk does not respond
         await bridge.source.call(run, wait_s=SYNC_TIMEOUT_S)
         kept = sum(step.action == "keep" and not step.is_folder for step in planned)
-        both = [(found, entry) for (_, found, entry), act, _ in planned if act == "store" and found and entry]
-        newer = {entry.key for found, entry in both if newer_side(found, entry) == "store"}
+        both = [step.pair[1:] for step in planned if step.intended == "store"]
+        newer = {entry.key for found, entry in both if found and entry and newer_side(found, entry) == "store"}
         # A sync in both directions keeps a changed local file as a conflict copy.
         replacing = planned if request.direction == "down" else ()
-        local = {key for (key, found, _), act, _ in replacing if act == "retrieve" and found}
+        local = {step.pair.key for step in replacing if step.intended in ("retrieve", "conflict") and step.pair.found}
         return SyncPreview(watcher.steps, [*watcher.notes, *watcher.problems], newer, kept, local)
 
     return await bridge.result_or_error(ask())

@@ -16,7 +16,7 @@ from pathlib import Path
 from unittest import mock
 
 from dfs_core.client import KeyDetail
-from dfs_core.client.folders.sync_pass_state import SyncOutcome
+from dfs_core.client.folders.sync_reports import SyncOutcome
 from dfs_tui.app import cluster_switcher as clusters_module
 from dfs_tui.cluster import events
 from dfs_tui.cluster.shared_value_types import Level, LocalNode, NewNode, ProcessState

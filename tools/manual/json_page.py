@@ -13,7 +13,7 @@ from dfs_core.cli.commands.du_diff import Difference
 from dfs_core.cli.commands.queue_uploads import Job
 from dfs_core.cli.mount_report import MountStatus
 from dfs_core.client.folders.check import Mismatch
-from dfs_core.client.folders.sync_pass_state import SyncOutcome
+from dfs_core.client.folders.sync_reports import SyncOutcome
 from dfs_core.client.sync_service.state import FolderState, Question
 from dfs_core.encoding.admin_messages import (
     AccessEntry,

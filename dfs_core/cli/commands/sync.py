@@ -34,9 +34,9 @@ from dfs_core.client.change_preview_text import SYNC_ACTION_WORDS
 from dfs_core.client.excludes import Excluded
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.folders.comparison_policy import Direction, sync_policy
-from dfs_core.client.folders.plan.steps import ComparisonSummary, SyncOptions
+from dfs_core.client.folders.plan import ComparisonSummary, SyncOptions
 from dfs_core.client.folders.sync import Synchroniser
-from dfs_core.client.folders.sync_pass_state import SyncOutcome
+from dfs_core.client.folders.sync_reports import SyncOutcome
 from dfs_core.client.folders.watch import sync_continuously
 from dfs_core.client.gateway_sync_registration import FolderAnnouncement
 from dfs_core.errors import Unconfirmed

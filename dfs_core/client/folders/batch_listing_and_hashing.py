@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, TypeVar
 from dfs_core.client import confined_disk as disk
 from dfs_core.client.client import Client
 from dfs_core.client.connection import with_reconnect
+from dfs_core.client.download import read_symlink_target
 from dfs_core.client.tree import Found
 from dfs_core.client.upload import hash_source, open_found, open_found_blocking
 from dfs_core.encoding.control_messages import KeyEntry
@@ -27,6 +28,16 @@ LARGE_BYTES = MIB
 LARGE_IN_FLIGHT = 6  # limit for files above LARGE_BYTES: the node buffers several MiB of each
 BATCHES_IN_FLIGHT = 2  # one being processed by the node and one in transit; more would only use memory
 FIRST_BATCH_FILES = 32  # the first batch is small so that it is sent early; each later one is twice as large
+
+
+async def stored_link_text(client: Client, entry: KeyEntry) -> str:
+    """Return the target path of the stored symlink `entry`."""
+
+    async def read() -> str:
+        async with client.retrieve_stream(entry.key, version=entry.version) as file:
+            return await read_symlink_target(file)
+
+    return await with_reconnect(read)
 
 
 async def stored_hash(client: Client, entry: KeyEntry) -> str:

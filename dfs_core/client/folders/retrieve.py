@@ -34,7 +34,6 @@ from dfs_core.client.download import (
     Retrieved,
     existing_file_result,
     make_symlinks,
-    read_symlink_target,
     symlink_result,
 )
 from dfs_core.client.download_destination import IfExists
@@ -46,6 +45,7 @@ from dfs_core.client.folders.batch_listing_and_hashing import (
     batched,
     release_of,
     stored_hash,
+    stored_link_text,
 )
 from dfs_core.client.folders.directory_maker import DirectoryMaker
 from dfs_core.client.folders.name_mapping import LocalNameFinder, fetch_listing
@@ -229,16 +229,6 @@ def folder_of(folder: Path, prefix: str, key: str) -> Path:
     """
     key = key.removesuffix(FOLDER_PART).rstrip("/")
     return folder if key == prefix else path_below(folder, prefix, key)
-
-
-async def stored_link_text(client: Client, entry: KeyEntry) -> str:
-    """Return the target path of the stored symlink `entry`."""
-
-    async def read() -> str:
-        async with client.retrieve_stream(entry.key, version=entry.version) as file:
-            return await read_symlink_target(file)
-
-    return await with_reconnect(read)
 
 
 _Pages = Callable[[str], Awaitable[KeyPage]]  # fetches the page that follows a key

@@ -26,10 +26,9 @@ from dfs_core.client.client import Client
 from dfs_core.client.excludes import is_ignore_file
 from dfs_core.client.filename_key_mapping import folder_key, folders_above
 from dfs_core.client.folders.changing_files import ChangingFiles
-from dfs_core.client.folders.plan.content_index import rename_signature
-from dfs_core.client.folders.plan.steps import Step, SyncAction
-from dfs_core.client.folders.sync_pass_state import SyncRun
-from dfs_core.client.folders.transfer_queue import Batch, TransferQueue, transfer_size
+from dfs_core.client.folders.observe.observation import Observation
+from dfs_core.client.folders.plan.steps import HoldReason, Step, SyncAction, holding, transfer_size
+from dfs_core.client.folders.transfer_queue import Batch, TransferQueue
 from dfs_core.client.folders.tree_diff import is_at_or_below
 from dfs_core.client.local_writer import Afterwards
 from dfs_core.client.tree import Found, has_mtime
@@ -102,47 +101,52 @@ class Scheduler:
         self._queue.started = {key for batch in self._queue.in_flight for key in batch.keys}
         self._changing.forget_quiet(self._began_s)
 
-    async def without_transfers_in_flight(self, run: SyncRun, steps: list[Step]) -> list[Step]:
-        """Replace the earlier steps of the compared keys, and return those of `steps` that disturb no transfer."""
-        planner, busy = run.planner, set(self._queue.started)
-        is_compared = partial(is_at_or_below, others=set(planner.compared_keys))
+    async def hold_transfers_in_flight(
+        self, seen: Observation, steps: list[Step], abandoned: list[Found]
+    ) -> list[Step]:
+        """Replace the earlier steps of the compared keys, and hold those of `steps` that would disturb a transfer.
+
+        The files whose downloads are cancelled are added to `abandoned`, since their directories may be empty now.
+        """
+        busy = set(self._queue.started)
+        is_compared = partial(is_at_or_below, others=set(seen.compared_keys))
         self._queue.discard(is_compared)
         self._waiting = {key: step for key, step in self._waiting.items() if not is_compared(key)}
         self._removals = {key: step for key, step in self._removals.items() if not is_compared(key)}
         self._new_uploads = []
         if not busy:
             return steps
-        planner.obsolete_keys = [key for key in planner.obsolete_keys if key not in busy]
-        planner.recovered_uploads = {key: row for key, row in planner.recovered_uploads.items() if key not in busy}
+        seen.obsolete_keys = [key for key in seen.obsolete_keys if key not in busy]
+        seen.recovered_uploads = {key: row for key, row in seen.recovered_uploads.items() if key not in busy}
         in_flight = [step for batch in self._queue.in_flight for step in batch.steps]
         compared, renamed = set(filter(is_compared, busy)), _new_names(steps, in_flight)
         # By key of a step that is left out: the key of the transfer that it waits for.
         awaited = _overlapping_keys(steps, in_flight, busy) | renamed | {key: key for key in compared}
         self._new_uploads = [one for one in in_flight if one.pair.entry is None and is_compared(one.pair.key)]
-        await self._cancel(run, compared - _with_source(steps, in_flight) - set(renamed.values()))
+        abandoned += await self._cancel(seen, compared - _with_source(steps, in_flight) - set(renamed.values()))
         still = {key for batch in self._queue.in_flight for key in batch.keys}
         for key, transferred in awaited.items():
             if transferred in still:
                 self._after_transfer.setdefault(transferred, set()).add(key)
             else:
                 self._changes.add_transferred(key)
-        return [step for step in steps if step.pair.key not in awaited and step.pair.key not in busy]
+        return holding(steps, awaited.keys() | busy, HoldReason.IN_FLIGHT)
 
-    def poll(self, keys: Collection[str]) -> None:
-        """Compare `keys` again soon. They wait for a program to close a file, which does not always cause an event."""
-        for key in keys:
-            self._changes.add_at(key, asyncio.get_running_loop().time() + POLL_S)
+    def poll(self, steps: Sequence[Step]) -> None:
+        """Compare the files that are in use again soon, because closing a file does not always cause an event."""
+        for step in steps:
+            if step.is_held_for(HoldReason.IN_USE):
+                self._changes.add_at(step.pair.key, asyncio.get_running_loop().time() + POLL_S)
 
-    def without_changing_files(self, steps: list[Step]) -> list[Step]:
-        """Turn the steps of local files that are still changing into KEEP, and schedule their next comparison."""
+    def hold_changing_files(self, steps: list[Step]) -> list[Step]:
+        """Hold the steps of local files that are still changing, and schedule their next comparison."""
         if not self.may_delay:
             return steps
-        gone = {rename_signature(step): step.pair.entry for step in steps if step.pair.found is None}
         waits = {}
         for step in filter(_has_local_change, steps):
-            key, found, entry = step.pair
+            key, found, _ = step.pair
             assert found is not None
-            old = gone.get(rename_signature(step)) if gone and entry is None else None
+            old = step.source.step.pair.entry if step.source is not None else None
             if old is not None and has_mtime(found, old):  # it was renamed
                 continue
             age_s = (self._began_ns - found.facts.st_mtime_ns) / 1e9
@@ -153,21 +157,21 @@ class Scheduler:
             if step.pair.key in waits:
                 self._waiting[step.pair.key] = step
                 self._changes.add_at(step.pair.key, self._began_s + waits[step.pair.key])
-        return [step._replace(action=SyncAction.KEEP) if step.pair.key in waits else step for step in steps]
+        return holding(steps, waits, HoldReason.CHANGING)
 
-    def split(self, run: SyncRun, steps: list[Step], read_only: Collection[str]) -> tuple[list[Step], list[Step]]:
+    def split(self, seen: Observation, steps: list[Step], read_only: Collection[str]) -> tuple[list[Step], list[Step]]:
         """Return the steps that the pass carries out itself, and the transfers that it passes to `start` at its end.
 
         `read_only` are the keys of the directories that are writable only during the pass.
         """
-        if not self.may_delay or run.planner.comparison.stale:  # a stale pass ends with an error, which ends the queue
+        if not self.may_delay or seen.summary.stale:  # a stale pass ends with an error, which ends the queue
             return steps, []
         read_only = {*read_only, *(step.pair.key.rpartition("/")[0] for step in steps if _locks_folder(step))}
         large = [step for step in steps if step.action in _TRANSFERS and transfer_size(step) > _TINY_BYTES]
         later, total = {}, 0
         for step in sorted(large, key=transfer_size):
             key = step.pair.key
-            is_local_copy = key in run.local_files.same or key in run.renamed
+            is_local_copy = step.action is SyncAction.RETRIEVE and step.source is not None
             if (
                 is_local_copy
                 or is_ignore_file(key)
@@ -181,9 +185,9 @@ class Scheduler:
         held = self._hold_removals(steps)
         return [step for step in steps if step.pair.key not in later and step.pair.key not in held], [*later.values()]
 
-    def start(self, run: SyncRun, steps: Sequence[Step]) -> None:
+    def start(self, seen: Observation, steps: Sequence[Step]) -> None:
         """Queue the transfers that `split` has set aside. The pass must have saved its own results."""
-        self._queue.add(run, steps)
+        self._queue.add(seen, steps)
         self._release_removals()
 
     @contextlib.contextmanager
@@ -228,14 +232,16 @@ class Scheduler:
 
     # -- transfers
 
-    async def _cancel(self, run: SyncRun, keys: Collection[str]) -> None:
-        """Cancel the transfers of `keys`, and delete what their downloads have left on disk."""
+    async def _cancel(self, seen: Observation, keys: Collection[str]) -> list[Found]:
+        """Cancel the transfers of `keys`, delete what their downloads have left on disk, and return those files."""
+        abandoned: list[Found] = []
         batches = [batch for batch in self._queue.in_flight if any(key in keys for key in batch.keys)]
         await self._queue.cancel(batches)
         for step in chain.from_iterable(batch.steps for batch in batches):
             self._changes.add(step.pair.key)
             if step.action is SyncAction.RETRIEVE and step.pair.key in keys:
-                await asyncio.to_thread(_discard_download, run, step.pair.key)
+                abandoned += await asyncio.to_thread(_discard_download, seen, step.pair.key)
+        return abandoned
 
     async def _transfer_batch(self, batch: Batch, client: Client) -> None:
         batch.on_progress = self.on_progress
@@ -269,7 +275,7 @@ class Scheduler:
         is_uploading = any(batch.steps[0].action is SyncAction.STORE for batch in self._queue.in_flight)
         if self._needs_checkpoint and not is_uploading:
             self._needs_checkpoint = False
-            self._changes.add_transferred(folder_key(ended.run.root.key))
+            self._changes.add_transferred(folder_key(ended.seen.root.key))
 
 
 def _new_names(steps: Sequence[Step], in_flight: Sequence[Step]) -> dict[str, str]:
@@ -287,7 +293,8 @@ def _overlapping_keys(steps: Sequence[Step], in_flight: Sequence[Step], busy: Co
     downloads = set(busy).difference(one.pair.key for one in in_flight if one.action is SyncAction.STORE)
     created = {folder_key(above): key for key in downloads for above in folders_above(key)}
     found = {}
-    for (key, _, _), action, _ in steps:
+    for step in steps:
+        key, action = step.pair.key, step.action
         if other := next((above for above in folders_above(key) if above in busy), None):
             found[key] = other
         elif action is SyncAction.STORE and key in created:
@@ -300,20 +307,18 @@ def _with_source(steps: Sequence[Step], in_flight: Sequence[Step]) -> set[str]:
     actions = {one.pair.key: one.action for one in in_flight}
     return {
         key
-        for (key, found, entry), _, _ in steps
+        for key, found, entry in (step.pair for step in steps)
         if key in actions and (found if actions[key] is SyncAction.STORE else entry) is not None
     }
 
 
-def _discard_download(run: SyncRun, key: str) -> None:
-    """Delete the temporary file of a cancelled download. The pass then removes its empty directories.
-
-    Does blocking I/O.
-    """
+def _discard_download(seen: Observation, key: str) -> list[Found]:
+    """Delete the temporary file of a cancelled download, and return the file if that worked. Does blocking I/O."""
     with contextlib.suppress(OSError, InvalidInput):
-        path = run.path(key, replaces_link=True)
+        path = seen.path(key, replaces_link=True)
         Afterwards().clear(path)
-        run.removed_locally.append(Found(str(path), key, disk.lstat(path.parent)))
+        return [Found(str(path), key, disk.lstat(path.parent))]
+    return []
 
 
 def _predecessors(new_files: Sequence[Step]) -> Callable[[Step], bool]:
@@ -335,7 +340,7 @@ def _has_local_change(step: Step) -> bool:
     key, found, _ = step.pair
     if found is None or step.is_folder or is_ignore_file(key):  # other files must not overtake an ignore file
         return False
-    if step.action is SyncAction.RETRIEVE:  # a sync that only downloads undoes local changes
+    if step.action in (SyncAction.RETRIEVE, SyncAction.TOUCH):  # a sync that only downloads undoes local changes
         return step.base is not None and step.base.mtime_ns != found.facts.st_mtime_ns
     return step.action in (SyncAction.STORE, SyncAction.CONFLICT)
 

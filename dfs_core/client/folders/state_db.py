@@ -374,6 +374,16 @@ class SyncBaseEntry(KnownFile):
         return self.ctime_ns in (UNCONFIRMED_NS, NEVER_SHARED_NS)
 
 
+class GuardRecord(NamedTuple):
+    """A change that the guard holds, with its `plan.losses.Loss`, or that it has let pass recently, with `held` 0.
+
+    `noticed_s` is 0 for a deletion, so that release 0.10.0 does not take it for a file that went back.
+    """
+
+    noticed_s: int
+    held: int
+
+
 class JournalOwner(NamedTuple):
     """The database file beside which a journal was seen (`journal_owners`). `stamp` is the file's size and times."""
 
@@ -558,12 +568,12 @@ class SyncBase:
         rows = ((key.encode(), version) for key, version in versions.items())
         self._state_file.write(("UPDATE agreed SET version = 0 WHERE key = ? AND abs(version) = ?", rows))
 
-    def reverted(self) -> dict[str, tuple[int, bool]]:
-        """Return the records of `revert_guard`: by key, when the file went back, and whether its step is held back."""
-        return {key.decode(): (at_s, bool(held)) for key, at_s, held in self._state_file.read("SELECT * FROM reverted")}
+    def guard_records(self) -> dict[str, GuardRecord]:
+        """Return the records of `plan.guard`, by key."""
+        return {key.decode(): GuardRecord(*record) for key, *record in self._state_file.read("SELECT * FROM reverted")}
 
-    def write_reverted(self, records: Mapping[str, tuple[int, bool]]) -> None:
-        """Replace all records of `revert_guard`."""
+    def write_guard_records(self, records: Mapping[str, GuardRecord]) -> None:
+        """Replace all records of `plan.guard`."""
         rows = ((key.encode(), *record) for key, record in records.items())
         self._state_file.write(("DELETE FROM reverted", [()]), ("INSERT INTO reverted VALUES (?, ?, ?)", rows))
 

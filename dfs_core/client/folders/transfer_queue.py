@@ -14,8 +14,8 @@ from dataclasses import dataclass
 from itertools import chain
 
 from dfs_core.client.client import Client, connect_again
-from dfs_core.client.folders.plan.steps import Step, SyncAction
-from dfs_core.client.folders.sync_pass_state import SyncRun
+from dfs_core.client.folders.observe.observation import Observation
+from dfs_core.client.folders.plan.steps import Step, SyncAction, transfer_size
 from dfs_core.limits import MIB
 
 _BATCH_BYTES = 16 * MIB  # smaller files are transferred together, up to this total
@@ -25,9 +25,9 @@ _SLOTS = 2  # batches in flight for each direction and size class
 
 @dataclass(eq=False)
 class Batch:
-    """Steps of the pass `run` that are transferred together. They are all uploads or all downloads."""
+    """Steps of the comparison `seen` that are transferred together. They are all uploads or all downloads."""
 
-    run: SyncRun
+    seen: Observation
     steps: list[Step]
     moved_bytes: int = 0
     has_stored: bool = False  # true once the batch has ended, if it created a version
@@ -59,14 +59,14 @@ class TransferQueue:
         self._client, self._transfer, self._on_end = client, transfer, on_end
         self._own_client: Client | None = None
         self._dialling = asyncio.Lock()
-        self._queued: defaultdict[_Lane, dict[str, tuple[SyncRun, Step]]] = defaultdict(dict)
+        self._queued: defaultdict[_Lane, dict[str, tuple[Observation, Step]]] = defaultdict(dict)
         self.in_flight: dict[Batch, asyncio.Task[None]] = {}
         self.started: set[str] = set()  # the keys of all batches that began since the caller last replaced this set
 
-    def add(self, run: SyncRun, steps: Iterable[Step]) -> None:
-        """Queue these steps of the pass `run`. None of their keys may be queued or in flight."""
+    def add(self, seen: Observation, steps: Iterable[Step]) -> None:
+        """Queue these steps of the comparison `seen`. None of their keys may be queued or in flight."""
         for step in steps:
-            self._queued[_lane(step)][step.pair.key] = run, step
+            self._queued[_lane(step)][step.pair.key] = seen, step
         self._start_batches()
 
     def discard(self, is_outdated: Callable[[str], bool]) -> None:
@@ -130,18 +130,12 @@ def _lane(step: Step) -> _Lane:
     return step.action, sum(transfer_size(step) > limit for limit in _SIZE_CLASSES)
 
 
-def transfer_size(step: Step) -> int:
-    """Return the number of bytes that the step uploads or downloads."""
-    entry = step.pair.entry
-    return entry.size if step.action is SyncAction.RETRIEVE and entry is not None else step.size
-
-
-def _take_batch(queued: dict[str, tuple[SyncRun, Step]]) -> Batch:
+def _take_batch(queued: dict[str, tuple[Observation, Step]]) -> Batch:
     """Remove the first step from `queued`, with as many further steps of the same pass as fit into a batch."""
     batch, size = Batch(next(iter(queued.values()))[0], []), 0
-    for run, step in queued.values():
+    for seen, step in queued.values():
         size += transfer_size(step)
-        if batch.steps and (run is not batch.run or size > _BATCH_BYTES):
+        if batch.steps and (seen is not batch.seen or size > _BATCH_BYTES):
             break
         batch.steps.append(step)
     for key in batch.keys:

@@ -28,11 +28,11 @@ from dfs_core.client.excludes import Excluded, is_ignore_file
 from dfs_core.client.filename_key_mapping import is_folder_key, original_name
 from dfs_core.client.folders.comparison_policy import Direction, sync_policy
 from dfs_core.client.folders.delete_confirmation import DeleteConfirmation
-from dfs_core.client.folders.plan.steps import Step, SyncAction, SyncOptions
+from dfs_core.client.folders.plan import Step, SyncAction, SyncOptions
+from dfs_core.client.folders.plan.steps import basic_steps, transfer_size
 from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.folders.sync_loop import SyncLoop
-from dfs_core.client.folders.sync_pass_state import SyncOutcome
-from dfs_core.client.folders.transfer_queue import transfer_size
+from dfs_core.client.folders.sync_reports import SyncOutcome
 from dfs_core.client.folders.watch import PendingChanges, watch_changes
 from dfs_core.client.gateway_sync_registration import FolderAnnouncement
 from dfs_core.client.read_confirmation import unconfirmed_error
@@ -290,6 +290,7 @@ class FolderWorker:
 
     def _on_plan(self, sync: Synchroniser, steps: Sequence[Step]) -> None:
         self._root = sync.root.key
+        steps = list(basic_steps(steps))
         self._pending = self._pending_files(steps)
         planned = [step for step in steps if step.pair.key in self._pending]
         replaced = {one.pair.key for one in planned if None not in one.pair or (one.base and one.base.shared)}

@@ -15,7 +15,7 @@ from dfs_core.client import retrieve_folder, root_of, store_roots, upload
 from dfs_core.client.folders import state_db
 from dfs_core.client.folders.check import check_folder
 from dfs_core.client.folders.comparison_policy import Direction, sync_policy
-from dfs_core.client.folders.plan.steps import SyncOptions
+from dfs_core.client.folders.plan import SyncOptions
 from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.local_writer import substitute_name
 from dfs_core.encoding.admin_messages import GetHealth, HealthFound, HealthReport

@@ -7,7 +7,7 @@ import pytest
 
 from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.delete_confirmation import DeleteConfirmation
-from dfs_core.client.folders.plan import delete_guard as guarding
+from dfs_core.client.folders.plan import missing_disks
 from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.disk.mounts import Mount
 from dfs_core.errors import Unconfirmed
@@ -22,7 +22,7 @@ FILES = [f"{folder}/{number}" for folder in ("2024", "2025", "2026") for number 
 def mounts(folder: Path, monkeypatch: pytest.MonkeyPatch) -> list[str]:
     """The file systems in and above the folder, which a test may change."""
     paths = ["/"]
-    monkeypatch.setattr(guarding, "mounts_of", lambda _: [Mount(Path(path), "") for path in paths])
+    monkeypatch.setattr(missing_disks, "mounts_of", lambda _: [Mount(Path(path), "") for path in paths])
     return paths
 
 

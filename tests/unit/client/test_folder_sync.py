@@ -23,15 +23,18 @@ from dfs_core.client import Client, FileUnusable, KeyNotFound, NoMajority, local
 from dfs_core.client import confined_disk as disk
 from dfs_core.client.filename_key_mapping import FOLDER_PART
 from dfs_core.client.folders import state_db as records
-from dfs_core.client.folders import store, sync
+from dfs_core.client.folders import store
 from dfs_core.client.folders.comparison_policy import Direction, sync_policy
 from dfs_core.client.folders.execute import delete_propagation as remove
+from dfs_core.client.folders.execute import executor
 from dfs_core.client.folders.execute.readonly_dirs import ReadOnlyDirs
-from dfs_core.client.folders.plan import delete_guard as guarding
-from dfs_core.client.folders.plan.steps import Planner, SyncOptions
+from dfs_core.client.folders.observe.observation import Observation
+from dfs_core.client.folders.plan import SyncOptions, missing_disks, safe_replace
+from dfs_core.client.folders.plan.decision import draft_steps
+from dfs_core.client.folders.plan.planner import Planner
+from dfs_core.client.folders.record.recorder import Recorder
 from dfs_core.client.folders.state_db import StatCache, SyncBase, SyncBaseEntry
 from dfs_core.client.folders.sync import Synchroniser
-from dfs_core.client.folders.sync_pass_state import SyncRun
 from dfs_core.client.folders.tree_diff import IgnoredKeys
 from dfs_core.client.local_writer import substitute_name
 from dfs_core.client.tree import Walked, root_of
@@ -113,13 +116,13 @@ async def test_a_new_file_takes_little_memory_until_it_is_stored(world, folder, 
     monkeypatch.chdir(folder)
     records = SyncBase("c", folder, "k"), StatCache("c")
     root = root_of(".", key=world.key("k"), recursive=True)
-    planner = Planner(world.client, root, SyncOptions(), *records, lambda problem: None)
+    seen = Observation(world.client, root, SyncOptions(), *records)
     tracemalloc.start()
     try:
-        steps = await planner.steps()
+        steps = await draft_steps(seen)
         count, with_plan = len(steps), tracemalloc.get_traced_memory()[0]
         # Count only what the plan keeps alive. Late imports and caches depend on which tests ran before.
-        del steps, planner
+        del steps, seen
         plan_bytes = with_plan - tracemalloc.get_traced_memory()[0]
     finally:
         tracemalloc.stop()
@@ -183,24 +186,24 @@ async def test_what_an_editor_saves_before_sync_replaces_or_deletes_is_kept(worl
         await put(world, "letter", b"theirs", mtime_ns=7)
     else:
         await world.client.remove(world.key("k/letter"))
-    check, is_untouched = guarding.DeleteGuard.check, local_writer.is_untouched
+    check, is_untouched = Planner.plan, local_writer.is_untouched
 
     def save(path: Path) -> None:
         if path.read_bytes() == b"old":
             date_ns = 0 if moment == "after the last look" else path.stat().st_mtime_ns
             write(folder.with_name("saved"), "new", when_ns=date_ns).replace(path)
 
-    def compared(guard: guarding.DeleteGuard, *arguments: Any) -> Any:
+    def compared(planner: Planner, *arguments: Any) -> Any:
         if moment == "after the comparison":
             save(folder / "letter")
-        return check(guard, *arguments)
+        return check(planner, *arguments)
 
     def looked(path: Path, before: os.stat_result) -> bool:
         answer = is_untouched(path, before)
         save(path)
         return answer if moment == "after the last look" else is_untouched(path, before)
 
-    monkeypatch.setattr(guarding.DeleteGuard, "check", compared)
+    monkeypatch.setattr(Planner, "plan", compared)
     for module in (local_writer, remove):
         monkeypatch.setattr(module, "is_untouched", looked)
     await synchronise(world, folder, BOTH, delete=True)
@@ -363,7 +366,7 @@ async def test_read_only_folders_are_updated_and_stay_so(world, folder, monkeypa
         modes.append(path.parent.stat().st_mode & 0o777)
         remove(path)
 
-    with patch.object(disk, "unlink", unlink), patch.object(ReadOnlyDirs, "restore"), patch.object(SyncRun, "save"):
+    with patch.object(disk, "unlink", unlink), patch.object(ReadOnlyDirs, "restore"), patch.object(Recorder, "save"):
         await synchronise(world, other, BOTH, delete=True)
     assert modes[0] == 0o755
     for path in (other, folder, other):
@@ -450,7 +453,7 @@ def before_keys_are_removed(monkeypatch, act):
     """Let something happen after the comparison, just before the last look at what is gone."""
     still_gone = remove.still_gone
 
-    def then(run: SyncRun, entries: Any) -> Any:
+    def then(run: Any, entries: Any) -> Any:
         act()
         return still_gone(run, entries)
 
@@ -486,7 +489,7 @@ async def test_a_folder_that_is_moved_during_a_run_removes_nothing(world, folder
 
 async def test_another_disk_at_the_same_place_does_not_remove_the_files_of_the_first(world, folder, monkeypatch):
     """Part of a disk's files may be deleted without a question."""
-    monkeypatch.setattr(guarding, "mounts_of", lambda _: [Mount(Path("/"), ""), Mount(folder / "disk", "")])
+    monkeypatch.setattr(missing_disks, "mounts_of", lambda _: [Mount(Path("/"), ""), Mount(folder / "disk", "")])
     fill(folder, "disk/a", "disk/b", "c", "d")
     await synchronise(world, folder, BOTH, delete=True)
     (folder / "disk/a").unlink()
@@ -505,7 +508,7 @@ async def test_another_disk_at_the_same_place_does_not_remove_the_files_of_the_f
 async def test_remote_deletions_reach_a_disk_that_was_unmounted(world, folder, monkeypatch, only):
     """`only`: what is compared while it is away."""
     mounts = [Mount(Path("/"), ""), Mount(folder / "disk", "")]
-    monkeypatch.setattr(guarding, "mounts_of", lambda _: mounts)
+    monkeypatch.setattr(missing_disks, "mounts_of", lambda _: mounts)
     fill(folder, "disk/a", "disk/b", "c", "d")
     await synchronise(world, folder, BOTH, delete=True)
     (folder / "disk").rename(folder.with_name("disk"))
@@ -838,22 +841,22 @@ async def while_another_computer_stores(client: Client, folder: Path, key: str, 
     write(folder / "a", "old")
     await synchronise_key(client, folder, BOTH, key)
     write(folder / "a", "mine")
-    delete_files = sync.delete_files
+    delete_files = executor.delete_files
 
     async def meanwhile(*arguments: Any) -> Any:
-        with patch.object(sync, "delete_files", delete_files):
+        with patch.object(executor, "delete_files", delete_files):
             await client.store(f"{key}/a", b"precious")
             return await delete_files(*arguments)
 
     policy = sync_policy(BOTH)._replace(conditional_writes=expects)
-    with patch.object(sync, "delete_files", meanwhile):
+    with patch.object(executor, "delete_files", meanwhile):
         await Synchroniser(client, folder, key, SyncOptions(policy), Watcher()).run()
 
 
 async def of_a_file_that_was_never_stored(client: Client, folder: Path, key: str, *, looks: bool) -> None:
     write(folder / "a", "precious")
     await client.store(f"{key}/b", b"stored")
-    always = patch.object(remove, "is_dispensable", AsyncMock(return_value=True))
+    always = patch.object(safe_replace, "is_dispensable", AsyncMock(return_value=True))
     with contextlib.nullcontext() if looks else always:
         await synchronise_key(client, folder, DOWN, key, delete=True)
 
@@ -1102,7 +1105,7 @@ def two_folders(cluster, step_ns):
     with memory_folder() as place, patch.object(os, "utime", rounding):
         there = TwoFolders(place, cluster)
         settled = patch.object(SyncBaseEntry, "known_at", lambda self, *_: self)
-        with patch.object(guarding, "mounts_of", there.mounts), settled:
+        with patch.object(missing_disks, "mounts_of", there.mounts), settled:
             yield there
 
 

@@ -10,7 +10,7 @@ import pytest_asyncio
 
 from dfs_core.client.folders.comparison_policy import Direction, sync_policy
 from dfs_core.client.folders.delete_confirmation import DeleteConfirmation
-from dfs_core.client.folders.plan.steps import SyncOptions
+from dfs_core.client.folders.plan import SyncOptions
 from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.sync_service.add import add, examine, new_synced_folder
 from dfs_core.client.sync_service.config import edit_folders, load_folders

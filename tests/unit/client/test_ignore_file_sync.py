@@ -8,7 +8,8 @@ import pytest
 
 from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.delete_confirmation import DeleteConfirmation
-from dfs_core.client.folders.plan import ignore_file_changes, ignore_file_saves
+from dfs_core.client.folders.execute import ignore_files
+from dfs_core.client.folders.plan import ignore_file_saves
 from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.local_writer import PartialFile, partial_name
 from dfs_core.errors import Unconfirmed
@@ -218,7 +219,7 @@ async def test_an_ignore_file_stays_if_it_cannot_be_kept(world, a, b, monkeypatc
     shutil.rmtree(a / "p")
     await a.sync()
     with monkeypatch.context() as patched:
-        patched.setattr(ignore_file_changes.os, "fsync", refusing(errno.ENOSPC))
+        patched.setattr(ignore_files.os, "fsync", refusing(errno.ENOSPC))
         assert "No space left" in (await b.sync()).problems[0].text
     assert (b / "p/.dfsignore").exists()
     await settle(world, b, a)

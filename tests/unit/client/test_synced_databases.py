@@ -12,7 +12,7 @@ import pytest
 from dfs_core.client import Root, store_roots
 from dfs_core.client.excludes import Excluded
 from dfs_core.client.folders.comparison_policy import Direction, sync_policy
-from dfs_core.client.folders.plan.steps import SyncOptions
+from dfs_core.client.folders.plan import SyncOptions
 from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.sqlite_files import JOURNAL_MAGIC
 from dfs_core.client.sync_service.conflicts import resolve_conflict

@@ -11,7 +11,7 @@ import pytest
 from dfs_core.client import IfExists, Root, retrieve_folder, store_roots
 from dfs_core.client.folders.comparison_policy import Direction, sync_policy
 from dfs_core.client.folders.file_list_upload import store_named
-from dfs_core.client.folders.plan.steps import SyncOptions
+from dfs_core.client.folders.plan import SyncOptions
 from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.sync_service.add import new_synced_folder
 

@@ -262,7 +262,7 @@ async def test_a_restored_folder_waits_for_an_answer(world, folder, other, copy,
         with pytest.raises(Unconfirmed) as again:
             await sync.run([world.key(f"k/{name}")])
         assert again.value.about == question.value.about
-    assert await in_store(world) == newer
+    assert await in_store(world) == newer | {"unrelated": b"u"}
     confirmation = DeleteConfirmation([question.value.about])
     is_confirmed = answer == "confirm"
     await synchronise(world, folder, BOTH, delete=is_confirmed, confirmation=confirmation, brings_back=not is_confirmed)
@@ -300,19 +300,18 @@ async def test_a_key_that_this_disk_refused_is_not_removed(world, folder, comman
 
 
 async def test_the_sync_service_brings_back_the_newer_files_of_a_restored_folder(world, folder, tmp_path):
-    fill(folder, "a", "b", "c")
-    await both(world, folder)
-    for name in "abc":
-        write(folder / name, "older", when_ns=10**18)
+    for content in ("older", "newer", "older"):
+        await both(world, folder)
+        for name in "abc":
+            write(folder / name, content)
     machine = Machine(world, tmp_path / "machine")
     added = machine.add(folder)
     async with machine.running():
         lines = list(details(added, await advance_until(machine.state, lambda state: state.questions)))
-        assert [line.split(" versions")[0] for line in lines[1:]] == ["to store the older", "to get the newer"]
+        assert [line.split()[1] for line in lines[1:]] == ["store", "get"]
         machine.wish("keep")
         await advance_until(machine.state, lambda state: state.state == "same")
-    assert [(folder / name).read_text() for name in "abc"] == ["a", "b", "c"]
-    assert list(on_disk(folder).values()).count(b"older") == 3, "content that the cluster never had is kept"
+    assert on_disk(folder) == dict.fromkeys("abc", b"newer")
 
 
 @pytest.mark.needs("git")

@@ -16,7 +16,7 @@ import pytest
 from dfs_core.client import FileUnusable, KeyNotFound
 from dfs_core.client.folders import watch as watching_module
 from dfs_core.client.folders.comparison_policy import Direction
-from dfs_core.client.folders.plan.steps import SyncOptions
+from dfs_core.client.folders.plan import SyncOptions
 from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.folders.watch import PendingChanges, sync_continuously
 from dfs_core.client.tree import Root

@@ -1,6 +1,6 @@
 """Propagate deletions during a sync without losing content.
 
-A local file is deleted only if `safe_replace.is_dispensable` allows it. A two-way sync removes a key only if its
+A local file is deleted only if it is as `plan.safe_replace` has seen it. A two-way sync removes a key only if its
 current version is still the one that was compared.
 """
 
@@ -18,11 +18,12 @@ from dfs_core.client import confined_disk as disk
 from dfs_core.client.atomic_file_swap import seems_unchanged
 from dfs_core.client.concurrent_work import PER_FILE_ERRORS, as_async, run_concurrently
 from dfs_core.client.filename_key_mapping import file_name, folder_key, folders_above, is_folder_key, key_part
-from dfs_core.client.folders.execute.safe_replace import conflict_name, is_dispensable, is_unchanged, restat
+from dfs_core.client.folders.execute.conflict_copies import conflict_name
+from dfs_core.client.folders.execute.execution import Execution
 from dfs_core.client.folders.observe.directory_modes import needs_step
+from dfs_core.client.folders.plan.safe_replace import with_precondition
 from dfs_core.client.folders.plan.steps import Step, SyncAction
 from dfs_core.client.folders.state_db import SyncBaseEntry
-from dfs_core.client.folders.sync_pass_state import SyncRun
 from dfs_core.client.local_writer import BAD_NAME_ERRNOS, is_untouched, random_partial_name, rename_no_replace
 from dfs_core.client.operations.conditional_removal import Remover
 from dfs_core.client.sqlite_files import require_replaceable
@@ -34,62 +35,44 @@ from dfs_core.limits import METADATA_OPS_IN_FLIGHT
 _REMOVE_BATCH_SIZE = 512
 
 
-def with_returning_folders(steps: list[Step]) -> list[Step]:
-    """Download a folder entry instead of removing it if a download creates its directory again.
-
-    The directory would otherwise get the permissions of the umask.
-    """
-    downloads = (step.pair.key for step in steps if step.action is SyncAction.RETRIEVE)
-    keys = {folder_key(above) for key in downloads for above in folders_above(key)}
-    return [
-        step._replace(action=SyncAction.RETRIEVE)
-        if step.action is SyncAction.REMOVE and step.pair.key in keys
-        else step
-        for step in steps
-    ]
-
-
-async def delete_files(run: SyncRun, steps: list[Step]) -> list[Step]:
+async def delete_files(run: Execution, steps: list[Step]) -> list[Step]:
     """Carry out the DELETE steps of a sync: delete the local files, then the directories that became empty.
 
-    In a two-way sync, a file that turns out to have local changes is uploaded instead. Returns `steps` with those
-    uploads added.
+    Returns `steps`, and the uploads of the files that have turned out to have local changes.
     """
     changed: list[Step] = []
     deleted = [step for step in steps if step.action is SyncAction.DELETE]
 
     async def delete(step: Step) -> None:
         found = step.pair.found
-        assert found is not None
-        with run.per_file_errors(found.path):
-            pair, file_stat = await asyncio.to_thread(restat, step.pair)
-            unchanged = await is_unchanged(pair, step.base)
-            is_edited = run.is_two_way and not unchanged and step.base is not None and step.base.is_complete
-            if is_edited or not await is_dispensable(
-                run, pair, step.base, step.base.hash if unchanged and step.base else ""
-            ):
-                if run.is_two_way and not unchanged:
-                    changed.append(Step(pair, SyncAction.STORE, step.base))
-                    return
-                text = "was not deleted: its content is not in the cluster. Store it, or delete it yourself"
-                raise FileUnusable(found.path, text)
-            if run.dry_run or await asyncio.to_thread(unlink_unchanged, Path(found.path), file_stat):
-                run.obsolete_keys.append(step.pair.key)
-                run.report("delete", step.pair.key, found.path, found.facts.st_size)
+        assert found is not None and step.expects is not None
+        with run.report.per_file_errors(found.path):
+            if await asyncio.to_thread(unlink_unchanged, Path(found.path), step.expects):
+                run.recorder.forget(step.pair.key)
+                run.report.done("delete", step.pair.key, found.path, found.facts.st_size)
             else:
-                run.needs_repeat = True
+                run.report.retry()
 
     async def delete_names(names: list[Step]) -> None:
-        for step in names:  # deleting a hard link changes the ctime of the others, which would look like an edit
-            await delete(step)
+        await delete(names[0])
+        for name in names[1:]:  # deleting a hard link changes the ctime of the others, so they are examined again
+            step = await with_precondition(run.seen, name) if name.pair.entry is None else name
+            if step.action is SyncAction.DELETE:
+                await delete(step)
+            else:
+                changed.append(step)
 
     await run_concurrently(as_async(_by_inode(step for step in deleted if not step.is_folder)), delete_names)
-    run.removed_locally += [step.pair.found for step in deleted if step.pair.found]
+    run.report_holds(changed)
+    run.removed_locally += [step.pair.found for step in deleted if step.pair.found and step.pair.entry is None]
     await remove_empty(run)
-    run.obsolete_keys += [step.pair.key for step in deleted if step.is_folder]
-    for (key, found, _), _, base in deleted:  # a directory that stays must not upload a mode that no user chose
-        if found and base and is_folder_key(key) and base.mode == found.facts.st_mode != base.last_stored_mode:
-            run.planner.directory_modes.adopted[key] = SyncBaseEntry.of_directory(base.mode)
+    for step in deleted:
+        (key, found, _), base = step.pair, step.base
+        if step.is_folder:
+            run.recorder.forget(key)
+            # A directory that stays must not upload a mode that no user chose.
+            if found and base and base.mode == found.facts.st_mode != base.last_stored_mode:
+                run.recorder.directories[key] = SyncBaseEntry.of_directory(base.mode)
     return [*steps, *changed]
 
 
@@ -102,7 +85,7 @@ def _by_inode(steps: Iterable[Step]) -> Iterable[list[Step]]:
     return groups.values()
 
 
-async def has_surviving_folders(run: SyncRun, steps: Sequence[Step]) -> bool:
+async def has_surviving_folders(run: Execution, steps: Sequence[Step]) -> bool:
     """Return whether a directory that these steps were to delete still exists, and needs its folder entry back.
 
     That happens if one machine writes into a directory while another one removes it. No event follows, so the caller
@@ -110,17 +93,17 @@ async def has_surviving_folders(run: SyncRun, steps: Sequence[Step]) -> bool:
     created it again, so the permissions here stay on this machine.
     """
     deleted = [step for step in steps if step.action is SyncAction.DELETE and step.is_folder]
-    if not deleted or not run.is_two_way or run.dry_run:
+    if not deleted or not run.seen.is_two_way:
         return False
-    adopted = run.planner.directory_modes.adopted
+    adopted = run.recorder.directories
     foreign = _folders_with(steps, SyncAction.RETRIEVE) - _folders_with(steps, SyncAction.STORE, SyncAction.CONFLICT)
 
     def needs_entry_back(step: Step) -> bool:
-        (key, found, _), _, base = step
+        (key, found, _), base = step.pair, step.base
         if found is None or not disk.is_dir(found.path):
             return False
         folder, is_unchanged = key.rpartition("/")[0], base is not None and base.mode == found.facts.st_mode
-        if is_unchanged and folder in foreign and not run.planner.overlap.has_common_files_below(folder):
+        if is_unchanged and folder in foreign and not run.seen.overlap.has_common_files_below(folder):
             with contextlib.suppress(OSError):  # a download may have created the directory again, under the umask
                 adopted[key] = SyncBaseEntry.of_directory(disk.lstat(found.path).st_mode)
                 return False
@@ -134,21 +117,21 @@ def _folders_with(steps: Sequence[Step], *actions: SyncAction) -> set[str]:
     return {above for step in steps if step.action in actions for above in folders_above(step.pair.key)}
 
 
-async def remove_empty(run: SyncRun) -> None:
+async def remove_empty(run: Execution) -> None:
     """Remove the local directories that deletions and renames have left empty.
 
     A directory is kept if the cluster has a folder entry (a key that represents the directory) for it.
     """
-    if run.removed_locally and not run.dry_run:
+    if run.removed_locally:
         await asyncio.to_thread(_remove_folders, run)
 
 
-def _remove_folders(run: SyncRun) -> None:
+def _remove_folders(run: Execution) -> None:
     for found in sorted(run.removed_locally, key=lambda one: one.key.count("/"), reverse=True):
         folder, key = Path(found.path), found.key.rpartition("/")[0]
         if not is_folder_key(found.key):
             folder = folder.parent
-        while key != run.root.key and _has_no_entry(run, key):
+        while key != run.seen.root.key and _has_no_entry(run, key):
             try:
                 disk.rmdir(folder)
             except OSError:  # usually because the directory is not empty
@@ -156,30 +139,30 @@ def _remove_folders(run: SyncRun) -> None:
             folder, key = folder.parent, key.rpartition("/")[0]
 
 
-def _has_no_entry(run: SyncRun, folder: str) -> bool:
+def _has_no_entry(run: Execution, folder: str) -> bool:
     """Return whether the cluster is known to have no folder entry (a key that represents a directory) for `folder`.
 
     Returns False if this sync pass did not compare `folder`.
     """
     entry = folder_key(folder)
-    was_compared = any(entry == part or entry.startswith(f"{part}/") for part in run.planner.compared_keys)
-    return was_compared and entry not in run.planner.stored_folders
+    was_compared = any(entry == part or entry.startswith(f"{part}/") for part in run.seen.compared_keys)
+    return was_compared and entry not in run.seen.stored_folders
 
 
-async def remove_keys(run: SyncRun, steps: Sequence[Step]) -> None:
+async def remove_keys(run: Execution, steps: Sequence[Step]) -> None:
     for batch in _removal_batches([step.pair.entry for step in steps if step.pair.entry is not None]):
         part, problems = await asyncio.to_thread(still_gone, run, batch)
         for problem in problems:
-            run.failed(problem)
-        if part and not run.dry_run:
-            if run.is_two_way:
+            run.report.failed(problem)
+        if part:
+            if run.seen.is_two_way:
                 part = await _remove_compared(run, part)
             else:
                 await run.client.remove([entry.key for entry in part])
         for entry in part:
-            run.obsolete_keys.append(entry.key)
+            run.recorder.forget(entry.key)
             if not is_folder_key(entry.key):
-                run.report("remove", entry.key, "", entry.size)
+                run.report.done("remove", entry.key, "", entry.size)
 
 
 def _removal_batches(entries: Sequence[KeyEntry]) -> Iterator[list[KeyEntry]]:
@@ -196,7 +179,7 @@ def _removal_batches(entries: Sequence[KeyEntry]) -> Iterator[list[KeyEntry]]:
             yield batch
 
 
-def still_gone(run: SyncRun, entries: Sequence[KeyEntry]) -> tuple[list[KeyEntry], list[Problem]]:
+def still_gone(run: Execution, entries: Sequence[KeyEntry]) -> tuple[list[KeyEntry], list[Problem]]:
     """Just before keys are removed from the cluster, check that their local files are still missing.
 
     A file may have been created, or its disk mounted, since the comparison. Returns the entries that still have no
@@ -206,9 +189,9 @@ def still_gone(run: SyncRun, entries: Sequence[KeyEntry]) -> tuple[list[KeyEntry
     unknown: dict[str, Problem] = {}
     for folder in {entry.key.rpartition("/")[0] for entry in entries}:
         files[folder] = set()
-        parts = run.planner.key_on_disk(folder_key(folder)).split("/")[:-1]
-        below = [file_name(part) for part in parts[run.root.key.count("/") + 1 :]]
-        path = run.folder.joinpath(*below)
+        parts = run.seen.key_on_disk(folder_key(folder)).split("/")[:-1]
+        below = [file_name(part) for part in parts[run.seen.root.key.count("/") + 1 :]]
+        path = run.seen.folder.joinpath(*below)
         try:
             files[folder] = {key_part(name) for name, is_directory in disk.entries(path) if not is_directory}
         except NotADirectoryError:
@@ -219,11 +202,12 @@ def still_gone(run: SyncRun, entries: Sequence[KeyEntry]) -> tuple[list[KeyEntry
     run.check_root()  # checked last, since a directory that was moved in the meantime also looks empty
     known = [entry for entry in entries if entry.key.rpartition("/")[0] not in unknown]
     gone = [entry for entry in known if entry.key.rpartition("/")[2] not in files[entry.key.rpartition("/")[0]]]
-    run.needs_repeat |= len(gone) < len(known)
+    if len(gone) < len(known):
+        run.report.retry()
     return gone, list(unknown.values())
 
 
-async def _remove_compared(run: SyncRun, entries: Sequence[KeyEntry]) -> list[KeyEntry]:
+async def _remove_compared(run: Execution, entries: Sequence[KeyEntry]) -> list[KeyEntry]:
     """Remove each key unless a newer version was stored since the comparison. Return the entries that were removed."""
     removed: list[KeyEntry] = []
     remover = Remover(run.client)
@@ -233,7 +217,7 @@ async def _remove_compared(run: SyncRun, entries: Sequence[KeyEntry]) -> list[Ke
             await remover.remove(entry.key, entry.version)
             removed.append(entry)
         except PER_FILE_ERRORS as error:
-            run.failed(Problem(entry.key, error, entry.key))
+            run.report.failed(Problem(entry.key, error, entry.key))
 
     await run_concurrently(as_async(entries), remove, METADATA_OPS_IN_FLIGHT)
     return removed

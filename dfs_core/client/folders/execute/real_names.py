@@ -9,33 +9,31 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Mapping, Sequence
-from functools import partial
 from pathlib import Path
 
 from dfs_core.client import confined_disk as disk
-from dfs_core.client.connection import with_reconnect
 from dfs_core.client.filename_key_mapping import file_name, folders_above
 from dfs_core.client.folders.comparison_policy import Direction
+from dfs_core.client.folders.execute.execution import Execution
 from dfs_core.client.folders.execute.leftover_files import move_leftover_aside
 from dfs_core.client.folders.plan.steps import Step, SyncAction
-from dfs_core.client.folders.sync_pass_state import SyncRun
 from dfs_core.client.local_writer import SupportedNames, rename_no_replace, substitute_name
 from dfs_core.client.sqlite_files import require_replaceable
 from dfs_core.errors import FileUnusable
 
 
-async def restore_real_names(run: SyncRun, planned: Sequence[Step], downloaded: Mapping[str, Path]) -> None:
+async def restore_real_names(run: Execution, planned: Sequence[Step], downloaded: Mapping[str, Path]) -> None:
     """Rename the files whose real names are free. Call this after the steps in `planned` were carried out.
 
     `downloaded` has the paths, by key, of the files that this pass has written under another name.
     """
-    if run.dry_run or run.options.policy.direction is Direction.UP or run.planner.comparison.stale:
+    if run.seen.options.policy.direction is Direction.UP or run.seen.summary.stale:
         return
-    paths = {key: Path(run.disk_path(key)) for key in run.planner.remapped_files()} | dict(downloaded)
+    paths = {key: Path(run.seen.disk_path(key)) for key in run.seen.remapped_files()} | dict(downloaded)
     paths = {key: path for key, path in paths.items() if path.name == substitute_name(_real_path(key, path).name)}
     if not paths:
         return
-    changed = {step.pair.key for step in planned if step.action is not SyncAction.AGREE}
+    changed = {step.pair.key for step in planned if step.intended not in (SyncAction.AGREE, SyncAction.NONE)}
     changed_folders = {above for key in changed for above in folders_above(key)}
     for key, path in paths.items():
         real = _real_path(key, path)
@@ -44,29 +42,29 @@ async def restore_real_names(run: SyncRun, planned: Sequence[Step], downloaded: 
             if not await _make_free(run, key, real, was_directory=key in changed_folders):
                 continue
             if key in changed:  # a transfer beside this pass may still use the path
-                run.needs_repeat = True
+                run.report.retry()
             elif (size := await asyncio.to_thread(_rename, path, real)) is not None:
-                run.report("rename", key, real, size, path)
+                run.report.done("rename", key, real, size, path)
 
 
 def _real_path(key: str, path: Path) -> Path:
     return path.with_name(file_name(key.rpartition("/")[2]))
 
 
-async def _make_free(run: SyncRun, key: str, real: Path, *, was_directory: bool) -> bool:
+async def _make_free(run: Execution, key: str, real: Path, *, was_directory: bool) -> bool:
     """Return whether the file `key` can have the path `real`. A directory of excluded files is moved out of the way.
 
     `was_directory` says whether this pass had steps below `key`. Otherwise the comparison is still valid, and a name
     that the disk may have rejected is not tried again.
     """
-    if not was_directory and run.planner.overlap.has_keys_below(key):
+    if not was_directory and run.seen.overlap.has_keys_below(key):
         return False
     is_directory = await asyncio.to_thread(disk.is_dir, real)
     if not is_directory and not await asyncio.to_thread(SupportedNames().is_free, real, probes=was_directory):
         return False
-    if (await with_reconnect(partial(run.client.page_keys, f"{key}/", limit=1, folders=True))).entries:
+    if await run.seen.cluster.has_prefix(f"{key}/"):
         return False
-    return not is_directory or (run.is_two_way and await move_leftover_aside(run, real))
+    return not is_directory or (run.seen.is_two_way and await move_leftover_aside(run, real))
 
 
 def _rename(path: Path, real: Path) -> int | None:

@@ -1,4 +1,4 @@
-"""Detect renamed files during a sync, so that their content is not transferred again.
+"""Rename and copy keys, and change the case of local names. The downloads carry out the other local renames.
 
 A rename that changes only the case needs care on a case-insensitive disk: the new name already refers to the file
 itself, and some systems ignore such a rename. The file is therefore renamed in two steps. The intermediate name is the
@@ -11,240 +11,137 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-import stat
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import NamedTuple
 
 import msgspec
 
 from dfs_core.client import confined_disk as disk
 from dfs_core.client.concurrent_work import PER_FILE_ERRORS, as_async, run_concurrently
-from dfs_core.client.filename_key_mapping import folders_above, is_folder_key, key_part
+from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.folders.attribute_merge import outdated_sides
-from dfs_core.client.folders.change_detection import UNKNOWN_NS, KnownFile, attributes_match
+from dfs_core.client.folders.change_detection import UNKNOWN_NS
+from dfs_core.client.folders.execute.execution import Execution
 from dfs_core.client.folders.execute.renamed_folder_copies import RenamedFolderCopies
 from dfs_core.client.folders.merge_join import Pair
-from dfs_core.client.folders.plan.content_index import ContentIndex, hash_lookalikes
-from dfs_core.client.folders.plan.steps import Step, SyncAction
-from dfs_core.client.folders.state_db import SyncBaseEntry
-from dfs_core.client.folders.sync_pass_state import SyncRun
+from dfs_core.client.folders.plan.renames import moved_keys, renamed_folders, same_base
+from dfs_core.client.folders.plan.safe_replace import restat
+from dfs_core.client.folders.plan.steps import Step, SyncAction, basic_steps
 from dfs_core.client.folders.tree_diff import is_at_or_below
-from dfs_core.client.local_writer import SameContent, substitute_name
-from dfs_core.client.tree import Found, Problem
-from dfs_core.encoding.control_messages import KeyEntry
+from dfs_core.client.local_writer import substitute_name
+from dfs_core.client.tree import Problem, mtime_of
 from dfs_core.errors import InvalidInput, NotEnoughCopies
 from dfs_core.limits import METADATA_OPS_IN_FLIGHT
 
 _VERIFIED_AT_ONCE = 8  # files; more would keep the nodes' disks from reading a chunk before its request times out
 
 
-class _Match(NamedTuple):
-    """A new local file, its key, and a stored version with the same content. `moves` is false if the old key stays.
+async def rename_keys(run: Execution, steps: list[Step], copies: RenamedFolderCopies) -> tuple[list[Step], list[Step]]:
+    """Move or copy the keys that are the sources of uploads. A step whose precondition fails is left to an upload.
 
-    `base` is the entry of the old key in the sync base, if that has the same content.
+    Returns the steps that remain to be done, and those that are done.
     """
-
-    key: str
-    found: Found
-    entry: KeyEntry
-    moves: bool
-    base: SyncBaseEntry | None = None
-
-
-async def rename_keys(run: SyncRun, steps: list[Step], copies: RenamedFolderCopies) -> list[Step]:
-    """Avoid uploading new files whose content the cluster has under another key: move or copy that key instead.
-
-    Returns the steps that remain to be done.
-    """
-    matches = await _match_new_files(run, steps)
-    await copies.prepare(steps, {match.entry.key: match.key for match in reversed(matches)})
-    done: set[str] = set()
-    moved: dict[str, str] = {}
+    planned = [step for step in steps if step.source and step.action in (SyncAction.RENAME_KEY, SyncAction.STORE)]
+    await copies.prepare(steps)
+    if not planned:
+        return steps, []
+    done: list[Step] = []
+    failed: set[str] = set()
     verifying = asyncio.Semaphore(_VERIFIED_AT_ONCE)
 
-    async def rename(match: _Match) -> None:
+    async def rename(step: Step) -> None:
+        assert step.source is not None and step.source.step.pair.entry is not None and step.pair.found is not None
+        entry = step.source.step.pair.entry
         try:
-            if not match.moves and match.entry.chunks and not run.dry_run:  # it will be reported as stored
+            if step.action is SyncAction.STORE and entry.chunks:  # it will be reported as stored
                 async with verifying:
-                    found = await run.client.verify(match.entry.key, match.entry.version)
+                    found = await run.client.verify(entry.key, entry.version)
                 if found.lost or found.damaged:  # an upload replaces these copies
                     return
-            await _copy_key(run, match)
-            if match.moves:
-                moved[match.entry.key] = match.key
+            await _copy_key(run, step, step.source.step)
+            done.append(step)
         except PER_FILE_ERRORS:  # fall back to an upload
             return
         except NotEnoughCopies as error:  # an upload would fail too, so the file must keep its old key for now
-            run.failed(Problem(match.found.path, error))
-        done.update([match.key, match.entry.key] if match.moves else [match.key])
+            run.report.failed(Problem(step.pair.found.path, error))
+            failed.add(step.pair.key)
 
-    await run_concurrently(as_async(matches), rename, METADATA_OPS_IN_FLIGHT)
-    await copies.report(moved)
-    run.renamed_folders = folders = _renamed_folders(moved)
-    await run_concurrently(as_async(_match_empty(steps, folders)), rename, METADATA_OPS_IN_FLIGHT)
-    if folders:
-        done.update(await asyncio.to_thread(run.planner.directory_modes.follow_renames, folders, _new_folders(steps)))
-    return [step for step in steps if step.pair.key not in done]
-
-
-async def _match_new_files(run: SyncRun, steps: list[Step]) -> list[_Match]:
-    """Return the new local files whose content the cluster has under a key that has no local file."""
-    new = [step for step in steps if step.action is SyncAction.STORE and step.pair.entry is None]
-    old = [step for step in steps if step.pair.found is None and step.pair.key not in run.planner.unreadable_keys]
-    local, stored = await hash_lookalikes(run, new, old)
-    index = ContentIndex()
-    for step, content in sorted(stored, key=lambda one: one[0].action is not SyncAction.REMOVE):
-        assert step.pair.entry is not None
-        # Without a sync base, other permissions would be those of the wrong file.
-        index.add(step, content, 0 if _same_base(step) else step.pair.entry.mode)
-    matches = []
-    for step, content in local:
-        assert step.pair.found is not None
-        source, is_first = index.take(step, content, step.pair.found.facts.st_mode)
-        if source is not None and source.pair.entry is not None:
-            moves = is_first and source.action is SyncAction.REMOVE
-            matches.append(_Match(step.pair.key, step.pair.found, source.pair.entry, moves, _same_base(source)))
-    return matches
-
-
-def _same_base(step: Step) -> SyncBaseEntry | None:
-    """Return the step's entry in the sync base if it has the content of the stored version."""
-    base, entry = step.base, step.pair.entry
-    return base if base is not None and entry is not None and base.is_complete and base.has_content_of(entry) else None
-
-
-def _renamed_folders(moved: Mapping[str, str]) -> dict[str, str]:
-    """Return the new key prefix of each renamed directory, given the old and new keys of the renamed files."""
-    folders: dict[str, str] = {}
-    for old, new in moved.items():
-        for above_old, above_new in zip(folders_above(old), folders_above(new), strict=False):
-            if old[len(above_old) :] == new[len(above_new) :]:
-                folders[above_old] = above_new
-    return folders
-
-
-def _new_folders(steps: Sequence[Step]) -> dict[str, Found]:
-    """Return the directories that are about to get their first folder entry, by its key."""
-    return {
-        key: found
-        for (key, found, entry), action, base in steps
-        if action is SyncAction.STORE and found is not None and entry is None and base is None and is_folder_key(key)
-    }
-
-
-def _match_empty(steps: Sequence[Step], folders: Mapping[str, str]) -> list[_Match]:
-    """Return the empty files and folder entries of renamed directories, which have no content to recognise them by."""
-    added = {
-        step.pair.key: step.pair.found
-        for step in steps
-        if step.action is SyncAction.STORE and step.pair.entry is None and not step.size
-    }
-    matches = []
+    unchanged = await asyncio.to_thread(_with_unchanged_files, planned)
+    await run_concurrently(as_async(step for step in unchanged if step.size), rename, METADATA_OPS_IN_FLIGHT)
+    await copies.report(moved_keys(done))
+    # Empty files and folder entries follow only a directory whose files have moved.
+    folders = renamed_folders(done)
+    empty = (
+        one for one in unchanged if not one.size and one.source and is_at_or_below(one.source.step.pair.key, folders)
+    )
+    await run_concurrently(as_async(empty), rename, METADATA_OPS_IN_FLIGHT)
+    ended = failed.union(step.pair.key for step in done)
+    remaining: list[Step] = []
     for step in steps:
-        entry = step.pair.entry
-        if step.action is SyncAction.REMOVE and entry is not None and not step.size:
-            folder = next((above for above in folders_above(entry.key) if above in folders), None)
-            key = folders[folder] + entry.key[len(folder) :] if folder else ""
-            if (found := added.pop(key, None)) is not None and attributes_match(found, entry, step.base):
-                matches.append(_Match(key, found, entry, True, _same_base(step)))
-    return matches
+        if step.pair.key not in ended:
+            remaining += basic_steps([step]) if step.action is SyncAction.RENAME_KEY else [step]
+    return remaining, done
 
 
-async def _copy_key(run: SyncRun, match: _Match) -> None:
-    key, found, entry, moves, base = match
-    action = "rename" if moves else "store"
-    expects = 0 if run.is_two_way else -1  # another machine may have created this key in the meantime
-    if not run.dry_run:
-        if moves:
-            outcome = await run.client.move(entry.key, key, entry.version, expects=expects)
-            run.obsolete_keys.append(entry.key)
-        else:
-            outcome = await run.client.copy(entry.key, key, entry.version, expects=expects)
-        copy = msgspec.structs.replace(entry, key=key, version=outcome.version, hash=outcome.hash)
-        if base is not None and any(outdated_sides(Pair(key, found, copy), base, run.options.policy.direction)):
-            # Keep the earlier attributes, so that the next pass merges the changes to them.
-            run.mark_entry(key, base._replace(version=outcome.version, ctime_ns=UNKNOWN_NS))
-            run.needs_repeat = True
-        else:
-            run.mark_synced(found, copy)
-    if not is_folder_key(key):
-        run.report(action, key, found.path, found.facts.st_size, entry.key if moves else "")
-
-
-async def find_on_disk(run: SyncRun, steps: list[Step]) -> list[Step]:
-    """Avoid downloading content that another local file already has: plan to rename or copy that file instead.
-
-    The matches are recorded in `run.local_files`. Returns `steps` without the deletions of the files that will be
-    renamed.
-    """
-    new = [step for step in steps if step.action is SyncAction.RETRIEVE and step.pair.found is None]
-    local, stored = await hash_lookalikes(run, [step for step in steps if step.pair.entry is None], new)
-    file_stats = await asyncio.to_thread(_unchanged_files, [step.pair.found for step, _ in local if step.pair.found])
-    index = ContentIndex()
-    for step, content in sorted(local, key=lambda one: one[0].action is not SyncAction.DELETE):
-        if step.pair.found is not None and step.pair.found.path in file_stats:
-            index.add(step, content)
-    same: dict[str, SameContent] = {}
-    moved: set[str] = set()
-    new_keys = {step.pair.key for step in new}
-    new_folders = {above for key in new_keys for above in folders_above(key)} if stored else set()
-    for step, content in stored:
-        source, is_first = index.take(step, content)
-        if source is None or (found := source.pair.found) is None:
-            continue
-        key, old_key, file_stat = step.pair.key, source.pair.key, file_stats[found.path]
-        moves = source.action is SyncAction.DELETE and stat.S_ISREG(file_stat.st_mode)
-        # A file that is moved cannot be copied any more. A file in the way of a download is gone before the downloads.
-        if (moves and not is_first) or old_key in new_folders or is_at_or_below(old_key, new_keys):
-            continue
-        if moves:
-            moved.add(old_key)
-            run.removed_locally.append(found)
-            run.planned_renames[key] = old_key, Path(found.path)
-            run.plan_download_mode(step.pair._replace(found=found), source.base)
-        same[key] = SameContent(Path(found.path), content, file_stat, moves)
-    if not run.dry_run:
-        await asyncio.to_thread(_change_case, run, same)
-    downloaded_keys = [step.pair.key for step in steps if step.action is SyncAction.RETRIEVE]
-    run.local_files = run.local_files._replace(same=same, may_rename=downloaded_keys)
-    return [step for step in steps if step.pair.key not in moved]
-
-
-def _unchanged_files(files: Iterable[Found]) -> dict[str, os.stat_result]:
-    """Return by path the `lstat` results of the files that have not changed since the comparison. Does blocking I/O.
-
-    A symlink always counts as unchanged, since the hash of a copy is checked.
-    """
-    file_stats = {}
-    for found in files:
+@disk.batch()
+def _with_unchanged_files(steps: Sequence[Step]) -> list[Step]:
+    """Return the steps whose local file has the size and mtime that it had in the comparison. Does blocking I/O."""
+    unchanged = []
+    for step in steps:
         with contextlib.suppress(OSError):
-            now = disk.lstat(found.path)
-            if stat.S_ISLNK(now.st_mode) or KnownFile.of("", 0, now).certainly_unchanged(
-                KnownFile.of("", 0, found.facts)
-            ):
-                file_stats[found.path] = now
-    return file_stats
+            before, now = step.pair.found, restat(step.pair)[0].found
+            assert before is not None and now is not None
+            is_same = (before.facts.st_size, mtime_of(before.facts)) == (now.facts.st_size, mtime_of(now.facts))
+            if is_same or step.is_folder or step.database is not None:  # a database has the mtime of its journal
+                unchanged.append(step)
+    return unchanged
 
 
-def _change_case(run: SyncRun, same: dict[str, SameContent]) -> None:
+async def _copy_key(run: Execution, step: Step, source: Step) -> None:
+    (key, found, _), entry, base = step.pair, source.pair.entry, same_base(source)
+    assert found is not None and entry is not None
+    moves = step.action is SyncAction.RENAME_KEY
+    expects = 0 if run.seen.is_two_way else -1  # another machine may have created this key in the meantime
+    if moves:
+        outcome = await run.client.move(entry.key, key, entry.version, expects=expects)
+        run.recorder.forget(entry.key)
+    else:
+        outcome = await run.client.copy(entry.key, key, entry.version, expects=expects)
+    copy = msgspec.structs.replace(entry, key=key, version=outcome.version, hash=outcome.hash)
+    if base is not None and any(outdated_sides(Pair(key, found, copy), base, run.seen.options.policy.direction)):
+        # Keep the earlier attributes, so that the next pass merges the changes to them.
+        run.recorder.entry(key, base._replace(version=outcome.version, ctime_ns=UNKNOWN_NS))
+        run.report.retry()
+    else:
+        run.recorder.synced(found, copy)
+    if step.database is not None and step.database.journals:  # the old key lacks the rows in the journal
+        run.report.retry()
+    if not is_folder_key(key):
+        run.report.done(
+            "rename" if moves else "store", key, found.path, found.facts.st_size, entry.key if moves else ""
+        )
+
+
+def change_cases(run: Execution, steps: Sequence[Step]) -> dict[str, Path]:
     """Carry out the local renames that change only the case of a name, on a case-insensitive disk.
 
-    This runs before the downloads, which then find these files in place and skip them. Does blocking I/O.
+    This runs before the downloads, which then find these files in place and skip them. Returns their old paths by
+    their new keys. Does blocking I/O.
     """
+    seen, renamed = run.seen, dict[str, Path]()
 
     def is_stored(folder: Path) -> bool:
-        parts = map(key_part, folder.relative_to(run.folder).parts)
-        return run.planner.overlap.has_keys_below("/".join((run.root.key, *parts)))
+        return seen.overlap.has_keys_below(seen.disk_key(str(folder)))
 
     listed: dict[Path, set[str]] = {}
-    for key, old in [(key, one.path) for key, one in same.items() if one.moves]:
-        with contextlib.suppress(InvalidInput, OSError):
-            new = run.path(key, replaces_link=True)
-            if change_case(run.folder, old, new, is_stored, listed):
-                run.renamed[key] = old
-                run.mark_renamed(key)
-                del same[key]
+    for step in steps:
+        if step.action is SyncAction.RENAME_FILE and step.source is not None and (old := step.source.step.pair.found):
+            with contextlib.suppress(InvalidInput, OSError):
+                new = seen.path(step.pair.key, replaces_link=True)
+                if change_case(seen.folder, Path(old.path), new, is_stored, listed):
+                    renamed[step.pair.key] = Path(old.path)
+                    run.recorder.renamed(step.pair.key)
+    return renamed
 
 
 def change_case(

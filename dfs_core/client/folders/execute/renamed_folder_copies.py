@@ -15,8 +15,8 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from dfs_core.client import confined_disk as disk
 from dfs_core.client.filename_key_mapping import folders_above, is_below
-from dfs_core.client.folders.plan.steps import Step, SyncAction
-from dfs_core.client.folders.sync_pass_state import SyncRun
+from dfs_core.client.folders.execute.execution import Execution
+from dfs_core.client.folders.plan.steps import Step, SyncAction, basic_steps
 from dfs_core.client.operations.folder_transfer import copies_changes, numbers_of_copies
 from dfs_core.errors import InvalidInput, NotEnoughCopies, PeerTooOld, Refused
 from dfs_core.model.folder_move import copies_at
@@ -27,23 +27,27 @@ _VANISHED = (SyncAction.REMOVE, SyncAction.KEEP)
 class RenamedFolderCopies:
     """Moves the numbers of copies for one pass of a sync, and reports the renamed files whose number changes."""
 
-    def __init__(self, run: SyncRun) -> None:
+    def __init__(self, run: Execution) -> None:
         self._run = run
         self._before: dict[str, int] = {}
         self._renamed: dict[str, str] = {}  # the new name of each folder whose number was set at the target
 
-    async def prepare(self, steps: Sequence[Step], moves: Mapping[str, str]) -> None:
-        """Set the numbers of renamed directories at their new names. Call this before the first key is moved.
-
-        `moves` maps old keys to new ones, for the files whose content is the same.
-        """
+    async def prepare(self, steps: Sequence[Step]) -> None:
+        """Set the numbers of renamed directories at their new names. Call this before the first key is moved."""
         run = self._run
-        files = [step for step in steps if not step.is_folder]
-        # The old keys stay for now if the sync does not delete, or waits for a confirmation.
-        removed = [step.pair.key for step in files if step.pair.found is None and step.action in _VANISHED]
-        added = [step.pair.key for step in files if step.pair.entry is None and step.action is SyncAction.STORE]
-        if run.dry_run or not removed or not added:
+        if not any(step.pair.found is None or step.source for step in steps):
             return
+        files = [step for step in basic_steps(steps) if not step.is_folder]
+        # The old keys stay for now if the sync does not delete, or waits for a confirmation.
+        removed = [step.pair.key for step in files if step.pair.found is None and step.intended in _VANISHED]
+        added = [step.pair.key for step in files if step.pair.entry is None and step.action is SyncAction.STORE]
+        if not removed or not added:
+            return
+        moves = {
+            step.source.step.pair.key: step.pair.key
+            for step in reversed(steps)
+            if step.source is not None and step.pair.found is not None and step.size
+        }
         self._before = await numbers_of_copies(run.client)
         for folder, keys in sorted(self._by_folder(removed).items()):
             if not await asyncio.to_thread(self._is_gone, folder):
@@ -59,14 +63,14 @@ class RenamedFolderCopies:
         found = defaultdict(list)
         for key in keys:
             for folder in folders_above(key):
-                if folder in self._before and is_below(folder, self._run.root.key):
+                if folder in self._before and is_below(folder, self._run.seen.root.key):
                     found[folder].append(key)
         return found
 
     def _is_gone(self, folder: str) -> bool:
         """Return whether no directory is spelled exactly like `folder`, on any kind of disk. Does blocking I/O."""
         try:
-            path = self._run.path(folder)
+            path = self._run.seen.path(folder)
             return path.name not in disk.listdir(path.parent)
         except (InvalidInput, OSError):
             return True
@@ -93,7 +97,7 @@ class RenamedFolderCopies:
             return
         run, after = self._run, await numbers_of_copies(self._run.client)
         for change in copies_changes(self._before, after, moved, move=True):
-            run.watcher.noted(str(run.folder), change.text)
+            run.report.noted(str(run.seen.folder), change.text)
 
     async def finish(self) -> None:
         """Remove the numbers from the old names. Call this after the last key was moved or removed."""

@@ -11,18 +11,15 @@ import asyncio
 import contextlib
 import stat
 from collections.abc import Iterable, Mapping, Sequence
-from functools import partial
 from pathlib import Path
 
-from dfs_core.client import confined_disk as disk
-from dfs_core.client.client import Client
-from dfs_core.client.connection import with_reconnect
 from dfs_core.client.filename_key_mapping import folder_key, is_folder_key
 from dfs_core.client.folders.attribute_merge import with_mode
 from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.content_comparison import Compared
+from dfs_core.client.folders.observe.readers import BaseReader, ClusterReader, disk
 from dfs_core.client.folders.observe.tree_overlap import Overlap
-from dfs_core.client.folders.state_db import SyncBase, SyncBaseEntry
+from dfs_core.client.folders.state_db import SyncBaseEntry
 from dfs_core.client.tree import FOLDER_MODE, Found, needs_entry
 
 _USUAL = stat.S_IFDIR | FOLDER_MODE
@@ -39,8 +36,8 @@ def needs_step(directory: Found, base: SyncBaseEntry | None) -> bool:
 class DirectoryModes:
     """Supplies the base of the directories that have no entry in the sync base, for one sync pass."""
 
-    def __init__(self, client: Client, sync_base: SyncBase, direction: Direction) -> None:
-        self._client, self._sync_base, self._direction = client, sync_base, direction
+    def __init__(self, cluster: ClusterReader, sync_base: BaseReader, direction: Direction) -> None:
+        self._cluster, self._sync_base, self._direction = cluster, sync_base, direction
         self.adopted: dict[str, SyncBaseEntry] = {}  # new entries for the sync base
 
     async def with_implied_entries(self, files: Sequence[Compared], overlap: Overlap) -> list[Compared]:
@@ -65,31 +62,28 @@ class DirectoryModes:
             result.append((pair, base))
         return result
 
-    def follow_renames(self, folders: Mapping[str, str], new: Mapping[str, Found]) -> list[str]:
+    def follow_renames(self, folders: Mapping[str, str], new: Mapping[str, Found]) -> dict[str, SyncBaseEntry]:
         """Keep the permissions of renamed directories on this machine, if they were kept there under the old name.
 
         `folders` maps old key prefixes to new ones, and `new` has the directories that would get a folder entry, by its
-        key. Returns the keys of those that need none. Does blocking I/O.
+        key. Returns the entries for the sync base of those that need none. Does blocking I/O.
         """
-        keys = []
+        entries = {}
         for old, key in ((folder_key(old), folder_key(renamed)) for old, renamed in folders.items()):
             if key in new and (base := self._sync_base.below(old).finish().get(old)) and not needs_step(new[key], base):
-                self.adopted[key] = base
-                keys.append(key)
-        return keys
+                entries[key] = base
+        return entries
 
     async def _came_from_elsewhere(self, folder: str, overlap: Overlap) -> bool:
         """Return whether a two-way sync finds that the cluster has files in a folder that it has not synced before."""
         if self._direction is not Direction.BOTH:
             return False
-        if overlap.has_keys_below(folder):
-            return True
-        page = await with_reconnect(partial(self._client.page_keys, f"{folder}/", limit=1, folders=True))
-        return bool(page.entries)  # a partial comparison may not have listed the folder
+        # A partial comparison may not have listed the folder.
+        return overlap.has_keys_below(folder) or await self._cluster.has_prefix(f"{folder}/")
 
 
 def created_directories(
-    sync_base: SyncBase, root_key: str, files: Iterable[tuple[str, Path]]
+    sync_base: BaseReader, root_key: str, files: Iterable[tuple[str, Path]]
 ) -> dict[str, SyncBaseEntry]:
     """Return base entries for the new directories above downloaded files that did not get the permissions 755.
 

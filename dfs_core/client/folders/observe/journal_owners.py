@@ -9,24 +9,26 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from dfs_core.client import confined_disk as disk
 from dfs_core.client import sqlite_files as sqlite
 from dfs_core.client.filename_key_mapping import CONFLICT_MARK, original_name
-from dfs_core.client.folders.state_db import JournalOwner, SyncBase
+from dfs_core.client.folders.observe.observation import Observation
+from dfs_core.client.folders.observe.readers import BaseReader, disk
+from dfs_core.client.folders.state_db import JournalOwner
 from dfs_core.client.sqlite_snapshot import hash_file
 
 _SALT = slice(12, 24)  # in both kinds of journal, these bytes include a random number
 
 
-def has_foreign_journal(sync_base: SyncBase, key: str, path: Path, journals: list[str], *, remember: bool) -> bool:
+def has_foreign_journal(seen: Observation, key: str, path: Path, journals: list[str]) -> bool:
     """Return whether the `journals` beside the database at `path` belong to another file. Does blocking I/O.
 
-    If they do not, and `remember` is set, this file is recorded as their owner.
+    If they do not, this file is noted as their owner in `seen.journal_owners`.
     """
+    sync_base = seen.base
     known = sync_base.journal_owner(key)
     if not journals:
-        if known is not None and remember:
-            sync_base.write_journal_owner(key, None)
+        if known is not None:
+            seen.journal_owners[key] = None
         return False
     try:
         with disk.reader(sqlite.side_file(path, journals[0])) as file:
@@ -43,12 +45,12 @@ def has_foreign_journal(sync_base: SyncBase, key: str, path: Path, journals: lis
         is_foreign = content != known.hash and (inode != known.inode or _is_conflict_copy(sync_base, key, content))
     else:
         is_foreign = file_stat.st_ctime_ns > journal_stat.st_ctime_ns and _is_conflict_copy(sync_base, key, content)
-    if remember and not is_foreign:
-        sync_base.write_journal_owner(key, JournalOwner(journal, inode, stamp, content))
+    if not is_foreign:
+        seen.journal_owners[key] = JournalOwner(journal, inode, stamp, content)
     return is_foreign
 
 
-def _is_conflict_copy(sync_base: SyncBase, key: str, content: str) -> bool:
+def _is_conflict_copy(sync_base: BaseReader, key: str, content: str) -> bool:
     """Return whether a conflict copy of `key` had the hash `content` at the last sync."""
     folder, _, name = key.rpartition("/")
     copies = sync_base.keys_with_hash(f"{folder}/{Path(name).stem}{CONFLICT_MARK}", content)

@@ -1,4 +1,4 @@
-"""Measure how many files both sides of a sync have in common, so that the delete guard can spot a mass deletion."""
+"""Measure how many files both sides of a sync have in common, so that the guard can spot a mass deletion."""
 
 from __future__ import annotations
 
@@ -54,15 +54,16 @@ class Overlap:
         """Return all key prefixes below which the cluster has at least one key."""
         return self._folders[1]
 
-    def hardly_any_left(self, gone: Collection[str], *, on_disk: bool) -> bool:
+    def hardly_any_left(self, gone: Collection[str], *, on_disk: bool, spoiled: Collection[str] = ()) -> bool:
         """Return whether the keys in `gone` are nearly everything that one side had.
 
         That suggests a missing disk or a wrong key prefix. `on_disk` says which side lacks these keys: the local
-        directory (True) or the cluster (False).
+        directory (True) or the cluster (False). The files in `spoiled` exist on both sides, but count as gone too.
         """
-        if not self.files:
+        if self.files <= len(spoiled):
             return True
-        if len(gone) < MASS_DELETION_MIN or len(gone) <= _GONE_FRACTION * (len(gone) + self.files):
+        lost = len(gone) + len(spoiled)
+        if lost < MASS_DELETION_MIN or lost <= _GONE_FRACTION * (len(gone) + self.files):
             return False
         folders = self._folders[0 if on_disk else 1]
         deletions = Counter(_highest_gone(key, folders) for key in gone)
@@ -70,7 +71,7 @@ class Overlap:
         # A deleted directory counts as one deletion, unless nothing is left next to it. An emptied parent looks like a
         # missing disk, so then every file counts.
         count = sum(1 if key.rpartition("/")[0] in self._common else files for key, files in deletions.items())
-        return count > _GONE_FRACTION * (count + left)
+        return count + len(spoiled) > _GONE_FRACTION * (count + max(left, len(spoiled)))
 
 
 def _highest_gone(key: str, folders: Collection[str]) -> str:

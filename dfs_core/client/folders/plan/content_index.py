@@ -5,19 +5,17 @@ from __future__ import annotations
 import stat
 from collections import defaultdict, deque
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING
 
-from dfs_core.client.folders.content_comparison import hash_files, recorded_hash, with_hashes
+from dfs_core.client.folders.content_comparison import hash_files, recorded_hash
+from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.plan.steps import Step
-from dfs_core.client.tree import TIME_STEP_MAX_NS
-
-if TYPE_CHECKING:
-    from dfs_core.client.folders.sync_pass_state import SyncRun
+from dfs_core.client.folders.sync_reports import has_vanished
+from dfs_core.client.tree import TIME_STEP_MAX_NS, Problem
 
 Hashed = list[tuple[Step, str]]
 
 
-async def hash_lookalikes(run: SyncRun, local: Sequence[Step], stored: Sequence[Step]) -> tuple[Hashed, Hashed]:
+async def hash_lookalikes(seen: Observation, local: Sequence[Step], stored: Sequence[Step]) -> tuple[Hashed, Hashed]:
     """Return with their hashes the local files and the stored versions that have a lookalike on the other side.
 
     Lookalikes have the same size, and about the same mtime now or at the last sync. Empty files and files without a
@@ -26,9 +24,11 @@ async def hash_lookalikes(run: SyncRun, local: Sequence[Step], stored: Sequence[
     if not local or not stored:
         return [], []
     local, stored = _lookalikes(local, stored), _lookalikes(stored, local)
-    entries = await with_hashes(run.client, f"{run.root.key}/", [one.pair.entry for one in stored if one.pair.entry])
+    entries = await seen.cluster.with_hashes([one.pair.entry for one in stored if one.pair.entry])
     unknown = [one.pair.found for one in local if one.pair.found and not recorded_hash(one.pair, one.base)]
-    read = await hash_files(unknown, run.note_if_gone)  # the transfer of the file reports other errors
+    problems: list[Problem] = []
+    read = await hash_files(unknown, problems.append)
+    seen.problems += filter(has_vanished, problems)  # the transfer of the file reports other errors
     return (
         [
             (step, content)
@@ -41,11 +41,6 @@ async def hash_lookalikes(run: SyncRun, local: Sequence[Step], stored: Sequence[
             if entry.hash
         ],
     )
-
-
-def rename_signature(step: Step) -> tuple[int, int]:
-    """Return the size and rounded mtime of the local file, or else of the stored version. A rename keeps both."""
-    return next(_signatures(step), (0, 0))
 
 
 def _lookalikes(steps: Sequence[Step], others: Sequence[Step]) -> list[Step]:

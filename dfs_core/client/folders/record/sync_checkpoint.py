@@ -17,6 +17,7 @@ import contextlib
 from dfs_core.client.client import Client
 from dfs_core.client.concurrent_work import as_async, run_concurrently
 from dfs_core.client.connection import with_reconnect
+from dfs_core.client.folders.observe.observation import Checkpoint, Observation
 from dfs_core.client.folders.state_db import SyncBase, SyncBaseEntry
 from dfs_core.client.paged_listing import pages
 from dfs_core.encoding.control_messages import KeyEntry
@@ -24,6 +25,31 @@ from dfs_core.errors import DfsError, KeyNotFound, PeerTooOld
 from dfs_core.limits import METADATA_OPS_IN_FLIGHT
 
 SINGLE_LOOKUPS_MAX = 100  # for more versions, the folder is listed first
+
+
+async def verify_base(client: Client, seen: Observation, sync_base: SyncBase, *, has_steps: bool) -> bool:
+    """Set `seen.checkpoint`. Return False if the cluster turns out to have lost versions, so that `seen` is invalid.
+
+    A node that was restored from a backup records them only once it has a leader, which the listing waits for. A dry
+    run leaves the sync base as it is, and always returns True.
+    """
+    if seen.summary.stale:
+        return True
+    before, may_correct = sync_base.lost, not seen.options.dry_run
+    checkpoint = await read_checkpoint(client, sync_base)
+    seen.checkpoint = Checkpoint(checkpoint or 0)
+    later = {} if checkpoint is None else await asyncio.to_thread(sync_base.entries_after, checkpoint)
+    if not has_steps and not later:
+        return True
+    sync_base.lost = (await with_reconnect(client.status)).versions_lost
+    if may_correct and list(before[:-1]) != sync_base.lost[:-1]:  # the last range moves with each new version
+        return False
+    missing = await missing_versions(client, seen.root.key, later)
+    seen.checkpoint = Checkpoint(checkpoint or 0, checkpoint is not None and not missing)
+    if missing and may_correct:
+        await asyncio.to_thread(sync_base.forget_versions, missing)
+        return False
+    return True
 
 
 async def read_checkpoint(client: Client, sync_base: SyncBase) -> int | None:

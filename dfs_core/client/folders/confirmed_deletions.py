@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 import secrets
 import struct
-from collections.abc import Sequence
+from collections.abc import Iterable, Mapping
 from functools import partial
 
 from blake3 import blake3
@@ -17,7 +17,7 @@ from blake3 import blake3
 from dfs_core.client.client import Client
 from dfs_core.client.concurrent_work import PER_FILE_ERRORS
 from dfs_core.client.connection import with_reconnect
-from dfs_core.client.folders.plan.steps import Step, SyncAction
+from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import NotEnoughCopies
 from dfs_core.model.ids import UPLOADS
 
@@ -30,20 +30,18 @@ def _name(key: str) -> bytes:
     return blake3(key.encode()).digest(8)
 
 
-async def record_confirmation(client: Client, steps: Sequence[Step]) -> None:
-    """Record that the user has confirmed the REMOVE steps among `steps`. Call it before they are carried out."""
-    removals = [step.pair.entry for step in steps if step.action is SyncAction.REMOVE]
-    items = [_ITEM.pack(_name(entry.key), entry.version) for entry in removals if entry is not None]
+async def record_confirmation(client: Client, removals: Iterable[KeyEntry]) -> None:
+    """Record that the user has confirmed the removal of these versions. Call it before they are removed."""
+    items = [_ITEM.pack(_name(entry.key), entry.version) for entry in removals]
     with contextlib.suppress(*PER_FILE_ERRORS, NotEnoughCopies):  # a full cluster must still allow deletions
         for start in range(0, len(items), _ITEMS_MAX):
             key = f"{_PREFIX}{secrets.token_hex(16)}/versions"
             await client.store(key, b"".join(items[start : start + _ITEMS_MAX]))
 
 
-async def confirmed_elsewhere(client: Client, steps: Sequence[Step]) -> set[str]:
-    """Return the keys of the DELETE steps among `steps` that a user has confirmed on another machine."""
-    deletions = [step for step in steps if step.action is SyncAction.DELETE]
-    wanted = {_name(key): (key, base.version) for (key, _, _), _, base in deletions if base and base.version > 0}
+async def confirmed_keys(client: Client, versions: Mapping[str, int]) -> set[str]:
+    """Return the keys whose removal a user has confirmed, at their version in `versions` or a later one."""
+    wanted = {_name(key): (key, version) for key, version in versions.items() if version > 0}
     found: set[str] = set()
     if not wanted:
         return found

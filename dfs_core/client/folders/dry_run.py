@@ -1,0 +1,49 @@
+"""Report the plan of a sync instead of carrying it out."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from dfs_core.client.folders.execute.conflict_copies import conflict_name
+from dfs_core.client.folders.observe.observation import Observation
+from dfs_core.client.folders.plan.steps import RENAMES, HoldReason, Plan, Step, SyncAction
+from dfs_core.client.folders.sync_reports import PassReport
+from dfs_core.util.format import counted
+
+_ORDER = {
+    SyncAction.TOUCH: 0,
+    SyncAction.CONFLICT: 0,
+    SyncAction.RENAME_KEY: 1,
+    SyncAction.DELETE: 2,
+    SyncAction.RENAME_FILE: 3,
+    SyncAction.RETRIEVE: 3,
+    SyncAction.STORE: 4,
+    SyncAction.REMOVE: 5,
+}
+
+
+def report_plan(seen: Observation, plan: Plan, report: PassReport) -> None:
+    """Report each step as if it were done. Steps that need confirmation are included, after their question."""
+    if (question := plan.judgement.question) is not None:
+        report.noted(question.path, str(question) if seen.options.suggests_options else question.problem)
+    if waiting := sum(step.is_held_for(HoldReason.IGNORE_FILE) and not step.is_folder for step in plan.steps):
+        text = f"not listed: {counted(waiting, 'file')} that will be compared again when an ignore file has arrived"
+        report.noted(seen.root.path, text)
+    steps = [step for step in plan.steps if step.hold is None or step.is_held_for(HoldReason.CONFIRMATION)]
+    for step in sorted((one for one in steps if one.intended in _ORDER), key=lambda one: _ORDER[one.intended]):
+        if not step.is_folder:
+            _report_step(seen, step, report)
+
+
+def _report_step(seen: Observation, step: Step, report: PassReport) -> None:
+    (key, found, entry), action = step.pair, step.intended
+    path = found.path if found is not None else seen.folder / seen.key_on_disk(key)[len(seen.root.key) + 1 :]
+    if action is SyncAction.CONFLICT:
+        report.done("conflict", key, path, step.size, Path(path).with_name(conflict_name(Path(path).name)))
+    if action in RENAMES and step.source is not None:
+        old_key, old, _ = step.source.step.pair
+        report.done("rename", key, path, step.size, old.path if old is not None else old_key)
+    elif action in (SyncAction.CONFLICT, SyncAction.RETRIEVE) and entry is not None:
+        report.done("retrieve", key, path, entry.size)
+    else:
+        report.done(action.value, key, "" if action is SyncAction.REMOVE else path, step.size)

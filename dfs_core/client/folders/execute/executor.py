@@ -1,0 +1,136 @@
+"""Carry out the steps of a plan, in an order that loses nothing if the pass is interrupted at any point.
+
+The order is: prerequisites, conflict copies, renames, local deletions, downloads, uploads, and removals in the cluster.
+Only ignore files are removed before the uploads. A step whose precondition fails is left to the next pass.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Collection, Sequence
+from contextlib import AbstractContextManager
+from typing import Protocol
+
+from dfs_core.client.excludes import is_ignore_file
+from dfs_core.client.filename_key_mapping import folder_key, folders_above
+from dfs_core.client.folders.confirmed_deletions import record_confirmation
+from dfs_core.client.folders.execute.conflict_copies import resolve_name_clashes, set_conflicts_aside
+from dfs_core.client.folders.execute.database_journals import prepare_databases
+from dfs_core.client.folders.execute.delete_propagation import (
+    delete_files,
+    has_surviving_folders,
+    remove_empty,
+    remove_keys,
+)
+from dfs_core.client.folders.execute.execution import Execution
+from dfs_core.client.folders.execute.ignore_files import IgnoreFiles
+from dfs_core.client.folders.execute.leftover_files import LeftoverFiles, remove_abandoned_downloads
+from dfs_core.client.folders.execute.readonly_dirs import ReadOnlyDirs
+from dfs_core.client.folders.execute.real_names import restore_real_names
+from dfs_core.client.folders.execute.rename import change_cases, rename_keys
+from dfs_core.client.folders.execute.renamed_folder_copies import RenamedFolderCopies
+from dfs_core.client.folders.execute.transfers import Downloads, Uploads, touch_files
+from dfs_core.client.folders.execute.withheld_links import follow_directories
+from dfs_core.client.folders.observe.observation import Observation
+from dfs_core.client.folders.plan.renames import renamed_folders
+from dfs_core.client.folders.plan.steps import DOWNLOADS, HoldReason, Plan, Step, SyncAction, basic_steps, transfer_size
+from dfs_core.errors import InvalidInput
+
+
+class Schedule(Protocol):
+    """Divides the transfers of a continuous sync (see `scheduler`)."""
+
+    def split(
+        self, seen: Observation, steps: list[Step], read_only: Collection[str]
+    ) -> tuple[list[Step], list[Step]]: ...
+    def uploading(self, keys: Collection[str]) -> AbstractContextManager[dict[str, int]]: ...
+
+
+class Executor:
+    """Carries out one plan."""
+
+    def __init__(self, run: Execution, plan: Plan, leftovers: LeftoverFiles, schedule: Schedule | None) -> None:
+        self._run, self._plan, self._leftovers, self._schedule = run, plan, leftovers, schedule
+        self._readonly_dirs, self._readonly_keys = ReadOnlyDirs(), set[str]()
+        self._later: list[Step] = []
+
+    async def execute(self) -> list[Step]:
+        """Carry out the steps, except the transfers that the schedule leaves for later, which are returned."""
+        run, plan = self._run, self._plan
+        planned, ignore_files = list(basic_steps(plan.steps)), IgnoreFiles(run)
+        if plan.judgement.confirms_removals:
+            removals = (step.pair.entry for step in planned if step.action is SyncAction.REMOVE and step.pair.entry)
+            await record_confirmation(run.client, removals)
+        try:
+            await asyncio.to_thread(self._make_writable, planned)
+            steps = await ignore_files.prepare(plan)
+            await remove_abandoned_downloads(run, planned)
+            await asyncio.to_thread(self._leftovers.note_new_folders, run, planned)
+            downloads = await self._carry_out(await prepare_databases(run, steps), planned)
+            await ignore_files.finish()
+            await self._leftovers.tidy(run, steps, ignore_files.kept)
+            await restore_real_names(run, planned, downloads.substituted)
+            if await has_surviving_folders(run, planned):
+                run.report.retry()
+        finally:
+            await asyncio.to_thread(self._readonly_dirs.restore)
+        return self._later
+
+    async def _carry_out(self, steps: list[Step], planned: Sequence[Step]) -> Downloads:
+        run, watcher, schedule = self._run, self._run.report.watcher, self._schedule
+        self._record_decisions(steps)
+        await touch_files(run, [step for step in steps if step.action is SyncAction.TOUCH])
+        steps = await set_conflicts_aside(run, steps, self._plan.withheld_links)
+        copies = RenamedFolderCopies(run)
+        steps, renamed = await rename_keys(run, steps, copies)
+        downloads = Downloads(run, watcher.moved, await asyncio.to_thread(change_cases, run, steps))
+        steps = await resolve_name_clashes(run, await delete_files(run, steps), planned)
+        if schedule is not None:
+            steps, self._later = schedule.split(run.seen, steps, self._readonly_keys)
+        down = [step for step in steps if step.action in DOWNLOADS]
+        up = [step for step in steps if step.action is SyncAction.STORE]
+        watcher.begins(sum(map(transfer_size, down + up)), sum(not step.is_folder for step in down + up))
+        await downloads.run(down)
+        await remove_empty(run)  # directories that renames have left empty
+        removals = [step for step in steps if step.action is SyncAction.REMOVE]
+        # After the uploads, a later pass would take the ignore file of a replaced directory for one deleted on purpose.
+        await remove_keys(run, [step for step in removals if is_ignore_file(step.pair.key)])
+        await Uploads(run, watcher.moved, schedule.uploading if schedule is not None else None).run(up)
+        if not run.report.postpones_removals:
+            await remove_keys(run, [step for step in removals if not is_ignore_file(step.pair.key)])
+        await follow_directories(run, steps, renamed_folders(renamed))
+        await copies.finish()
+        return downloads
+
+    def _record_decisions(self, steps: Sequence[Step]) -> None:
+        """Record the steps that need no action, and the local renames that are about to happen."""
+        run = self._run
+        for step in steps:
+            if step.action is SyncAction.AGREE:
+                run.recorder.agreed(step)
+            elif step.hold is not None and step.hold.reason is HoldReason.WITHHELD_LINK and step.base is not None:
+                run.recorder.forget(step.pair.key)
+            elif step.source is not None and step.action is SyncAction.RENAME_FILE:
+                old_key, old, _ = step.source.step.pair
+                assert old is not None
+                run.recorder.renaming(step.pair.key, old_key, old.path)
+                run.removed_locally.append(old)
+
+    def _make_writable(self, steps: Sequence[Step]) -> None:
+        """Temporarily grant write access to the read-only directories that these steps modify. Does blocking I/O.
+
+        If the process is killed before it restores the permissions, the next run must not take them for a change by the
+        user. The directories' entries in the sync base are therefore deleted until the end of the pass.
+        """
+        seen, actions = self._run.seen, (SyncAction.RETRIEVE, SyncAction.DELETE, SyncAction.CONFLICT)
+        folders = {}
+        for key in {above for step in steps if step.action in actions for above in folders_above(step.pair.key)}:
+            with contextlib.suppress(InvalidInput):
+                folders[seen.path(key) if key != seen.root.key else seen.folder] = key
+        if needed := self._readonly_dirs.find_read_only(folders):
+            self._readonly_keys = {folders[path] for path in needed}
+            self._run.recorder.suspend([folder_key(folders[path]) for path in needed])
+            # These get new permissions anyway
+            retrieved = {step.pair.key for step in steps if step.action is SyncAction.RETRIEVE}
+            self._readonly_dirs.make_writable({path: folder_key(folders[path]) not in retrieved for path in needed})

@@ -1,0 +1,130 @@
+"""Read-only views of the disk, the sync base and the cluster. Observing and planning have no other access to them."""
+
+from __future__ import annotations
+
+import contextlib
+import io
+import os
+from collections.abc import Mapping, Sequence
+from contextlib import AbstractContextManager
+from functools import partial
+from pathlib import Path
+from typing import Protocol
+
+from dfs_core.client import confined_disk
+from dfs_core.client.administration import all_readable
+from dfs_core.client.client import Client
+from dfs_core.client.connection import with_reconnect
+from dfs_core.client.folders.batch_listing_and_hashing import stored_hash, stored_link_text
+from dfs_core.client.folders.confirmed_deletions import confirmed_keys
+from dfs_core.client.folders.content_comparison import with_hashes
+from dfs_core.client.folders.state_db import GuardRecord, JournalOwner, SyncBaseCursor, SyncBaseEntry
+from dfs_core.client.operations.restore import removed_below
+from dfs_core.encoding.control_messages import KeyEntry
+from dfs_core.errors import DfsError, KeyNotFound
+
+
+class DiskReader(Protocol):
+    """The functions of `confined_disk` that change nothing. They do blocking I/O."""
+
+    def confined_to(self, *roots: Path | str) -> AbstractContextManager[None]: ...
+    def batch(self) -> AbstractContextManager[None]: ...
+    def split(self, path: Path | str) -> tuple[Path, tuple[str, ...]]: ...
+    def lstat(self, path: Path | str) -> os.stat_result: ...
+    def file_type(self, path: Path | str) -> int: ...
+    def lexists(self, path: Path | str) -> bool: ...
+    def is_dir(self, path: Path | str) -> bool: ...
+    def is_link(self, path: Path | str) -> bool: ...
+    def listdir(self, path: Path | str) -> list[str]: ...
+    def reader(self, path: Path | str) -> io.FileIO: ...
+
+
+disk: DiskReader = confined_disk
+
+
+class BaseReader(Protocol):
+    """The methods of `SyncBase` that change nothing. They do blocking I/O."""
+
+    def below(self, key: str) -> SyncBaseCursor: ...
+    def has(self, key: str, *, or_below: bool = False) -> bool: ...
+    def has_files_below(self, folder: str) -> bool: ...
+    def pending_uploads(self, key: str) -> dict[str, SyncBaseEntry]: ...
+    def guard_records(self) -> dict[str, GuardRecord]: ...
+    def journal_owner(self, key: str) -> JournalOwner | None: ...
+    def keys_with_hash(self, prefix: str, content: str) -> list[str]: ...
+    def mounts(self) -> set[Path]: ...
+    def file_count(self) -> int: ...
+
+
+class ClusterReader:
+    """The requests about one synced key prefix that change nothing. Valid for one pass."""
+
+    def __init__(self, client: Client, key: str) -> None:
+        self._client, self._key = client, key
+        self._all_readable: bool | None = None  # None until the cluster's health has been queried
+
+    async def find(self, key: str) -> KeyEntry:
+        """Return the current version of `key`, in any Unicode normal form. Raises KeyNotFound if it has none."""
+        return (await with_reconnect(partial(self._client.find, key)))[0]
+
+    async def current(self, key: str) -> KeyEntry | None:
+        """Return the current version of `key` with its attributes, or None if it has none."""
+        try:
+            return (await with_reconnect(partial(self._client.stat, key, holders=False))).entry
+        except KeyNotFound:
+            return None
+
+    async def history(self, key: str, before: int = 0) -> list[KeyEntry]:
+        """Return the versions and removals of `key` with their hashes, newest first."""
+        try:
+            return (await self._client.page_history(key, before, hashes=True)).entries
+        except KeyNotFound:
+            return []
+
+    async def keys(self, prefix: str) -> list[KeyEntry]:
+        """Return the first page of the files whose keys begin with `prefix`."""
+        return (await with_reconnect(partial(self._client.page_keys, prefix))).entries
+
+    async def has_prefix(self, prefix: str) -> bool:
+        """Return whether any key, including that of a folder entry, begins with `prefix`."""
+        page = await with_reconnect(partial(self._client.page_keys, prefix, limit=1, folders=True))
+        return any(entry.key.startswith(prefix) for entry in page.entries)
+
+    async def content(self, entry: KeyEntry, end: int = -1) -> bytes:
+        return await with_reconnect(partial(self._client.retrieve, entry.key, version=entry.version, end=end))
+
+    async def link_text(self, entry: KeyEntry) -> str:
+        """Return the target path of a stored symlink."""
+        return await stored_link_text(self._client, entry)
+
+    async def hash_of(self, entry: KeyEntry) -> str:
+        return await stored_hash(self._client, entry)
+
+    async def with_hashes(self, entries: Sequence[KeyEntry]) -> list[KeyEntry]:
+        """Return these versions with their hashes. A hash that cannot be fetched stays empty."""
+        return await with_hashes(self._client, f"{self._key}/", entries)
+
+    async def has_unreadable_content(self) -> bool:
+        """Return whether the cluster may be unable to read some of its versions."""
+        if self._all_readable is None:
+            self._all_readable = all_readable((await with_reconnect(self._client.health)).report)
+        return not self._all_readable
+
+    async def is_readable(self, entry: KeyEntry) -> bool:
+        """Return whether the content of a version can still be read. Even a listed version may have lost chunks."""
+        if not await self.has_unreadable_content():
+            return True
+        return (await self._client.stat(entry.key, entry.version)).entry.copies != 0
+
+    async def confirmed_deletions(self, versions: Mapping[str, int]) -> set[str]:
+        """Return the keys among `versions` whose deletion was confirmed on another machine."""
+        return await confirmed_keys(self._client, versions)
+
+    async def first_removal_ms(self, keys: set[str]) -> int:
+        """Return the time at which the first of `keys` was removed, or 0 if that is unknown."""
+        first_ms = 0
+        with contextlib.suppress(DfsError):
+            async for entry in removed_below(self._client, self._key, renamed=True):
+                if entry.key in keys:
+                    first_ms = min(first_ms or entry.stored_ms, entry.stored_ms)
+        return first_ms

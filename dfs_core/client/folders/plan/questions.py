@@ -1,0 +1,125 @@
+"""The questions that a sync asks before it carries out the steps that look like an accident."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from datetime import datetime
+from pathlib import Path
+
+from dfs_core.advice import Explanation
+from dfs_core.client.folders.delete_confirmation import keys_digest
+from dfs_core.client.folders.observe.observation import Observation
+from dfs_core.client.folders.plan.losses import Loss
+from dfs_core.client.folders.plan.steps import SyncAction
+from dfs_core.client.tree import has_files
+from dfs_core.errors import Unconfirmed
+from dfs_core.util.format import counted, shell_line
+
+_NAMES_SHOWN = 3
+_SPOILED = {
+    Loss.SET_BACK: "went back to older versions, as if the directory was restored from a backup",
+    Loss.EMPTIED: "became empty",
+    Loss.LINKED: "became symlinks",
+}
+
+
+async def question_about(seen: Observation, losses: Mapping[str, Loss], max_delete: int | None) -> Unconfirmed:
+    """Build the question about the files that the guard holds. `max_delete` is the user's limit for deletions."""
+    by_loss = {loss: keys for loss in Loss if (keys := sorted(key for key in losses if losses[key] is loss))}
+    if not by_loss.keys().isdisjoint(_SPOILED):
+        return _spoiled_question(seen, by_loss)
+    gone = {
+        key: SyncAction.DELETE if losses[key] is Loss.MISSING_THERE else SyncAction.REMOVE for key in sorted(losses)
+    }
+    count, there = file_count(len(gone)), by_loss.get(Loss.MISSING_THERE, [])
+    if max_delete is not None:
+        reason = f"more than {counted(max_delete, 'file')} would be removed in one run, so none was removed"
+    elif len(there) == len(gone):
+        reason = f"has {count} that are gone from {seen.root.key}/ in the cluster. They were not deleted"
+    elif linked := by_loss.get(Loss.BEHIND_SYMLINK):
+        reason = (
+            f"a symlink has replaced the directory of {_named(seen, linked)}, and dfs does not sync the files behind a"
+            " symlink. Nothing was removed from the cluster"
+        )
+    else:
+        state = f"lacks {count}" if await asyncio.to_thread(has_files, seen.real_folder) else "is empty"
+        reason = f"{state}; perhaps its disk is not mounted or was replaced. Nothing was removed from the cluster"
+    # Without --since, the suggested `restore` would also bring back files that were deliberately removed earlier.
+    first_ms = await seen.cluster.first_removal_ms(set(there)) if there else 0
+    removed_at = datetime.fromtimestamp(first_ms // 1000).isoformat() if first_ms else ""
+    option = "--yes" if max_delete is None else f"--max-delete {len(gone)}"
+    return deletion_question(seen, seen.real_folder, reason, gone, option, removed_at)
+
+
+def _spoiled_question(seen: Observation, by_loss: Mapping[Loss, list[str]]) -> Unconfirmed:
+    folder, root, options = str(seen.real_folder), seen.root.key, seen.options
+    facts = " and ".join(f"{_named(seen, by_loss[loss])} {text}" for loss, text in _SPOILED.items() if loss in by_loss)
+    fact = f"{facts}. The cluster still has their last content"
+    spoiled = sum(len(by_loss.get(loss, ())) for loss in _SPOILED)
+    effects = [f"store {file_count(spoiled)} as {'it is' if spoiled == 1 else 'they are'} now"]
+    if missing := len(by_loss.get(Loss.MISSING_HERE, ())) + len(by_loss.get(Loss.BEHIND_SYMLINK, ())):
+        effects.append(f"remove {counted(missing, 'missing file')} from {root}/ in the cluster")
+    if there := by_loss.get(Loss.MISSING_THERE):
+        effects.append(f"delete {file_count(len(there))} that the cluster no longer has")
+    effect, keys = " and ".join(effects), [key for some in by_loss.values() for key in some]
+    undo = shell_line(
+        ("dfs-core", "sync", folder, root, "--down", *options.excluded.arguments(), *options.node_arguments)
+    )
+    text = Explanation(fact, f"To {effect}, add --yes. To get the cluster's versions back, run: {undo}", ". ")
+    question = Unconfirmed(folder, text, len(keys), effect, fact, keys_digest(keys))
+    question.went_back = True
+    return question
+
+
+def excluded_question(seen: Observation, keys: list[str]) -> Unconfirmed:
+    """Build the question about missing files that were excluded at the last run."""
+    reason = (
+        f"{_named(seen, keys)} are gone on one side, but stay on the other because they were excluded at the last run"
+    )
+    text, effect = (
+        f"{reason}. To remove them, run sync once with --yes",
+        f"remove {file_count(len(keys))} on the other side, too",
+    )
+    return Unconfirmed(str(seen.real_folder), text, len(keys), effect, reason, keys_digest(keys))
+
+
+def deletion_question(
+    seen: Observation, path: Path, reason: str, gone: Mapping[str, SyncAction], option: str, removed_at: str = ""
+) -> Unconfirmed:
+    """Build a question that explains what confirming the actions in `gone` would do, and how to get the files back."""
+    does, instead, effect, root = [], [], [], seen.root.key
+    if lost := [key for key, action in gone.items() if action is SyncAction.REMOVE]:
+        does.append(f"removes {_named(seen, lost)} from {root}/ in the cluster, too")
+        words = ("sync", str(seen.real_folder), root, "--down", "--yes", *seen.options.excluded.arguments())
+        instead.append(f". To bring them back onto the disk instead, {_run(seen, *words)}")
+        effect.append(f"remove {file_count(len(lost))} from {root}/ in the cluster, too")
+    if lost := [key for key, action in gone.items() if action is SyncAction.DELETE]:
+        does.append(f"deletes {_named(seen, lost)} here, too")
+        command = _run(seen, "restore", "-r", root, *(("--since", removed_at) if removed_at else ()))
+        instead.append(f". To bring them back to the cluster instead, {command}")
+        effect.append(f"delete {file_count(len(lost))} in {path}, too")
+    if lost := [key for key, action in gone.items() if action is SyncAction.RETRIEVE]:
+        does.append(f"retrieves {_named(seen, lost)} again")
+        effect.append(f"retrieve {file_count(len(lost))} to {path}")
+    text = Explanation(reason, f"With {option}, sync {' and '.join(does)}{''.join(instead)}", ". ")
+    error = Unconfirmed(str(path), text, len(gone), " and ".join(effect), reason, keys_digest(gone))
+    error.deletes = any(action is not SyncAction.RETRIEVE for action in gone.values())
+    return error
+
+
+def _run(seen: Observation, *words: str) -> str:
+    """Return the phrase "run 'dfs-core WORDS'" for this sync's node. Quotes are not nested."""
+    command = shell_line(("dfs-core", *words, *seen.options.node_arguments))
+    return f"run: {command}" if "'" in command else f"run '{command}'"
+
+
+def _named(seen: Observation, keys: list[str]) -> str:
+    """Format the number of files and the first few names, as in "5 files (a.jpg, b/c.jpg, d.jpg, …)"."""
+    names = [key.removeprefix(f"{seen.root.key}/") for key in keys[:_NAMES_SHOWN]]
+    more = ["…"] if len(keys) > _NAMES_SHOWN else []
+    return f"{file_count(len(keys))} ({', '.join([*names, *more])})"
+
+
+def file_count(count: int) -> str:
+    return f"{count:,} file{'s' * (count != 1)}"

@@ -1,0 +1,174 @@
+"""Make sure that `sync` loses no content when it overwrites or deletes a local file.
+
+The cluster keeps replaced and removed versions in its history, but a local disk does not. A local file is therefore
+overwritten or deleted only if it still has the content of the last sync, or else a content that is in the history of
+its key. Otherwise, a file that was to be deleted stays where it is, and a file that was to be overwritten is first
+renamed to a "conflict copy" (see `execute.conflict_copies`).
+
+The decision holds only for the file as it is now, so its `lstat` result becomes the precondition of the step.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import stat
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from dfs_core.client.concurrent_work import as_async, run_concurrently
+from dfs_core.client.folders.batch_listing_and_hashing import local_hash
+from dfs_core.client.folders.change_detection import KnownFile, attributes_match
+from dfs_core.client.folders.content_comparison import recorded_hash
+from dfs_core.client.folders.merge_join import Pair
+from dfs_core.client.folders.observe.observation import Observation
+from dfs_core.client.folders.observe.readers import disk
+from dfs_core.client.folders.plan.steps import HoldReason, Step, SyncAction
+from dfs_core.client.folders.plan.transfer_modes import with_download_mode, with_upload_mode
+from dfs_core.client.folders.state_db import SyncBaseEntry
+from dfs_core.client.folders.sync_reports import per_file_errors
+from dfs_core.client.symlink_following import stat_followed
+from dfs_core.client.tree import Problem
+from dfs_core.errors import FileUnusable
+
+if TYPE_CHECKING:
+    import os
+
+
+async def with_preconditions(seen: Observation, steps: list[Step], *actions: SyncAction) -> list[Step]:
+    """Apply `with_precondition` to the steps with `actions`, except those of databases whose journals come first."""
+    checked: dict[str, Step] = {}
+
+    async def check(step: Step) -> None:
+        checked[step.pair.key] = await with_precondition(seen, step)
+
+    wanted = (one for one in steps if one.action in actions and one.pair.found and one.expects is None)
+    await run_concurrently(as_async(one for one in wanted if one.database is None or one.database.is_plain), check)
+    return [checked.get(step.pair.key, step) for step in steps] if checked else steps
+
+
+async def with_precondition(seen: Observation, step: Step) -> Step:
+    """Examine the local file of a RETRIEVE, CONFLICT or DELETE, and return the step that loses nothing."""
+    found, problems = step.pair.found, list[Problem]()
+    if found is None:
+        return step
+    if step.is_folder:
+        return with_download_mode(seen, step) if step.action is SyncAction.RETRIEVE else step
+    with per_file_errors(found.path, problems.append):
+        return await (_deletion if step.action is SyncAction.DELETE else _overwrite)(seen, step)
+    return step.held(HoldReason.ERROR, problems[0])
+
+
+async def _overwrite(seen: Observation, step: Step) -> Step:
+    """Return a TOUCH if the file has the stored content, a RETRIEVE if it may be replaced, and else a CONFLICT."""
+    pair, file_stat = await asyncio.to_thread(restat, step.pair)
+    found, entry, base = pair.found, pair.entry, step.base
+    assert found is not None and entry is not None
+    download = with_download_mode(seen, step._replace(action=SyncAction.RETRIEVE, expects=file_stat))
+    content = recorded_hash(pair, base)
+    if found.facts.st_size == entry.size and stat.S_ISLNK(found.facts.st_mode) == stat.S_ISLNK(entry.mode):
+        content = content or await local_hash(found)
+        entry = msgspec.structs.replace(entry, hash=await seen.cluster.hash_of(entry))
+        if content == entry.hash:
+            wanted = msgspec.structs.replace(entry, mode=download.modes.disk or entry.mode)
+            has_other_names = file_stat.st_nlink > 1 and stat.S_ISREG(file_stat.st_mode)
+            if has_other_names and not attributes_match(found, wanted):  # its hard links would get the attributes too
+                return download
+            return download._replace(pair=pair._replace(entry=entry), action=SyncAction.TOUCH)
+    is_stored_unchanged = base is not None and base.has_content_of(entry)
+    if is_stored_unchanged and seen.is_two_way and await asyncio.to_thread(_has_changed, step.pair):
+        return step.held(HoldReason.OUTDATED)  # an edit since the comparison conflicts with nothing
+    if is_stored_unchanged and not file_stat.st_size:  # it was emptied, and gets its content back
+        return download
+    after = await _last_synced_version(seen, step) if step.action is SyncAction.CONFLICT else None
+    if (after is None or after > 0) and await is_dispensable(seen, pair, base, content, after or 0):
+        return download
+    return step._replace(pair=pair, action=SyncAction.CONFLICT, expects=None)
+
+
+async def _deletion(seen: Observation, step: Step) -> Step:
+    """Return the DELETE if the file may be deleted. A two-way sync uploads a file with local changes instead."""
+    (pair, file_stat), base = await asyncio.to_thread(restat, step.pair), step.base
+    unchanged = await is_unchanged(pair, base)
+    is_edited = seen.is_two_way and not unchanged and base is not None and base.is_complete
+    if not is_edited and await is_dispensable(seen, pair, base, base.hash if unchanged and base else ""):
+        return step._replace(expects=file_stat)
+    if seen.is_two_way and not unchanged:
+        return with_upload_mode(seen, step._replace(pair=pair, action=SyncAction.STORE, expects=None))
+    assert pair.found is not None
+    text = "was not deleted: its content is not in the cluster. Store it, or delete it yourself"
+    raise FileUnusable(pair.found.path, text)
+
+
+async def _last_synced_version(seen: Observation, step: Step) -> int | None:
+    """Return the last version or removal of the step's key that this machine has synced, or None if there is none.
+
+    A local file with a later content was downloaded, and the record of that was lost. An earlier content is a change by
+    the user, who may have moved the only copy of a file back to its old name.
+    """
+    if step.base is not None:
+        return step.base.version
+    versions = await seen.cluster.history(step.pair.key, seen.checkpoint.number + 1) if seen.checkpoint.number else []
+    return next((entry.version for entry in versions if entry.removed), None)
+
+
+def restat(pair: Pair) -> tuple[Pair, os.stat_result]:
+    """Stat the local file again, since it may have changed after the comparison. Does blocking I/O.
+
+    Returns the updated pair and the `lstat` result of the path; the two differ if the path is a symlink that is
+    followed. Raises OSError if the file is gone or inaccessible.
+    """
+    found = pair.found
+    assert found is not None
+    path = Path(found.path)
+    file_stat = disk.lstat(path)
+    followed = stat.S_ISLNK(file_stat.st_mode) and not stat.S_ISLNK(found.facts.st_mode)
+    return pair._replace(found=found._replace(facts=stat_followed(path) if followed else file_stat)), file_stat
+
+
+def _has_changed(pair: Pair) -> bool:
+    """Return whether the local file has changed since the comparison. Does blocking I/O."""
+    before, now = pair.found, restat(pair)[0].found
+    assert before is not None and now is not None
+    return not KnownFile.of(pair.key, 0, before.facts).certainly_unchanged(KnownFile.of(pair.key, 0, now.facts))
+
+
+async def is_unchanged(pair: Pair, base: SyncBaseEntry | None, content: str = "") -> bool:
+    """Return whether the local file has the content of the last sync. `content` is its hash, if that is known."""
+    key, found, _ = pair
+    if found is None or base is None or found.facts.st_size != base.size:
+        return False
+    if not content and base.certainly_unchanged(SyncBaseEntry.of(key, 0, found.facts)):
+        return True
+    return bool(base.hash) and base.hash == (content or await local_hash(found))
+
+
+async def is_dispensable(
+    seen: Observation, pair: Pair, base: SyncBaseEntry | None = None, content: str = "", after: int = 0
+) -> bool:
+    """Return whether the local file may be replaced or deleted.
+
+    That is so if a user has replaced or removed its content in the cluster, whether or not the history still has it.
+    It is also so if the content can be retrieved as a version of its key with a number above `after`. `content` is the
+    file's hash, if the caller has already computed it.
+    """
+    assert pair.found is not None
+    unchanged = await is_unchanged(pair, base, content)
+    # If the node keeps no checkpoints, or the key went back, the cluster may have lost the file instead.
+    is_superseded = unchanged and base is not None and base.version > 0 and seen.checkpoint.is_verified
+    is_superseded &= base is not None and (pair.entry is None or pair.entry.version >= base.version)
+    if is_superseded and not await seen.cluster.has_unreadable_content():
+        return True
+    versions = await seen.cluster.history(pair.key)
+    kept = [entry for entry in versions if not entry.removed and entry.version > after]
+    same = [entry for entry in kept if entry.size == pair.found.facts.st_size]
+    if unchanged and base is not None:
+        same = [entry for entry in same if base.has_content_of(entry)]
+    elif same:
+        content = content or await local_hash(pair.found)
+        same = [entry for entry in same if entry.hash == content]
+    for entry in same:
+        if await seen.cluster.is_readable(entry):
+            return True
+    return is_superseded and not same

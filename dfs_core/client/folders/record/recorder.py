@@ -1,0 +1,142 @@
+"""Write the sync base for one sync pass. No other part of a pass changes what it says about a file."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Collection, Iterable, Mapping
+from pathlib import Path
+
+from dfs_core.client import confined_disk as disk
+from dfs_core.client.folders.change_detection import UNKNOWN_NS
+from dfs_core.client.folders.observe.directory_modes import created_directories
+from dfs_core.client.folders.observe.observation import Observation
+from dfs_core.client.folders.plan.steps import Plan, Step
+from dfs_core.client.folders.record.base_entries import downloaded_entry, read_entry
+from dfs_core.client.folders.state_db import SyncBase, SyncBaseEntry
+from dfs_core.client.folders.tree_diff import is_at_or_below
+from dfs_core.client.tree import Found
+from dfs_core.encoding.control_messages import KeyEntry
+
+
+class Recorder:
+    """Collects the results of steps, and saves them in one transaction. The methods that write do blocking I/O."""
+
+    def __init__(self, sync_base: SyncBase, seen: Observation, *, may_be_wrong_disk: bool) -> None:
+        """`may_be_wrong_disk` says that nearly all files are missing, as if this were another disk: see `save`."""
+        self._sync_base, self._seen, self._may_be_wrong_disk = sync_base, seen, may_be_wrong_disk
+        self._marks_shared = seen.options.policy.shared_only  # whether to record that both sides have a file
+        self._plan: Plan | None = None
+        self.forgotten: list[str] = []  # keys that this pass has removed or deleted
+        self.directories: dict[str, SyncBaseEntry] = {}  # entries of directories whose permissions stay on this machine
+        self._synced: dict[str, SyncBaseEntry] = {}
+        self._preserved: dict[str, SyncBaseEntry] = {}
+        self._downloaded: list[tuple[KeyEntry, Path, int]] = []
+        self._tried_downloads: list[str] = []
+        self._renaming: dict[str, tuple[str, str]] = {}  # by new key: the old key and path of a local file
+
+    # -- records that must precede an action
+
+    def begin(self, plan: Plan) -> None:
+        """Write what a pass must not lose if it is interrupted. `save` writes the other corrections of the base."""
+        seen, sync_base, self._plan = self._seen, self._sync_base, plan
+        if early := seen.recovered_uploads | plan.judgement.unconfirmed_entries:  # an upload may be repeated, and fail
+            sync_base.write(early)
+        for key, owner in seen.journal_owners.items():
+            sync_base.write_journal_owner(key, owner)
+        if plan.judgement.records is not None:
+            sync_base.write_guard_records(plan.judgement.records)
+        self.directories = seen.directory_modes.adopted | plan.directory_entries
+
+    def write_now(self, entries: Mapping[str, SyncBaseEntry]) -> None:
+        self._sync_base.write(entries)
+
+    def suspend(self, keys: Collection[str]) -> None:
+        """Delete the entries of `keys` until `save`, which writes them again unless this pass has newer ones."""
+        rows = {key: self._sync_base.below(key).at(key) for key in keys}
+        self._sync_base.write({}, keys)
+        self._preserved |= {key: row for key, row in rows.items() if row is not None}
+
+    def uploads_commit(self, files: Iterable[tuple[Found, int, int, str]]) -> None:
+        """Write the uploads that are about to be committed, each with its size, mtime and hash."""
+        entries = {
+            found.key: SyncBaseEntry(0, size, mtime_ns, UNKNOWN_NS, found.facts.st_mode, hash=content)
+            for found, size, mtime_ns, content in files
+        }
+        self._sync_base.record_uploads(entries)
+
+    # -- results
+
+    def entry(self, key: str, entry: SyncBaseEntry, *, shared: bool = False) -> None:
+        """Record `entry` as the state of `key`. With `shared`, even a one-way sync records that both sides have it."""
+        self._synced[key] = entry._replace(shared=shared or self._marks_shared)
+
+    def synced(self, found: Found, stored: KeyEntry, *, shared: bool = False) -> None:
+        """Record that the local file `found` has the content of the version `stored`.
+
+        The caller must have read the file in this pass, after taking the `stat` result in `found`.
+        """
+        self.entry(stored.key, read_entry(found, stored, self._seen.began_ns), shared=shared)
+
+    def agreed(self, step: Step) -> None:
+        """Record the result of an AGREE step."""
+        (_, found, entry), base = step.pair, step.base
+        if found is not None and entry is not None and not self._may_be_wrong_disk:
+            self.synced(found, entry, shared=base is not None and base.shared and base.version == entry.version)
+
+    def downloaded(self, entry: KeyEntry, path: Path, recorded_mode: int = 0) -> None:
+        """Record that the file at `path` now has the stored version `entry`. `save` reads its attributes later."""
+        self._downloaded.append((entry, path, recorded_mode))
+
+    def downloads_ended(self, keys: Iterable[str]) -> None:
+        """Record that the downloads of these new files have ended. The absence of those that failed is no deletion."""
+        self._tried_downloads += keys
+
+    def forget(self, *keys: str) -> None:
+        self.forgotten += keys
+
+    def renaming(self, key: str, old_key: str, old_path: str) -> None:
+        """Record that the local file of `old_key` is about to get the name of `key`."""
+        self._renaming[key] = old_key, old_path
+
+    def renamed(self, key: str) -> None:
+        """Record that the local file of `key` has left its old name.
+
+        The old key must leave the sync base. If that key were stored again with the same content, its entry would make
+        the file look deleted by the user.
+        """
+        self.forget(self._renaming.pop(key)[0])
+
+    def save(self) -> None:
+        """Write the results to the sync base, the record that the next sync starts from.
+
+        If the wrong disk may be mounted at the directory, the entries of the files synced in this pass are deleted
+        instead. The right disk lacks the changes of this pass. When it is mounted again, those entries would make the
+        files look deleted or edited by the user.
+        """
+        seen, sync_base, plan = self._seen, self._sync_base, self._plan
+        with disk.batch():
+            for key, (_, old_path) in list(self._renaming.items()):
+                if disk.is_absent(old_path):  # the pass was interrupted before it could report the rename
+                    self.renamed(key)
+            for entry, path, mode in self._downloaded:
+                with contextlib.suppress(OSError):
+                    row = downloaded_entry(entry, path)
+                    self.entry(entry.key, row._replace(mode=mode) if mode else row)
+        kept, obsolete = self._preserved, list[str]()
+        if plan is not None:
+            sync_base.write_mounts(plan.mounts)
+            kept = seen.excluded | kept
+            # A file that was deleted elsewhere must still be deleted on an unmounted disk later.
+            obsolete = [key for key in seen.obsolete_keys if not is_at_or_below(key, plan.missing_disks)]
+        if self._may_be_wrong_disk:
+            sync_base.write(kept, [*self.forgotten, *self._synced])
+        else:
+            rows = created_directories(sync_base, seen.root.key, ((one.key, path) for one, path, _ in self._downloaded))
+            refused = (key for key in self._tried_downloads if key not in self._synced)
+            rows |= dict.fromkeys(refused, SyncBaseEntry.of_refused()) | self.directories | kept | self._synced
+            sync_base.write(rows, [*obsolete, *self.forgotten])
+        if plan is not None and plan.judgement.undone:  # a file whose download has failed must not be uploaded next
+            ended = plan.judgement.undone & self._synced.keys()
+            sync_base.write_guard_records(
+                {key: one for key, one in sync_base.guard_records().items() if key not in ended}
+            )

@@ -1,0 +1,30 @@
+"""The options of a sync, which all its stages read."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from dfs_core.client.excludes import Excluded
+from dfs_core.client.folders.comparison_policy import SYNC, Direction, FolderPolicy
+from dfs_core.client.folders.delete_confirmation import DeleteConfirmation
+
+
+class SyncOptions(NamedTuple):
+    """The options of a sync run.
+
+    `max_delete` is the number of files that one run may remove on each side. If it is None, the run asks for
+    confirmation only if hardly any files would be left. A nonzero `confirmed` is the number of removals that the user
+    has allowed for this run, and overrides `max_delete`. `confirmation` identifies specific files whose change the
+    user has accepted. `node_arguments` are the command-line options that select the node, for suggested commands.
+    With `brings_back`, the files that `plan.guard` holds get their stored version again.
+    """
+
+    policy: FolderPolicy = SYNC[Direction.UP]
+    excluded: Excluded = Excluded()
+    dry_run: bool = False
+    confirmed: int = 0
+    max_delete: int | None = None
+    confirmation: DeleteConfirmation = DeleteConfirmation()
+    node_arguments: tuple[str, ...] = ()
+    brings_back: bool = False
+    suggests_options: bool = True  # whether the warning of a dry run advises options of the command line
