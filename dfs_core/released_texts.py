@@ -59,6 +59,12 @@ def decode_health_reason(text: str) -> tuple[Explanation, str, list[str]]:
     nodes = re.findall(r"\b[0-9a-f]{12}\b", explanation.problem)
     if re.match(r"the storage of \S+ has failed: ", text):
         return explanation, "storage_failed", nodes[:1]
+    if re.match(r"[\d,]+ chunks? ha(s|ve) (no copy anywhere|no reachable copy|\d+ of \d+ copies)", text):
+        return explanation, "copies", nodes
+    if text.startswith(("copies are being counted: ", "the leader has no list of stored chunks")):
+        return explanation, "counting", nodes
+    if text.startswith("as last counted, "):
+        return explanation, "earlier", nodes
     return explanation, "unreachable" if "check the network" in explanation.advice else "", nodes
 
 

@@ -185,6 +185,7 @@ def _run(options: argparse.Namespace) -> int:
         from dfs_tui.app.event_bridge import Bridge
         from dfs_tui.cluster.source import SystemClock
         from dfs_tui.startup import run
+        from dfs_tui.startup.terminal_background import Background
         from dfs_tui.startup.terminal_capabilities import Capabilities
 
         clock = SystemClock()
@@ -210,7 +211,9 @@ def _run(options: argparse.Namespace) -> int:
         capabilities = Capabilities(app.settings.pictures, os.environ)
         if not plain and not app.no_color:
             Terminal.graphics = capabilities.graphics
-        app.driver_class, app.clear_images = splash.driver(capabilities) or app.driver_class, capabilities.clear
+        background = None if in_browser(os.environ) else Background(os.environ, app.preferences.note_background)
+        app.driver_class = splash.driver(capabilities, background) or app.driver_class
+        app.clear_images = capabilities.clear
         if in_browser(os.environ):
             from dfs_tui.web.driver import BrowserDriver
 

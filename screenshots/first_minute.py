@@ -59,7 +59,7 @@ async def record(path: Path) -> None:
         await film.show(0.5, "S")
         await film.time_lapse(lambda: app.preferences.guide.step >= 6 and camera.healthy and not camera.transferring)
         await camera.until_shown("6 of 6 connections up")
-        await camera.until_shown("All 40 files have 3 copies")
+        await camera.until_shown("All files have 3 copies")
         await asyncio.sleep(3)  # chunks move back to the node that has returned
         await camera.until_gone("repair speed")
         await camera.until(lambda: app.bridge.keys.by_copies and min(app.bridge.keys.by_copies) >= 3)

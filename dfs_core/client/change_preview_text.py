@@ -18,11 +18,6 @@ Severity = Literal["", "dim", "good", "warn", "bad"]
 
 _BUCKET_NAME_ACTIONS = frozenset(("listallmybuckets", "getbucketlocation"))
 
-UNDRAIN_NOTE = (
-    "The preview compares what the nodes should hold. Copies that are still in place count as moves, but are not sent"
-    " again."
-)
-
 
 class Effect(NamedTuple):
     """One line in the preview of a layout change: a label, a description and a severity."""

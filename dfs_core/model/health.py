@@ -48,7 +48,7 @@ from dfs_core.advice import (
 )
 from dfs_core.limits import SNAPSHOTS_KEPT
 from dfs_core.model.fullness import why_full
-from dfs_core.model.health_finding import HealthFinding, finding
+from dfs_core.model.health_finding import COPIES, COUNTING, EARLIER, HealthFinding, finding
 from dfs_core.model.ids import EMPTY_SUM, PARTITION_COUNT, Address, NodeId, PartitionSum, digest_term
 from dfs_core.model.layout import Layout
 from dfs_core.model.member import Member
@@ -426,10 +426,12 @@ def cluster_health(
     if totals.uncounted_partitions:
         state = _worse(state, DEGRADED)
         done = PARTITION_COUNT - totals.uncounted_partitions
-        reasons.append(finding(f"copies are being counted: {done:,} of {PARTITION_COUNT:,} partitions are done"))
+        reasons.append(
+            finding(f"copies are being counted: {done:,} of {PARTITION_COUNT:,} partitions are done", kind=COUNTING)
+        )
     elif silent:
         state = _worse(state, DEGRADED)
-        reasons.append(finding(f"the leader has no list of stored chunks yet from {_names(silent)}"))
+        reasons.append(finding(f"the leader has no list of stored chunks yet from {_names(silent)}", kind=COUNTING))
     if totals.lost_of_snapshots:
         state = _worse(state, DEGRADED)
         reasons.append(
@@ -440,13 +442,15 @@ def cluster_health(
         )
     if lost_of_files := totals.lost - totals.lost_of_snapshots:
         state = LOST
-        reasons.append(finding(f"{_chunks(lost_of_files)} no copy anywhere", FIND_DISK(), IMPORT_CHUNKS()))
+        reasons.append(finding(f"{_chunks(lost_of_files)} no copy anywhere", FIND_DISK(), IMPORT_CHUNKS(), kind=COPIES))
     if totals.absent:
         state = _worse(state, AT_RISK)
-        reasons.append(finding(f"{_chunks(totals.absent)} no reachable copy; an offline node may have one"))
+        reasons.append(
+            finding(f"{_chunks(totals.absent)} no reachable copy; an offline node may have one", kind=COPIES)
+        )
     for copies, of in sorted(few for few in totals.by_shortfall if few[0]):
         state = _worse(state, AT_RISK if copies == 1 else DEGRADED)
-        reasons.append(finding(f"{_chunks(totals.by_shortfall[copies, of])} {copies} of {of} copies"))
+        reasons.append(finding(f"{_chunks(totals.by_shortfall[copies, of])} {copies} of {of} copies", kind=COPIES))
     if single := [path for path, copies in totals.folder_copies.items() if copies == 1]:
         folders = ", ".join(single[:_NAMES_MAX]) + (" and others" if len(single) > _NAMES_MAX else "")
         reasons.append(finding(f"these folders are set to 1 copy, so a disk failure loses files: {folders}"))
@@ -575,7 +579,8 @@ def displayed_health(
     report that is outdated: it never counts as HEALTHY.
     """
     counted = f"as last counted, {age_s:.0f} s ago: {'; '.join(reason.problem for reason in reasons)}"
-    known = [HealthFinding(counted, nodes=[node for reason in reasons for node in reason.nodes])] if reasons else []
+    nodes = [node for reason in reasons for node in reason.nodes]
+    known = [HealthFinding(counted, kind=EARLIER, nodes=nodes)] if reasons else []
     if leaderless:
         return _worse(state or AT_RISK, AT_RISK), [leaderless, *known]
     if not state:

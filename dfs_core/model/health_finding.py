@@ -11,6 +11,8 @@ from dfs_core.advice import Explanation, with_advice
 from dfs_core.model.ids import NodeId
 from dfs_core.released_texts import decode_health_reason
 
+COPIES, COUNTING, EARLIER = "copies", "counting", "earlier"  # kinds of findings
+
 
 class _Report(Protocol):
     @property
@@ -23,7 +25,9 @@ class HealthFinding(msgspec.Struct, frozen=True):
     """One reason for the cluster's health state.
 
     `kind` is "unreachable" if the advice is to start nodes or to check the network, "storage_failed" if a node's disk
-    has failed, and otherwise empty. `nodes` are the short ids of the absent or failed nodes that it is about.
+    has failed, "copies" for a count of chunks that lack copies, "counting" if those counts are incomplete, "earlier"
+    for the reasons of an outdated report, and otherwise empty. `nodes` are the short ids of the absent or failed nodes
+    that it is about.
     """
 
     problem: str

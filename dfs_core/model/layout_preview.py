@@ -40,7 +40,7 @@ class Preview:
     """The effect of a layout change. Chunks and bytes are estimates unless the sample contains all chunks.
 
     - `moved_*` counts the copies that a node should hold after the change but not before. The new copies are made
-      before the old ones are deleted.
+      before the old ones are deleted. `sampled_moves` has those of the sample by node, as sizes by address.
     - `usable_*` is how many bytes can be stored with the target number of copies, if nodes fill by their shares.
     - `at_risk_chunks` lose a copy immediately, because a node is removed without draining, and are left with fewer
       copies than the write quorum. `lost_chunks` are left with none.
@@ -53,6 +53,19 @@ class Preview:
     at_risk_chunks: int
     lost_chunks: int
     shares: tuple[NodeShare, ...]
+    sampled_moves: Mapping[NodeId, Mapping[bytes, int]]
+
+    def without(self, held: Mapping[NodeId, Iterable[bytes]]) -> Preview:
+        """Return the preview without the `sampled_moves` that are needless, since the node has a surplus copy."""
+        every = [size for sizes in self.sampled_moves.values() for size in sizes.values()]
+        spared = [self.sampled_moves[node][address] for node, addresses in held.items() for address in addresses]
+        if not spared:
+            return self
+        return replace(
+            self,
+            moved_chunks=round(self.moved_chunks * (1 - len(spared) / len(every))),
+            moved_bytes=round(self.moved_bytes * (1 - sum(spared) / max(sum(every), 1))),
+        )
 
 
 def edited_layout(layout: Layout, edits: Mapping[NodeId, MemberEdit], copies: int | None = None) -> Layout:
@@ -102,7 +115,8 @@ def preview(
     of_chunks = chunks / len(sample) if sample else 0.0
     of_bytes = chunk_bytes / sampled_bytes if sampled_bytes else 0.0
     reachable = set(up) - {member.node for member in after.members if not member.listed}
-    moved, moved_bytes, at_risk, lost = 0, 0, 0, 0
+    at_risk, lost = 0, 0
+    moves: dict[NodeId, dict[bytes, int]] = {}
     placed: dict[NodeId, list[int]] = {
         member.node: [0, 0] for member in before.members if member.stores_chunks and member.listed
     }
@@ -112,15 +126,17 @@ def preview(
         for at, nodes in enumerate((old, new)):
             for node in nodes:
                 placed[node][at] += size
-        added = len(set(new) - set(old))
-        moved, moved_bytes = moved + added, moved_bytes + added * size
+        for node in new:
+            if node not in old:
+                moves.setdefault(node, {})[address] = size
         left = len(reachable.intersection(old))
         if left < len(old):
             lost += not left
             at_risk += 0 < left < before.durable_copies(number)
     return Preview(
-        moved_chunks=round(moved * of_chunks),
-        moved_bytes=round(moved_bytes * of_bytes),
+        moved_chunks=round(sum(map(len, moves.values())) * of_chunks),
+        moved_bytes=round(sum(sum(sizes.values()) for sizes in moves.values()) * of_bytes),
+        sampled_moves=moves,
         usable_before=estimate_capacity(before, spaces(before)).stored_bytes,
         usable_after=estimate_capacity(after, spaces(after)).stored_bytes,
         at_risk_chunks=round(at_risk * of_chunks),

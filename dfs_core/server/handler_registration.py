@@ -174,7 +174,15 @@ def _cluster_handlers(parts: NodeParts, full: FullParts, meter: NodeSpaceMeter) 
         AccessApi(context, writer=full.writer, secrets=lambda: full.replica.keyring.secrets, levels=levels),
         SettingsApi(context, full.writer, full.apply_listener.reload, levels),
         ClusterApi(context, admission=full.admission, removal=full.removal, levels=levels),
-        LayoutApi(context, parts.local.info, full.audit.audit.held_by, full.audit.only_on, full.removal, levels),
+        LayoutApi(
+            context,
+            parts.local.info,
+            full.audit.audit.held_by,
+            full.audit.only_on,
+            full.removal,
+            levels,
+            parts.local.chunk_store.which,
+        ),
         ReclaimApi(
             context,
             reader=full.reader,

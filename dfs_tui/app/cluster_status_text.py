@@ -21,16 +21,17 @@ from dfs_tui.widgets.cells import Cell, Glyphs, Span, Tone, cell, text_of, wrap_
 HEALTH_LAG_S = 10.0  # how long the leader may take to notice a lost node and report it
 
 
-def headline(view_model: ViewModel, width: int, *, frozen: bool = False) -> Cell:
+def headline(view_model: ViewModel, width: int, *, frozen: bool = False, on_home: bool = False) -> Cell:
     """Render the top line of the screen: cluster name, health, statistics and, at the right edge, the clock.
 
-    Parts that do not fit into `width` are left out, the least important first.
+    Parts that do not fit into `width` are left out, the least important first. So are those that the Home view
+    shows itself.
     """
     view, glyphs, clock = view_model.view, view_model.glyphs, fmt.clock(view_model.wall_s)
     held: list[Cell] = [(("FROZEN", "warn"),)] if frozen else []
     label = fmt.clip_middle(fmt.printable(view.label), 28, glyphs.ellipsis) or "dfs"
     title: Cell = (("dfs", "accent"), (f" {glyphs.crumb} ", "dim"), (label, "strong"))
-    parts = [title, *held, *_state(view_model), *_statistics(view_model)]
+    parts = [title, *held, *_state(view_model), *_statistics(view_model, on_home=on_home)]
     available = width - len(clock) - 2
     used = 1
     spans: list[Span] = [(" ", "")]
@@ -89,7 +90,7 @@ def _health_is_outdated(view: ClusterView) -> bool:
     )
 
 
-def _statistics(view_model: ViewModel) -> list[Cell]:
+def _statistics(view_model: ViewModel, *, on_home: bool) -> list[Cell]:
     view, now, glyphs = view_model.view, view_model.now, view_model.glyphs
     rows = [row for row in node_rows(view) if row.state is not NodeState.UNMADE]
     up = sum(row.state in RESPONDING for row in rows)
@@ -104,6 +105,8 @@ def _statistics(view_model: ViewModel) -> list[Cell]:
     if report.role != "vault":  # a vault has no catalog
         cells.append((("files ", "dim"), (fmt.count(report.keys), figure)))
         cells.append(((fmt.size(report.logical_bytes), figure),))
+    if on_home:
+        return cells
     moving = summarise(view_model.transfers.values(), now)
     if moving.active:
         cells.append(((f"{glyphs.store} ", "accent"), (fmt.rate(moving.store_rate), figure)))

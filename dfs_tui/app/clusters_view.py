@@ -6,7 +6,8 @@ from dfs_core.client import NodeStatus
 from dfs_tui.app.view_model import ViewModel
 from dfs_tui.cluster.pane_base import Pane
 from dfs_tui.cluster.state import KnownCluster
-from dfs_tui.home.health import HEALTH_TONES, space_of
+from dfs_tui.home.health import HEALTH_TONES
+from dfs_tui.home.storage import space_of
 from dfs_tui.widgets import charts
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, Tone, cell

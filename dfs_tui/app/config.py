@@ -147,7 +147,7 @@ class Settings:
         """Return a table's default `columns` filtered and ordered according to the settings."""
         wanted = self.columns.get(tuple(column.name for column in columns))
         by_name = {column.name: column for column in columns}
-        return tuple(by_name[name] for name in wanted) if wanted else tuple(columns)
+        return tuple(by_name[name] for name in wanted or _usual_names(columns))
 
 
 class _Reader:
@@ -232,6 +232,10 @@ def parse_settings(text: str) -> Settings:
         commands=commands,
     )
     return replace(found, mistakes=tuple(f"line {line}: {why}" for line, why in sorted(reader.mistakes)))
+
+
+def _usual_names(columns: Sequence[Column]) -> list[str]:
+    return [column.name for column in columns if not column.optional]
 
 
 def _columns(reader: _Reader, given: object) -> Iterator[tuple[tuple[str, ...], tuple[str, ...]]]:
@@ -349,7 +353,7 @@ def default_settings_text() -> str:
         "# The columns of each list in order. Columns that do not fit are hidden.",
         "[columns]",
     ]
-    lines += [f"{name} = [{', '.join(_quoted(column.name) for column in columns)}]" for name, columns in LISTS.items()]
+    lines += [f"{name} = [{', '.join(map(_quoted, _usual_names(columns)))}]" for name, columns in LISTS.items()]
     lines += [
         "",
         '# Key bindings, written like a, A, /, f5, ctrl+a. Separate several with spaces; use "" for none.',

@@ -7,7 +7,7 @@ import msgspec
 from dfs_tui.app.view_model import ViewModel
 from dfs_tui.cluster.shared_value_types import Direction, TransferState
 from dfs_tui.nodes.state import GONE, NodeState, is_creating_nodes, node_rows
-from dfs_tui.widgets import format as fmt
+from dfs_tui.repair.render import readability
 from dfs_tui.widgets.cells import Cell
 
 GUIDE_STEPS = (
@@ -65,8 +65,7 @@ class Guide(msgspec.Struct, frozen=True):
         elif self.step == len(GUIDE_STEPS):
             text = _why_not_done(view_model) or text
         elif self.step == _REPAIR_STEP and (report := view_model.view.reference) is not None:
-            lacking = fmt.plural(report.under_chunks, "chunk lacks", "chunks lack")
-            text += f": {lacking} a copy, {fmt.count(report.absent_chunks + report.lost_chunks)} unreadable."
+            text += f": {readability(report)}."
         return ((f" First minute {self.step}/{len(GUIDE_STEPS)} ", "accent"), (f" {text}", "strong"))
 
 

@@ -1,7 +1,8 @@
 """The Home view (shortcut 1): health, the map of nodes, the newest files, transfers, traffic and events.
 
 The boxes form one grid, so that their frames line up. While the cluster recovers from the loss of a node, the timeline
-of the incident and the under-replicated files take the places of the events and the storage.
+of the incident and the under-replicated files take the places of the events and the storage. In a large window,
+the files have a column of their own.
 """
 
 from __future__ import annotations
@@ -14,18 +15,21 @@ from textual.app import ComposeResult
 from textual.containers import Container
 from textual.widget import Widget
 
+from dfs_core.released_texts import decode_event
 from dfs_tui.app.view_model import ViewModel
 from dfs_tui.cluster.empty_view_placeholders import brief
 from dfs_tui.cluster.pane_base import Pane
 from dfs_tui.cluster.state import Connection
-from dfs_tui.home.health import health_lines, health_tone, storage_lines
-from dfs_tui.home.layouts import CARDS_MAX, HEIGHT_MIN, height_for
+from dfs_tui.home.health import health_lines, health_tone
+from dfs_tui.home.layouts import CARDS_MAX, HEIGHT_MAX, HEIGHT_MIN, height_for
 from dfs_tui.home.newest_files import NewestFiles
 from dfs_tui.home.node_map import NodeMap
+from dfs_tui.home.storage import storage_lines
 from dfs_tui.logs.render import HOME_LOG_COLUMNS, home_log_cells, log_empty
+from dfs_tui.logs.state import LogLine
 from dfs_tui.logs.timeline import TIMELINE_COLUMNS, Incident, incident_step_cells
 from dfs_tui.nodes.load_graphs import overload_summary
-from dfs_tui.nodes.state import node_rows, shared_disk_note
+from dfs_tui.nodes.state import node_rows
 from dfs_tui.repair.render import UNDER_REPLICATED_COLUMNS, UnderReplicatedKeys
 from dfs_tui.repair.view import list_under_replicated
 from dfs_tui.transfers.render import TRANSFER_COLUMNS, counts, remaining_phrases
@@ -39,6 +43,8 @@ from dfs_tui.widgets.text_lines import BoxTitles, Lines
 LOG_LINES = 50
 TWO_COLUMNS_MIN = 76  # in a narrower pane, the map takes the whole width and the traffic is left out
 THREE_ROWS_MIN = 26  # a lower pane has no row for events and storage
+LARGE_MIN = (160, 42)  # the size of a pane in which the files get a column of their own
+_FIGURES_HEIGHT = 8  # of the traffic and the storage in such a pane
 _ROW_MIN = 4  # a frame, a heading and one row
 
 
@@ -54,6 +60,27 @@ def row_heights(height: int, nodes: int, *, three: bool) -> list[int]:
     rest = max(height - first, 0)
     second = min(rest - _ROW_MIN, (rest * 4 // 7 + 1) // 2 * 2)  # even, so that the two graphs are equally high
     return [first, second, rest - second] if three else [first, rest]
+
+
+def large_row_heights(height: int, nodes: int, *, transfers: bool) -> list[int]:
+    """Return the heights of the map, the transfers, the traffic and the events. Only lists get spare lines."""
+    wanted = nodes + 3 if nodes > CARDS_MAX else height_for(nodes, HEIGHT_MAX) + 5
+    first = min(wanted, height - _FIGURES_HEIGHT - 2 * (_ROW_MIN + 2))
+    rest = height - first - _FIGURES_HEIGHT
+    second = rest // 2 if transfers else _ROW_MIN + 1
+    return [first, second, _FIGURES_HEIGHT, rest - second]
+
+
+def _without_echoes(lines: Sequence[LogLine]) -> list[LogLine]:
+    """Return `lines` with each change of the cluster's health once, although every node logs it."""
+    kept: list[LogLine] = []
+    state = ""
+    for line in lines:
+        event = decode_event(line.text)
+        if event is None or not event.state or event.state != state:
+            kept.append(line)
+        state = (event.state if event is not None else "") or state
+    return kept
 
 
 class ClusterPane(Pane):
@@ -83,7 +110,7 @@ class ClusterPane(Pane):
         yield self._grid
 
     def boxes_with_node_data(self) -> tuple[Sequence[BoxTitles], Sequence[BoxTitles]]:
-        return (self.table, self.weak), (self.files, self.storage)
+        return (), (self.table, self.weak, self.files, self.storage)  # the lines of health name the silent nodes
 
     def shown_files(self) -> Sequence[str]:
         return [*self.files.ids_on_screen, *(self.weak.ids_on_screen if self.weak.display else ())]
@@ -104,19 +131,20 @@ class ClusterPane(Pane):
 
     def show(self, view_model: ViewModel) -> None:
         width, height = self.size
-        problems = health_lines(view_model, width - 2, max(height // 6, 1))
+        has_storage = width >= TWO_COLUMNS_MIN and height >= THREE_ROWS_MIN
+        problems = health_lines(view_model, width - 2, max(height // 6, 1), self._weakest, with_room=not has_storage)
         self.health.set_lines(problems)
         for tone in ("warn", "bad"):
             self.health.set_class(health_tone(view_model) == tone, f"-{tone}")
         incident = view_model.incident
-        weak = incident is not None and list_under_replicated(self.weak, self._weakest, view_model)
+        weak = incident is not None and list_under_replicated(self.weak, self._weakest, view_model, counted=False)
         self._arrange(view_model, max(len(problems), 1), weak=weak)
         self._show_nodes(view_model)
         self.files.show(view_model)
         self._show_transfers(view_model)
         show_traffic(self.traffic, view_model)
         if self.storage.display:
-            self.storage.set_title("Storage", "used space without overhead")
+            self.storage.set_title("Storage")
             self.storage.set_lines(storage_lines(view_model, *self.storage.size))
         if incident is not None:
             self._show_incident(view_model, incident)
@@ -134,7 +162,19 @@ class ClusterPane(Pane):
         if width >= TWO_COLUMNS_MIN and second is self.transfers:
             boxes += [self.traffic, *((self.events, self.weak if weak else self.storage) if three else ())]
         stacked = width < TWO_COLUMNS_MIN
-        rows = row_heights(height - health_height, len(node_rows(view_model.view)), three=len(boxes) > 4)
+        large, nodes = width >= LARGE_MIN[0] and height >= LARGE_MIN[1], len(node_rows(view_model.view))
+        rows = row_heights(height - health_height, nodes, three=len(boxes) > 4)
+        if large:
+            boxes = [
+                self.table,
+                self.files,
+                self.transfers,
+                self.traffic,
+                self.storage,
+                *[self.weak] * weak,
+                self.events,
+            ]
+            rows = large_row_heights(height - health_height, nodes, transfers=bool(view_model.transfers))
         if not height or (arrangement := (boxes, rows, health_height, stacked)) == self._arrangement:
             return
         self._arrangement = arrangement
@@ -142,6 +182,8 @@ class ClusterPane(Pane):
         for box in self._grid.children:
             box.display = box in boxes
         self._grid.set_class(stacked, "-stacked")
+        self._grid.set_class(large, "-large")
+        self.files.set_class(large and not weak, "-whole")
         self.events.set_class(second is self.events, "-across")
         self._grid.styles.grid_rows = " ".join(map(str, rows))
         self.health.styles.height = health_height
@@ -154,7 +196,7 @@ class ClusterPane(Pane):
         connections = self.table.show(rows, view_model)
         # A healthy cluster names the overload in its line of health.
         full = overload_summary(rows) if live and health_tone(view_model) != "good" else ""
-        parts = [*filter(None, (full, connections * live, shared_disk_note(view_model.view)))]
+        parts = [*filter(None, (full, connections * live))]
         dot = f" {view_model.glyphs.dot} "
         while len(parts) > bool(full) and cell_len(dot.join(parts)) > self.table.size.width - 4:
             parts.pop()
@@ -173,7 +215,7 @@ class ClusterPane(Pane):
         list_transfers(self.transfers, view_model, in_order(view_model.transfers.values()), empty, activity=True)
 
     def _show_events(self, view_model: ViewModel) -> None:
-        lines = view_model.log.latest(LOG_LINES)
+        lines = _without_echoes(view_model.log.latest(LOG_LINES))
         by_id = {line.id: line for line in lines}
         self.events.set_columns(HOME_LOG_COLUMNS)
         self.events.set_title("Events")
@@ -185,10 +227,9 @@ class ClusterPane(Pane):
 
     def _show_incident(self, view_model: ViewModel, incident: Incident) -> None:
         moments = {moment.id: moment for moment in reversed(incident.steps)}
-        end = incident.repaired_at or view_model.now
-        duration = f"{'repaired in' if incident.repaired_at else 'for'} {fmt.duration(end - incident.begun_at)}"
+        duration = "" if incident.repaired_at else f"for {fmt.duration(view_model.now - incident.begun_at)}, "
         self.events.set_columns(TIMELINE_COLUMNS)
-        self.events.set_title(f"Recovery: {fmt.printable(incident.title)}", f"{duration}, t shows more")
+        self.events.set_title(f"Recovery: {fmt.printable(incident.title)}", f"{duration}t shows more")
         self.events.set_rows(
             list(moments), lambda name: incident_step_cells(incident, moments[name], view_model.glyphs)
         )

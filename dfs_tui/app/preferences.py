@@ -79,6 +79,7 @@ class Preferences(Controller):
         self._error = ""
         self._settings_errors: Sequence[str] = ()  # errors in the settings file
         self._applied = False
+        self._terminal_theme = DARK.name
 
     def set_theme(self, theme: str) -> None:
         """Switch to the colour theme `theme`, or show a warning if it is unknown or NO_COLOR is set."""
@@ -88,6 +89,22 @@ class Preferences(Controller):
             self.show_message(f"There is no theme {theme}; press tab after :theme to list them.", Level.WARNING)
         else:
             self.app.theme = theme
+            is_chosen = theme != self._terminal_theme  # so the user can go back to following the terminal
+            self.change(theme=theme * is_chosen, theme_chosen=is_chosen)
+
+    def note_background(self, is_light: bool) -> None:
+        """Follow the terminal's background, unless the user has chosen a theme. Any thread may call this."""
+        self._terminal_theme = (LIGHT if is_light else DARK).name
+        if self.app.is_running:
+            self.app.call_later(self._apply_theme)
+        else:
+            self._apply_theme()
+
+    def _apply_theme(self) -> None:
+        saved = self.saved_state
+        is_chosen = saved.theme in self.app.available_themes and (saved.theme_chosen or saved.theme != DARK.name)
+        if not self.app.no_color:
+            self.app.theme = saved.theme if is_chosen else self._terminal_theme
 
     def configure(self, path: Path | None = None) -> None:
         """Apply the user's settings file, if there is one. Errors in it are reported later, once the app runs."""
@@ -115,8 +132,7 @@ class Preferences(Controller):
             return
         self.saved_state, self._error = parse_state(text)
         self._saved = self.saved_state if not self._error else None
-        if self.saved_state.theme in self.app.available_themes and not self.app.no_color:
-            self.app.theme = self.saved_state.theme
+        self._apply_theme()
         self.bridge.keys.set_order(Order(self.saved_state.sort, self.saved_state.reverse), 0.0)
         folders = self.bridge.folders
         folders.flat = self.saved_state.flat
@@ -159,7 +175,6 @@ class Preferences(Controller):
             flat=folders.flat,
             folder_sort=folders.order.column,
             folder_reverse=folders.order.reverse,
-            theme=self.saved_state.theme if self.app.no_color else self.app.theme,
             room=self.app.views.detail_size,
         )
         if remembered == self._last_checked:

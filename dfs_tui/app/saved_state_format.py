@@ -29,6 +29,8 @@ class SavedState:
     - `place` is the last download directory as the user typed it (it may contain `~`), or empty.
     - `drop` is `instant` if a small dropped file is stored immediately, or `ask` if a dialog opens first.
     - `machine` is the directory that was last open in the local file pane.
+    - `theme_chosen` is true if the user prefers `theme` to the one that matches the terminal. Releases before 0.11.0
+      saved the dark theme without any choice.
     """
 
     view: str = "cluster"
@@ -44,6 +46,7 @@ class SavedState:
     folder_sort: str = "key"
     folder_reverse: bool = False
     machine: str = ""
+    theme_chosen: bool = False
 
 
 def state_to_json(state: SavedState) -> str:

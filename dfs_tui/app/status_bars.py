@@ -18,6 +18,7 @@ from dfs_tui.app.cluster_status_text import (
     unreachable_warning,
 )
 from dfs_tui.app.view_model import ViewModel
+from dfs_tui.app.view_switcher import HOME_VIEW
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.events import Noted
 from dfs_tui.cluster.shared_value_types import Level
@@ -50,7 +51,9 @@ class Status(Controller):
         """Draw the headline. Returns False, without drawing, if the screen has not been laid out yet."""
         top = self.app.main_widget(Lines, "#headline")
         if width := top.size.width:
-            top.set_lines([headline(view_model, width, frozen=self.bridge.frozen)])
+            top.set_lines(
+                [headline(view_model, width, frozen=self.bridge.frozen, on_home=self.app.view_name == HOME_VIEW)]
+            )
         return bool(width)
 
     def draw_hints(self) -> None:
@@ -106,7 +109,7 @@ class Status(Controller):
         summary = summarise(view_model.transfers.values(), view_model.now)
         if not seen and (moving := summary_line(summary, self.glyphs, width)):
             return ((" ", ""), *moving)
-        silent = unreachable_warning(view_model, in_nodes_view=view == "nodes")
+        silent = () if view == HOME_VIEW else unreachable_warning(view_model, in_nodes_view=view == "nodes")
         return ((" ", ""), *silent) if silent else cell(f" {self._idle_text()}", "dim")
 
     def _idle_text(self) -> str:

@@ -27,6 +27,9 @@ SAFE = "empty: safe to remove"
 class Drain(msgspec.Struct, frozen=True):
     """The progress of a draining node: how many chunks are left now, and how many were at the start. Times are
     monotonic.
+
+    While the other nodes are `copying`, the only estimate is the leader's, in `Repair`. Deleting the node's own copies
+    has another speed, so the start is the moment at which the copying ended.
     """
 
     left: int
@@ -34,6 +37,7 @@ class Drain(msgspec.Struct, frozen=True):
     began_left: int
     began_at: float
     blocked: bool = False
+    copying: bool = False
 
     @property
     def safe(self) -> bool:
@@ -42,27 +46,30 @@ class Drain(msgspec.Struct, frozen=True):
 
     @property
     def text(self) -> str:
-        """The progress for display: the chunks left and, once the rate is known, the estimated time."""
+        """The progress for display: the current step and, once the rate is known, the estimated time."""
         if self.left < 0:
             return "counting what is left"
         if self.safe:
             return SAFE
-        rate = (self.began_left - self.left) / max(self.at - self.began_at, 1e-9)
-        left = f"{fmt.plural(self.left, 'chunk')} left"
         if self.blocked:
-            return f"{left}; too few nodes to take them"
-        if rate <= 0 or self.at - self.began_at < SETTLED_S:
-            return left
-        return f"{left}, about {fmt.duration(self.left / rate)} ({rate:.3g}/s)"
+            return "too few nodes to take its files"
+        if self.copying:
+            return "copying its files to the others"
+        done, took_s = self.began_left - self.left, self.at - self.began_at
+        if done <= 0 or took_s < SETTLED_S:
+            return "emptying it"
+        return f"emptying it: {fmt.percent(done, self.began_left)}, {fmt.age(self.left * took_s / done)} to go"
 
 
-def drains_after(before: Mapping[str, Drain], reports: Sequence[DrainReport], now: float) -> dict[str, Drain]:
+def drains_after(
+    before: Mapping[str, Drain], reports: Sequence[DrainReport], now: float, *, copying: bool = False
+) -> dict[str, Drain]:
     """Return the progress of each draining node, by node id, after applying `reports` to the state `before`."""
     found: dict[str, Drain] = {}
     for each in reports:
         known = before.get(each.node)
-        if known is None or known.began_left < each.left:  # more to move than at the start: restart the estimate
-            found[each.node] = Drain(each.left, now, each.left, now, each.blocked)
+        if known is None or known.began_left <= each.left or known.copying or copying:  # restart the estimate
+            found[each.node] = Drain(each.left, now, each.left, now, each.blocked, copying)
         else:
             found[each.node] = replace(known, left=each.left, at=now, blocked=each.blocked)
     return found
@@ -280,7 +287,8 @@ def reduce(view: ClusterView, event: events.ClusterEvent, now: float) -> Cluster
             known = {**view.workers.get(event.link, {}), **{worker.name: worker for worker in event.workers}}
             return replace(view, workers={**view.workers, event.link: known})
         case events.DrainsReported():
-            return replace(view, drains=drains_after(view.drains, event.drains, now))
+            copying = view.reference is not None and view.reference.repair.left > 0
+            return replace(view, drains=drains_after(view.drains, event.drains, now, copying=copying))
         case events.RepairLimitAsked():
             return replace(view, requested_limit=RequestedLimit(event.bytes_s, now))
         case events.AccessListed():

@@ -67,26 +67,19 @@ def _contents(row: NodeRow, width: int, height: int, glyphs: Glyphs) -> list[Cel
     sign, tone = label.partition(" ")[0], "dim" if row.stale else tone
     quiet: Tone = "dim" if row.stale or row.state in GONE else ""
     up = row.state is NodeState.UP and not row.storage_failed
-    stored = fmt.size(row.size_bytes) if row.size_bytes >= 0 else ""
+    stored = fmt.size(row.size_bytes) if row.size_bytes >= 0 and row.state not in GONE else ""  # as in the Storage box
     state: Cell = ((label, tone),)
     if height == 1:
         return [((f"{sign} ", tone), *fill_bar(row, width - 2, glyphs)) if up else state]
     if len(text_of(state)) + 1 + len(stored) <= width:
         state = (*state, (stored.rjust(width - len(text_of(state))), quiet or "strong"))
-    elif up:
+    elif up or row.state is NodeState.DRAINING:
         state = ((sign, tone), (stored.rjust(width - 1), quiet or "strong"))
     if row.note and not row.stale:
         note = fmt.wrap_to(row.note, width, height - 1, glyphs.ellipsis)
         note_tone: Tone = "good" if row.safe else "dim" if row.state is NodeState.STARTING else "warn"
         return [state, *(cell(text, note_tone) for text in note)]
-    figures = [
-        ("free", fmt.size(row.free_bytes) if row.free_bytes >= 0 else ""),
-        ("chunks", fmt.count(row.chunks) if row.chunks >= 0 else ""),
-        ("up for", fmt.age(row.up_s) if row.up_s > 0 and not quiet else ""),
-    ]
     lines = [state, fill_bar(row, width, glyphs)]
-    for name, value in figures:
-        if len(name) + len(value) >= width:
-            return lines
-        lines += [((name, "dim"), (value.rjust(width - len(name)), quiet))] if value else []
+    if row.up_s > 0 and not quiet and len(age := fmt.age(row.up_s)) + len("up for") < width:
+        lines.append((("up for", "dim"), (age.rjust(width - len("up for")), "")))
     return [*lines, cell(fmt.printable(row.address), "dim")] if len(row.address) <= width else lines

@@ -1,24 +1,27 @@
-"""Render the health of the cluster, which takes one line until something is wrong, and the Storage box."""
+"""Render the health of the cluster, which takes one line until something is wrong.
+
+Nodes count chunks, but users own files, so the findings about copies become one sentence about files. The number of
+files is in the headline, and is not repeated.
+"""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from msgspec.structs import replace
 from rich.cells import cell_len
 
-from dfs_core.advice import ADD_VAULT
 from dfs_core.client import HealthFinding, NodeStatus, UnfinishedMove, findings_of
-from dfs_core.client.space_text import data_size_text
+from dfs_core.client.practice_cluster import needs_recovery_sheet
 from dfs_core.client.unfinished_move_text import finish_advice
-from dfs_core.released_texts import decode_vault_summary
 from dfs_tui.cluster.empty_view_placeholders import brief
 from dfs_tui.cluster.state import Connection
+from dfs_tui.home.storage import room_text
 from dfs_tui.nodes.load_graphs import overload_summary
 from dfs_tui.nodes.state import GONE, UNRESPONSIVE, NodeState, node_rows
 from dfs_tui.peers.render import describe_bans
-from dfs_tui.repair.render import histogram, outlook, repair_progress
+from dfs_tui.repair.render import UnderReplicatedKeys, outlook, readability, repair_progress
 from dfs_tui.repair.state import describe_paused
-from dfs_tui.widgets import charts
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Tone, cell, text_of
 
@@ -39,8 +42,13 @@ def health_tone(view_model: ViewModel) -> Tone:
     return "dim" if tone != "good" and view_model.starting else tone
 
 
-def health_lines(view_model: ViewModel, width: int, most: int) -> list[Cell]:
-    """Return one line if all is well, and otherwise up to `most` lines about the problems, the gravest first."""
+def health_lines(
+    view_model: ViewModel, width: int, most: int, weak: UnderReplicatedKeys, *, with_room: bool = False
+) -> list[Cell]:
+    """Return one line if all is well, and otherwise up to `most` lines about the problems, the gravest first.
+
+    `with_room` adds the free space, for a screen without the Storage box.
+    """
     view, glyphs = view_model.view, view_model.glyphs
     if (report := view.reference) is None:
         return brief(view, "Details")
@@ -49,13 +57,15 @@ def health_lines(view_model: ViewModel, width: int, most: int) -> list[Cell]:
         return [cell(f"{glyphs.suspect} Health is unknown: the last report is {age} old.", "dim")]
 
     for advised in (True, False):  # the problems come before the advice on them
-        problems = _problems(view_model, report, width, advised=advised)
+        problems = _problems(view_model, report, width, weak, advised=advised, with_room=with_room)
         if sum(map(len, problems)) <= most:
             break
     return _first_lines(problems, most, width, glyphs.ellipsis)
 
 
-def _problems(view_model: ViewModel, report: NodeStatus, width: int, *, advised: bool) -> list[list[Cell]]:
+def _problems(
+    view_model: ViewModel, report: NodeStatus, width: int, weak: UnderReplicatedKeys, *, advised: bool, with_room: bool
+) -> list[list[Cell]]:
     """Return the lines of each problem, with the node's advice on it if `advised` is true, or the line of a healthy
     cluster.
     """
@@ -68,20 +78,61 @@ def _problems(view_model: ViewModel, report: NodeStatus, width: int, *, advised:
     if tone == "dim":
         problems = [[cell(f"{glyphs.starting} Nodes are starting.", "accent")]]
     else:
-        texts = [_own_advice(each, view_model) if advised else each.problem for each in findings_of(report)]
+        texts = [each.text if advised else each.problem for each in _in_files(view_model, report, weak)]
         reasons = [wrapped(text, "warn" if tone == "good" else tone) for text in texts]
-        first, *others = reasons or [[_summary(view_model, report, width)]]
+        first, *others = reasons or [[_summary(view_model, report, width, with_room=with_room)]]
         progress = repair_progress(report, glyphs)
-        advice = [(("  ", ""), *line) for line in outlook(view_model)] if view_model.incident is not None else []
+        advice = (
+            [(("  ", ""), *line) for line in outlook(view_model, unlimited=False)]
+            if view_model.incident is not None
+            else []
+        )
         problems = [first, [progress] if progress else [], *others[:1], advice, *others[1:]]
     return [*filter(None, problems), *map(wrapped, _warnings(view_model, report))]
 
 
-def _own_advice(finding: HealthFinding, view_model: ViewModel) -> str:
-    """Return `finding` without the advice to check the network, if the missing nodes were stopped on this machine."""
+def _in_files(view_model: ViewModel, report: NodeStatus, weak: UnderReplicatedKeys) -> list[HealthFinding]:
+    """Return the findings, with a sentence about files in the place of those that count chunks.
+
+    That sentence follows the names of the nodes that are down, because it says what their loss means.
+    """
+    findings = findings_of(report)
+    counts = [each for each in findings if each.kind == "copies"]
+    is_down = health_tone(view_model) != "good"  # otherwise the nodes are only offline as expected
+    down = next((each for each in findings if is_down and each.kind == "unreachable" and report.leader), None)
+    others = [_with_own_advice(each, view_model) for each in findings if each.kind not in ("copies", "earlier")]
+    # Without chunks there is nothing to count. Otherwise the count may not yet know that the node is down.
+    is_counted = counts or (report.keys and all(peer.chunks == 0 for peer in report.peers))
+    files = _files_sentence(view_model, report, weak) if is_counted else ""
+    if any(each.kind == "counting" for each in findings) and not (report.absent_chunks or report.lost_chunks):
+        files = "Some files have too few copies" * bool(counts)  # the rest of the count may find unreadable ones
+    advice = "; ".join(filter(None, (each.advice for each in counts)))
+    if down is None:
+        return [HealthFinding(files, advice)] * bool(counts) + others
+    down = others.pop(others.index(_with_own_advice(down, view_model)))
+    names = [row.name for row in node_rows(view_model.view) if row.node and row.node.startswith(tuple(down.nodes))]
+    problem = down.problem
+    if names and len(names) == len(down.nodes):
+        problem = f"{fmt.printable(fmt.names_or_count(names, 'nodes'))} {'is' if len(names) == 1 else 'are'} down"
+    return [HealthFinding(f"{problem}. {files}" if files else problem, advice or down.advice), *others]
+
+
+def _files_sentence(view_model: ViewModel, report: NodeStatus, weak: UnderReplicatedKeys) -> str:
+    weak.rows(view_model)
+    some = "at least " * bool(weak.uncounted or view_model.keys.loading)
+    if report.absent_chunks or report.lost_chunks:
+        verb = "lost data" if report.lost_chunks else "cannot be read now"
+        counted = f"{some}{fmt.plural(weak.unreadable, 'file')} {verb}" if weak.unreadable else readability(report)
+        return counted[0].upper() + counted[1:]
+    lacking = f"; {some}{fmt.plural(weak.count, 'has', 'have')} too few copies" if weak.count else ""
+    return readability(report).capitalize() + (lacking or ", but copies are missing" * bool(report.under_chunks))
+
+
+def _with_own_advice(finding: HealthFinding, view_model: ViewModel) -> HealthFinding:
+    """Return `finding` without the advice to check the network, if the missing nodes have ended on this machine."""
     states = {row.state for row in node_rows(view_model.view)} & (GONE | UNRESPONSIVE)
-    stopped_here = states and states <= {NodeState.KILLED, NodeState.STOPPED}
-    return finding.problem if stopped_here and finding.kind == "unreachable" else finding.text
+    stopped_here = states and states <= {NodeState.KILLED, NodeState.STOPPED, NodeState.FAILED}
+    return replace(finding, advice="") if stopped_here and finding.kind == "unreachable" else finding
 
 
 def _first_lines(problems: list[list[Cell]], most: int, width: int, ellipsis: str) -> list[Cell]:
@@ -98,9 +149,9 @@ def _first_lines(problems: list[list[Cell]], most: int, width: int, ellipsis: st
     return lines
 
 
-def _summary(view_model: ViewModel, report: NodeStatus, width: int) -> Cell:
+def _summary(view_model: ViewModel, report: NodeStatus, width: int, *, with_room: bool) -> Cell:
     """Render the line of a cluster that reports no problem. Remarks follow it as far as they fit."""
-    glyphs, files = view_model.glyphs, fmt.count(report.keys)
+    glyphs = view_model.glyphs
     copies = (
         "their target number of copies" if view_model.wanted.chosen else fmt.plural(report.copies, "copy", "copies")
     )
@@ -112,18 +163,16 @@ def _summary(view_model: ViewModel, report: NodeStatus, width: int) -> Cell:
     elif report.health_age_s < 0 or report.under_chunks or view_model.timeline.current is not None:
         line = cell(f"{glyphs.suspect} Copies are being {'made' if report.under_chunks else 'counted'}.", "accent")
     else:
-        subject = f"All {files} files have" if report.keys > 1 else "The only file has"
+        subject = "All files have" if report.keys > 1 else "The only file has"
         line = ((f"{glyphs.up} ", "good"), (f"{subject} {copies.replace('their', 'its', report.keys == 1)}", "strong"))
     remarks: list[Cell] = []
     if full := overload_summary(node_rows(view_model.view)):
         spare = width - len(text_of(line)) - 3
         remarks.append(cell(fmt.clip(f"{glyphs.attention} {full}", spare, glyphs.ellipsis), "warn"))
-    if not report.recovery_confirmed and not view_model.guided:
+    if needs_recovery_sheet(report) and not view_model.guided:
         remarks.append(cell(f"Keep the recovery sheet safe{' (E)' if view_model.changeable else ''}.", "warn"))
-    if report.room.free_bytes >= 0:
-        remarks.append(cell(f"room for {fmt.size(report.room.free_bytes)} more", "dim"))
-    if sizes := data_size_text(report.data, fmt.size):
-        remarks.append(cell(sizes, "dim"))
+    if with_room and (room := room_text(report)):
+        remarks.append(cell(room, "dim"))
     for remark in remarks:
         if len(text_of(line)) + 3 + len(text_of(remark)) <= width:
             line = (*line, ("   ", ""), *remark)
@@ -143,52 +192,3 @@ def _warnings(view_model: ViewModel, report: NodeStatus) -> list[str]:
 
 def _interrupted(move: UnfinishedMove) -> str:
     return f"The move of {move.source}/ was interrupted: {finish_advice(move.source, move.target)}."
-
-
-def storage_lines(view_model: ViewModel, width: int, height: int) -> list[Cell]:
-    """Render the Storage box: the used space, the chunks by number of copies, and what the vaults could restore."""
-    view, glyphs = view_model.view, view_model.glyphs
-    if (report := view.reference) is None:
-        return []
-    quiet: Tone = "" if view.connection is Connection.LIVE else "dim"
-    used, capacity = space_of(report)
-    lines: list[Cell] = []
-    if capacity > 0:
-        amount = f"{fmt.size(used)} of {fmt.size(capacity)}"
-        lines.append((("used, all copies", "dim"), (amount.rjust(width - 16), quiet or "strong")))
-        lines.append(charts.fill(used / capacity, width, glyphs, quiet))
-    parts = [histogram(report, glyphs, quiet, view_model.direction, width)]
-    spare = height - len(lines) - len(parts[0])
-    if not view_model.guided and spare > 0:  # advice on vaults waits until the guide is finished
-        parts.append([cell(text, "dim") for text in fmt.wrap_to(_vault_summary(report), width, spare, glyphs.ellipsis)])
-    for part in filter(None, parts):
-        spaced = len(lines) + sum(map(len, parts[parts.index(part) :])) < height
-        lines += [*[()] * spaced, *part]
-    return lines
-
-
-def _vault_summary(report: NodeStatus) -> str:
-    """Return a sentence on whether the vaults alone could restore the cluster, or "" if that is unknown.
-
-    `dfs-core status` gives the details.
-    """
-    vaults = report.vaults
-    if not vaults.text or (vaults.vaults and vaults.missing_chunks < 0):
-        return ""
-    if not vaults.vaults:
-        return f"No vault: a fire could destroy all copies. {ADD_VAULT()}"
-    answer = vaults.summary or decode_vault_summary(vaults.text)
-    if vaults.restorable:
-        return f"Vaults alone can restore {answer}"
-    return f"Vaults alone cannot restore everything yet: {answer}"
-
-
-def space_of(report: NodeStatus) -> tuple[int, int]:
-    """Return the cluster's used bytes and its capacity in bytes. A disk that nodes share counts once in the
-    capacity.
-    """
-    peers = [peer for peer in report.peers if peer.capacity > 0 and peer.member_state == "joined"]
-    if not peers:
-        return report.bytes, report.capacity
-    offered_bytes = report.room.offered_bytes or sum(peer.capacity for peer in peers)  # older nodes report none
-    return sum(max(peer.bytes, 0) for peer in peers), offered_bytes

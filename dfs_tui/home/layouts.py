@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 CARDS_MAX = 5
 WIDTH_MIN, WIDTH_MAX = 12, 30
-HEIGHT_MIN, HEIGHT_MAX = 3, 8
+HEIGHT_MIN, HEIGHT_MAX = 3, 6
 _GAP_MIN = 3  # cells between two cards of a row
 Point = tuple[int, int]
 
@@ -79,7 +79,7 @@ def lay_out(count: int, width: int, height: int) -> Layout | None:
     wide = _card_width(count, width)
     if wide < WIDTH_MIN:
         return None
-    tall = min(fitting[-1], 4 if wide < 16 else 6 if wide < 20 else HEIGHT_MAX)  # narrow cards have fewer figures
+    tall = min(fitting[-1], 4 if wide < 16 else 5 if wide < 20 else HEIGHT_MAX)  # narrow cards have fewer figures
     used = min(height, height_for(count, tall) + (3 if count > 2 else 0))
     top = (height - used) // 2 + (count > 3)
     span = min(_usable(width), wide * (3 if count == 2 else 4 if count == 3 else 5))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from msgspec.structs import replace
 from rich.cells import cell_len
 
 from dfs_tui.cluster.empty_view_placeholders import brief
@@ -36,7 +37,7 @@ class NewestFiles(VirtualTable):
 
     def show(self, view_model: ViewModel) -> None:
         """Fill the table from `view_model`."""
-        entries, glyphs, report = view_model.keys.entries, view_model.glyphs, view_model.view.reference
+        entries, glyphs = view_model.keys.entries, view_model.glyphs
         keys, wanted = view_model.keys.newest(NEWEST_MAX), view_model.wanted
         marks = view_model.row_marks.get(NEWEST)
         if marks:
@@ -50,14 +51,13 @@ class NewestFiles(VirtualTable):
             entry, name = entries[key], fmt.printable(key)
             folder, slash, leaf = name.rpartition("/")
             path: Cell = ((folder + slash, "dim"), (leaf, "dim" if stale else tone_of(key)))
+            # A small file is on every full node, so surplus copies would mark most rows.
+            entry = replace(entry, copies=min(entry.copies, wanted.of(key)))
             row = key_cells(entry, wanted.of(key), view_model.wall_s, glyphs, stale=stale)
             return {**row, "key": _shorten(path, width, glyphs.ellipsis), "=key": cell(name)}
 
-        total = ""
-        if report is not None and report.keys:
-            total = f"{fmt.plural(report.keys, 'file')} {glyphs.dot} {fmt.size(report.logical_bytes)}"
         loading = "still loading" if view_model.keys.loading and keys else ""
-        self.set_title("Newest files", f"{len(marks)} marked" if marks else loading or total)
+        self.set_title("Newest files", f"{len(marks)} marked" if marks else loading)
         self.set_rows(keys, cells, empty=_placeholder(view_model))
 
 

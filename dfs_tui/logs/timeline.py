@@ -21,6 +21,7 @@ from dfs_tui.cluster.events import Noted
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.state import ClusterView, Connection, node_names
 from dfs_tui.nodes.state import NodeRow, NodeState, count_writable, is_creating_nodes, node_rows
+from dfs_tui.repair.render import readability
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, Tone, cell
 
@@ -122,21 +123,22 @@ class IncidentTotals:
         ):
             return ""
         self._recovered_reported = True
-        return f"{fmt.plural(self._back_recovered, 'chunk')} needed no repair: {self._back_name} still has them"
+        return f"{self._share(self._back_recovered)} needed no repair: {self._back_name} still has its copies"
+
+    def _share(self, chunks: int) -> str:
+        return fmt.percent(chunks, self.worst_under, ended=chunks >= self.worst_under)
 
     def summary(self, took_s: float) -> str:
         """Return a one-line summary of the incident, which lasted `took_s` seconds."""
         if not self.worst_under:  # or they were never counted, which takes a majority and a few seconds
             return f"healthy again after {fmt.duration(took_s)}"
-        readable = "no unreadable data was seen" if self.blind else "all data stayed readable"
+        readable = "no unreadable file was seen" if self.blind else "all files stayed readable"
         if self.unreadable:
-            readable = f"{fmt.plural(self.unreadable, 'chunk')} unreadable at worst"
+            readable = "some files could not be read"
         if not self.repair_seen and not self._away:  # the copies were only out of reach, and their nodes are back
-            short = f"{fmt.plural(self.worst_under, 'chunk')} had copies out of reach"
-            return f"healthy again after {fmt.duration(took_s)}: {readable}; {short}"
-        parts = [f"{fmt.plural(self.worst_under, 'chunk')} affected"]
-        parts += [fmt.size(self.worst_bytes)] if self.worst_bytes else []
-        parts += [f"{fmt.count(self.recovered)} came back"] if self.recovered else []
+            return f"healthy again after {fmt.duration(took_s)}: {readable}; copies were only out of reach"
+        parts = [f"{fmt.size(self.worst_bytes)} affected" if self.worst_bytes else "copies were missing"]
+        parts += [f"{self._share(self.recovered)} came back"] if self.recovered else []
         parts += [f"slowest {self.slowest}"] if self.slowest else []
         return f"repaired in {fmt.duration(took_s)}: {readable}; {', '.join(parts)}"
 
@@ -330,9 +332,9 @@ class Timeline:
         held = {row.node: row.chunks for row in rows if row.state is NodeState.UP and row.chunks >= 0}
         totals.observe(report, held, [row.node for row in rows if row.state in _AWAY], self._now)
         if report.under_chunks:
-            self._add_step("attention", "warn", _under_replicated_text(report), once="under")
-        if report.lost_chunks:
-            self._add_step("down", "bad", f"{fmt.plural(report.lost_chunks, 'chunk')} lost", once="lost")
+            self._add_step("attention", "warn", "copies are missing", once="under")
+        if report.lost_chunks or report.absent_chunks:
+            self._add_step("down", "bad", readability(report), once=readability(report))
         if report.repair.left and report.repair.rate > 0:
             self._add_step("repair", "accent", "repair started", once="repair")
         if report.repair.left:
@@ -378,14 +380,6 @@ class Timeline:
         for incident in reversed(self.incidents):
             for step in incident.steps:
                 yield incident, step
-
-
-def _under_replicated_text(report: NodeStatus) -> str:
-    chunks = fmt.plural(report.under_chunks, "chunk")
-    readable = "all still readable"
-    if report.lost_chunks or report.absent_chunks:
-        readable = f"{fmt.count(report.lost_chunks + report.absent_chunks)} of them cannot be read now"
-    return f"{chunks} with fewer than {report.copies} copies, {readable}"
 
 
 TIMELINE_COLUMNS = (Column("at", "AFTER", 12, align="right"), Column("text", "WHAT HAPPENED", 20, flex=1))

@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from dfs_core.client import LayoutPreviewed, MemberChange, OperatorStatus
-from dfs_core.client.change_preview_text import UNDRAIN_NOTE
 from dfs_tui.cluster import local_fs
 from dfs_tui.cluster.controller_base import TASK_ORIGIN, Controller
 from dfs_tui.cluster.events import OperatorsListed
@@ -387,7 +386,7 @@ class NodeActions(Controller):
     def _ask_undrain(self, rows: list[NodeRow], preview: Text) -> None:
         names, one = _names(rows), len(rows) == 1
         again = "accepts new chunks again and keeps those it" if one else "accept new chunks again and keep those they"
-        text: Text = [f"{names} {again} still {'holds' if one else 'hold'}.", "", *preview, "", UNDRAIN_NOTE]
+        text: Text = [f"{names} {again} still {'holds' if one else 'hold'}.", "", *preview]
         self.confirm(f"Stop draining {names}?", text, ("d", "Stop draining", partial(self._drain, rows, undo=True)))
 
     def _drain(self, rows: Sequence[NodeRow], *, undo: bool) -> None:

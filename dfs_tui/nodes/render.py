@@ -29,7 +29,7 @@ NODE_COLUMNS = (
     Column("fill", "USED", FILL_WIDTH, priority=1),
     Column("links", "CONNECTIONS", 11),
     Column("address", "ADDRESS", 15, flex=1, priority=4),
-    Column("chunks", "CHUNKS ", 8, align="right", priority=3),  # the last cell is for the trend arrow
+    Column("chunks", "CHUNKS ", 8, align="right", priority=3, optional=True),  # the last cell is for the trend arrow
     Column("bytes", "BYTES", 9, align="right", priority=2),
     Column("free", "FREE", 9, align="right", priority=6),
     Column("peers", "PEERS", 6, align="right", priority=8),
@@ -245,9 +245,7 @@ def preview_lines(
     """
     effects = effects_of(found)
     if found.moved_bytes and recent_bytes_s > 0:
-        takes = (
-            f"about {fmt.duration(found.moved_bytes / recent_bytes_s)} at the recent rate of {fmt.rate(recent_bytes_s)}"
-        )
+        takes = f"about {fmt.age(found.moved_bytes / recent_bytes_s)} to copy, at the recent {fmt.rate(recent_bytes_s)}"
         effects.insert(1, Effect("takes", takes))
     shares = changed_shares(found, lambda node: names.get(node, fmt.short_id(node)), held)
     effects += shares[:shares_max]

@@ -72,6 +72,13 @@ def surplus_lines(report: NodeStatus) -> list[Cell]:
     return [((count, "warn"),), *(((line, "dim"),) for line in why.splitlines())]
 
 
+def readability(report: NodeStatus) -> str:
+    """Return whether the files can be read, according to the leader's last count of the copies."""
+    if report.lost_chunks:
+        return "some files have lost data"
+    return "some files cannot be read now" if report.absent_chunks else "all files are readable"
+
+
 def repair_progress(report: NodeStatus, glyphs: Glyphs) -> Cell:
     """Return a line with the progress of the repair, or an empty cell if there is nothing to repair."""
     repair = report.repair
@@ -80,14 +87,19 @@ def repair_progress(report: NodeStatus, glyphs: Glyphs) -> Cell:
     total = max(repair.total, repair.left)
     bar = charts.bar(min((total - repair.left) / total, 0.999), 2 * _BAR_SHORT, glyphs)
     share = fmt.percent(total - repair.left, total)
-    name = "repairing" if repair.rate > 0 or (repair.left < total and not repair.waits_for) else "to repair"
-    return ((f"{glyphs.repair} {name} ", "accent"), *bar, (f" {share}  ", "strong"), (_progress_text(report), ""))
+    name = "copying" if repair.rate > 0 or (repair.left < total and not repair.waits_for) else "to copy"
+    return (
+        (f"{glyphs.repair} {name} ", "accent"),
+        *bar,
+        (f" {share}  ", "strong"),
+        (_progress_text(report, rate=False), ""),
+    )
 
 
-def _progress_text(report: NodeStatus) -> str:
+def _progress_text(report: NodeStatus, *, rate: bool = True) -> str:
     repair = report.repair
     parts = [fmt.size(repair.left_bytes)]
-    if repair.rate > 0:
+    if rate and repair.rate > 0:
         parts.append(fmt.rate(repair.rate))
     if repair.eta_s >= 0:
         parts.append(f"{fmt.age(repair.eta_s)} to go")
@@ -115,11 +127,12 @@ def format_limit(limit: int) -> str:
     return f"{fmt.rate(limit)} per node" if limit else "none"
 
 
-def outlook(view_model: ViewModel, *, brackets: bool = True) -> list[Cell]:
+def outlook(view_model: ViewModel, *, brackets: bool = True, unlimited: bool = True) -> list[Cell]:
     """Return the note below the repair progress.
 
     If too few nodes are up to hold the missing copies, it says so and suggests a fix. Otherwise it shows the repair
-    limit, if one is set or there is something to repair. `brackets` is passed to `limit_line`.
+    limit, if one is set or, with `unlimited`, there is something to repair.
+    `brackets` is passed to `limit_line`.
     """
     view, newest = view_model.view, view_model.view.freshest
     if newest is None:
@@ -135,7 +148,7 @@ def outlook(view_model: ViewModel, *, brackets: bool = True) -> list[Cell]:
             advice += ", a adds one" if has_keys else " or add one"
         return [cell(f"Too few nodes for more copies: {fmt.printable(advice)}", "warn")]
     limit = view.repair_limit
-    to_limit = limit > 0 or report.under_chunks or report.repair.left
+    to_limit = limit > 0 or (unlimited and (report.under_chunks or report.repair.left))
     return limit_line(limit, changeable=view_model.changeable, brackets=brackets) if to_limit else []
 
 
@@ -164,11 +177,12 @@ SHOWN_MAX = 200
 class UnderReplicatedKeys:
     """Finds the under-replicated keys with the fewest copies.
 
-    `count` is the number of all under-replicated keys, and `uncounted` that of the keys whose copies are not known.
+    `count` is the number of all under-replicated keys, of which `unreadable` have no copy. `uncounted` is the number of
+    keys whose copies are not known.
     """
 
     def __init__(self) -> None:
-        self.count = self.uncounted = 0
+        self.count = self.unreadable = self.uncounted = 0
         self._rows: list[str] = []
         self._basis: tuple[object, ...] = ()
 
@@ -185,6 +199,7 @@ class UnderReplicatedKeys:
                 if copies < target
             ]
             self.uncounted = sum(keys for copies, *_, keys in found if copies < 0)
+            self.unreadable = sum(keys for copies, *_, keys in found if copies == 0)
             self.count = sum(keys for *_, keys in found) - self.uncounted
             weak = (table.with_copies(range(n, n + 1), part) for n, _, part, _ in sorted(found) if n >= 0)
             self._rows = list(map(table.name, islice(chain.from_iterable(weak), SHOWN_MAX)))

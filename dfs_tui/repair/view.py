@@ -33,12 +33,20 @@ if TYPE_CHECKING:
 
 
 def list_under_replicated(
-    table: VirtualTable, weak: UnderReplicatedKeys, view_model: ViewModel, empty: Sequence[Cell] = ()
+    table: VirtualTable,
+    weak: UnderReplicatedKeys,
+    view_model: ViewModel,
+    empty: Sequence[Cell] = (),
+    *,
+    counted: bool = True,
 ) -> bool:
-    """Fill `table` with the under-replicated keys, fewest copies first. Returns False if there are none."""
+    """Fill `table` with the under-replicated keys, fewest copies first. Returns False if there are none.
+
+    If `counted` is true, the table's frame has their number.
+    """
     rows, wanted, width = weak.rows(view_model), view_model.wanted, table.column_width("key")
     title = "Files with too few copies" if wanted.chosen else f"Files with fewer than {wanted.usual} copies"
-    table.set_title(title, weak.summary(view_model))
+    table.set_title(title, weak.summary(view_model) * counted)
     entries = view_model.keys.entries
     table.set_rows(
         rows,

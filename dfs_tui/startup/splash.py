@@ -22,6 +22,7 @@ from dfs_tui.widgets.tab_layout import lay_out
 if TYPE_CHECKING:
     from textual.driver import Driver
 
+    from dfs_tui.startup.terminal_background import Background
     from dfs_tui.startup.terminal_capabilities import Capabilities
 
 ENTER, LEAVE = "\x1b[?1049h\x1b[?25l", "\x1b[?1049l\x1b[?25h"
@@ -79,10 +80,10 @@ class SplashScreen:
             termios.tcsetattr(sys.stdin, termios.TCSANOW, before)
             self._write(UNDO + LEAVE if self._driven else LEAVE)
 
-    def driver(self, detector: Capabilities | None = None) -> type[Driver] | None:
+    def driver(self, detector: Capabilities | None = None, colour: Background | None = None) -> type[Driver] | None:
         """Return a Textual driver class that takes over from the splash screen, or None to let Textual choose one.
 
-        `detector` finds out which image protocol the terminal supports.
+        `detector` finds out which image protocol the terminal supports, and `colour` whether it is light.
         """
         if self._before is None or "TEXTUAL_DRIVER" in os.environ:
             return None
@@ -94,7 +95,7 @@ class SplashScreen:
             """A driver that starts from the original terminal settings and keeps the splash screen visible."""
 
             taken_over = False  # application mode starts again after every suspension
-            capabilities = detector
+            capabilities, background = detector, colour
 
             def _get_terminal_size(self) -> tuple[int, int]:
                 """Query the terminal for its size. Textual would prefer COLUMNS and LINES, which may be out of date."""

@@ -25,6 +25,7 @@ from textual.drivers.linux_driver import LinuxDriver
 from textual.message import Message
 
 from dfs_tui.startup.shutdown import hang_up
+from dfs_tui.startup.terminal_background import Background
 from dfs_tui.startup.terminal_capabilities import Capabilities
 from dfs_tui.widgets.screen_diff import ScreenDiff
 
@@ -66,10 +67,12 @@ class BlockingDriver(LinuxDriver):
     """A Textual driver whose input thread blocks instead of polling. `disable_input` wakes it, so it still stops
     quickly.
 
-    `capabilities` detects the terminal's image protocol. If it is None, no images are drawn.
+    `capabilities` detects the terminal's image protocol. If it is None, no images are drawn. `background` detects its
+    colour.
     """
 
     capabilities: Capabilities | None = None
+    background: Background | None = None
 
     def __init__(self, app: App[object], **options: Any) -> None:
         super().__init__(app, **options)
@@ -111,6 +114,8 @@ class BlockingDriver(LinuxDriver):
         super().start_application_mode()  # type: ignore[no-untyped-call]
         if self.capabilities is not None:
             self.capabilities.write = self.write
+        if self.background is not None:
+            self.write(self.background.query)
 
     def stop_application_mode(self) -> None:
         if self.capabilities is not None:
@@ -151,7 +156,8 @@ class BlockingDriver(LinuxDriver):
                     if not data:
                         hang_up()
                         return
-                    feed(detector.filter_input(decode(data)) if detector.awaits_reply else decode(data))
+                    text = decode(data) if self.background is None else self.background.filter_input(decode(data))
+                    feed(detector.filter_input(text) if detector.awaits_reply else text)
                 elif detector.may_hold_key:
                     feed(detector.release())
                 self._deliver(parser.tick())

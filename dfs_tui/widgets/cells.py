@@ -45,7 +45,7 @@ class Column:
 
     `width` is in terminal cells. If `flex` is set, `width` is the minimum, and the column gets a share of the spare
     width in proportion to `flex`. If the table is too narrow, the column with the highest `priority` number is hidden
-    first; a column with priority 0 is never hidden.
+    first; a column with priority 0 is never hidden. An `optional` column appears only if the settings name it.
     """
 
     name: str
@@ -54,6 +54,7 @@ class Column:
     align: Literal["left", "right"] = "left"
     flex: int = 0
     priority: int = 0
+    optional: bool = False
 
 
 @dataclass(frozen=True, slots=True)

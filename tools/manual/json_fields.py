@@ -74,7 +74,8 @@ COMMON: dict[str, str] = {  # fields that have the same meaning in several objec
     "up_s": "seconds since the node became ready",
     "reasons": "texts that explain the health state",
     "findings": (
-        "the `reasons` as objects with `problem`, `advice`, `kind` (`unreachable`, `storage_failed` or empty) and"
+        "the `reasons` as objects with `problem`, `advice`, `kind` (`unreachable`, `storage_failed`, `copies`,"
+        " `counting`, `earlier` or empty) and"
         " `nodes` (short ids); empty from a node older than 0.11.0"
     ),
     "capacity": "storage space that the node makes available to the cluster",

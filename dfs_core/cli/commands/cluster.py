@@ -41,7 +41,8 @@ from dfs_core.cli.output import health_lines, names_of, out_fields, out_json, ou
 from dfs_core.cli.progress import with_wait_notice
 from dfs_core.cli.run import NodeSelector, with_client
 from dfs_core.cli.terminal import StatusLine, confirmed, line_width, out, printable, say
-from dfs_core.client.change_preview_text import UNDRAIN_NOTE, changed_shares, drain_needs, drain_targets, effects_of
+from dfs_core.client.change_preview_text import changed_shares, drain_needs, drain_targets, effects_of
+from dfs_core.client.practice_cluster import is_practice_cluster, needs_recovery_sheet
 from dfs_core.client.space_text import data_size_text
 from dfs_core.client.unfinished_move_text import describe_move
 from dfs_core.encoding.space_messages import Room
@@ -91,7 +92,7 @@ def _show_status(found: NodeStatus, mounts: Sequence[str]) -> None:
         [
             *health_lines(found.health, findings_of(found)),
             *_repair_fields(found),
-            *([("vault backup", found.vaults.text)] if found.vaults.text else []),
+            *([("vault backup", found.vaults.text)] if found.vaults.text and not is_practice_cluster(found) else []),
             *(("this node", with_sudo(alarm)) for alarm in found.alarms),
             ("node", f"{_node_label(found)}, {found.role}, {found.state}"),
             ("listening", f"{found.listen}, for {format_duration(found.up_s)}"),
@@ -116,7 +117,7 @@ def _show_status(found: NodeStatus, mounts: Sequence[str]) -> None:
         out("! durability is relaxed: a power cut may lose files that were just stored")
     if found.damaged:
         out(f"! {counted(found.damaged, 'damaged copy')} found and quarantined since this node started")
-    if not found.recovery_confirmed and found.role == "full":
+    if needs_recovery_sheet(found):
         out(f"! the recovery sheet is not confirmed to be in a safe place{ARROW}{with_sudo(KEEP_SHEET())}")
 
 
@@ -453,8 +454,6 @@ async def drain(client: Client, node: str, undo: bool, no_wait: bool, yes: bool)
     found = await with_wait_notice(client, client.layout())
     chosen = find_node(found.nodes, node, "dfs-core layout", await client.operators())
     target_state = "joined" if undo else "draining"
-    if undo and chosen.state == "draining":
-        out(UNDRAIN_NOTE)
     if chosen.state != target_state and not await confirm_change(
         client, [_member_change(chosen.node, state=target_state)], yes=yes, as_json=False
     ):

@@ -59,6 +59,7 @@ from dfs_core.cli.options import json_option, node_options
 from dfs_core.cli.output import out_json
 from dfs_core.cli.run import OK, PARTIAL, NodeSelector, with_client
 from dfs_core.cli.terminal import out, printable
+from dfs_core.client.practice_cluster import needs_recovery_sheet
 from dfs_core.errors import ConfigError, DfsError, NodeNotRunning, NotAdmitted, PeerError
 from dfs_core.limits import RESERVE_BYTES_MIN
 from dfs_core.model.fullness import is_full
@@ -220,11 +221,11 @@ def _check_node(status: NodeStatus) -> Iterator[Finding]:
         )
         advice = "" if holds else HOLD(file=f"{status.data_dir}/node.toml")
         yield Finding("hold", "ok" if holds else "note", text, advice)
-    if status.role == "full":
-        safe = status.recovery_confirmed
-        text = "the sheet is in a safe place" if safe else "the sheet is not confirmed to be in a safe place"
-        advice = "" if safe else KEEP_SHEET()
-        yield Finding("recovery sheet", _wrong_if(not safe), text, advice)
+    if needs_recovery_sheet(status):
+        yield Finding("recovery sheet", "wrong", "the sheet is not confirmed to be in a safe place", KEEP_SHEET())
+    elif status.role == "full":
+        text = "the sheet is in a safe place" if status.recovery_confirmed else "a practice cluster needs none"
+        yield Finding("recovery sheet", "ok", text)
     yield from _check_snapshots(status)
 
 

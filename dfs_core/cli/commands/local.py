@@ -71,10 +71,7 @@ def up(nodes: int, base_port: int | None, root: Path | None, as_json: bool) -> i
         raise
     _show(cluster, cluster.nodes(), as_json)
     if fresh and not as_json:
-        say(
-            f"the recovery sheet is in {cluster.root / SHEET_NAME}; restoring a lost cluster needs this sheet and a"
-            " vault, and this cluster has no vault yet"
-        )
+        say(f"the recovery sheet is in {cluster.root / SHEET_NAME}")
     if default_node() is not None:
         first = shell_word(cluster.nodes()[0].data_dir)
         say(f"other commands use this machine's own node; to use the local cluster, add --data-dir {first}")

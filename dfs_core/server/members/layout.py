@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from itertools import compress
 
 from dfs_core.encoding.admin_messages import (
     ChangeLayout,
@@ -18,9 +20,10 @@ from dfs_core.encoding.admin_messages import (
 )
 from dfs_core.encoding.commands import AnyCommand, SetMember, SetPresence
 from dfs_core.encoding.message_base import CLIENTS
+from dfs_core.encoding.peer_messages import AskChunks, ChunksHeld
 from dfs_core.errors import DfsError, InvalidInput, NotLeader, Refused, StaleLayout
-from dfs_core.limits import AWAY_S_MAX
-from dfs_core.model.ids import NodeId
+from dfs_core.limits import ASK_CHUNKS_MAX, AWAY_S_MAX
+from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.layout import LEVEL_INTERMITTENT_NODES, Layout
 from dfs_core.model.layout_preview import SAMPLE_CHUNKS, MemberEdit, Preview, edited_layout, preview
 from dfs_core.model.member import Member, check_state
@@ -36,7 +39,11 @@ HeldBy = Callable[[NodeId], int]
 
 OnlyOn = Callable[[NodeId, int], Awaitable[ItemsListed]]
 
+HeldHere = Callable[[Sequence[Address]], Awaitable[Sequence[bool]]]
+
 LEADER_TIMEOUT_S = 5.0
+
+HOLDER_TIMEOUT_S = 2.0
 
 LOST_FILES_MAX = 100  # in the preview of a removal
 
@@ -52,12 +59,13 @@ class LayoutApi:
         only_on: OnlyOn,
         removal: RemovalCheck,
         levels: FeatureLevels,
+        held_here: HeldHere,
     ) -> None:
         """`held_by(node)` returns how many referenced chunks that node holds, or -1 if that is unknown.
 
-        Only the leader has these counts. `only_on` is `AuditService.only_on`.
+        Only the leader has these counts. `only_on` is `AuditService.only_on`, and `held_here` is `ChunkStore.which`.
         """
-        self._levels, self._only_on, self._removal = levels, only_on, removal
+        self._levels, self._only_on, self._removal, self._held_here = levels, only_on, removal, held_here
         self._consensus, self._catalog, self._peers = context.consensus, context.catalog, context.peers
         self._events, self._token, self._info, self._held_by = context.events, context.token, info, held_by
 
@@ -128,6 +136,8 @@ class LayoutApi:
         edits = _edits(request.changes)
         after = edited_layout(before, edits, request.copies or None)
         found, _, exact = await self._estimate(before, after)
+        held = await asyncio.gather(*(self._held_on(node, [*sizes]) for node, sizes in found.sampled_moves.items()))
+        found = found.without(dict(zip(found.sampled_moves, held, strict=True)))
         try:
             lost = [await self._only_on(node, LOST_FILES_MAX) for node in edits if edits[node].state == "removed"]
             unknown = ""
@@ -164,6 +174,19 @@ class LayoutApi:
                 folder_copies=await self._folder_copies(before),
             )
         )
+
+    async def _held_on(self, node: NodeId, addresses: Sequence[bytes]) -> list[bytes]:
+        """Return those of `addresses` that `node` holds, as far as it responds."""
+        held: list[bytes] = []
+        with suppress(DfsError):
+            if node == self._info.node:
+                return [*compress(addresses, await self._held_here([*map(Address, addresses)]))]
+            for start in range(0, len(addresses) if node in self._peers.alive() else 0, ASK_CHUNKS_MAX):
+                part = addresses[start : start + ASK_CHUNKS_MAX]
+                reply = await self._peers.call(node, AskChunks(b"".join(part)), timeout_s=HOLDER_TIMEOUT_S)
+                assert isinstance(reply, ChunksHeld)
+                held += compress(part, reply.held)
+        return held
 
     async def _removal_refusal(self, node: NodeId, lost: ItemsListed | None) -> tuple[str, str]:
         """Return the message and the kind of the refusal to remove `node` without force, or "" twice if there is none.

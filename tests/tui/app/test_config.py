@@ -19,7 +19,10 @@ def test_the_printed_settings_are_the_defaults():
     found = parse_settings(default_settings_text())
     assert found.mistakes == ()
     assert [(each.id, each.bound) for each in found.table.actions] == [(each.id, each.bound) for each in ACTIONS]
-    assert all(found.arranged(columns) == tuple(columns) for columns in LISTS.values())
+    assert all(found.arranged(columns) == parse_settings("").arranged(columns) for columns in LISTS.values())
+    assert "chunks" not in [column.name for column in found.arranged(LISTS["cluster"])]
+    chosen = parse_settings('[columns]\ncluster = ["node", "chunks"]')
+    assert [column.name for column in chosen.arranged(LISTS["cluster"])] == ["node", "chunks"]
     with_example = parse_settings(re.sub(r"^# (?=\[\[|\w+ = )", "", default_settings_text(), flags=re.M))
     assert with_example.mistakes == ()
     assert [command.name for command in with_example.commands.values()] == ["Page through"]

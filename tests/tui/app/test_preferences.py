@@ -15,6 +15,7 @@ from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.app.preferences import THEME_ROUND, THEMES
 from dfs_tui.app.saved_state_format import SavedState, state_to_json
 from dfs_tui.files.state import Order
+from dfs_tui.startup.terminal_background import Background
 from dfs_tui.transfers import sample_files
 from dfs_tui.widgets.cells import UNICODE
 from tests.tui.app_driver import Drive, dashboard
@@ -109,6 +110,27 @@ async def test_an_unwritable_directory_is_reported_once(tmp_path):
         assert drive.app.is_running
 
 
+@pytest.mark.parametrize(
+    ("saved", "theme"),
+    [
+        ({"theme": "dfs-dark"}, "dfs-light"),
+        ({"theme": "nord"}, "nord"),
+        ({"theme": "dfs-dark", "theme_chosen": True}, "dfs-dark"),
+    ],
+)
+async def test_a_light_terminal_is_followed_unless_the_user_has_chosen_a_theme(tmp_path, saved, theme):
+    path = tmp_path / "state.json"
+    path.write_text(json.dumps({"dfs_dashboard": 1, **saved}))
+    async with dashboard(state=path) as drive:
+        background = Background({}, drive.app.preferences.note_background)
+        assert [*map(background.filter_input, ("a\x1b]11;rgb:fdfd/f6", "f6/e3e3\x1b\\b"))] == ["a", "b"]
+        await drive.look()
+        assert drive.app.theme == theme
+        background.filter_input("\x1b]11;rgb:00/2b/36\x07")
+        await drive.look()
+        assert drive.app.theme == theme.replace("light", "dark")
+
+
 async def test_themes_can_be_cycled(drive):
     assert set(THEME_ROUND) <= set(drive.app.available_themes)
     drive.app.theme = THEME_ROUND[-1]
@@ -194,7 +216,7 @@ async def test_the_first_minute_leads_new_users_through_a_lost_node(tmp_path):
         await drive.press("enter")
         await drive.sees("First minute 4/6  Watch the repair")
         await drive.sees("First minute 5/6  Press S")
-        assert "all data stayed readable" in drive.app.bridge.timeline.incidents[-1].outcome
+        assert "all files stayed readable" in drive.app.bridge.timeline.incidents[-1].outcome
         await drive.press("S")
         await drive.sees("First minute 6/6  Nothing was lost")
         await drive.press("question_mark", "escape")

@@ -280,7 +280,7 @@ def health_of(keys):
     fewer = sum(key.entry.copies < COPIES for key in keys.values())
     if worst >= COPIES:
         return "HEALTHY", []
-    reason = f"{fewer} keys have fewer than {COPIES} copies"
+    reason = f"{fewer} chunks have {worst} of {COPIES} copies"
     return ("LOST" if worst == 0 else "AT RISK" if worst == 1 else "DEGRADED"), [reason]
 
 

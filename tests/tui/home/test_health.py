@@ -9,8 +9,10 @@ from dfs_core.encoding.space_messages import Room
 from dfs_tui.cluster import events
 from dfs_tui.cluster.shared_value_types import ProcessState
 from dfs_tui.cluster.state import reduce
-from dfs_tui.home.health import health_lines, storage_lines
+from dfs_tui.home.health import health_lines
+from dfs_tui.home.storage import storage_lines
 from dfs_tui.nodes.state import shared_disk_note
+from dfs_tui.repair.render import UnderReplicatedKeys
 from dfs_tui.space.render import summary_lines
 from dfs_tui.widgets.cells import ASCII, text_of
 from tests.tui.values import replace
@@ -24,11 +26,11 @@ def reporting(**fields):
 
 
 def health(view, width=78, most=3, now=1.0):
-    return [text_of(line) for line in health_lines(picture_of(view, now=now), width, most)]
+    return [text_of(line) for line in health_lines(picture_of(view, now=now), width, most, UnderReplicatedKeys())]
 
 
-def test_a_healthy_cluster_takes_one_line_with_the_total_of_the_leader():
-    assert health(reporting()) == ["* All 20,101 files have 3 copies"]
+def test_a_healthy_cluster_takes_one_line():
+    assert health(reporting()) == ["* All files have 3 copies"]
     assert health(reporting(recovery_confirmed=False))[0].endswith("Keep the recovery sheet safe (E).")
 
 
@@ -72,19 +74,49 @@ def test_an_interrupted_folder_move_is_shown_with_its_command_and_a_running_one_
     assert "busy" not in words
 
 
-def test_only_numbers_of_copies_that_occur_get_a_bar():
-    lines = map(text_of, storage_lines(picture_of(reporting(copies_found=(0, 2, 0, 7, 1))), 44, 8))
-    assert [(line[:8], line.split()[-2]) for line in lines if "chunks" in line] == [
-        ("3 copies", "8"),
-        ("1 copy  ", "2"),
-    ]
+@pytest.mark.parametrize(
+    ("counts", "reason", "said"),
+    [
+        ({"under_chunks": 9}, "9 chunks have 2 of 3 copies", "All files are readable, but copies are missing"),
+        ({"absent_chunks": 1}, "1 chunk has no reachable copy; an offline node", "Some files cannot be read now"),
+        ({"lost_chunks": 1200}, "1,200 chunks have no copy anywhere", "Some files have lost data"),
+    ],
+)
+def test_a_node_that_is_down_and_what_that_means_for_the_files_take_one_line(counts, reason, said):
+    down = with_advice(f"1 node cannot be reached: {IDS['n2'][:12]}", START(it="it"))
+    view = reporting(health="DEGRADED", reasons=[down, reason], **counts)
+    assert health(view, 70, most=1) == [f"! n2 is down. {said}"]
+
+
+def test_the_used_space_is_the_sum_of_the_cards_also_while_a_node_drains():
+    peers = [replace(peer, bytes=1, capacity=2000) for peer in report("n1").peers]
+    peers[2] = replace(peers[2], member_state="draining")
+    view = healthy()
+    for name in IDS:
+        own = replace(report(name), peers=peers, bytes=100, room=Room(offered_bytes=600))
+        view = reduce(view, events.NodeReported(name, own), 1.0)
+    assert text_of(storage_lines(picture_of(view), 44, 6)[0]).endswith(" 300 B of 700 B")
+
+
+@pytest.mark.parametrize(("address", "warns"), [("127.0.0.1:3000", False), ("192.0.2.7:3000", True)])
+def test_a_practice_cluster_gives_no_warnings_about_disasters_until_another_machine_joins(tmp_path, address, warns):
+    (tmp_path / "cluster.json").touch()
+    *peers, last = report("n1").peers
+    view = reporting(
+        data_dir=str(tmp_path / "n1/data"),
+        recovery_confirmed=False,
+        vaults=VaultCover(text="no, there is no vault"),
+        peers=[*peers, replace(last, addresses=[address])],
+    )
+    said = " ".join([*health(view), *map(text_of, storage_lines(picture_of(view), 44, 6))])
+    assert ("recovery sheet" in said, "fire" in said) == (warns, warns)
 
 
 @pytest.mark.parametrize(
     ("vaults", "words"),
     [
         (VaultCover(True, vaults=1, text="yes, everything as of noon; 2 later changes"), "Vaults alone can restore"),
-        (VaultCover(vaults=1, missing_chunks=2, text="no: 2 chunks are on no vault"), "yet: 2 chunks are on no vault"),
+        (VaultCover(vaults=1, missing_chunks=2, text="no: 2 chunks are on no vault"), "yet: some files"),
         (VaultCover(text="no, there is no vault: if all 3 are lost"), "No vault: a fire could destroy all copies."),
     ],
 )

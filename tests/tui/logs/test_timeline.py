@@ -77,7 +77,7 @@ def test_an_incident_is_watched_while_a_new_node_joins():
     short = replace(report("n1", n3="down", health="DEGRADED"), under_chunks=7)
     timeline.observe(told(3.0, view, short), 3.0, 3.0)
     timeline.observe(told(9.0, view, report("n1", n3="down")), 9.0, 9.0)
-    assert "all data stayed readable" in said(timeline)[-1]
+    assert "all files stayed readable" in said(timeline)[-1]
 
 
 def test_a_node_that_returns_before_copies_are_counted_ends_the_incident():
@@ -112,8 +112,7 @@ def test_lost_and_unreadable_chunks_are_reported():
     timeline.observe(view, 0.0, 0.0)
     bad = replace(report("n1", health="LOST"), under_chunks=5, lost_chunks=2, absent_chunks=1)
     timeline.observe(told(1.0, view, bad, bad), 1.0, 1.0)
-    assert "3 of them cannot be read now" in said(timeline)[0]
-    assert said(timeline)[1] == "2 chunks lost"
+    assert said(timeline) == ["copies are missing", "some files have lost data"]
 
 
 CHUNKS = 1000
@@ -162,10 +161,10 @@ def test_returned_copies_are_reported_once():
     totals.returned("c", "n3", 2.0)
     found(totals, 6, 0, 3.0)
     assert totals.take_recovered_message(4.0) == ""
-    assert totals.take_recovered_message(6.0) == "412 chunks needed no repair: n3 still has them"
+    assert totals.take_recovered_message(6.0) == "98% needed no repair: n3 still has its copies"
     assert totals.take_recovered_message(9.0) == ""
     found(totals, 0, 0, 10.0)
-    assert totals.take_recovered_message(10.0, over=True) == "418 chunks needed no repair: n3 still has them"
+    assert totals.take_recovered_message(10.0, over=True) == "100% needed no repair: n3 still has its copies"
 
 
 def test_a_node_that_was_not_absent_returns_no_copies():
@@ -184,13 +183,11 @@ def test_a_finished_incident_is_summarised_in_one_line():
     totals.note_slowest([(9, "n2"), (3, "n4")])
     totals.note_slowest([(0, "n2"), (1, "n4")])
     totals.note_slowest([(0, "n2"), (0, "n4")])
-    assert (
-        totals.summary(31.2) == "repaired in 31 s: all data stayed readable; 718 chunks affected, 3.00 GiB, slowest n4"
-    )
+    assert totals.summary(31.2) == "repaired in 31 s: all files stayed readable; 3.00 GiB affected, slowest n4"
     totals.blind = True
-    assert "no unreadable data was seen" in totals.summary(31.2)
+    assert "no unreadable file was seen" in totals.summary(31.2)
     totals.unreadable = 12
-    assert "12 chunks unreadable at worst" in totals.summary(31.2)
+    assert "some files could not be read" in totals.summary(31.2)
 
 
 def test_copies_made_before_the_first_count_have_a_size():
@@ -198,7 +195,7 @@ def test_copies_made_before_the_first_count_have_a_size():
     short = replace(report("n1"), under_chunks=232, under_bytes=226 << 20)
     totals.observe(short, {}, ("c",), 1.0)
     totals.observe(replace(short, repair=Repair(66, 66, 64 << 20)), {}, ("c",), 16.0)
-    assert totals.summary(19.0).endswith("; 232 chunks affected, 226 MiB")
+    assert totals.summary(19.0).endswith("; 226 MiB affected")
 
 
 @pytest.mark.parametrize("state", STATES[1:])
@@ -235,5 +232,5 @@ def test_a_stall_in_which_nothing_was_copied_is_not_called_a_repair():
     totals = IncidentTotals()
     totals.observe(replace(report("n1"), under_chunks=2912, under_bytes=395 << 20), {}, (), 1.0)
     assert totals.summary(4.0) == (
-        "healthy again after 4.0 s: all data stayed readable; 2,912 chunks had copies out of reach"
+        "healthy again after 4.0 s: all files stayed readable; copies were only out of reach"
     )

@@ -158,7 +158,6 @@ async def test_draining_shows_its_effects_first_and_can_be_undone(drive):
     await drive.sees("It is empty: safe to remove.")
     await drive.press("escape", "D")
     await drive.sees("Stop draining n2?")
-    assert "The preview compares what the nodes should hold" in drive.text
     await drive.press("d")
     await drive.until(lambda: not drive.cluster.nodes["n2"].draining)
     await drive.until(lambda: "safe to remove" not in drive.text.splitlines()[5])

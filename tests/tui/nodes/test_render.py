@@ -163,21 +163,24 @@ def test_too_few_nodes_for_the_copies_are_named():
 def test_the_duration_of_a_change_is_shown_only_if_known():
     assert not any("takes" in line for line in said_draining(preview_lines(FOUND, {})))
     known = said_draining(preview_lines(FOUND, {}, recent_bytes_s=1 << 20))
-    assert "takes    about 1 h 08 min at the recent rate of 1.00 MiB/s" in known
+    assert "takes    about 1 h to copy, at the recent 1.00 MiB/s" in known
     many = shared(tuple((f"{number:064x}", 1, 2) for number in range(SHARES_MAX + 3)))
     assert "and 3 more nodes" in said_draining(preview_lines(many, {}))[-1]
     assert said_draining(preview_lines(many, {}, shares_max=0)) == said_draining(preview_lines(many, {}))[:3]
 
 
 def test_the_progress_of_draining_is_computed_from_successive_reports():
-    drains = drains_after({}, [DrainReport(N1, 100)], 10.0)
-    assert drains[N1].text == "100 chunks left"
+    drains = drains_after({}, [DrainReport(N1, 130)], 0.0, copying=True)
+    drains = drains_after(drains, [DrainReport(N1, 110)], 9.0, copying=True)
+    assert drains[N1].text == "copying its files to the others", "the repair has the only estimate"
+    drains = drains_after(drains, [DrainReport(N1, 100)], 10.0)
+    assert drains[N1].text == "emptying it"
     drains = drains_after(drains, [DrainReport(N1, 60)], 14.0)
-    assert drains[N1].text == "60 chunks left, about 6.0 s (10/s)"
+    assert drains[N1].text == "emptying it: 40%, 6 s to go"
     blocked = drains_after(drains, [DrainReport(N1, 60, blocked=True)], 14.0)
-    assert blocked[N1].text == "60 chunks left; too few nodes to take them"
+    assert blocked[N1].text == "too few nodes to take its files"
     drains = drains_after(drains, [DrainReport(N1, 120)], 15.0)
-    assert drains[N1].text == "120 chunks left", "more came: it starts again"
+    assert drains[N1].text == "emptying it", "more came: it starts again"
     drains = drains_after(drains, [DrainReport(N1, 0), DrainReport(N2, -1)], 20.0)
     assert (drains[N1].text, drains[N1].safe) == (SAFE, True)
     assert (drains[N2].text, drains[N2].safe) == ("counting what is left", False)

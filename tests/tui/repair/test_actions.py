@@ -142,12 +142,11 @@ async def test_commands_change_workers_and_name_unknown_ones(drive):
 async def hurt(drive: Drive) -> None:
     drive.cluster.kill("n2")
     await drive.sees("Recovery: n2")
-    await drive.sees("repair speed")
+    await drive.sees("too few copies")
 
 
 async def test_in_the_recovery_view_brackets_change_the_repair_limit(drive):
     await hurt(drive)
-    assert "repair speed unlimited; press [ to limit" in drive.text
     assert "[ Slower  ] Faster" in drive.text
     await drive.press("left_square_bracket", "left_square_bracket")
     assert "repair speed up to 512 MiB/s per node" in drive.text
@@ -160,7 +159,7 @@ async def test_in_the_recovery_view_brackets_change_the_repair_limit(drive):
     drive.answer(change_setting=mock.AsyncMock(side_effect=SourceError("no majority")))
     await drive.press("1", "left_square_bracket")
     await drive.sees("not changed: no majority")
-    assert "repair speed unlimited" in drive.text
+    assert "repair speed up to" not in drive.text
 
 
 async def test_with_read_only_neither_workers_nor_the_repair_limit_are_changed(drive):
@@ -183,16 +182,14 @@ async def test_copies_on_a_restarted_node_are_reported_as_returned(drive):
     drive.app.pane.main_table().select("n2")
     await drive.look()
     await drive.press("K", "k", "1", "t")
-    await drive.sees("with fewer than 3 copies")
+    await drive.sees("copies are missing")
     await drive.press("2", "S", "1", "t")
-    await drive.sees("needed no repair: n2 still has them")
+    await drive.sees("needed no repair: n2 still has its copies")
     await drive.sees("repaired in")
     await drive.until(lambda: drive.app.bridge.timeline.current is None)
     (incident,) = drive.app.bridge.timeline.incidents
-    short = f"{incident.totals.worst_under:,}"
-    assert f"{short} chunks" in incident.outcome
-    assert f"{short} came back" in incident.outcome, "nobody had begun to make copies"
-    assert "all data stayed readable" in incident.outcome
+    assert "100% came back" in incident.outcome, "nobody had begun to make copies"
+    assert "all files stayed readable" in incident.outcome
     assert drive.app.bridge.log.text.count(f"n2: {incident.outcome}") == 1
     await drive.press("at")
     await drive.sees("Killed n2; repaired in")

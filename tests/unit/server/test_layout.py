@@ -38,6 +38,16 @@ async def test_a_change_that_was_previewed_on_another_layout_is_refused(node, cl
     assert (await client.layout()).nodes[0].zone == ""
 
 
+async def test_a_preview_does_not_count_copies_that_are_already_in_place(own_world):
+    client = own_world.client
+    await client.store("on one", os.urandom(20_000))
+    vault = str((await own_world.join()).node_id)
+    await client.store("on both", os.urandom(2 * CHUNK))
+    await client.change_layout([MemberChange(vault, state="draining")])  # its workers are paused, so it deletes nothing
+    found = await client.preview_layout([MemberChange(vault, state="joined")])
+    assert found.moved_chunks == 1 and 20_000 <= found.moved_bytes < 30_000
+
+
 async def test_a_node_is_drained_and_the_draining_undone(own_world):
     client, vault = own_world.client, str((await own_world.join()).node_id)
     assert (await client.preview_layout([])).storing_after == 2

@@ -1,0 +1,86 @@
+"""Render the Storage box of the Home view: the used space, the room that is left, and what the vaults could restore."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from dfs_core.advice import ADD_VAULT
+from dfs_core.client import NodeStatus
+from dfs_core.client.practice_cluster import is_practice_cluster
+from dfs_core.client.space_text import saving_text
+from dfs_core.released_texts import decode_vault_summary
+from dfs_tui.cluster.state import ClusterView, Connection
+from dfs_tui.nodes.state import GONE, node_rows
+from dfs_tui.widgets import charts
+from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.cells import Cell, Tone, cell
+
+if TYPE_CHECKING:
+    from dfs_tui.app.view_model import ViewModel
+
+
+def storage_lines(view_model: ViewModel, width: int, height: int) -> list[Cell]:
+    """Return the lines of the box. The saving is left out if the box is too low."""
+    view, glyphs = view_model.view, view_model.glyphs
+    if (report := view.reference) is None:
+        return []
+    quiet: Tone = "" if view.connection is Connection.LIVE else "dim"
+
+    def figure(name: str, value: str, tone: Tone = "") -> Cell:
+        return (name, "dim"), (value.rjust(width - len(name)), quiet or tone)
+
+    used, capacity = space_of(report, view)
+    lines: list[Cell] = []
+    if capacity > 0:
+        name = "used, running nodes" if any(row.state in GONE for row in node_rows(view)) else "used, all copies"
+        lines.append(figure(name, f"{fmt.size(used)} of {fmt.size(capacity)}", "strong"))
+        lines.append(charts.fill(used / capacity, width, glyphs, quiet))
+    if report.room.free_bytes >= 0:
+        lines.append(figure("room for more files", fmt.size(report.room.free_bytes)))
+    vaults = "" if view_model.guided else _vault_summary(report)  # advice on vaults waits until the guide is finished
+    notes = fmt.wrap_to(vaults, width, spare, glyphs.ellipsis) if vaults and (spare := height - len(lines)) > 0 else []
+    if report.data.saved_bytes > 0 and len(lines) + len(notes) < height:
+        lines.append(
+            figure("saved by compression and reuse", saving_text(report.data.logical_bytes, report.data.physical_bytes))
+        )
+    return [*lines, *[()] * (0 < len(notes) < height - len(lines)), *(cell(text, "dim") for text in notes)]
+
+
+def room_text(report: NodeStatus) -> str:
+    """Return how much more can be stored, or "" if that is unknown."""
+    return f"room for {fmt.size(report.room.free_bytes)} more" if report.room.free_bytes >= 0 else ""
+
+
+def _vault_summary(report: NodeStatus) -> str:
+    """Return a sentence on whether the vaults alone could restore the cluster, or "" if that is unknown or needless.
+
+    `dfs-core status` gives the details.
+    """
+    vaults = report.vaults
+    if not vaults.text or (vaults.vaults and vaults.missing_chunks < 0) or is_practice_cluster(report):
+        return ""
+    if not vaults.vaults:
+        return f"No vault: a fire could destroy all copies. {ADD_VAULT()}"
+    answer = vaults.summary or decode_vault_summary(vaults.text)
+    if vaults.restorable:
+        return f"Vaults alone can restore {answer}"
+    why = "some files are on no vault" if vaults.missing_chunks else answer
+    return f"Vaults alone cannot restore everything yet: {why}"
+
+
+def space_of(report: NodeStatus, view: ClusterView | None = None) -> tuple[int, int]:
+    """Return the cluster's used bytes and its capacity in bytes. A disk that nodes share counts once in the capacity.
+
+    With `view`, the used bytes are the sum of the cards of its running nodes, whose reports are newer than `report`.
+    A node that is draining or out offers no more than it holds.
+    """
+    peers = [peer for peer in report.peers if peer.capacity > 0 and peer.member_state != "removed"]
+    if not peers:
+        return report.bytes, report.capacity
+    used = {peer.node: peer.bytes for peer in peers}
+    if view is not None:
+        used |= {row.node: row.size_bytes * (row.state not in GONE) for row in node_rows(view) if row.node}
+    joined = [peer for peer in peers if peer.member_state == "joined"]
+    offered_bytes = report.room.offered_bytes or sum(peer.capacity for peer in joined)  # older nodes report none
+    leaving_bytes = sum(max(used[peer.node], 0) for peer in peers if peer not in joined)
+    return sum(max(size, 0) for size in used.values()), offered_bytes + leaving_bytes
