@@ -48,6 +48,7 @@ from dfs_core.client.connection import (
     uses_deltas,
     with_reconnect,
 )
+from dfs_core.client.database_sources import open_whole
 from dfs_core.client.download_destination import IfExists, Place
 from dfs_core.client.filename_key_mapping import FOLDER_PART, is_folder_key
 from dfs_core.client.read_confirmation import Dials, OtherNodes, is_confirmed, unconfirmed_error
@@ -549,7 +550,7 @@ class Client(HistoryCalls, AdministrationCalls):
         expects: int = -1,
         attributes: Mapping[str, str] | None = None,
     ) -> FileStored:
-        """Store a regular file under `key`, with its modification time and permissions.
+        """Store a regular file under `key`, with its modification time and permissions, or a snapshot of a database.
 
         Returns once the new version is committed and `min_copies` copies are flushed to disk. With `min_copies=0`, the
         call waits for the usual number of copies, the cluster's write quorum. `progress` is called with the number of
@@ -566,7 +567,7 @@ class Client(HistoryCalls, AdministrationCalls):
         file again.
         """
         return await self.store_source(
-            await upload.open_file(Path(path)),
+            await open_whole(Path(path)),
             key,
             min_copies=min_copies,
             progress=progress,

@@ -37,6 +37,7 @@ from dfs_core.client.local_writer import (
     resolve_target,
     where_supported,
 )
+from dfs_core.client.sqlite_files import has_database_size, is_database
 from dfs_core.client.symlink_following import SYMLINK_DEPTH_MAX, mark_from_cluster
 from dfs_core.encoding.control_messages import FileFollows, FileMoved, KeyEntry, RetrieveFile
 from dfs_core.errors import (
@@ -670,7 +671,12 @@ async def _finish(
     def finish() -> None:
         partial.check(entry.hash)
         mode = final_name.mode or entry.mode
-        partial.finish(mode=mode, mtime_ns=entry.mtime_ns, put=final_name.put, afterwards=final_name.afterwards)
+        put: Callable[[Path], Path] = final_name.put
+        if final_name.replaces is None and has_database_size(entry.size) and is_database(partial.path):
+            from dfs_core.client.sqlite_journals import database_putter  # other files need no SQLite
+
+            put = database_putter(final_name)
+        partial.finish(mode=mode, mtime_ns=entry.mtime_ns, put=put, afterwards=final_name.afterwards)
 
     await asyncio.to_thread(finish)
     return Retrieved(entry, partial.target, entry.size, resumed, stale, replaced=final_name.replaced)

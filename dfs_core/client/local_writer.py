@@ -32,12 +32,13 @@ from dfs_core.client.atomic_file_swap import exchange, seems_unchanged
 from dfs_core.client.download_destination import IfExists, Place
 from dfs_core.client.filename_key_mapping import to_nfc
 from dfs_core.client.local_attributes import keep_local_attributes
-from dfs_core.client.sqlite_files import require_replaceable
+from dfs_core.client.open_files import require_no_writer
+from dfs_core.client.sqlite_files import HEADER, has_database_size, is_database, live_journals, require_replaceable
 from dfs_core.client.symlink_following import open_followed, stat_followed, target_of
 from dfs_core.client.tree import Found, has_mtime
 from dfs_core.disk.fsync import fsync_file, fsync_files, fsync_path, split_path, start_writeback
 from dfs_core.encoding.control_messages import KeyEntry
-from dfs_core.errors import Cancelled, FileThere, FileUnusable, IntegrityError
+from dfs_core.errors import Cancelled, FileChanged, FileThere, FileUnusable, IntegrityError
 from dfs_core.limits import CLIENT_BLOCK_BYTES, KIB, MIB
 from dfs_core.model.chunking import split_zero_blocks
 
@@ -497,6 +498,7 @@ class FinalName:
             if not self.replaced or self.replaces is None:
                 return _rename_over(source, self.path)
             require_replaceable(self.path, self.replaces)
+            require_no_writer(self.path)
             if not is_untouched(self.path, self.replaces):
                 raise FileThere(str(self.path), "it was modified during the download")
             if not exchange(source, self.path):
@@ -540,6 +542,12 @@ def has_content(path: Path, entry: KeyEntry) -> bool:
     """Return whether the file at `path` has this version's content. Follows the user's symlinks."""
     with contextlib.suppress(OSError):
         file_stat = stat_followed(path)
+        if has_database_size(file_stat.st_size) and live_journals(path) and is_database(path):
+            from dfs_core.client.sqlite_snapshot import snapshot_hash  # other files need no SQLite
+
+            with contextlib.suppress(FileChanged, FileUnusable):
+                return snapshot_hash(path) == entry.hash
+            return False
         if not stat.S_ISREG(file_stat.st_mode) or file_stat.st_size != entry.size:
             return False
         with _open_to_read(path, file_stat.st_mode) as file:
@@ -800,6 +808,8 @@ def write_batch(files: Sequence[DownloadedFile], afterwards: Afterwards) -> list
 
 def _write(file: DownloadedFile, path: str) -> str | None:
     """Write `file` to the temporary file `path` and return the path. Returns None if that fails."""
+    if file.content[: len(HEADER)] == HEADER and live_journals(file.path):  # `FinalName` deals with them
+        return None
     with contextlib.suppress(OSError):
         descriptor = disk.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
         try:

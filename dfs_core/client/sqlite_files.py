@@ -12,10 +12,10 @@ import os
 import stat
 import struct
 import sys
-from collections.abc import Iterator
 from pathlib import Path
 
 from dfs_core.client import confined_disk as disk
+from dfs_core.client.open_files import program_with_open_file
 from dfs_core.errors import FileUnusable
 
 HEADER = b"SQLite format 3\0"
@@ -23,7 +23,6 @@ WAL, JOURNAL, SHARED_MEMORY = "-wal", "-journal", "-shm"
 JOURNALS = (WAL, JOURNAL)
 SIDE_FILES = (*JOURNALS, SHARED_MEMORY)
 JOURNAL_MAGIC = bytes.fromhex("d9d505f920a163d7")
-PROC = "/proc"
 _MAGIC = {WAL: bytes.fromhex("377f06"), JOURNAL: JOURNAL_MAGIC}
 _INDEX_MAGIC = struct.pack("=I", 3007000)  # the beginning of a -shm file
 _PAGE_BYTES_MIN = 512
@@ -66,6 +65,11 @@ def live_journals(path: Path) -> list[str]:
     return [suffix for suffix in JOURNALS if (_beginning(side_file(path, suffix)) or b"").startswith(_MAGIC[suffix])]
 
 
+def needs_snapshot(path: Path) -> bool:
+    """Return whether `path` is a database whose file alone may lack committed rows, or have uncommitted ones."""
+    return is_database(path) and bool(live_journals(path) or program_using(path))
+
+
 def orphaned_side_files(path: Path) -> list[str]:
     """Return the suffixes of the side files that SQLite has written for a database at `path` that is gone."""
     if not disk.is_absent(path):
@@ -95,10 +99,7 @@ def program_using(path: Path) -> str:
     Locks reveal every connection in WAL mode and every running transaction. An idle connection in rollback mode shows
     only in /proc, and there only for processes that this user may inspect.
     """
-    for process in _processes_with_open_file(path):
-        with contextlib.suppress(OSError):
-            return f"{Path(PROC, process, 'comm').read_text(errors='replace').strip()} (process {process})"
-    return "another program" if _is_locked(path, fcntl.F_WRLCK, _LOCK_BYTES) else ""
+    return program_with_open_file(path) or ("another program" if _is_locked(path, fcntl.F_WRLCK, _LOCK_BYTES) else "")
 
 
 def require_closed(path: Path, advice: str = "The change from the cluster waits until it is closed") -> None:
@@ -124,26 +125,3 @@ def _is_locked(path: Path, kind: int, length: int) -> bool:
         reply = fcntl.fcntl(file, fcntl.F_GETLK, struct.pack(layout, *fields).ljust(32, b"\0"))
         return bool(struct.unpack_from(layout, reply)[kind_at] != fcntl.F_UNLCK)
     return False
-
-
-def _processes_with_open_file(path: Path) -> Iterator[str]:
-    """Yield the id of each process that has the file open, except for the reads of the sync itself."""
-    try:
-        file_stat, ending = disk.lstat(path), f"/{path.name}"
-    except OSError:
-        return
-    for process in filter(str.isdigit, _names_in(PROC)):
-        for number in _names_in(f"{PROC}/{process}/fd"):
-            link = f"{PROC}/{process}/fd/{number}"
-            with contextlib.suppress(OSError):
-                # The name is compared first, because a `stat` of a file on an unreachable share can hang.
-                is_same = os.readlink(link).endswith(ending) and os.path.samestat(Path(link).stat(), file_stat)  # noqa: PTH115 - faster
-                if is_same and (int(process) != os.getpid() or Path(link).lstat().st_mode & stat.S_IWUSR):
-                    yield process
-
-
-def _names_in(directory: str) -> list[str]:
-    try:
-        return os.listdir(directory)  # noqa: PTH208 - faster
-    except OSError:
-        return []

@@ -13,7 +13,7 @@ from pathlib import Path
 from dfs_core.client import confined_disk as disk
 from dfs_core.client import sqlite_files as sqlite
 from dfs_core.client.local_attributes import keep_local_attributes
-from dfs_core.client.local_writer import PartialFile, rename_no_replace
+from dfs_core.client.local_writer import FinalName, PartialFile, rename_no_replace
 from dfs_core.client.sqlite_snapshot import hash_copy, require_sound, snapshot, stamps
 from dfs_core.errors import FileThere
 from dfs_core.limits import CLIENT_BLOCK_BYTES
@@ -63,6 +63,32 @@ def set_journals_aside(path: Path, suffixes: Iterable[str]) -> list[Path]:
     if renamed and disk.lexists(index := sqlite.side_file(path, sqlite.SHARED_MEMORY)):
         disk.unlink(index)  # it has no rows
     return renamed
+
+
+def database_putter(name: FinalName) -> Callable[[Path], Path]:
+    """Return `name.put` for a downloaded database. It keeps the journals at that name from being applied to it.
+
+    They go with the database that is replaced. Those of a deleted database are set aside, since they may hold rows.
+    """
+    return lambda source: _put_database(name, source)
+
+
+def _put_database(name: FinalName, source: Path) -> Path:
+    path = name.path
+    was_database = sqlite.is_database(path)
+    if was_database:
+        sqlite.require_closed(path, "Close it, and retrieve it again")
+    journals = sqlite.live_journals(path)
+    aside = set_journals_aside(path, journals)
+    try:
+        result = name.put(source)
+    except BaseException:
+        for suffix, one in zip(journals, aside, strict=True):
+            rename_no_replace(one, sqlite.side_file(path, suffix))
+        raise
+    for one in aside if was_database else ():
+        disk.unlink(one)
+    return result
 
 
 def was_set_aside(name: str) -> bool:

@@ -17,6 +17,7 @@ import time
 from collections.abc import Iterator
 from functools import lru_cache
 from pathlib import Path
+from typing import cast
 
 from blake3 import blake3
 
@@ -29,10 +30,10 @@ from dfs_core.client.sqlite_files import (
     is_being_written,
     is_database,
     live_journals,
-    program_using,
+    needs_snapshot,
     side_file,
 )
-from dfs_core.client.tree import STATE_DIR, Found
+from dfs_core.client.tree import STATE_DIR, Found, PackedStat
 from dfs_core.client.upload import FileSource, open_file_blocking, open_found_blocking
 from dfs_core.disk import presence
 from dfs_core.errors import DfsError, FileChanged, FileUnusable
@@ -81,7 +82,7 @@ def snapshot(path: Path) -> Iterator[Path]:
                 if _copy_consistently(path, copy):
                     break
             else:
-                raise FileChanged(f"{path}: this database kept changing while it was read. Sync it when it is idle")
+                raise FileChanged(f"{path}: this database kept changing while it was read. Try again when it is idle")
         except OSError as error:
             raise FileUnusable(str(path), f"no snapshot of this database can be made: {error.strerror}") from error
         recover(copy, str(path))
@@ -215,8 +216,14 @@ def _snapshot_hash(path: Path, _stamps: Stamps) -> str:
         return hash_copy(copy)
 
 
-def _needs_snapshot(path: Path) -> bool:
-    return is_database(path) and bool(live_journals(path) or program_using(path))
+def with_journal_time(found: Found) -> Found:
+    """Return a database with the time of its last commit, which changes only the WAL.
+
+    The new ctime keeps the stat cache and the sync base from vouching for the file alone.
+    """
+    path = Path(found.path)
+    mtime_ns = max(stamp[3] for stamp in stamps(path)) if WAL in live_journals(path) else found.facts.st_mtime_ns
+    return found._replace(facts=cast("os.stat_result", PackedStat.of(found.facts).with_times(mtime_ns, time.time_ns())))
 
 
 def open_consistent(found: Found, *, replaces: bool) -> FileSource:
@@ -225,7 +232,7 @@ def open_consistent(found: Found, *, replaces: bool) -> FileSource:
     If the upload `replaces` a stored version, a snapshot is always made, and FileUnusable is raised if it is damaged.
     """
     path = Path(found.path)
-    if not (is_database(path) if replaces else _needs_snapshot(path)):
+    if not (is_database(path) if replaces else needs_snapshot(path)):
         source = open_found_blocking(found)  # it fails if the file changes from here on
         if not live_journals(path) or not is_database(path):
             return source

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator
+from pathlib import Path
 from typing import TYPE_CHECKING, Protocol
 
 import msgspec
@@ -17,7 +19,11 @@ from dfs_core.client.folders.comparison_policy import CHECK, SymlinkPolicy
 from dfs_core.client.folders.merge_join import Pair
 from dfs_core.client.folders.name_mapping import find_folder
 from dfs_core.client.folders.tree_diff import TreeDiff, merge_remapped
+from dfs_core.client.git_directories import is_transient
+from dfs_core.client.local_writer import has_content
 from dfs_core.client.read_scope import confirmed_reads
+from dfs_core.client.sqlite_files import database_key, has_database_size, is_database, live_journals
+from dfs_core.client.stored_database import stored_side_files
 from dfs_core.client.tree import Found, Problem, Root, Walked
 
 if TYPE_CHECKING:
@@ -39,6 +45,15 @@ class CheckWatcher(Protocol):
     def same(self, found: Found) -> None: ...
     def differs(self, difference: Mismatch) -> None: ...
     def failed(self, problem: Problem) -> None: ...
+
+
+def _has_journal(found: Found) -> bool:
+    return has_database_size(found.facts.st_size) and bool(live_journals(Path(found.path)))
+
+
+def _is_never_stored(path: str) -> bool:
+    """Return whether `path` is the side file of a database or a lock of git. Does blocking I/O."""
+    return bool((main := database_key(path)) and is_database(main)) or is_transient(path)
 
 
 async def check_folder(
@@ -70,7 +85,8 @@ async def check_folder(
         known = (
             stat_cache.lookup(key, found.path, found.facts) if stat_cache is not None and found is not None else None
         )
-        return pair, found is not None and entry is not None and compare(found, entry, known) is ContentMatch.SURE
+        is_same = found is not None and entry is not None and compare(found, entry, known) is ContentMatch.SURE
+        return pair, is_same and found is not None and not _has_journal(found)
 
     scan = TreeDiff(client, root, classify, how, links, hashes=True)
 
@@ -92,11 +108,16 @@ async def check_folder(
         if found is None:
             watcher.differs(Mismatch("removed", key, ""))
         elif entry is None:
-            watcher.differs(Mismatch("added", key, found.path))
+            if not await asyncio.to_thread(_is_never_stored, found.path):
+                watcher.differs(Mismatch("added", key, found.path))
         else:
             same = compare(found, entry, reads=CHECK.reads)
             try:
-                if same is not ContentMatch.NO and await has_stored_content(client, found, entry, stat_cache):
+                is_same = same is not ContentMatch.NO and await has_stored_content(client, found, entry, stat_cache)
+                if has_database_size(found.facts.st_size) and await asyncio.to_thread(_has_journal, found):
+                    is_raw = is_same and await stored_side_files(client, key)  # as an earlier release has stored it
+                    is_same = bool(is_raw) or await asyncio.to_thread(has_content, Path(found.path), entry)
+                if is_same:
                     watcher.same(found._replace(key=key))
                 else:
                     watcher.differs(Mismatch("changed", key, found.path, newer_side(found, entry)))

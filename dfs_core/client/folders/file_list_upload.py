@@ -19,6 +19,7 @@ from dfs_core.client.folders.store import (
     leaving_base,
     no_turn,
     open_stat_cache,
+    unit_uploads,
 )
 from dfs_core.client.tree import Found, Problem, Root, Walked, confined_to_roots, is_folder, stat_path
 
@@ -46,10 +47,12 @@ async def store_named(
         open_stat_cache(client, is_needed=len(files) > 1) as stat_cache,
         leaving_base(client, watcher, directories) as recorder,
     ):
-        scanner = ChangeScanner(client, recorder, stat_cache)
+        units = unit_uploads(client, recorder, found_in)
+        scanner = ChangeScanner(client, units, stat_cache)
         candidates = _compare_files(scanner, files) if compare else scanner.without_comparing(map(_stat_file, files))
         with confined_to_roots(found_in):
-            await FolderUploader(client, recorder, STORE, turn=turn, stat_cache=stat_cache).run(candidates)
+            uploader = FolderUploader(client, units, STORE, turn=turn, stat_cache=stat_cache)
+            await units.run(candidates, uploader.run, scanner.databases)
 
 
 async def _compare_files(scanner: ChangeScanner, files: Sequence[tuple[str, str]]) -> AsyncIterator[UploadCandidate]:

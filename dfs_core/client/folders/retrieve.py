@@ -8,6 +8,8 @@ The work is done in this order:
 4. Files that have the same name as a directory.
 5. Stored symlinks.
 6. The permissions of read-only directories.
+
+Databases with stored journals and the state of git directories come after the other regular files (`unit_downloads`).
 """
 
 from __future__ import annotations
@@ -36,8 +38,8 @@ from dfs_core.client.download import (
     make_symlinks,
     symlink_result,
 )
-from dfs_core.client.download_destination import IfExists
-from dfs_core.client.filename_key_mapping import FOLDER_PART, is_folder_key
+from dfs_core.client.download_destination import IfExists, Place
+from dfs_core.client.filename_key_mapping import FOLDER_PART, is_below, is_folder_key
 from dfs_core.client.folders.batch_listing_and_hashing import (
     BATCHES_IN_FLIGHT,
     BATCHING_RELEASE,
@@ -48,7 +50,16 @@ from dfs_core.client.folders.batch_listing_and_hashing import (
     stored_link_text,
 )
 from dfs_core.client.folders.directory_maker import DirectoryMaker
+from dfs_core.client.folders.disk_reserve import growth, on_disk, room_for
 from dfs_core.client.folders.name_mapping import LocalNameFinder, fetch_listing
+from dfs_core.client.folders.unit_downloads import (
+    RepositoryDownload,
+    StoredRepository,
+    UnitEntries,
+    is_stored_database,
+    retrieve_database,
+)
+from dfs_core.client.git_directories import HEAD, Role, role_of
 from dfs_core.client.local_writer import (
     Afterwards,
     DownloadedFile,
@@ -61,7 +72,9 @@ from dfs_core.client.local_writer import (
     substitute_name,
     write_batch,
 )
+from dfs_core.client.open_files import require_no_writer
 from dfs_core.client.read_scope import confirmed_if, track_reads
+from dfs_core.client.stored_database import fitting_journals
 from dfs_core.client.symlink_following import is_from_cluster
 from dfs_core.client.tree import Problem, has_files, path_below
 from dfs_core.encoding.control_messages import KeyEntry, KeyPage
@@ -284,6 +297,9 @@ class _TreeDownloader:
         self._prefix, self._folder = prefix, folder
         self._if_exists, self._outside_links = if_exists, outside_links
         self._compares = if_exists is IfExists.FAIL or (if_exists is IfExists.REPLACE and keep_same)
+        self._is_sync = local_files is not None  # it has planned the units, and leaves a reserve on the disk
+        self._batched_bytes_max = -1
+        self._failed: list[str] = []
         self._names = SupportedNames()
         self._local_files = local_files or LocalFiles({}, {})
         self._local_names = (
@@ -307,17 +323,12 @@ class _TreeDownloader:
     async def download(self, entries: AsyncIterator[KeyEntry], *, use_batches: bool) -> None:
         """Download all entries. `use_batches` says whether the node can send small files in batches."""
         await asyncio.to_thread(self._folders.make, self._folder)
+        self._batched_bytes_max = await self._client.grouped_bytes_max() if use_batches else -1
         try:
-            if use_batches:
-                size_max = await self._client.grouped_bytes_max()
-                batches = batched(
-                    self._files(entries),
-                    lambda entry: entry.size <= size_max and not stat.S_ISLNK(entry.mode),
-                    lambda entry: entry.size,
-                )
-                await run_concurrently(batches, self._download_batch)
-            else:
-                await run_concurrently(self._files(entries), self._download_file)
+            units = UnitEntries(self._prefix)
+            await self._download_files(entries if self._is_sync else units.others(entries))
+            await run_concurrently(as_async(units.databases.values()), self._download_database)
+            await run_concurrently(as_async(units.repositories.values()), self._download_repository)
             await run_concurrently(as_async(self._at_symlinks), functools.partial(self._download_file, last=True))
             await run_concurrently(as_async(self._empty), self._make_directory)
             await run_concurrently(as_async(self._shadowed), self._download_file)
@@ -326,6 +337,53 @@ class _TreeDownloader:
             await asyncio.to_thread(self._afterwards.settle)
         finally:
             self._folders.finish()
+
+    async def _download_files(self, entries: AsyncIterator[KeyEntry]) -> None:
+        def is_small(entry: KeyEntry) -> bool:
+            return entry.size <= self._batched_bytes_max and not stat.S_ISLNK(entry.mode)
+
+        await run_concurrently(batched(self._files(entries), is_small, lambda entry: entry.size), self._download_batch)
+
+    async def _download_database(self, files: Mapping[str, KeyEntry]) -> None:
+        """Download a file and those that are named like its side files. `files` are by suffix."""
+        main = files[""]
+        with self._per_file_errors(main):
+            if not await is_stored_database(self._client, main):
+                await self._download_files(as_async(files.values()))
+            elif journals := fitting_journals(main, files):
+                destination = await asyncio.to_thread(self._destination_of, main)
+                place = Place(destination.path, self._if_exists)
+                outcome = await retrieve_database(self._client, main, journals, place)
+                self._watcher.moved(main.size)
+                self._watcher.retrieved(outcome._replace(renamed=destination.renamed))
+            else:
+                await self._download_file(main)
+
+    async def _download_repository(self, stored: StoredRepository) -> None:
+        if not stored.has_objects:
+            await self._download_files(as_async(stored.files.values()))
+            return
+        with self._per_file_errors(msgspec.structs.replace(stored.files[HEAD], key=stored.key)):
+            path = folder_of(self._folder, self._prefix, stored.key)
+            download, replaces = RepositoryDownload(self._client, stored, path), self._if_exists is IfExists.REPLACE
+            await download.examine()
+            if not replaces and await download.has_other_state():
+                if self._if_exists is not IfExists.SKIP:
+                    raise FileThere(str(path), "this git repository differs from the stored one, and was not changed")
+                return
+            if self._has_failed_below(stored.key) and await asyncio.to_thread(disk.lexists, path / HEAD):
+                raise FileUnusable(str(path), "this git repository was not changed, because some of its files failed")
+            copies = await download.drop_surplus(only_obstacles=True)
+            await self._download_files(as_async(download.wanted.values()))
+            if not self._has_failed_below(stored.key):
+                copies += await download.drop_surplus(only_obstacles=False)
+            for found, copy in copies:
+                text = f"{found.path} does not belong to the retrieved repository, and was renamed to {copy}"
+                getattr(self._watcher, "noted", lambda *_: None)(found.path, text)
+
+    def _has_failed_below(self, repository: str) -> bool:
+        names = (key[len(repository) + 1 :] for key in self._failed if is_below(key, repository))
+        return any(role_of(name) is not Role.INDEPENDENT for name in names)
 
     async def _files(self, entries: AsyncIterator[KeyEntry]) -> AsyncIterator[KeyEntry]:
         """Yield the entries of ordinary files. Save directories, and files named like a directory, for a later phase.
@@ -367,8 +425,11 @@ class _TreeDownloader:
         if len(batch) > 1:
             async with self._batch_slots:
                 free = await asyncio.to_thread(self._free_destinations, batch)
+                size = sum(on_disk(entry.size) for entry, _ in free) if self._is_sync else 0
                 if free:
-                    downloaded = await self._download_small_files(free)
+                    with contextlib.suppress(FileUnusable):  # some of them may still fit
+                        async with room_for(free[0][1], size):
+                            downloaded = await self._download_small_files(free)
         for entry in batch:
             if entry.key not in downloaded:
                 await self._download_file(entry)
@@ -457,6 +518,13 @@ class _TreeDownloader:
         return _Destination(path, existing, renamed=to_nfc(str(path)) != to_nfc(str(wanted)))
 
     async def _retrieve(self, entry: KeyEntry, destination: _Destination) -> Retrieved:
+        same, size = self._local_files.same.get(entry.key), 0
+        if self._is_sync and not (same is not None and same.moves):
+            size = await growth(self._client, entry, destination.path, self._local_files.replaced.get(entry.key))
+        async with room_for(destination.path, size):
+            return await self._write(entry, destination)
+
+    async def _write(self, entry: KeyEntry, destination: _Destination) -> Retrieved:
         path = destination.path
         replaces = self._local_files.replaced.get(entry.key)
         same, mode = self._local_files.same.get(entry.key), self._local_files.modes.get(entry.key, 0)
@@ -472,6 +540,8 @@ class _TreeDownloader:
         if_exists = IfExists.FAIL if destination.existing is _ExistingKind.NOTHING and not numbers else self._if_exists
         if replaces is not None:
             if_exists = IfExists.REPLACE
+        elif if_exists is IfExists.REPLACE:
+            await asyncio.to_thread(require_no_writer, path, "Close it, and retrieve it again")
         getattr(self._watcher, "started", lambda _: None)(entry.key)
         moved = ProgressDelta(self._watcher.moved)
         return await with_reconnect(
@@ -535,7 +605,11 @@ class _TreeDownloader:
         """Report and suppress errors that affect only this entry, so that the other downloads continue."""
         key = entry.key.removesuffix(f"/{FOLDER_PART}") if _is_folder(entry) else entry.key
         try:
-            yield
+            try:
+                yield
+            except Exception:
+                self._failed.append(key)
+                raise
         except PeerError as error:  # either a holder of the file or the client's own node is unreachable
             if is_node_unreachable(error):
                 raise

@@ -10,14 +10,16 @@ import asyncio
 import contextlib
 import stat
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
-from functools import partial
+from functools import lru_cache, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from dfs_core.client import confined_disk as disk
+from dfs_core.client import sqlite_files as sqlite
 from dfs_core.client.client import Client
 from dfs_core.client.concurrent_work import PER_FILE_ERRORS, as_async, run_concurrently
 from dfs_core.client.connection import with_reconnect
+from dfs_core.client.database_sources import open_whole_blocking
 from dfs_core.client.excludes import Excluded, is_ignore_file
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.folders.batch_listing_and_hashing import (
@@ -37,6 +39,7 @@ from dfs_core.client.folders.change_detection import ContentMatch, compare, has_
 from dfs_core.client.folders.comparison_policy import STORE, FolderPolicy, VanishedPolicy
 from dfs_core.client.folders.merge_join import FolderScan, Pair, unreadable_below
 from dfs_core.client.folders.name_mapping import NameMapper, fetch_listing, resolve_root
+from dfs_core.client.folders.unit_uploads import UnitUploads
 from dfs_core.client.ineffective_patterns import ineffective_lines
 from dfs_core.client.read_scope import confirmed_reads
 from dfs_core.client.tree import (
@@ -51,7 +54,7 @@ from dfs_core.client.tree import (
     needs_entry,
     walk,
 )
-from dfs_core.client.upload import FileSource, new_upload_id, open_file_blocking, open_found_blocking
+from dfs_core.client.upload import FileSource, new_upload_id, open_file_blocking
 from dfs_core.encoding.control_messages import FileStored, KeyEntry, SmallFile
 from dfs_core.errors import (
     DfsError,
@@ -120,7 +123,8 @@ async def store_roots(
 
     Unchanged files inside directories are skipped; a root that is itself a file is always uploaded. With `keep_links`,
     symlinks are stored as symlinks instead of being followed. `excluded` selects files inside directories to skip, in
-    addition to those that a `.dfsignore` file names.
+    addition to those that a `.dfsignore` file names. Databases and git directories are stored as units, which removes
+    the keys of the journals and git files that are gone (`unit_uploads`).
 
     Each file is reported to `watcher` as stored, unchanged or failed. If you cancel the call, the files that were
     reported as stored stay in the cluster, and no other file is stored. Raises errors that affect all files, such as
@@ -139,12 +143,14 @@ async def store_roots(
     ):
         dedup_watcher = _DedupWatcher(recorder)
         for _ in range(PASSES_MAX):
-            scanner = ChangeScanner(client, dedup_watcher, stat_cache)
+            units = unit_uploads(client, dedup_watcher, named)
+            scanner = ChangeScanner(client, units, stat_cache)
             uploader = FolderUploader(
-                client, dedup_watcher, STORE, min_copies=min_copies, stat_cache=stat_cache, on_vanished=vanished.append
+                client, units, STORE, min_copies=min_copies, stat_cache=stat_cache, on_vanished=vanished.append
             )
             with confined_to_roots(named):
-                await uploader.run(scanner.roots(named, how))
+                await units.run(scanner.roots(named, how), uploader.run, scanner.databases)
+            vanished += units.changed
             # A vanished file may have been renamed to a path that the walk had already passed, so walk its root again.
             named = [
                 root for root in named if any(f"{path}/".startswith(f"{root.path.rstrip('/')}/") for path in vanished)
@@ -155,6 +161,11 @@ async def store_roots(
             vanished.clear()
 
 
+def unit_uploads(client: Client, watcher: StoreWatcher, roots: Sequence[Root]) -> UnitUploads:
+    directories, files = ([root.path for root in roots if root.folder is kind] for kind in (True, False))
+    return UnitUploads(client, watcher, directories, files)
+
+
 async def files_to_store(
     client: Client, roots: Sequence[Root], watcher: StoreWatcher, *, keep_links: bool, excluded: Excluded
 ) -> AsyncIterator[Found]:
@@ -162,7 +173,8 @@ async def files_to_store(
     how = Walked(keep_links, excluded=excluded)
     async with open_stat_cache(client, is_needed=any(root.folder for root in roots)) as stat_cache:
         with confined_to_roots(roots):
-            async for found, entry, same, *_ in ChangeScanner(client, watcher, stat_cache).roots(roots, how):
+            candidates = ChangeScanner(client, watcher, stat_cache).roots(roots, how)
+            async for found, entry, same, *_ in unit_uploads(client, watcher, roots).without_surplus(candidates):
                 try:
                     is_likely = entry is not None and same is ContentMatch.LIKELY
                     is_same = entry is not None and is_likely and await has_stored_content(client, found, entry)
@@ -225,9 +237,7 @@ def leaving_base(
     """Return a context with a stand-in for `watcher` that leaves a sync base for each of the uploaded `directories`."""
     if not directories:
         return contextlib.nullcontext(watcher)
-    from dfs_core.client.folders.record.transfer_base import (
-        recording_base,  # imported here, since other calls need no SQLite
-    )
+    from dfs_core.client.folders.record.transfer_base import recording_base  # other calls need no SQLite
 
     return recording_base(client, watcher, directories)
 
@@ -254,11 +264,40 @@ class SentFile(NamedTuple):
     hash: str
 
 
+class _JournalScan(FolderScan[UploadCandidate]):
+    """A scan that passes a local file to `has_side_file` if the cluster has a key that is named like its journal."""
+
+    def __init__(
+        self,
+        client: Client,
+        prefix: str,
+        files: Iterator[Found | Problem],
+        classify: Callable[[Pair], UploadCandidate | None],
+        has_side_file: Callable[[Found], object],
+    ) -> None:
+        super().__init__(client, prefix, files, classify, hashes=True)
+        self._has_side_file = has_side_file
+        self._recent: list[Found] = []  # possible databases whose side files may still follow
+
+    def _pair(self, key: str, entry: KeyEntry | None) -> Pair | None:
+        while self._recent and not key.startswith(self._recent[-1].key):
+            self._recent.pop()
+        for found in self._recent if entry is not None else ():
+            if found.key == sqlite.database_key(key):
+                self._has_side_file(found)
+        pair = super()._pair(key, entry)
+        if pair is not None and pair.found is not None and sqlite.has_database_size(pair.found.facts.st_size):
+            self._recent.append(pair.found)
+        return pair
+
+
 class ChangeScanner:
     """Compares local files with their stored versions by attributes, to find those that need uploading."""
 
     def __init__(self, client: Client, watcher: StoreWatcher, stat_cache: StatCache | None) -> None:
         self._client, self._watcher, self._stat_cache = client, watcher, stat_cache
+        self.databases: dict[str, Found] = {}  # by key, those that may have side files in the cluster
+        self._with_journals = lru_cache(maxsize=64)(_names_with_journals)
 
     async def roots(self, roots: Sequence[Root], how: Walked) -> AsyncIterator[UploadCandidate]:
         """Walk all roots and yield an upload candidate for each file."""
@@ -284,11 +323,16 @@ class ChangeScanner:
 
     async def without_comparing(self, files: Iterator[Found | Problem]) -> AsyncIterator[UploadCandidate]:
         """Yield each file as a candidate that must be uploaded, without comparing it with the cluster."""
-        for item in await asyncio.to_thread(list, files):
+        for item in await asyncio.to_thread(list, map(self._note_database, files)):
             if isinstance(item, Problem):
                 self._watcher.failed(item)
             else:
                 yield UploadCandidate(item, None)
+
+    def _note_database(self, item: Found | Problem) -> Found | Problem:
+        if isinstance(item, Found) and sqlite.has_database_size(item.facts.st_size) and sqlite.is_database(item.path):
+            self.databases[item.key] = item
+        return item
 
     async def compare_below(
         self, prefix: str, files: Iterator[Found | Problem], name_mapper: NameMapper | None = None
@@ -306,7 +350,7 @@ class ChangeScanner:
             # A listing that no leader has confirmed does not prove that the file is stored.
             return self._compare(pair.found, pair.entry if scan.confirmed else None, lost)
 
-        scan = FolderScan(self._client, prefix, files, classify, hashes=True)
+        scan = _JournalScan(self._client, prefix, files, classify, self._note_database)
         async for batch in scan:
             while scan.problems:
                 self._watcher.failed(scan.problems.pop(0))
@@ -330,11 +374,36 @@ class ChangeScanner:
         if is_folder_key(found.key):
             is_right = has_attributes(found, entry) if entry is not None else not needs_entry(found)
             return None if is_right else UploadCandidate(found, entry)
+        if sqlite.has_database_size(found.facts.st_size) and self._has_journal(found):
+            return _compare_database(found, entry, lost)
         if entry is None or found.key in lost:  # uploading the file again repairs unreadable content
             return UploadCandidate(found, entry)
         known = None if self._stat_cache is None else self._stat_cache.lookup(found.key, found.path, found.facts)
         same = compare(found, entry, known) if has_attributes(found, entry, known) else ContentMatch.NO
         return UploadCandidate(found, entry, same)
+
+    def _has_journal(self, found: Found) -> bool:
+        """Return whether `found` is a database whose file alone does not show its content. Does blocking I/O."""
+        folder, slash, name = found.path.rpartition("/")
+        return name in self._with_journals(folder + slash or ".") and sqlite.needs_snapshot(Path(found.path))
+
+
+def _names_with_journals(folder: str) -> set[str]:
+    """Return the names of the files in a directory that have a journal. Does blocking I/O."""
+    with contextlib.suppress(OSError):
+        return {sqlite.database_key(name) for name in disk.listdir(folder) if name.endswith(sqlite.JOURNALS)}
+    return set()
+
+
+def _compare_database(found: Found, entry: KeyEntry | None, lost: frozenset[str]) -> UploadCandidate:
+    from dfs_core.client.sqlite_snapshot import snapshot_hash, with_journal_time  # other files need no SQLite
+
+    found = with_journal_time(found)
+    with contextlib.suppress(FileChanged, FileUnusable):  # the upload reports it
+        is_likely = entry is not None and found.key not in lost and has_attributes(found, entry)
+        if entry is not None and is_likely and snapshot_hash(Path(found.path)) == entry.hash:
+            return UploadCandidate(found, entry, ContentMatch.SURE)
+    return UploadCandidate(found, entry, opener=open_whole_blocking)
 
 
 class FolderUploader:
@@ -421,7 +490,7 @@ class FolderUploader:
                 elif same is ContentMatch.LIKELY and entry is not None and await self._has_stored_content(found, entry):
                     self._skip_unchanged(found, entry)
                 else:
-                    await self._store_file(found, self._expected(entry), mode, opener or open_found_blocking)
+                    await self._store_file(found, self._expected(entry), mode, opener or open_whole_blocking)
         except PER_FILE_ERRORS as error:
             ignores = self._policy.vanished is VanishedPolicy.IGNORE and isinstance(error, FileUnusable)
             if ignores and await asyncio.to_thread(_was_deleted, found):
@@ -604,7 +673,8 @@ def _read_one(found: Found, size_max: int) -> FileSource | None:
     with contextlib.suppress(FileUnusable, FileChanged):
         source = open_file_blocking(Path(found.path), found.facts)
         try:
-            if source.size <= size_max:
+            is_database = source.first_block.startswith(sqlite.HEADER)
+            if source.size <= size_max and not (is_database and sqlite.live_journals(source.path)):
                 source.read_whole()
                 return None if source.grown else source
         finally:

@@ -8,7 +8,7 @@ import msgspec
 import pytest
 import pytest_asyncio
 
-from dfs_core.client import Client
+from dfs_core.client import Client, IfExists, Root, retrieve_folder, store_roots
 from dfs_core.client.folders.plan import ignore_file_saves
 from dfs_core.client.tree import STAT_CACHE_NAME, STATE_DIR
 from dfs_core.encoding.control_messages import FileFollows, SmallFile
@@ -91,6 +91,28 @@ class Watcher:
     @property
     def acts(self) -> list[str]:
         return sorted(f"{one.act} {one.key.partition('k/')[2]}" for one in self.done)
+
+
+async def store_all(world, folder):
+    """`store -r` to the key prefix `k`."""
+    await store_roots(world.client, Root(str(folder), world.key("k"), folder=True), watcher := Watcher())
+    return watcher
+
+
+async def retrieve_all(world, folder, if_exists=IfExists.FAIL):
+    """`retrieve -r` of the key prefix `k`."""
+    watcher = Watcher()
+    await retrieve_folder(world.client, world.key("k"), folder, watcher, if_exists=if_exists, keep_same=True)
+    return watcher
+
+
+async def store_singly(world, folder):
+    """Store each changed file by itself and remove nothing, like `store -r` up to 0.10.0."""
+    stored = {entry.key: entry.mtime_ns async for entry in world.client.keys(world.key("k/"))}
+    for name, data in sorted(on_disk(folder).items()):
+        key, facts = world.key(f"k/{name}"), (folder / name).stat()
+        if stored.get(key) != facts.st_mtime_ns:
+            await world.client.store(key, data, mtime_ns=facts.st_mtime_ns, mode=facts.st_mode & 0o777)
 
 
 def refusing(code: int) -> MagicMock:

@@ -1,15 +1,17 @@
 """SQLite databases in synced folders, written by real processes: no committed row is lost, and each copy opens."""
 
 import contextlib
+import os
 import shutil
 import sqlite3
 import subprocess
 import sys
+import time
 from pathlib import Path
 
 import pytest
 
-from dfs_core.client import Root, store_roots
+from dfs_core.client import IfExists, Root, store_roots
 from dfs_core.client.excludes import Excluded
 from dfs_core.client.folders.comparison_policy import Direction, sync_policy
 from dfs_core.client.folders.plan import SyncOptions
@@ -22,7 +24,7 @@ from dfs_core.errors import FileUnusable, Unconfirmed
 from tests.support.sync_machines import Machine
 from tests.support.virtual_time import advance_until
 
-from .conftest import Watcher, fill, on_disk, write
+from .conftest import Watcher, fill, on_disk, retrieve_all, store_all, store_singly, write
 
 PROGRAM = """
 import sqlite3, sys
@@ -192,7 +194,7 @@ async def test_the_sync_service_continues_when_a_reader_closes_the_database(worl
 
 
 async def test_locks_reveal_a_program_that_cannot_be_inspected(sync, start, a, b, monkeypatch):
-    monkeypatch.setattr("dfs_core.client.sqlite_files.PROC", str(b))
+    monkeypatch.setattr("dfs_core.client.open_files.PROC", str(b))
     start(a).add(1)
     await sync(a, b)
     (b / "db").unlink()
@@ -243,9 +245,8 @@ async def test_a_renamed_database_keeps_the_rows_in_its_journal(sync, start, a, 
 
 @both_modes
 async def test_stored_journals_are_applied_and_go_with_the_next_upload(world, sync, start, a, b, mode):
-    """`store -r` and release 0.8.0 store journals as files."""
     start(a, mode).add(1).run(*UNFINISHED).crash()
-    await store_roots(world.client, Root(str(a), world.key("k"), folder=True), Watcher())
+    await store_singly(world, a)
     await sync(b)
     assert databases(b) == ["1"]
     assert [(await sync(folder)).acts for folder in (b, a, b)] == [[], [], []]
@@ -450,7 +451,7 @@ async def test_an_orphaned_journal_is_reported_and_not_uploaded(sync, start, a, 
 
 async def test_the_rows_of_a_stored_journal_stay_until_the_upload_happens(world, sync, start, a, b, tmp_path):
     start(a).add(1).crash()
-    await store_roots(world.client, Root(str(a), world.key("k"), folder=True), Watcher())
+    await store_singly(world, a)
     await sync(b)
     start(b).add(2).close()
     await sync(b, on_plan=list.clear)  # as if the scheduler had delayed the upload
@@ -482,3 +483,47 @@ async def test_an_index_that_only_its_program_can_check_is_no_damage(sync, a):
             database.execute("CREATE VIRTUAL TABLE IF NOT EXISTS n USING fts4(row, compress=pack, uncompress=pack)")
             database.execute("INSERT INTO n VALUES ('text')")
         assert "store db" in (await sync(a)).acts
+
+
+# -- store and retrieve
+
+
+@both_modes
+async def test_store_uploads_a_snapshot_and_removes_stored_journals(world, start, a, b, mode):
+    program = start(a, mode).add(1).run(*UNFINISHED)
+    await store_singly(world, a)
+    await store_all(world, a)
+    assert [one.key async for one in world.client.keys(world.key("k/db"))] == [world.key("k/db")]
+    assert (await store_all(world, a)).done == []
+    await retrieve_all(world, b)
+    assert databases(b) == ["1"]
+    program.run("ROLLBACK").add(2)
+    await store_all(world, a)
+    await retrieve_all(world, b, IfExists.REPLACE)
+    assert databases(b) == ["12"]
+
+
+@pytest.mark.parametrize("is_closed", [False, True])
+async def test_retrieve_applies_a_stored_journal_unless_it_is_left_over(world, start, a, b, is_closed):
+    program = start(a).add(1)
+    await store_singly(world, a)
+    if is_closed:
+        program.add(2).close()
+        os.utime(a / "db", (time.time() + 1,) * 2)  # file times are coarse
+        await store_singly(world, a)
+    assert not (await retrieve_all(world, b)).problems
+    assert databases(b) == ["12" if is_closed else "1"]
+    assert all(one.skipped for one in (await retrieve_all(world, a)).came)
+
+
+async def test_a_single_database_travels_with_its_rows_and_replaces_a_journal(world, start, a):
+    program = start(a).add(1)
+    await world.client.store_path(a / "db", world.key("one"))
+    await store_roots(world.client, Root(str(a / "db"), world.key("two"), folder=False), Watcher())
+    with pytest.raises(FileUnusable, match="is open in"):
+        await world.client.retrieve_path(world.key("one"), a / "db")
+    for key in ("one", "two"):
+        program.run("DELETE FROM n").crash()
+        await world.client.retrieve_path(world.key(key), a / "db")
+        assert databases(a) == ["1"]
+        program = start(a)

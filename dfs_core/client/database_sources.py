@@ -1,0 +1,36 @@
+"""Open a file for upload so that an SQLite database has the rows of its journal. Other files cost nothing extra."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from pathlib import Path
+
+from dfs_core.client import confined_disk as disk
+from dfs_core.client import sqlite_files as sqlite
+from dfs_core.client.tree import Found
+from dfs_core.client.upload import FileSource, open_file_blocking, open_found_blocking
+
+
+async def open_whole(path: Path) -> FileSource:
+    """Open a file like `open_file`, but an SQLite database with the rows of its journal."""
+    with disk.confined_to():
+        return await asyncio.to_thread(lambda: _with_journal(open_file_blocking(path)))
+
+
+def open_whole_blocking(found: Found) -> FileSource:
+    """Open a file like `open_found_blocking`, but an SQLite database with the rows of its journal."""
+    return _with_journal(open_found_blocking(found))
+
+
+def _with_journal(source: FileSource) -> FileSource:
+    """Return `source`, or a snapshot in its place if it is a database that is in use or has a journal."""
+    if not source.first_block.startswith(sqlite.HEADER):
+        return source
+    path = source.path if disk.is_confined() else Path(os.path.realpath(source.path))
+    if not sqlite.needs_snapshot(path):
+        return source
+    from dfs_core.client.sqlite_snapshot import open_consistent, with_journal_time  # other files need no SQLite
+
+    source.release()
+    return open_consistent(with_journal_time(Found(str(path), "", source.file_stat)), replaces=False)

@@ -1,0 +1,174 @@
+"""Download databases and git directories as units in `retrieve -r`, which otherwise adds files and deletes none.
+
+A database that was stored with its journals arrives as one file. The state of a git directory arrives after its
+objects, and either replaces the whole local state or does not touch it. Stored leftovers are not downloaded.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator, Collection
+from dataclasses import dataclass, field
+from functools import partial
+from pathlib import Path
+
+import msgspec
+
+from dfs_core.client import confined_disk as disk
+from dfs_core.client import sqlite_files as sqlite
+from dfs_core.client.client import Client
+from dfs_core.client.conflict_names import rename_to_conflict_copy
+from dfs_core.client.connection import with_reconnect
+from dfs_core.client.download import Retrieved, existing_file_result
+from dfs_core.client.download_destination import IfExists, Place
+from dfs_core.client.filename_key_mapping import folders_above, to_nfc
+from dfs_core.client.folders.batch_listing_and_hashing import local_hash, stored_hash
+from dfs_core.client.git_directories import HEAD, Role, possible_git_folders, role_of, state_files
+from dfs_core.client.local_writer import Afterwards, FinalName
+from dfs_core.client.stored_database import retrieve_combined
+from dfs_core.client.stored_repository import leftover_names
+from dfs_core.client.tree import Found
+from dfs_core.encoding.control_messages import KeyEntry
+from dfs_core.errors import FileThere, KeyNotFound
+
+
+@dataclass
+class StoredRepository:
+    """The stored state and locks of the folder `key`, by name. It is a git directory only if it `has_objects`."""
+
+    key: str
+    files: dict[str, KeyEntry] = field(default_factory=dict)
+    has_objects: bool = False
+
+
+class UnitEntries:
+    """Sets aside the keys of a listing that may belong to units, until the other keys have been downloaded."""
+
+    def __init__(self, prefix: str) -> None:
+        self.databases: dict[str, dict[str, KeyEntry]] = {}  # by key and suffix, with "" for the database itself
+        self.repositories: dict[str, StoredRepository] = {}
+        self._prefix = prefix
+
+    async def others(self, entries: AsyncIterator[KeyEntry]) -> AsyncIterator[KeyEntry]:
+        """Yield the other `entries`. A file that may be a database waits until no side file of it can follow."""
+        waiting: list[KeyEntry] = []
+        async for entry in entries:
+            while waiting and entry.key > waiting[-1].key + sqlite.WAL:
+                if (main := waiting.pop()).key not in self.databases:
+                    yield main
+            if self._takes_for_repository(entry) or (waiting and self._takes_for_database(entry, waiting)):
+                continue
+            if sqlite.has_database_size(entry.size):
+                waiting.append(entry)
+            else:
+                yield entry
+        for main in waiting:
+            if main.key not in self.databases:
+                yield main
+
+    def _takes_for_database(self, entry: KeyEntry, waiting: list[KeyEntry]) -> bool:
+        key = sqlite.database_key(entry.key)
+        for main in (one for one in waiting if one.key == key):
+            self.databases.setdefault(key, {"": main})[entry.key[len(key) :]] = entry
+            return True
+        return False
+
+    def _takes_for_repository(self, entry: KeyEntry) -> bool:
+        for key in possible_git_folders(entry.key):
+            name, repository = entry.key[len(key) + 1 :], self.repositories.get(key)
+            # The few names that sort before HEAD are set aside on suspicion.
+            if len(key) >= len(self._prefix) and (name <= HEAD or (repository and HEAD in repository.files)):
+                repository = self.repositories.setdefault(key, StoredRepository(key))
+                repository.has_objects |= name.startswith("objects/")
+                if role_of(name) in (Role.STATE, Role.TRANSIENT):
+                    repository.files[name] = entry
+                return name in repository.files
+        return False
+
+
+async def is_stored_database(client: Client, entry: KeyEntry) -> bool:
+    read = partial(client.retrieve, entry.key, version=entry.version, end=len(sqlite.HEADER))
+    return await with_reconnect(read) == sqlite.HEADER
+
+
+async def retrieve_database(client: Client, main: KeyEntry, journals: dict[str, KeyEntry], place: Place) -> Retrieved:
+    """Download a stored database with its `journals` into one file."""
+    from dfs_core.client.sqlite_journals import database_putter, install  # other calls need no SQLite
+    from dfs_core.client.sqlite_snapshot import hash_copy, private_path
+
+    with private_path() as copy:
+        await retrieve_combined(client, main, journals, copy, str(place.path))
+        with disk.confined_to():
+            size = (await asyncio.to_thread(disk.lstat, copy)).st_size
+        entry = msgspec.structs.replace(main, size=size, hash=await asyncio.to_thread(hash_copy, copy))
+        if place.if_exists is not IfExists.NUMBER:
+            with contextlib.suppress(FileThere):
+                return await existing_file_result(entry, place.path, stale=False, afterwards=Afterwards())
+        if place.if_exists is IfExists.SKIP and await asyncio.to_thread(disk.lexists, place.path):
+            return Retrieved(entry, place.path, 0, 0, False, skipped=True)
+        name = await asyncio.to_thread(FinalName.choose, place.path, place)
+        await asyncio.to_thread(install, copy, name.path, entry.mode, entry.mtime_ns, database_putter(name))
+    return Retrieved(entry, name.path, size, 0, False, replaced=name.replaced)
+
+
+class RepositoryDownload:
+    """Compares the stored state of a git directory with that at the local `path`."""
+
+    def __init__(self, client: Client, stored: StoredRepository, path: Path) -> None:
+        self._client, self._stored, self._path = client, stored, path
+        self.wanted: dict[str, KeyEntry] = {}  # by name
+        self._local: dict[str, Found] = {}
+
+    async def examine(self) -> None:
+        async def read(entry: KeyEntry) -> bytes:
+            return await with_reconnect(partial(self._client.retrieve, entry.key, version=entry.version))
+
+        leftovers = await leftover_names(self._stored.files, read)
+        self.wanted = {to_nfc(name): entry for name, entry in self._stored.files.items() if name not in leftovers}
+        self._local = {to_nfc(one.key): one for one in await asyncio.to_thread(list, state_files(str(self._path)))}
+
+    async def has_other_state(self) -> bool:
+        """Return whether a local file differs from the stored state, which can then not be added to it."""
+        for name, found in self._local.items():
+            entry = self.wanted.get(name)
+            if entry is None or await local_hash(found) != await stored_hash(self._client, entry):
+                return True
+        return False
+
+    async def drop_surplus(self, *, only_obstacles: bool) -> list[tuple[Found, Path]]:
+        """Take away the local state that the stored one lacks, and return the files that have become conflict copies.
+
+        A file is deleted if the history of its key has its content. An obstacle has the name of a stored directory,
+        or lies in a directory that has the name of a stored file.
+        """
+        folders, copies = {above for name in self.wanted for above in folders_above(name)}, []
+        for name in sorted(self._local.keys() - self.wanted.keys()):
+            if only_obstacles and name not in folders and self.wanted.keys().isdisjoint(folders_above(name)):
+                continue
+            found = self._local.pop(name)
+            is_stored = await self._is_in_history(found)
+            if copy := await asyncio.to_thread(self._drop, found, folders, is_stored=is_stored):
+                copies.append((found, copy))
+        return copies
+
+    async def _is_in_history(self, found: Found) -> bool:
+        with contextlib.suppress(KeyNotFound):
+            versions = (await self._client.page_history(f"{self._stored.key}/{found.key}", hashes=True)).entries
+            return await local_hash(found) in {one.hash for one in versions if not one.removed and one.copies}
+        return False
+
+    def _drop(self, found: Found, folders: Collection[str], *, is_stored: bool) -> Path | None:
+        path = Path(found.path)
+        # git takes the mere directory for a running rebase, and a ref cannot have the name of a directory.
+        above = zip(folders_above(to_nfc(found.key)), path.parents, strict=False)
+        surplus = [one for name, one in above if name not in folders and name not in ("refs", "objects")]
+        copy = None
+        if is_stored:
+            disk.unlink(path)
+        else:
+            copy = rename_to_conflict_copy(path, (surplus[-1] if surplus else path).parent)
+        with contextlib.suppress(OSError):  # it has more files
+            for folder in surplus:
+                disk.rmdir(folder)
+        return copy

@@ -1,0 +1,59 @@
+"""Recognise the files that a stored git directory has only because an earlier release never removed them."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Awaitable, Callable, Mapping
+
+from dfs_core.client.git_directories import HEAD, PACKED_REFS, Role, logged_tips, packed_refs, role_of, tip_of
+from dfs_core.encoding.control_messages import KeyEntry
+
+Read = Callable[[KeyEntry], Awaitable[bytes]]
+
+_OPERATION = re.compile(r"(?:MERGE|CHERRY_PICK|REVERT)_HEAD$|MERGE_(?:MSG|MODE)$|rebase-(?:merge|apply)/")
+
+
+async def leftover_names(files: Mapping[str, KeyEntry], read: Read) -> set[str]:
+    """Return the names of the locks among `files`, and of the files that git had deleted when the others were stored.
+
+    `files` are the stored files of a git directory by name. Objects may be left out.
+    """
+    names = {name for name in files if role_of(name) is Role.TRANSIENT}
+    for top in (name.removesuffix(HEAD) for name in files if name.rpartition("/")[2] == HEAD):
+        if not top or top.startswith("modules/"):
+            own = {name[len(top) :]: entry for name, entry in files.items() if name.startswith(top)}
+            names.update(top + name for name in (*await _packed_since(own, read), *await _finished(own, read)))
+    return names
+
+
+def _is_before(entry: KeyEntry, other: KeyEntry | None) -> bool:
+    """Return whether `entry` was both written and stored before `other`."""
+    return other is not None and entry.mtime_ns <= other.mtime_ns and entry.version < other.version
+
+
+async def _packed_since(files: Mapping[str, KeyEntry], read: Read) -> list[str]:
+    """Return the loose refs that hide a newer packed ref.
+
+    The dates alone do not show this, because git also rewrites `packed-refs` when it deletes another ref.
+    """
+    packed_file = files.get(PACKED_REFS)
+    older = [name for name, entry in files.items() if name.startswith("refs/") and _is_before(entry, packed_file)]
+    if packed_file is None or not older:
+        return []
+    packed, names = packed_refs(await read(packed_file)), []
+    for name in filter(packed.__contains__, older):
+        loose, log = tip_of(name, await read(files[name]), {}), files.get(f"logs/{name}")
+        last = logged_tips(await read(log))[-1:] if log is not None and loose != packed[name] else []
+        was_collected = _is_before(files[name], files.get("objects/info/packs"))  # `git gc` packs all refs
+        if loose != packed[name] and (last == [packed[name]] or (last != [loose] and was_collected)):
+            names.append(name)
+    return names
+
+
+async def _finished(files: Mapping[str, KeyEntry], read: Read) -> list[str]:
+    """Return the files of a merge or rebase after which HEAD has moved on."""
+    log = files.get(f"logs/{HEAD}")
+    names = [name for name in files if _OPERATION.match(name)]
+    running = {name.partition("/")[0] for name in names if not _is_before(files[name], log)}
+    names = [name for name in names if name.partition("/")[0] not in running]
+    return names if names and (await read(files[HEAD])).startswith(b"ref:") else []  # a rebase detaches HEAD
