@@ -478,11 +478,11 @@ class FileDamaged(StoreError):
 
 
 class Unconfirmed(FileUnusable):
-    """A sync would delete nearly all files of a folder, and needs the user's confirmation. Nothing was deleted.
+    """A sync would delete, empty or set back many files, and needs the user's confirmation. They are unchanged.
 
     `path` is the folder and `count` the number of files. `wish` is a text that describes what confirming would do.
     `fact` is a short form of the message that suggests no command line options. `about` is a hash that identifies the
-    set of files. `went_back` is true if the question is about files that went back to older versions instead.
+    set of files. `went_back` is true if the question is about files that went back or lost their content.
     `deletes` is false if a disk has changed, and confirming deletes nothing.
     """
 

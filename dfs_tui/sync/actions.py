@@ -100,7 +100,9 @@ class SyncedFolders(Controller):
 
     def _ask_confirmation(self, one: FolderWithState) -> None:
         if self.app.read_only:
-            self.show_message("Cannot confirm deletions with --read-only: restart dfs-tui without it.", Level.WARNING)
+            self.show_message(
+                "Cannot answer a folder's question with --read-only: restart dfs-tui without it.", Level.WARNING
+            )
             return
         prompt = prompt_for(one)
         text: list[str | Cell] = [f"{question.path}: {question.text}." for question in one.state.questions]

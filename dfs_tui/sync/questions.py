@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Literal, NamedTuple
 
-from dfs_core.client.sync_service.status_text import NEWER_VERSIONS_BACK
+from dfs_core.client.sync_service.status_text import UNDO_EFFECT
 from dfs_tui.sync.state import FolderWithState, describe_deletions
 from dfs_tui.widgets.shell_commands import operands
 
@@ -33,9 +33,9 @@ def prompt_for(one: FolderWithState) -> Prompt:
     wanted = describe_deletions(questions)
     if any(question.went_back for question in questions):
         return Prompt(
-            "Which versions should all machines have?",
-            [f"Restored on purpose? O will {wanted}.", f"By mistake? N will {NEWER_VERSIONS_BACK}."],
-            [Choice("O", "Use older versions", "remove"), Choice("N", "Use newer versions", "keep")],
+            "Did you change these files on purpose?",
+            [f"On purpose? A will {wanted}.", f"By accident? U will {UNDO_EFFECT}."],
+            [Choice("A", "Accept the change", "remove"), Choice("U", "Undo the change", "keep")],
         )
     if not wanted:
         return Prompt(

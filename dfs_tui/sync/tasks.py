@@ -111,9 +111,9 @@ async def pause(bridge: Bridge, one: FolderWithState) -> None:
 async def send_request(bridge: Bridge, one: FolderWithState, request: str) -> None:
     """Send a request for one folder to the sync service.
 
-    `request` is "run" to compare it now, "remove" to confirm a mass deletion, or "keep" to bring the files back.
+    `request` is "run" to compare it now, "remove" to accept the change that it asks about, or "keep" to undo that.
     """
-    option = {"remove": " --delete", "keep": " --bring-back"}.get(request, "")
+    option = {"remove": " --accept", "keep": " --undo"}.get(request, "")
     with bridge.track_action(
         f"dfs-core folder resume {operands(one.folder.key, options=option)}", one.folder.path
     ) as action:

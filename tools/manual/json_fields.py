@@ -708,11 +708,11 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
     Question: {
         "path": "the directory or mount point that the question is about",
         "text": "why the sync service needs your confirmation",
-        "wish": "a text that says what `folder resume --delete` would do; empty if that answer is not possible",
+        "wish": "a text that says what `folder resume --accept` would do; empty if that answer is not possible",
         "count": "number of files that the question is about",
         "about": "a hash that identifies the files that the question is about",
-        "went_back": "true if the files have gone back to older versions, and false if they are missing",
-        "deletes": "false if the question is about a changed disk, and `folder resume --delete` would delete nothing",
+        "went_back": "true if files have gone back to older versions or lost their content, false if they are missing",
+        "deletes": "false if the question is about a changed disk, and `folder resume --accept` would delete nothing",
     },
     AlertSent: {
         "number": "sequence number of the alert",

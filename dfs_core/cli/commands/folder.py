@@ -221,47 +221,46 @@ def pause(names: tuple[str, ...]) -> int:
 
 @folder.command()
 @click.argument("names", metavar="[FOLDER]...", nargs=-1, type=SYNCED)
-@click.option(
-    "--delete",
-    is_flag=True,
-    help="Confirm that you deleted or reverted the files on purpose, and sync that change.",
-)
-@click.option(
-    "--bring-back",
-    is_flag=True,
-    help="Undo an accidental deletion or revert, by copying the files from the other side.",
-)
-def resume(names: tuple[str, ...], delete: bool, bring_back: bool) -> int:
+@click.option("--accept", is_flag=True, help="The change that FOLDER asks about was intended: sync it.")
+@click.option("--undo", is_flag=True, help="The change was an accident: copy the files back from the other side.")
+@click.option("--delete", is_flag=True, help="The former name of --accept.")
+@click.option("--bring-back", is_flag=True, help="The former name of --undo.")
+def resume(names: tuple[str, ...], accept: bool, undo: bool, delete: bool, bring_back: bool) -> int:
     """Resume syncing of FOLDER, or of all folders. All files are compared immediately.
 
-    If a folder is waiting for confirmation because many files are missing, answer with --delete or --bring-back.
+    If a folder is waiting for confirmation because many files were deleted, emptied or set back to older versions,
+    answer with --accept or --undo.
     """
-    if delete and bring_back:
-        raise click.UsageError("--delete and --bring-back cannot be combined")
-    if (delete or bring_back) and len(names) != 1:
-        raise click.UsageError("--delete and --bring-back need exactly one FOLDER")
+    answers = "--delete and --bring-back" if (delete or bring_back) and not (accept or undo) else "--accept and --undo"
+    accept, undo = accept or delete, undo or bring_back
+    if accept and undo:
+        raise click.UsageError(f"{answers} cannot be combined")
+    if (accept or undo) and len(names) != 1:
+        raise click.UsageError(f"{answers} need exactly one FOLDER")
     asked: list[Question] = []
 
     def change(one: SyncedFolder) -> SyncedFolder:
         questions = current_state(one).questions
         asked.extend(questions)
-        if (delete or bring_back) and not questions:
+        if (accept or undo) and not questions:
             raise InvalidInput(f"{one.path} has nothing to confirm; 'dfs-core folder list' shows its status")
-        if delete and not any(question.wish for question in questions):
+        if accept and not any(question.wish for question in questions):
             raise InvalidInput(
                 f"{one.path} is missing; if it was moved, use 'dfs-core folder move'. To stop syncing it, use"
                 " 'dfs-core folder remove'"
             )
-        if bring_back and one.direction == "down" and any(question.wish for question in questions):
+        if undo and one.direction == "down" and any(question.wish for question in questions):
             raise InvalidInput(f"{one.path} is download-only; restore the files with 'dfs-core restore -r {one.key}'")
-        action = "remove" if delete else "keep" if bring_back else "run"
+        action = "remove" if accept else "keep" if undo else "run"
         return with_request(one, action, question_digests(questions))
 
     for one in _change(names, change):
-        effect = "; the missing files are being " + ("deleted everywhere" if delete else "copied back")
+        effect = "; the missing files are being " + ("deleted everywhere" if accept else "copied back")
         if any(question.went_back for question in asked):
-            effect = f"; all machines get the {'older' if delete else 'newer'} state of the folder"
-        out(f"{printable(tilde(one.path))} is being compared{effect if delete or bring_back else ''}")
+            effect = "; all machines get the changed files" if accept else "; it gets the cluster's versions back"
+        elif accept and not any(question.deletes for question in asked):
+            effect = "; the disk is synced as it is now"
+        out(f"{printable(tilde(one.path))} is being compared{effect if accept or undo else ''}")
     return _keep_running()
 
 

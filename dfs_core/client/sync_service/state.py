@@ -31,8 +31,9 @@ class Question(msgspec.Struct, frozen=True):
 
     `path` is the directory or mount point concerned, and `text` gives the reason. `wish` describes what the answer
     "remove" would do; it is empty if the only option is to bring the files back. `count` is the number of files, and
-    `about` is a digest that identifies exactly these files. `went_back` is true if files went back to older versions,
-    and false if they are missing. `deletes` is false if a disk has changed, and the answer "remove" deletes nothing.
+    `about` is a digest that identifies exactly these files. `went_back` is true if files went back to older versions
+    or lost their content, and false if they are only missing. `deletes` is false if a disk has changed, and the answer
+    "remove" deletes nothing.
     """
 
     path: str

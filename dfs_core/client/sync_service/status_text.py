@@ -12,7 +12,7 @@ from dfs_core.client.sync_service.state import FolderState
 from dfs_core.util.format import counted, format_size, shell_word
 
 STOPPED = "the sync service is not running: 'dfs-core folder resume' starts it"
-NEWER_VERSIONS_BACK = "get the newer versions back, and delete the restored files that the cluster lists as deleted"
+UNDO_EFFECT = "get the cluster's versions back, and delete again any deleted files that have returned"
 _NAMES_SHOWN = 3
 _STATE_TEXTS = {
     "starting": "comparing",
@@ -49,15 +49,15 @@ def details(folder: SyncedFolder, state: FolderState) -> Iterator[str]:
     if state.questions:
         effects = " and ".join(question.wish for question in state.questions if question.wish)
         if effects:
-            yield f"to {effects}: 'dfs-core folder resume {argument} --delete'"
+            yield f"to {effects}: 'dfs-core folder resume {argument} --accept'"
         if not any(question.deletes for question in state.questions):
             yield "or mount the right disk; syncing then continues by itself"
         elif folder.direction == "down" and effects:
             yield f"to bring them back to the cluster: 'dfs-core restore -r {shell_word(folder.key)}'"
         elif any(question.went_back for question in state.questions):
-            yield f"to {NEWER_VERSIONS_BACK}: 'dfs-core folder resume {argument} --bring-back'"
+            yield f"to {UNDO_EFFECT}: 'dfs-core folder resume {argument} --undo'"
         else:
-            yield f"to bring the files back: 'dfs-core folder resume {argument} --bring-back'"
+            yield f"to bring the files back: 'dfs-core folder resume {argument} --undo'"
     yield from filter(None, (state.problem, *state.notes))
     yield from state.problems[:_NAMES_SHOWN]
     if len(state.problems) > _NAMES_SHOWN:

@@ -59,8 +59,8 @@ async def test_the_question_about_a_restored_folder_offers_versions_instead_of_a
     await drive.press("8")
     await drive.until(lambda: "3 files went back" in drive.text)
     await drive.press("enter")
-    assert "Use newer versions" in drive.text and "Delete everywhere" not in drive.text
-    await drive.press("O")
+    assert "Undo the change" in drive.text and "Delete everywhere" not in drive.text
+    await drive.press("A")
     await drive.until(lambda: load_folders()[0].wish.act == "remove")
 
 

@@ -10,9 +10,10 @@ from dfs_core.local import folder_service
 @pytest.mark.parametrize(
     ("went_back", "answer", "effect"),
     [
-        (False, "--delete", "the missing files are being deleted everywhere"),
-        (True, "--delete", "all machines get the older state of the folder"),
-        (True, "--bring-back", "all machines get the newer state of the folder"),
+        (False, "--accept", "the missing files are being deleted everywhere"),
+        (False, "--undo", "the missing files are being copied back"),
+        (True, "--delete", "all machines get the changed files"),
+        (True, "--bring-back", "it gets the cluster's versions back"),
     ],
 )
 def test_the_reply_fits_the_question(run, monkeypatch, tmp_path, went_back, answer, effect):

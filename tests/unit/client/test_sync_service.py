@@ -207,7 +207,7 @@ async def test_a_download_only_folder_waits_for_files_and_can_be_recreated(machi
     shutil.rmtree(folder)
     async with machine.running(lambda state: state.state == "waits") as state:
         said = " ".join(details(load_folders(machine.place)[0], state))
-        assert "--bring-back" in said and "restore" not in said
+        assert "--undo" in said and "restore" not in said
         machine.wish("keep")
         await advance_until(machine.state, is_same)
     assert on_disk(folder) == {"a": b"x"}

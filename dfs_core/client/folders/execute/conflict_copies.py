@@ -83,7 +83,7 @@ async def resolve_name_clashes(run: Execution, steps: list[Step], planned: Seque
     local_only = {
         one.pair.key: one for one in steps if not one.pair.entry and (not one.hold or one.is_held_for(*delays))
     }
-    copies: list[Step] = []
+    copies, renamed = list[Step](), set[str]()
     for path, key in await asyncio.to_thread(_files_among, run, wanted - {run.seen.root.key}):
         local_step = local_only.get(key)
         with run.report.per_file_errors(str(path)):
@@ -95,8 +95,8 @@ async def resolve_name_clashes(run: Execution, steps: list[Step], planned: Seque
                 copy := await make_conflict_copy(run, local_step.pair, local_step.pair.found)
             ) is not None and run.seen.is_two_way:
                 copies.append(copy)
+            renamed.update([key] if local_step is not None else [])
             run.report.retry()  # the next comparison finds the file under its new name
-    renamed: set[str] = set()
     if run.seen.is_two_way:
         leaving = _folders_awaiting_deletion(run, steps, planned)
         others = [step for step in steps if step.pair.key not in leaving]

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from dfs_core.client.folders.observe.readers import disk
-from dfs_core.client.tree import Found
+from dfs_core.client.tree import TIME_STEP_MAX_NS, Found
 
 _HEADER = struct.Struct("!4sII")
 _STAT = struct.Struct("!10I")  # ctime and mtime in two parts each, device, inode, mode, owner, group and size
@@ -75,12 +75,13 @@ class WorkTree(NamedTuple):
         """Return whether the file at `path` got its content from git."""
         facts, tracked = found.facts, self.files.get(self.name_of(path))
         now = (facts.st_ctime_ns // 10**9, facts.st_mtime_ns // 10**9, facts.st_ino, facts.st_size)
+        if abs(facts.st_ctime_ns - facts.st_mtime_ns) > TIME_STEP_MAX_NS:  # git never sets an mtime
+            return False
         if self.is_locked or tuple(number % 2**32 for number in now) in self.stamps:
             return True
         # `git stash pop` and `git restore --source` write the index, but do not enter their files into it.
-        is_fresh = abs(facts.st_ctime_ns - facts.st_mtime_ns) < 10**9
         precedes_index = 0 <= self.written_ns - facts.st_ctime_ns < _COMMAND_NS
-        return tracked is not None and facts.st_size > 0 and is_fresh and precedes_index
+        return tracked is not None and facts.st_size > 0 and precedes_index
 
     def was_written_after(self, missing: Path) -> bool:
         """Return whether the index was written soon after the last change in the directory of a missing file."""

@@ -265,18 +265,21 @@ class Guard:
         return files, links
 
     async def _mass_deletions(self, deletions: list[Step], spoiled: Collection[str]) -> tuple[list[Step], bool]:
-        """Return the deletions that need confirmation, and whether another machine would ask about the removals."""
+        """Return the deletions that need confirmation, and whether other machines might ask about the removals."""
         found: list[Step] = []
         is_mass_removal = False
         for action in REMOVALS:
             all_gone = [step for step in deletions if step.intended is action]
             gone = [step for step in all_gone if not self._git.is_internal(step)]
-            suspicious = await self._suspicious(gone, spoiled)
-            is_mass_removal |= bool(suspicious) and action is SyncAction.REMOVE
+            suspicious, is_local = await self._suspicious(gone, spoiled), action is SyncAction.REMOVE
+            others = gone
+            if is_local and (suspicious or len(gone) >= MASS_DELETION_MIN):
+                others = await self._git.not_by_git(gone)
+                is_mass_removal = bool(suspicious) or len(others) < len(gone)  # other machines cannot see git at work
             if self._limit is not None:
                 found += all_gone if len(all_gone) > self._limit else []
-            elif suspicious and action is SyncAction.REMOVE:
-                found += await self._suspicious(await self._git.not_by_git(gone), spoiled)
+            elif suspicious and is_local:
+                found += await self._suspicious(others, spoiled)
             elif suspicious:
                 versions = {step.pair.key: step.base.version for step in suspicious if step.base}
                 confirmed = await self._seen.cluster.confirmed_deletions(versions)

@@ -1,0 +1,232 @@
+"""The guard judges a plan by content: what it holds, what it lets pass, and what the answers do."""
+
+import os
+import shutil
+import subprocess
+
+import pytest
+
+from dfs_core.client.folders.comparison_policy import sync_policy
+from dfs_core.client.folders.delete_confirmation import DeleteConfirmation
+from dfs_core.client.folders.plan import SyncOptions
+from dfs_core.client.folders.sync import Synchroniser
+from dfs_core.errors import Unconfirmed
+from tests.support.programs import found
+
+from .conftest import Watcher, fill, on_disk, write
+from .test_folder_sync import BOTH, in_store, put
+
+PAGES = [f"page{number:02}" for number in range(12)]
+OTHERS = [f"other{number}" for number in range(14)]
+
+
+@pytest.fixture
+def sync(world, folder):
+    """`await sync(*names)` syncs like the service: these names, or everything. It returns the actions."""
+
+    async def sync(*names, path=folder, accept=None, undo=False, dry_run=False):
+        policy = sync_policy(BOTH, delete=not undo, keep_links=True)
+        confirmation = DeleteConfirmation([accept.about] if accept else ())
+        options, watcher = SyncOptions(policy, dry_run=dry_run, confirmation=confirmation, brings_back=undo), Watcher()
+        await Synchroniser(world.client, path, world.key("k"), options, watcher).run(
+            [world.key(f"k/{one}") for one in names]
+        )
+        assert watcher.problems == []
+        return watcher.acts
+
+    return sync
+
+
+async def asks(sync, text, *names):
+    with pytest.raises(Unconfirmed, match=text) as question:
+        await sync(*names)
+    return question.value
+
+
+def edit(folder, edition, names=PAGES, **dated):
+    for name in names:
+        write(folder / name, f"{edition} {name}", **dated)
+
+
+def renumber(folder, step):
+    pages = sorted((path for path in folder.glob("page*")), reverse=step > 0)
+    for path in pages:
+        path.rename(folder / f"page{int(path.name[4:]) + step:02}")
+
+
+async def test_old_dates_and_moved_contents_ask_nothing(world, folder, sync):
+    edit(folder, "first")
+    await sync()
+    edit(folder, "an archive of yesterday", when_ns=10**18)
+    assert len(await sync()) == 12
+    for step in (1, -1):  # the second time, each name gets a content that it had before
+        renumber(folder, step)
+        await sync()
+    for name in PAGES:  # as logrotate does
+        shutil.copy(folder / name, folder / f"{name}.1")
+        os.truncate(folder / name, 0)
+    await sync()
+    assert await in_store(world) == on_disk(folder)
+
+
+ACCIDENTS = {
+    "went back": lambda path: write(path, f"first {path.name}"),
+    "became empty": lambda path: os.truncate(path, 0),
+    "became symlinks": lambda path: (path.unlink(), path.symlink_to("/elsewhere")),
+}
+
+
+@pytest.mark.parametrize(("accident", "answer"), [*((one, "undo") for one in ACCIDENTS), ("became empty", "accept")])
+async def test_only_the_spoiled_files_wait_for_the_answer(world, folder, sync, accident, answer):
+    fill(folder, *OTHERS)
+    for edition in ("first", "second"):
+        edit(folder, edition)
+        await sync()
+    for name in PAGES:
+        ACCIDENTS[accident](folder / name)
+    edit(folder, "unrelated", ["other0", "new/letter"])
+    (folder / "other1").rename(folder / "renamed")
+    good = await in_store(world) | {name: (folder / name).read_bytes() for name in ("other0", "new/letter", "renamed")}
+    del good["other1"]
+    await asks(sync, rf"12 files \(page00, page01, page02, …\) {accident}")
+    assert await in_store(world) == good
+    write(folder / "later", "later")
+    assert await sync("later") == ["store later"]
+    question = await asks(sync, "12 files", "page03")
+    await sync(accept=question) if answer == "accept" else await sync(undo=True)
+    stored = await in_store(world)
+    assert {stored[name] == good[name] for name in PAGES} == {answer == "undo"}
+    assert [(folder / name).read_bytes() for name in PAGES] == [stored[name] for name in PAGES]
+    assert any("conflict" in name for name in stored) == (accident == "became symlinks"), "a symlink is new content"
+    assert await sync() == []
+
+
+async def test_files_that_are_emptied_one_by_one_add_up(world, folder, sync):
+    fill(folder, *PAGES, *OTHERS)
+    await sync()
+    for name in PAGES[:9]:
+        os.truncate(folder / name, 0)
+        await sync(name)
+    os.truncate(folder / PAGES[9], 0)
+    await asks(sync, "became empty", PAGES[9])
+    write(folder / PAGES[9], "repaired by hand")
+    assert await sync() == [f"store {PAGES[9]}"]
+
+
+async def test_deleted_and_emptied_files_add_up(world, folder, sync):
+    fill(folder, *PAGES, *OTHERS)
+    await sync()
+    before = await in_store(world)
+    for name in (*PAGES, *OTHERS[:5]):
+        (folder / name).unlink()
+    for name in OTHERS[5:11]:
+        os.truncate(folder / name, 0)
+    assert (await asks(sync, "6 files .* became empty.* remove 17 missing files")).count == 23
+    assert await in_store(world) == before
+
+
+@pytest.mark.parametrize("answer", ["accept", "undo", "the symlink is deleted"])
+async def test_a_directory_behind_a_symlink_waits_for_an_answer(world, folder, tmp_path, sync, answer):
+    fill(folder, "videos/a", "videos/deep/b", *OTHERS)
+    await sync()
+    before = await in_store(world)
+    (folder / "videos").rename(tmp_path / "disk")
+    (folder / "videos").symlink_to(tmp_path / "disk")
+    (folder / "other0").unlink()
+    del before["other0"]
+    question = await asks(sync, "a symlink has replaced the directory of 2 files", "videos", "other0")
+    assert await in_store(world) == before
+    if answer == "accept":
+        await sync(accept=question)
+        assert (await in_store(world)).keys() == {"videos", *OTHERS[1:]}
+    elif answer == "undo":
+        await sync(undo=True)
+        assert not (folder / "videos").is_symlink()
+        assert (folder / "videos/deep/b").read_bytes() == before["videos/deep/b"]
+    else:
+        (folder / "videos").unlink()
+        await asks(sync, "2 files")
+    assert on_disk(tmp_path / "disk").keys() == {"a", "deep/b"}
+
+
+async def test_a_dry_run_lists_the_steps_of_the_real_run(world, folder, tmp_path, sync):
+    fill(folder, "edited", "gone", "moved here", "moved there", "removed", "both", "touched")
+    await sync()
+    await sync(path=(other := tmp_path / "other"))
+    (other / "moved there").rename(other / "there")
+    (other / "removed").unlink()
+    write(other / "both", "theirs")
+    os.utime(other / "touched", ns=(10**18, 10**18))
+    await sync(path=other)
+    await put(world, "new", b"new")
+    edit(folder, "mine", ["edited", "both"])
+    (folder / "gone").unlink()
+    (folder / "moved here").rename(folder / "here")
+    before = on_disk(folder), await in_store(world)
+    listed = await sync(dry_run=True)
+    assert (on_disk(folder), await in_store(world)) == before
+    assert listed == [act for act in await sync() if ".conflict-" not in act]
+    assert {act.split()[0] for act in listed} == {
+        "store",
+        "retrieve",
+        "rename",
+        "touch",
+        "remove",
+        "delete",
+        "conflict",
+    }
+
+
+def git(folder, *words):
+    command = [found("git"), "-c", "user.name=a", "-c", "user.email=a@example.org", *words]
+    subprocess.run(command, cwd=folder, env={"PATH": os.environ["PATH"]}, check=True, capture_output=True)
+
+
+def commit(folder):
+    git(folder, "add", "--all")
+    git(folder, "commit", "-m", "work")
+    git(folder, "gc")
+
+
+@pytest.mark.needs("git")
+@pytest.mark.parametrize("kind", ["plain", "index version 4", "sha256", "above the folder"])
+async def test_work_with_git_asks_nothing_on_any_machine(world, folder, tmp_path, sync, kind):
+    top = tmp_path / "repository"
+    path = top / "part" if kind == "above the folder" else top
+    edit(path, "first")
+    git(top, "init", "--template=", "-b", "main", *["--object-format=sha256"] * (kind == "sha256"))
+    git(top, "config", "index.version", "4" if kind == "index version 4" else "2")
+    commit(top)
+    await sync(path=path)
+    git(top, "checkout", "-b", "large")
+    edit(path, "second", [*PAGES, *map(str, range(100 if kind in ("plain", "above the folder") else 0))])
+    commit(top)
+    await sync(path=path)
+    await sync()
+    edit(path, "unfinished")
+    await sync(path=path)
+    for command in ("stash", "stash pop", "reset --hard", "checkout main"):
+        git(top, *command.split())
+        await sync(path=path)
+    await sync()
+    assert on_disk(folder) == on_disk(path)
+    assert (folder / "page00").read_text() == "first page00"
+
+
+@pytest.mark.needs("git")
+async def test_a_work_tree_is_guarded_against_other_programs(world, folder, sync):
+    edit(folder, "first")
+    git(folder, "init", "--template=", "-b", "main")
+    git(folder, "add", "--all")
+    git(folder, "commit", "-m", "work")
+    await sync()
+    edit(folder, "second")
+    await sync()
+    edit(folder, "first", when_ns=10**18)
+    git(folder, "status")
+    await asks(sync, "12 files .* went back")
+    await sync(undo=True)
+    damaged = next(path for path in (folder / ".git/objects").glob("??/*"))
+    damaged.chmod(0o644)
+    os.truncate(damaged, 0)
+    await asks(sync, r"1 file \(.git/objects/.*\) became empty")
