@@ -20,7 +20,7 @@ import pexpect
 import pyte
 
 from bench.dashboard import WATCH_S, cpu_s, drain, terminal, timed_start
-from bench.dashboard_budgets import BUSY_PERCENT, FIRST_DATA_MS, IDLE_PERCENT, VIEW_SWITCH_MS
+from bench.dashboard_budgets import BUSY_PERCENT, FIRST_DATA_MS, IDLE_PERCENT, MEMORY_MIB, VIEW_SWITCH_MS
 from bench.figure import Figure, resident_mib
 from bench.growth import fill_logs, wait_applied, wait_idle
 from dfs_core.catalog.apply import Applier
@@ -144,7 +144,7 @@ def in_one_session(home: str, control: str, keys: int, rounds: int) -> Iterator[
                 child.send(key)
                 drain(child, 3.0)
                 yield share(child, f"busy, in {name}", BUSY_PERCENT)
-        yield Figure("memory", resident_mib(child.pid), "MiB")
+        yield Figure("memory", resident_mib(child.pid), "MiB", MEMORY_MIB)
         child.send("1")  # the next run starts in the last view
         drain(child, 1.0)
     finally:

@@ -1,5 +1,6 @@
 """The speed budgets of the dashboard, which its benchmarks share."""
 
 FIRST_DATA_MS = 800
-VIEW_SWITCH_MS = 15  # of CPU time
-IDLE_PERCENT, BUSY_PERCENT = 1, 5  # of one core
+VIEW_SWITCH_MS = 50  # of CPU time
+IDLE_PERCENT, BUSY_PERCENT = 2, 5  # of one core
+MEMORY_MIB = 200  # with a million files

@@ -12,9 +12,8 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import ClassVar, TypeVar
 
-from rich.segment import Segments
 from textual import events
-from textual.app import App, ComposeResult
+from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
 from textual.containers import Container, Horizontal
 from textual.widget import Widget
@@ -77,6 +76,8 @@ from dfs_tui.space.actions import SpaceActions
 from dfs_tui.space.view import SpacePane
 from dfs_tui.sync.actions import SyncedFolders
 from dfs_tui.sync.view import SyncedPane
+from dfs_tui.textual_internals.base_app import BaseApp
+from dfs_tui.textual_internals.main_screen import MainScreen
 from dfs_tui.transfers.actions import TransferActions
 from dfs_tui.transfers.drop_handler import DropHandler
 from dfs_tui.transfers.view import TransfersPane
@@ -85,7 +86,6 @@ from dfs_tui.widgets.color_quantization import NearestColours
 from dfs_tui.widgets.dialog import Dialog
 from dfs_tui.widgets.fields import DropInput, FilterLine
 from dfs_tui.widgets.input_events import ActionRequested, CursorMoved, FilterTyped, HeadingClicked, RowChosen
-from dfs_tui.widgets.main_screen import MainScreen
 from dfs_tui.widgets.screen_diff import ScreenDiff
 from dfs_tui.widgets.table import NAVIGATION_KEYS, VirtualTable
 from dfs_tui.widgets.text_lines import Hints, Lines, Tabs
@@ -103,7 +103,7 @@ PANES = (
 WIDTH_MIN, HEIGHT_MIN = 60, 16
 
 
-class DfsApp(App[None]):
+class DfsApp(BaseApp):
     """The dashboard app. It shows one cluster at a time and owns the controllers, which carry out the user's actions.
 
     `bridge` holds the state of that cluster and the connection to it.
@@ -124,7 +124,7 @@ class DfsApp(App[None]):
         # Set this before the theme. Otherwise Textual converts colours to greys, which makes this theme black on black.
         super().__init__(ansi_color=True if "NO_COLOR" in os.environ else None)
         if self.console.color_system == "256":
-            self._filters.append(NearestColours())
+            self.add_line_filter(NearestColours())
         self.screen_diff = ScreenDiff()
         self.clear_images: Callable[[], None] = lambda: None  # clears images drawn with a terminal graphics protocol
         self.bridge = bridge
@@ -585,12 +585,3 @@ class DfsApp(App[None]):
                 self.bridge.receive(
                     SourceFailed("The dashboard has stopped receiving events; quit with q and start it again.")
                 )
-
-    def _fatal_error(self) -> None:
-        """Print the traceback without local variables, which Textual would show and which may hold secrets or data."""
-        from rich.traceback import Traceback
-
-        self.bell()
-        trace = Traceback(show_locals=False, width=None)
-        self._exit_renderables.append(Segments(self.console.render(trace, self.console.options)))
-        self._close_messages_no_wait()

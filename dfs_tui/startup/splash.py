@@ -97,14 +97,6 @@ class SplashScreen:
             taken_over = False  # application mode starts again after every suspension
             capabilities, background = detector, colour
 
-            def _get_terminal_size(self) -> tuple[int, int]:
-                """Query the terminal for its size. Textual would prefer COLUMNS and LINES, which may be out of date."""
-                try:
-                    width, height = os.get_terminal_size(self.fileno)
-                except OSError:
-                    width = height = 0
-                return (width, height) if width and height else super()._get_terminal_size()
-
             def start_application_mode(self) -> None:
                 if not self.taken_over:
                     termios.tcsetattr(self.fileno, termios.TCSANOW, before)

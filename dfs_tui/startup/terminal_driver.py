@@ -12,26 +12,22 @@ from __future__ import annotations
 
 import os
 import selectors
-import signal
-import time
 from codecs import getincrementaldecoder
 from collections.abc import Callable, Iterable
 from functools import partial
 from typing import IO, Any
 
-from textual._xterm_parser import XTermParser
 from textual.app import App
-from textual.drivers.linux_driver import LinuxDriver
 from textual.message import Message
 
 from dfs_tui.startup.shutdown import hang_up
 from dfs_tui.startup.terminal_background import Background
 from dfs_tui.startup.terminal_capabilities import Capabilities
+from dfs_tui.textual_internals.drivers import KeyParser, TerminalDriver
 from dfs_tui.widgets.screen_diff import ScreenDiff
 
 SEQUENCE_TIMEOUT_S = 0.1  # the longest pause within a key sequence
 READ_BYTES = 4096
-STOP_S = 0.05
 
 
 class TerminalOutput:
@@ -63,7 +59,7 @@ class TerminalOutput:
             hang_up()
 
 
-class BlockingDriver(LinuxDriver):
+class BlockingDriver(TerminalDriver):
     """A Textual driver whose input thread blocks instead of polling. `disable_input` wakes it, so it still stops
     quickly.
 
@@ -77,28 +73,8 @@ class BlockingDriver(LinuxDriver):
     def __init__(self, app: App[object], **options: Any) -> None:
         super().__init__(app, **options)
         self.screen_diff = getattr(app, "screen_diff", ScreenDiff())
-        assert self._file is not None
-        self._file = TerminalOutput(self._file)  # type: ignore[assignment]
+        self.output = TerminalOutput(self.output)  # type: ignore[assignment]
         self._ended, self._end = os.pipe()  # becomes readable when the input thread must exit
-
-    def _sigtstp_application(self, *_: object) -> None:
-        """Suspend the whole process group, as a terminal does on ctrl+z.
-
-        Textual sends SIGSTOP to this process only, so a parent such as `make run` would keep the terminal. SIGTSTP is
-        also safer: the kernel ignores it if there is no shell that could resume the job.
-        """
-        if self._auto_restart:
-            self.suspend_application_mode()
-            self._must_signal_resume = True
-        signal.signal(signal.SIGTSTP, signal.SIG_DFL)
-        signal.signal(signal.SIGCONT, signal.SIG_DFL)
-        try:
-            os.kill(0, signal.SIGTSTP)
-            time.sleep(STOP_S)  # another thread may take the signal
-        finally:
-            signal.signal(signal.SIGTSTP, self._sigtstp_application)
-            signal.signal(signal.SIGCONT, self._sigcont_application)
-        self._sigcont_application()
 
     def write(self, data: str) -> None:
         """Write `data` to the terminal, leaving out the cells that are already on the screen.
@@ -133,7 +109,7 @@ class BlockingDriver(LinuxDriver):
 
     def run_input_thread(self) -> None:
         """Read keys, pastes and clicks and send them to the app, until input is disabled or the terminal is gone."""
-        parser = XTermParser(self._debug)
+        parser = KeyParser()
         decode = getincrementaldecoder("utf-8")("replace").decode  # a terminal may send Latin-1
         detector = self.capabilities or Capabilities("blocks", {})
 
@@ -146,7 +122,7 @@ class BlockingDriver(LinuxDriver):
             selector.register(self._ended, selectors.EVENT_READ)
             while not self.exit_event.is_set():
                 ready = selector.select(
-                    None if parser._timeout_time is None and not detector.may_hold_key else SEQUENCE_TIMEOUT_S
+                    SEQUENCE_TIMEOUT_S if parser.is_within_sequence or detector.may_hold_key else None
                 )
                 if any(key.fd == self.fileno for key, _ in ready):
                     try:
@@ -171,7 +147,7 @@ class BlockingDriver(LinuxDriver):
         if batch := list(events):
             for event in batch:
                 event.time = batch[-1].time
-            self._loop.call_soon_threadsafe(self._process_batch, batch)
+            self.call_in_loop(self._process_batch, batch)
 
     def _process_batch(self, batch: list[Message]) -> None:
         for event in batch:

@@ -13,15 +13,15 @@ from functools import partial
 from typing import Any
 
 from textual.app import App
-from textual.drivers.web_driver import WebDriver
 
 from dfs_tui.startup.shutdown import hang_up
+from dfs_tui.textual_internals.drivers import PipeDriver
 from dfs_tui.widgets.screen_diff import ScreenDiff
 
 REPLACED_SIGNALS = (signal.SIGINT, signal.SIGTERM)  # signals whose handlers Textual replaces
 
 
-class BrowserDriver(WebDriver):
+class BrowserDriver(PipeDriver):
     """A Textual web driver that shuts the dashboard down when a pipe to the web server closes.
 
     Unlike Textual's own driver, it leaves the dashboard's signal handlers in place.
@@ -29,7 +29,7 @@ class BrowserDriver(WebDriver):
 
     def __init__(self, app: App[object], **options: Any) -> None:
         super().__init__(app, **options)
-        self._write = partial(self._send, self.fileno)
+        self.write_with(partial(self._send, self.fileno))
         self._gone = False
         self.screen_diff = getattr(app, "screen_diff", ScreenDiff())
 

@@ -17,16 +17,17 @@ from textual.content import Content
 from textual.css.styles import RulesMap
 from textual.geometry import Region, Size
 from textual.renderables.background_screen import BackgroundScreen
-from textual.screen import ModalScreen, Screen
+from textual.screen import Screen
 from textual.strip import Strip
 from textual.style import Style
 from textual.visual import RenderOptions, Visual
 from textual.widget import Widget
 from textual.widgets import Static
 
+from dfs_tui.textual_internals.accessors import painted_lines
+from dfs_tui.textual_internals.modal_screen import BaseModalScreen
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Glyphs, Span, cell, wrap_cell
-from dfs_tui.widgets.main_screen import VisibleCompositor
 from dfs_tui.widgets.text_lines import Lines
 
 
@@ -37,7 +38,7 @@ class DimmedScreen(Visual):
         self._below, self._color = below, color
 
     def render_strips(self, width: int, height: int | None, style: Style, options: RenderOptions) -> list[Strip]:
-        strips = self._below._compositor.render_strips()[:height]
+        strips = painted_lines(self._below)[:height]
         return [
             Strip(
                 [
@@ -99,7 +100,7 @@ class Prose(Lines):
         return super().render_lines(crop)
 
 
-class Dialog(ModalScreen[Result], Generic[Result]):
+class Dialog(BaseModalScreen[Result], Generic[Result]):
     """A modal dialog. Escape closes it without a result."""
 
     BINDINGS: ClassVar[list[BindingType]] = [
@@ -118,16 +119,10 @@ class Dialog(ModalScreen[Result], Generic[Result]):
     def __init__(self, glyphs: Glyphs) -> None:
         super().__init__()
         self.glyphs = glyphs
-        self._compositor = VisibleCompositor()
 
     def on_screen_resume(self, event: events.ScreenResume) -> None:
         """Skip refreshing the styles when the dialog first opens, because they have just been computed."""
         event.refresh_styles = bool(self.stack_updates)
-
-    def _screen_resized(self, size: Size) -> None:
-        """Redo the layout only if the size differs from that of the last layout."""
-        if self._compositor.size != size:
-            super()._screen_resized(size)
 
     def render(self) -> RenderResult:  # type: ignore[override] # Textual accepts a Visual, as for widgets
         """Draw the screen behind the dialog, darkened."""

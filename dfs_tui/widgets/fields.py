@@ -14,9 +14,10 @@ from textual.binding import Binding, BindingType
 from textual.message import Message
 from textual.widgets import Input
 
+from dfs_tui.textual_internals.accessors import bindings_of
+from dfs_tui.textual_internals.lazy_styles import LazyStyles
 from dfs_tui.widgets.input_events import FilterTyped
 from dfs_tui.widgets.path_completion import complete, split_path
-from dfs_tui.widgets.text_lines import LazyStyles
 
 
 class Field(LazyStyles, Input):  # type: ignore[misc]  # a class method of Textual
@@ -29,9 +30,9 @@ class Field(LazyStyles, Input):  # type: ignore[misc]  # a class method of Textu
     def validate(self, value: str) -> None:
         """Skip validation. Textual's version would recompute all of the field's styles, even without validators."""
 
-    async def _on_key(self, event: events.Key) -> None:
+    async def on_key(self, event: events.Key) -> None:
         """Run the action bound to the pressed key immediately. Textual calls this before its own key handler."""
-        for binding in self._bindings.key_to_bindings.get(event.key, ()):
+        for binding in bindings_of(self, event.key):
             if not binding.priority and await self.app.run_action(binding.action, self):
                 event.stop()
                 event.prevent_default()
@@ -52,7 +53,7 @@ class DropInput(Field):
         field: DropInput
         text: str
 
-    def _on_paste(self, event: events.Paste) -> None:
+    def on_paste(self, event: events.Paste) -> None:
         event.stop()
         event.prevent_default()
         if event.text:

@@ -26,7 +26,7 @@ from textual.scroll_view import ScrollView
 from textual.scrollbar import ScrollTo
 from textual.strip import Strip
 
-from dfs_tui.widgets.box_painter import BoxPainter
+from dfs_tui.textual_internals.lazy_styles import LazyStyles
 from dfs_tui.widgets.cells import (
     EMPTY_CELL,
     GAP,
@@ -43,7 +43,7 @@ from dfs_tui.widgets.cells import (
 from dfs_tui.widgets.filter import Ordering, RowFilter, nothing_found
 from dfs_tui.widgets.format import clip, printable
 from dfs_tui.widgets.input_events import CursorMoved, HeadingClicked, RowChosen
-from dfs_tui.widgets.text_lines import BoxTitles, LazyStyles, base_style, blanks, line, tone_style
+from dfs_tui.widgets.text_lines import BoxTitles, base_style, blanks, line, tone_style
 
 Cells = Callable[[str], Row]
 TableContents = tuple[Sequence[str], Cells, Sequence[Cell]]
@@ -61,26 +61,16 @@ class CachedScrollView(ScrollView, can_focus=True):
 
     def __init__(self, id: str) -> None:  # noqa: A002 - Textual's parameter name
         super().__init__(id=id)
-        self._styles_cache = BoxPainter()
         self.disable_messages(events.Show)  # nothing handles it, and each message slows a view switch
         self.regains_focus = False  # whether it gets the focus whenever its view is shown
         self.styled_focused = False
-        self._last_sizes: object = None  # the sizes of the last layout
 
-    def _size_updated(self, size: Size, virtual_size: Size, container_size: Size, layout: bool = True) -> bool:
-        """Ignore a layout pass that changes no size, because Textual would repaint the scrollbar each time."""
-        sizes = (size, container_size, self.virtual_size, self.show_vertical_scrollbar)
-        if sizes == self._last_sizes:
-            virtual_size = self.virtual_size
-        self._last_sizes = sizes
-        return super()._size_updated(size, virtual_size, container_size, layout)
-
-    def _on_focus(self, event: events.Focus) -> None:
+    def on_focus(self, event: events.Focus) -> None:
         """Only set `has_focus`. Textual's default handler would also discard all cached lines."""
         event.prevent_default()
         self.has_focus = True
 
-    def _on_blur(self, event: events.Blur) -> None:
+    def on_blur(self, event: events.Blur) -> None:
         event.prevent_default()
         self.has_focus = False
 

@@ -4,58 +4,21 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from functools import lru_cache
-from typing import Any, cast
+from typing import cast
 
 from rich.segment import Segment
 from rich.style import Style
 from textual import events
 from textual.content import Content
-from textual.css.styles import RenderStyles
-from textual.dom import DOMNode
 from textual.geometry import Region, Size
 from textual.strip import Strip
 from textual.widget import Widget
 
 from dfs_tui.keymap import Action, fit_hints, key_name
-from dfs_tui.widgets.box_painter import BoxPainter
+from dfs_tui.textual_internals.lazy_styles import LazyStyles
 from dfs_tui.widgets.cells import UNICODE, Cell, Glyphs, Span, SpanStyle, clip_cell, text_of
 from dfs_tui.widgets.input_events import ActionRequested
 from dfs_tui.widgets.tab_layout import Tab, lay_out
-
-
-class LazyStyles:
-    """A widget mixin that computes the style of a tone only when it is first drawn, and caches it.
-
-    It must precede the widget class in the list of base classes. Without it, Textual recomputes all component styles of
-    a widget whenever any of them may have changed, and their colours on every repaint.
-    """
-
-    _component_styles: dict[str, RenderStyles]
-
-    def __init__(self, *arguments: Any, **options: Any) -> None:
-        super().__init__(*arguments, **options)
-        self.tones: dict[str, Style] = {}  # cached styles by tone; "" is the widget's base style
-
-    def notify_style_update(self) -> None:
-        self.tones = {}
-        super().notify_style_update()  # type: ignore[misc] # defined by the widget class
-
-    def _get_component_classes(self) -> frozenset[str]:
-        """Return only the component classes used so far, so that Textual recomputes only their styles after a change.
-
-        Textual repaints the widget if any of those styles differs.
-        """
-        return frozenset(self._component_styles)
-
-    def get_component_styles(self, *names: str) -> RenderStyles:
-        widget = cast("Widget", self)
-        for name in names:
-            if name not in self._component_styles:
-                node = DOMNode(classes=name)
-                node._attach(widget)
-                widget.app.stylesheet.apply(node, animate=False)
-                self._component_styles[name] = node.styles
-        return Widget.get_component_styles(widget, *names)
 
 
 def base_style(widget: Widget) -> Style:
@@ -141,12 +104,10 @@ class BoxTitles:
         if (title, below) == self._drawn:
             return
         box, before, self._drawn = cast("Widget", self), self._drawn, (title, below)
-        # Textual's public attributes would repaint the whole box, and a count in a title may change with every frame.
-        for name, text, old in zip(("_border_title", "_border_subtitle"), self._drawn, before, strict=True):
-            if text != old:
-                setattr(box, name, Content(text).expand_tabs(4).split()[0] if text else None)
-                (width, height), offset = box.outer_size, box.content_offset
-                box.refresh(Region(0, 0 if name == "_border_title" else height - 1, width, 1).translate(-offset))
+        if title != before[0]:
+            box.border_title = Content(title) if title else None
+        if below != before[1]:
+            box.border_subtitle = Content(below) if below else None
 
 
 class Lines(LazyStyles, Widget, BoxTitles):  # type: ignore[misc]  # a class method of Textual
@@ -154,7 +115,6 @@ class Lines(LazyStyles, Widget, BoxTitles):  # type: ignore[misc]  # a class met
 
     def __init__(self, id: str, classes: str = "") -> None:  # noqa: A002 - Textual's parameter name
         super().__init__(id=id, classes=classes)
-        self._styles_cache = BoxPainter()
         self.disable_messages(events.Show, events.Hide)  # it has no focus to lose, and each message slows a view switch
         self.shown: tuple[Cell, ...] = ()  # the lines that were set last
 

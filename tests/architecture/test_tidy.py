@@ -142,7 +142,6 @@ MAY_USE_PRIVATE_NAMES = {
     "tests/cluster/test_disaster.py": "it disables a rule for promoting learners",
     "tests/cluster/test_lost_entries.py": "it disables rules that keep numbers unique",
     "tests/cluster/test_raft_ablation.py": "it disables rules of Raft",
-    "tests/tui/widgets/test_box_painter.py": "it compares with Textual's own painter, which has no public name",
     "tests/cluster/test_raft_scenarios.py": "it disables rules of Raft",
     "tests/cluster/test_rejected_nodes.py": "it disables the screening of clones",
     "tests/simulation/procedures.py": "it interrupts recovery commands between their steps",

@@ -1,40 +1,15 @@
-"""The main screen and its compositor, both tuned to repaint as little as possible."""
+"""The main screen, which can be laid out at once, and shows nothing before its widgets are filled."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from typing import cast
 
 from textual import events
-from textual._compositor import Compositor
-from textual.geometry import Region, Size
+from textual.geometry import Size
 from textual.reactive import Reactive
 from textual.screen import Screen
-from textual.strip import Strip
 from textual.widget import Widget
-
-
-class VisibleCompositor(Compositor):
-    """A compositor that skips widgets that are completely covered, and renders only the visible lines of the others.
-
-    Textual's compositor renders every line of every widget, even if other widgets hide it.
-    """
-
-    def _get_renders(self, crop: Region | None = None) -> Iterable[tuple[Region, Region, list[Strip]]]:
-        whole = self.size.region
-        band = whole if crop is None else Region(0, crop.y, whole.width, crop.height).intersection(whole)
-        covered = [0] * whole.height  # a bit mask of the covered cells per line; widgets come front to back
-        for widget, (region, clip) in self.visible_widgets.items():
-            seen = clip.intersection(band)
-            shown = region.intersection(seen)
-            if not shown:
-                continue
-            cells = ((1 << shown.width) - 1) << shown.x
-            if all(covered[y] & cells == cells for y in shown.line_range):
-                continue
-            for y in shown.line_range:
-                covered[y] |= cells
-            yield region, seen, widget.render_lines(shown.translate(-region.offset))
 
 
 class MainScreen(Screen[None]):
@@ -50,7 +25,6 @@ class MainScreen(Screen[None]):
         """Create the screen. `main_list` returns the main table of the current view, and `draw` fills the widgets."""
         super().__init__(id="_default")
         self._main_list, self._draw = main_list, draw
-        self._compositor = VisibleCompositor()
         self._filled_size: Size | None = None  # the size for which the widgets were filled; None before the first frame
 
     def on_screen_resume(self, event: events.ScreenResume) -> None:
@@ -97,11 +71,6 @@ class MainScreen(Screen[None]):
             self.refresh(size.region)
 
     def _compositor_refresh(self) -> None:
-        """Repaint the screen, treating every visible widget as changed.
-
-        This picks up changes that widgets have not reported yet, which would otherwise cause a second repaint. Until
-        the widgets are filled for the first time, the splash screen stays instead.
-        """
+        """Repaint the screen. Until the widgets are filled for the first time, the splash screen stays instead."""
         if self._filled_size is not None:
-            self._compositor.update_widgets(set(self._compositor.visible_widgets))
             super()._compositor_refresh()
