@@ -105,7 +105,7 @@ def killed(home: str) -> Figure:
     drain(child, 2.0)
     child.send("j")
     drain(child, 0.5)
-    child.send("K")
+    child.send("\x0b")  # ctrl+k
     child.expect(b"SIGKILL")
     drain(child, 0.5)
     child.delaybeforesend = None  # by default pexpect waits 50 ms before it sends a key

@@ -27,7 +27,7 @@ from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster.events import KeysListed, KeyStored
 from dfs_tui.cluster.source import SystemClock
 from dfs_tui.files.state import COLUMNS, Order
-from dfs_tui.keymap import SIDE_VIEWS, VIEW_NAMES, VIEWS
+from dfs_tui.keymap import VIEWS
 from dfs_tui.widgets.cells import UNICODE
 from dfs_tui.widgets.fields import FilterLine
 from tests.tui.generated.cluster import GeneratedCluster
@@ -36,8 +36,8 @@ from tests.tui.values import entry_of
 
 KEYS = 100_000
 EVENTS_PER_S = 5000
-CHARACTERS = {"at": "@", "colon": ":", "slash": "/"}
-TITLES = {name: (key, title) for name, key, title in (*VIEWS, *SIDE_VIEWS)}
+CHARACTERS = {"colon": ":", "slash": "/"}
+TITLES = {name: (key, title) for name, key, title in VIEWS}
 Time = tuple[float, float]  # wall time and CPU time in milliseconds
 
 
@@ -96,7 +96,7 @@ class Bench:
     async def views(self) -> AsyncIterator[Figure]:
         """Time the switch to each view. The first switch to a view is reported separately from the later ones."""
         first: list[Time] = []
-        for view in VIEW_NAMES:
+        for view in TITLES:
             other = "logs" if view == "keys" else "keys"
             times: list[Time] = []
             for number in range(self.rounds + 1):

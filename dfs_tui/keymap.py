@@ -1,9 +1,8 @@
 """One table of all the dashboard's actions and their key bindings, from which the footer and the help are built.
 
-Keys that change the cluster are upper-case or use ctrl. The exceptions are `z`, `a` in the Home and Nodes views, and
-`c`, `p`, F2, F7 and Delete in the Files view. Escape goes back one step and never quits. An action that is currently
-unavailable stays in the help, and pressing its key shows why. A view may give a key its own meaning (`s` follows the
-log in Logs and stores files elsewhere), but within a view every key does one thing.
+A key has one meaning in all views: the labels of the actions that share it begin with the same verb. A key that moves
+the cursor in vim, yazi or lazygit destroys nothing. Rare actions have no key; they are in the menu and the palette.
+Escape goes back one step and never quits. Settings name views and actions, so a released name is never removed.
 """
 
 from __future__ import annotations
@@ -18,32 +17,37 @@ from unicodedata import name as name_of
 VIEWS = (
     ("cluster", "1", "Home"),
     ("nodes", "2", "Nodes"),
-    ("peers", "3", "Peers"),
+    ("folders", "3", "Sync"),
     ("keys", "4", "Files"),
     ("transfers", "5", "Transfers"),
-    ("logs", "6", "Logs"),
-    ("repair", "7", "Repair"),
-    ("folders", "8", "Sync"),
-    ("gateways", "9", "Sharing"),
+    ("logs", "6", "Log"),
+    ("gateways", "7", "Sharing"),
 )
+# The boxes and filters that can be opened by name like a view, each with the view that has it and its title there.
+PARTS = {
+    "peers": ("nodes", "Peers"),
+    "repair": ("nodes", "Repair"),
+    "space": ("nodes", "Space"),
+    "timeline": ("logs", "incidents"),
+    "activity": ("logs", "actions"),
+}
+CLUSTERS = "clusters"  # the dialog that lists the clusters, which can also be opened like a view
 BOARD = "recovery board"
 PAST = "past"  # mode of the Files view: it shows an earlier point in time, or deleted files
 TWO_PANES = "beside"  # mode of the Files view: the local file pane is open next to the cluster's files
 MACHINE = "machine"  # the local file pane has the focus, so only its own bindings work
 NEWEST = "newest"  # the list of the newest files on the Home view, which has its own marks
+LIST_ACTIONS = "Lists"  # help group of the actions that work alike in all lists
 USER_COMMANDS = "Your commands"  # help group of the commands from the user's settings
 RECONNECTING, UNCONNECTED = "reconnecting", "not connected"  # modes that any view can be in; see `overlay`
 _LOST = (RECONNECTING, UNCONNECTED)
-BASE_VIEW = {BOARD: "cluster", PAST: "keys", TWO_PANES: "keys"}  # the view to whose bindings each mode adds its own
-SIDE_VIEWS = (  # tabs that appear only while open
-    ("timeline", "t", "Timeline"),
-    ("activity", "at", "Activity"),
-    ("clusters", "w", "Clusters"),
-    ("space", "u", "Space"),
-)
-VIEW_NAMES = tuple(name for name, _, _ in (*VIEWS, *SIDE_VIEWS))
-VIEW_TITLES = {name: title for name, _, title in (*VIEWS, *SIDE_VIEWS)}
+# The view to whose bindings each mode adds its own.
+BASE_VIEW = {BOARD: "cluster", PAST: "keys", TWO_PANES: "keys", "timeline": "logs", "activity": "logs"}
+VIEW_TITLES = {name: title for name, _, title in VIEWS}
 VIEW_ALIASES = {title.lower(): name for name, title in VIEW_TITLES.items() if title.lower() != name}
+VIEW_TITLES |= {name: f"{VIEW_TITLES[view]} ({title})" for name, (view, title) in PARTS.items()}
+VIEW_TITLES[CLUSTERS] = "Clusters"
+VIEW_NAMES = tuple(VIEW_TITLES)
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,7 +56,8 @@ class Action:
 
     `bound` lists its keys, separated by spaces. `views` lists the views and modes in which it works; empty means all.
     `hint` is its position in the footer, lowest first, or 0 to leave it out. `group` is its heading in the help.
-    `reads` is true if it changes nothing, so that --read-only allows it.
+    `reads` is true if it changes nothing, so that --read-only allows it. `in_menu` is the shortcut that an action
+    without a key has in the menu.
     """
 
     id: str
@@ -63,6 +68,7 @@ class Action:
     hint: int = 0
     group: str = ""
     reads: bool = False
+    in_menu: str = ""
 
     @property
     def keys(self) -> tuple[str, ...]:
@@ -82,12 +88,13 @@ def describe_scope(action: Action, joint: str = ", ") -> str:
     `joint` separates the last two views.
     """
     if BOARD in action.views:
-        return "in Home while a node is offline"
+        return "in Nodes (Repair), and in Home while a node is offline"
     if PAST in action.views:
-        return "in Files with past (a) or deleted (d) files"
+        return "in Files with past or deleted (d) files"
     if set(_LOST) & set(action.views):
         return "while no node answers"
-    views = [VIEW_TITLES[view] for view in action.views if view not in (TWO_PANES, MACHINE)]
+    names = dict.fromkeys(view for view in action.views if view in VIEW_TITLES)
+    views = [VIEW_TITLES[view] for view in names if view not in PARTS or PARTS[view][0] not in names]
     if action.views and not views:
         return "in Files with the local pane (m)"
     if len(views) > 1:
@@ -95,178 +102,88 @@ def describe_scope(action: Action, joint: str = ", ") -> str:
     return f"in {views[0]}" if views else "everywhere"
 
 
-_REMOTE_NODE_ACTIONS = (
-    "drain",
-    "remove_node",
-    "actions",
-    "disconnect",
-    "ban",
-)  # node actions that also work on remote nodes
+_REMOTE_NODE_ACTIONS = ("drain", "actions")  # node actions with a hint that also work on remote nodes
 _NODES = ("cluster", "nodes")
 _KEYS, _PEERS, _TRANSFERS, _LOGS, _REPAIR = ("keys",), ("peers",), ("transfers",), ("logs",), ("repair",)
-_BOARD = (BOARD,)
-_FOLDERS = ("folders",)
+_FOLDERS, _SPACE, _GATEWAYS, _MACHINE = ("folders",), ("space",), ("gateways",), (MACHINE,)
+_REPAIRING = (BOARD, "repair")
 _BOTH_PANES = (TWO_PANES, MACHINE)
-_SORTED = ("keys", "nodes", "peers", "transfers", "repair", "activity", "gateways", "clusters", "folders", MACHINE)
+_SORTED = ("keys", "nodes", "peers", "transfers", "repair", "gateways", "folders", MACHINE)
 _MOVING = ("cluster", "transfers")
 _MARKED = ("keys", "nodes", "peers", "transfers", "repair", "cluster", MACHINE)  # views with rows that can be marked
+_PLAIN_MENU = ("peers", "space", "transfers", "logs", "folders", "gateways", MACHINE)  # others build their own menu
 
 ACTIONS: tuple[Action, ...] = (
     *_group(
         "Files",
         Action("store", "s", "Store", "store files or a folder; or drop them on the window", hint=10),
         ReadAction("retrieve", "r", "Retrieve", "download the marked files, or the selected one", hint=12),
+        ReadAction("open_key", "l", "Open", "open the folder, or the file in its default app", _KEYS, 36),
+        ReadAction("leave", "h backspace", "Leave", "go to the parent folder", _KEYS),
         ReadAction("look", "i", "Preview", "show the file: text, an image, an archive's contents", _KEYS, 11),
-        ReadAction("open_key", "l", "Open", "open the file in its default app; offer to upload edits", _KEYS, 36),
         Action("new_name", "f2", "Rename", "give the selected file or folder a new name", _KEYS, 19),
         Action("new_folder", "f7", "New folder", "create a folder in the open folder", _KEYS, 22),
         Action("cut", "X ctrl+x", "Cut", "choose files to move; p then pastes them", _KEYS, 20),
         Action("paste", "p ctrl+v", "Paste", "move the cut files into the open folder", _KEYS, 21),
-        ReadAction("file_actions", "x", "Actions", "list all actions for the selected files", _KEYS, 23),
-        Action("rename", "M", "Move", "rename or move the marked files, or the selected one", _KEYS, 37),
-        Action("duplicate", "C", "Duplicate", "copy the marked files, or the selected one, to a new name", _KEYS, 38),
-        ReadAction("history", "h", "History", "list versions to compare, restore or retrieve", _KEYS, 16),
+        Action("remove", "delete", "Delete", "remove the marked files, or the selected one", _KEYS, 40),
+        ReadAction("file_actions", "a", "Actions", "list all actions for the selected files", _KEYS, 23),
+        Action("rename", "", "Move", "rename or move the marked files, or the selected one", _KEYS, in_menu="M"),
+        Action("duplicate", "", "Duplicate", "copy the selected files to a new name", _KEYS, in_menu="C"),
+        ReadAction("history", "H", "History", "list versions to compare, restore or retrieve", _KEYS, 16),
         ReadAction("trash", "d", "Deleted", "show or hide the files deleted in the last 30 days", _KEYS, 34),
-        Action(
-            "restore",
-            "R",
-            "Restore",
-            "restore the marked files and folders, or the selected one",
-            (PAST,),
-            5,
-        ),
+        ReadAction("moment", "", "As of", "show the files as they were earlier; esc returns", _KEYS, in_menu="t"),
+        Action("restore", "U", "Restore", "restore the marked files and folders, or the selected one", (PAST,), 5),
         Action("share", "L", "Share", "make a link to this file, as text and QR code", _KEYS, 17),
-        Action("remove", "delete ctrl+d", "Delete", "remove the marked files, or the selected one", _KEYS, 40),
-        Action("copies", "N", "Copies", "set the number of copies of a folder or file", _KEYS, 39),
-        Action("verify", "V", "Verify", "check every copy and replace damaged ones", _KEYS, 9),
-        Action("again", "r", "Again", "repeat this action, with the same confirmations", ("activity",), 12),
+        Action("copies", "", "Copies", "set the number of copies of a folder or file", _KEYS, in_menu="N"),
+        Action("verify", "", "Verify", "check every copy and replace damaged ones", _KEYS, in_menu="V"),
+        ReadAction("folders", "e", "All folders", "switch between one folder and the files of all folders", _KEYS, 32),
+        ReadAction("reveal", "J", "Go to folder", "jump from a search result to its folder", _KEYS),
         Action("undo", "z", "Undo", "undo the last deletion, move, copy or dropped file", hint=60),
         Action("redo", "Z", "Redo", "redo what was undone"),
     ),
     *_group(
         "This machine",
-        ReadAction(
-            "machine",
-            "m",
-            "Local files",
-            "show or hide local files next to those in the cluster",
-            (*_KEYS, MACHINE),
-            18,
-        ),
-        ReadAction(  # with --read-only, it only downloads
-            "across",
-            "c f5",
-            "Copy",
-            "copy the marked or selected files to the other pane",
-            _BOTH_PANES,
-            5,
-        ),
-        ReadAction(
-            "compare",
-            "equals_sign",
-            "Compare",
-            "show which files are equal, newer or only on one side",
-            _BOTH_PANES,
-            6,
-        ),
-        Action(
-            "synchronise",
-            "ctrl+s",
-            "Sync",
-            "sync the two folders, after a preview of the changes",
-            _BOTH_PANES,
-            7,
-        ),
-        Action("store_these", "s", "Store", "upload local files, choosing their names and exclusions", (MACHINE,), 10),
-        ReadAction("look_here", "i", "Preview", "preview the file", (MACHINE,), 11),
-        ReadAction("open_here", "l", "Open", "open the directory, or the file in its default app", (MACHINE,), 36),
-        ReadAction("leave_here", "backspace h", "Leave", "go to the parent directory", (MACHINE,)),
+        ReadAction("machine", "m", "Local files", "show or hide the pane of local files", (*_KEYS, MACHINE), 18),
+        # With --read-only, it only downloads.
+        ReadAction("across", "c f5", "Copy", "copy the marked or selected files to the other pane", _BOTH_PANES, 5),
+        ReadAction("compare", "equals_sign", "Compare", "show which files are equal, newer or missing", _BOTH_PANES, 6),
+        Action("synchronise", "ctrl+s", "Sync", "sync the two folders, after a preview of the changes", _BOTH_PANES, 7),
+        Action("store_these", "s", "Store", "upload local files, choosing their names and exclusions", _MACHINE, 10),
+        ReadAction("look_here", "i", "Preview", "preview the file", _MACHINE, 11),
+        ReadAction("open_here", "l", "Open", "open the directory, or the file in its default app", _MACHINE, 36),
+        ReadAction("leave_here", "h backspace", "Leave", "go to the parent directory", _MACHINE),
     ),
     *_group(
         "Nodes",
-        Action(
-            "disconnect",
-            "D",
-            "Disconnect",
-            "drop the marked or selected connections; the nodes reconnect",
-            _PEERS,
-            20,
-        ),
-        Action("ban", "B", "Ban", "block this connection for a while, or lift the ban", _PEERS, 21),
-        Action(
-            "start", "S", "Start", "start the marked local nodes, the selected one, or the only stopped one", hint=85
-        ),
-        Action("stop", "H", "Stop", "stop the marked local nodes cleanly, or the selected one", ("nodes",), 24),
-        Action("kill", "K", "Kill", "kill the node's process, as in a crash", _NODES, 26),
+        Action("start", "S", "Start", "start the selected local nodes, or the only stopped one", hint=85),
+        Action("stop", "", "Stop", "stop the marked local nodes cleanly, or the selected one", ("nodes",), in_menu="s"),
+        Action("kill", "ctrl+k", "Kill", "kill the node's process, as in a crash", _NODES, 26),
         Action("drain", "D", "Drain", "move all data off the node, or stop draining it", _NODES, 27),
-        Action("add", "a", "Add node", "create and start one more local node", _NODES, 20),
-        Action("restart", "ctrl+t", "Restart", "restart the marked local nodes one by one", _NODES),
-        Action("remove_node", "ctrl+d", "Remove", "remove the node from the cluster permanently", _NODES, 44),
-        ReadAction("node_log", "l", "Log", "show the end of the node's own log", _NODES, 28),
-        Action("actions", "x", "Actions", "list all actions for the selected row", _NODES, 34),
+        Action("add", "A", "Add node", "create and start one more local node", _NODES, 20),
+        Action("restart", "", "Restart", "restart the marked local nodes one by one", _NODES, in_menu="r"),
+        Action("remove_node", "", "Remove", "remove the node from the cluster permanently", _NODES, in_menu="del"),
+        ReadAction("node_log", "l", "Open log", "show the end of the node's own log", _NODES, 28),
+        Action("actions", "a", "Actions", "list all actions for the selected nodes", _NODES, 34),
+        Action("disconnect", "", "Disconnect", "drop the connection; the nodes reconnect", _PEERS, in_menu="D"),
+        Action("ban", "", "Ban", "block this connection for a while, or lift the ban", _PEERS, in_menu="B"),
     ),
     *_group(
-        "Repair",
-        Action("repair_now", "R", "Repair", "repair now, skipping retry delays", ("keys", "repair"), 41),
-        Action(
-            "limit_less",
-            "left_square_bracket",
-            "Slower",
-            "halve the repair limit; :repair 80M sets it directly",
-            _BOARD,
-            17,
-        ),
-        Action(
-            "limit_more",
-            "right_square_bracket",
-            "Faster",
-            "double the repair limit; :repair 80M sets it directly",
-            _BOARD,
-            18,
-        ),
+        "Repair and space",
+        Action("repair_now", "", "Repair", "repair now, skipping retry delays", ("keys", "repair"), in_menu="R"),
+        Action("limit_less", "", "Slower", "halve the repair limit; :repair 80M sets it", _REPAIRING, in_menu="-"),
+        Action("limit_more", "", "Faster", "double the repair limit; :repair 80M sets it", _REPAIRING, in_menu="+"),
         Action("pause_worker", "P", "Pause", "pause or resume the marked workers, or the selected one", _REPAIR, 20),
-        Action("pace_worker", "W", "Throttle", "set how long a worker pauses between steps", _REPAIR, 43),
-        Action("worker_actions", "x", "Actions", "list all worker actions, for one node or all", _REPAIR, 34),
-    ),
-    *_group(
-        "Lists",
-        ReadAction("filter", "slash", "Filter", "show only what matches, as you type", hint=14),
-        ReadAction("mark", "space insert", "Mark", "mark or unmark this row", _MARKED, 24),
-        ReadAction("range", "v", "Range", "start marking a range of rows, or end it here", _MARKED, 44),
-        ReadAction("mark_to", "ctrl+@", "Mark to", "mark from the last marked row to here", _MARKED),
-        ReadAction("mark_all", "ctrl+a", "Mark all", "mark all rows", _MARKED),
-        ReadAction("invert", "asterisk", "Invert", "invert the marks", _MARKED),
-        ReadAction("folders", "e", "Flat list", "switch between folders and a flat list of all files", _KEYS, 32),
-        ReadAction("leave", "backspace", "Leave", "go to the parent folder (or ←); enter or → opens one", _KEYS),
-        ReadAction("reveal", "J", "Go to folder", "jump from a search result to its folder (or ←)", _KEYS),
-        ReadAction("moment", "a", "As of", "show the files as they were earlier; esc returns to now", _KEYS, 33),
-        ReadAction("sort", "o", "Sort", "choose the column to sort by; or click a heading", _SORTED, 30),
-        ReadAction("reverse", "O", "Reverse", "reverse the order", _SORTED),
-        ReadAction("record", "x", "Record", "show the whole line (or press enter)", _LOGS),
-        ReadAction("node_lines", "n", "Node", "show only the selected node's lines, then the next node's", _LOGS, 31),
-        ReadAction("follow", "s", "Follow", "start or stop following the end of the log", _LOGS, 28),
-        ReadAction("wrap", "w", "Wrap", "wrap long lines", _LOGS, 32),
-        ReadAction("times", "t", "Time", "switch timestamps: time, date and time, age, none", _LOGS, 36),
-        ReadAction("window", "0", "Window", "show only the lines of the last minutes or hours", _LOGS, 33),
-        ReadAction("place_mark", "m", "Mark", "add a separator line to the log", _LOGS, 34),
-        ReadAction("save_log", "ctrl+s", "Save", "save the visible log lines to a file", _LOGS, 35),
-        ReadAction("level", "L", "Level", "show all lines, warnings and up, or only errors", _LOGS, 30),
-        ReadAction("copy", "y", "Yank", "copy this row's name, hash or command to the clipboard", hint=50),
-        ReadAction("freeze", "f", "Freeze", "freeze the screen, or resume", hint=66),
+        Action("pace_worker", "", "Throttle", "set how long a worker pauses between steps", _REPAIR, in_menu="W"),
+        Action("worker_actions", "a", "Actions", "list all worker actions, for one node or all", _REPAIR, 34),
+        Action("free_space", "", "Free up", "free up space now, after showing what you lose", _SPACE, in_menu="F"),
+        Action("free_selected", "", "Free this", "free the space of the selected row", _SPACE, in_menu="del"),
     ),
     *_group(
         "Transfers",
-        ReadAction("hold", "p", "Pause", "pause or resume the marked transfers, or the selected one", _MOVING, 35),
+        ReadAction("hold", "P", "Pause", "pause or resume the marked transfers, or the selected one", _MOVING, 35),
         ReadAction("cancel", "x", "Cancel", "cancel the marked transfers, or the selected one", _TRANSFERS, 36),
         ReadAction("open", "enter", "Open", "open the retrieved file in its default app", _TRANSFERS, 34),
-        ReadAction(
-            "transfer_detail",
-            "l",
-            "Details",
-            "show the details of the selected transfer",
-            _TRANSFERS,
-            38,
-        ),
+        ReadAction("transfer_detail", "l", "Open details", "show the details of the selected transfer", _TRANSFERS, 38),
         ReadAction("retry", "R", "Retry", "retry transfers that failed or were cancelled", _TRANSFERS, 37),
         ReadAction(
             "sooner", "less_than_sign", "Sooner", "raise the priority of this transfer's queued files", _TRANSFERS, 38
@@ -274,64 +191,84 @@ ACTIONS: tuple[Action, ...] = (
         ReadAction(
             "later", "greater_than_sign", "Later", "lower the priority of this transfer's queued files", _TRANSFERS, 38
         ),
-        ReadAction("tab_before", "left_square_bracket", "Tab", "go to the previous tab", _TRANSFERS),
-        ReadAction("tab_after", "right_square_bracket", "Tab", "go to the next tab", _TRANSFERS, 40),
-        ReadAction("clear", "c", "Clear", "clear the list of finished transfers", _TRANSFERS, 39),
+        ReadAction("tab_before", "left_square_bracket", "Previous tab", "go to the previous tab", _TRANSFERS),
+        ReadAction("tab_after", "right_square_bracket", "Next tab", "go to the next tab", _TRANSFERS, 40),
+        ReadAction("clear", "", "Clear", "clear the list of finished transfers", _TRANSFERS, in_menu="c"),
     ),
     *_group(
         "Synced folders",
-        Action("add_folder", "A", "Add", "start syncing another local folder", _FOLDERS, 10),
+        Action("add_folder", "A", "Add folder", "start syncing another local folder", _FOLDERS, 10),
         Action("pause_folder", "P", "Pause", "pause or resume the selected folder", _FOLDERS, 11),
-        Action("run_folder", "R", "Compare", "compare and sync the whole selected folder now", _FOLDERS, 12),
-        Action("remove_folder", "ctrl+d", "Remove", "stop syncing the selected folder", _FOLDERS, 13),
-    ),
-    *_group(
-        "Space",
-        Action("free_space", "F", "Free up", "free up space now, after showing what you would lose", ("space",), 10),
-        Action("free_selected", "ctrl+d", "Free this", "free the space of the selected row", ("space",), 11),
+        Action("run_folder", "ctrl+s", "Sync now", "compare and sync the whole selected folder now", _FOLDERS, 12),
+        Action("remove_folder", "", "Remove", "stop syncing the selected folder", _FOLDERS, in_menu="del"),
     ),
     *_group(
         "Sharing",
-        Action("add_access", "A", "New access key", "create an access key for an S3 client", ("gateways",), 10),
-        Action(
-            "revoke", "delete ctrl+d", "Revoke", "revoke the key, or stop this dashboard's gateway", ("gateways",), 11
-        ),
+        Action("add_access", "A", "Add access key", "create a new access key for an S3 client", _GATEWAYS, 10),
+        Action("revoke", "delete", "Delete", "revoke the key, or stop this dashboard's gateway", _GATEWAYS, 11),
+    ),
+    *_group(
+        "Log",
+        ReadAction("record", "l", "Open", "show the whole line (or press enter)", _LOGS),
+        ReadAction("kind_before", "left_square_bracket", "Previous tab", "show another kind of lines", _LOGS),
+        ReadAction("kind_after", "right_square_bracket", "Next tab", "show all lines, incidents or actions", _LOGS, 28),
+        ReadAction("level", "exclamation_mark", "Level", "show all lines, warnings and up, or only errors", _LOGS, 30),
+        ReadAction("node_lines", "n", "Node", "show one node's lines, then the next node's", _LOGS, 31),
+        ReadAction("window", "", "Window", "show only the last minutes or hours", _LOGS, in_menu="0"),
+        ReadAction("follow", "", "Follow", "start or stop following the end of the log", _LOGS, in_menu="f"),
+        ReadAction("wrap", "", "Wrap", "wrap long lines", _LOGS, in_menu="w"),
+        ReadAction("times", "", "Time", "switch between time, date and time, age, none", _LOGS, in_menu="t"),
+        ReadAction("place_mark", "", "Separator", "add a line that marks this moment", _LOGS, in_menu="m"),
+        ReadAction("save_log", "", "Save", "save the visible log lines to a file", _LOGS, in_menu="s"),
+        Action("again", "", "Again", "repeat this action, with the same confirmations", _LOGS, in_menu="r"),
+    ),
+    *_group(
+        LIST_ACTIONS,
+        ReadAction("menu", "a", "Actions", "list all actions of this view", _PLAIN_MENU, 34),
+        ReadAction("filter", "slash", "Filter", "show only what matches, as you type", hint=14),
+        ReadAction("mark", "space insert", "Mark", "mark or unmark this row", _MARKED, 24),
+        ReadAction("range", "v", "Range", "start marking a range of rows, or end it here", _MARKED, 44),
+        ReadAction("mark_to", "ctrl+@", "Mark to", "mark from the last marked row to here", _MARKED),
+        ReadAction("mark_all", "ctrl+a", "Mark all", "mark all rows", _MARKED),
+        ReadAction("invert", "asterisk", "Invert", "invert the marks", _MARKED),
+        ReadAction("sort", "o", "Sort", "choose the column to sort by; or click a heading", _SORTED, 30),
+        ReadAction("reverse", "O", "Reverse", "reverse the order", _SORTED),
+        ReadAction("copy", "y", "Yank", "copy this row's name, hash or command to the clipboard", hint=50),
     ),
     *_group(
         "Views",
         ReadAction("view_cluster", "1", "Home", "show the nodes, files and transfers at a glance"),
-        ReadAction("view_nodes", "2", "Nodes", "list the nodes with their space and load"),
-        ReadAction("view_peers", "3", "Peers", "list the connections between the nodes"),
+        ReadAction("view_nodes", "2", "Nodes", "show the nodes with their connections, repair and space"),
+        ReadAction("view_folders", "3 8", "Sync", "list the synced folders of this machine"),
         ReadAction("view_keys", "4", "Files", "browse the stored files"),
         ReadAction("view_transfers", "5", "Transfers", "list the uploads and downloads"),
-        ReadAction("view_logs", "6", "Logs", "show the log of all nodes"),
-        ReadAction("view_repair", "7", "Repair", "show missing copies and the background workers"),
-        ReadAction("view_folders", "8", "Sync", "list the synced folders of this machine"),
-        ReadAction("view_gateways", "9 b", "Sharing", "list the S3 gateways and their access keys"),
-        ReadAction("view_timeline", "t", "Timeline", "show what has happened since a node went offline", hint=62),
-        ReadAction("view_activity", "at", "Activity", "list your actions in this dashboard, as commands", hint=64),
-        ReadAction(
-            "view_clusters", "w", "Clusters", "list all clusters with health and space; enter opens one", hint=65
-        ),
-        ReadAction("view_space", "u", "Space", "show disk usage: files, old versions, deleted files, copies", hint=63),
-        ReadAction("go_back", "left_square_bracket", "Back", "go back to the previous view"),
-        ReadAction("go_forward", "right_square_bracket", "Forward", "go forward to the next view"),
-        ReadAction("last", "minus", "Last", "switch between the last two views"),
-        ReadAction("larger", "plus", "More", "enlarge the detail box"),
-        ReadAction("smaller", "underscore", "Less", "shrink or hide the detail box"),
+        ReadAction("view_logs", "6", "Log", "show the events of all nodes, incidents and your actions"),
+        ReadAction("view_gateways", "7 9", "Sharing", "list the S3 gateways and their access keys"),
+        ReadAction("view_peers", "", "Peers", "list the connections between the nodes"),
+        ReadAction("view_repair", "", "Repair", "show missing copies and the background workers"),
+        ReadAction("view_space", "u", "Space", "show disk usage: files, old versions, deleted files, copies"),
+        ReadAction("view_timeline", "t", "Incidents", "show what has happened since a node went offline"),
+        ReadAction("view_activity", "at", "Your actions", "list your actions in this dashboard, as commands"),
+        ReadAction("view_clusters", "w", "Clusters", "list all clusters with health and space; enter opens one"),
+        ReadAction("go_back", "ctrl+o", "Previous view", "go back to the previous view"),
+        ReadAction("go_forward", "", "Next view", "go forward to the next view"),
+        ReadAction("last", "minus", "Last view", "switch between the last two views"),
+        ReadAction("larger", "plus", "More details", "enlarge the detail box"),
+        ReadAction("smaller", "underscore", "Fewer details", "shrink or hide the detail box"),
+        ReadAction("freeze", "f", "Freeze", "freeze the screen, or resume"),
         ReadAction("refresh", "ctrl+r", "Refresh", "redraw the screen, reload all data, reconnect to nodes"),
         ReadAction("theme", "T", "Theme", "switch to the next colour theme"),
     ),
     *_group(
         "General",
         ReadAction("command", "colon", "Command", "open the command line, with completion and history", hint=61),
-        ReadAction("palette", "ctrl+p", "Palette", "search for an action, such as upload or rename"),
-        ReadAction("try_now", "r", "Try now", "reconnect now, even if retries were stopped", _LOST, 1),
-        ReadAction("edit_place", "e", "Edit address", "connect to the cluster at another address", _LOST, 2),
-        ReadAction("stop_trying", "escape", "Stop trying", "stop reconnecting until you press r", (RECONNECTING,), 3),
+        ReadAction("palette", "ctrl+p", "Palette", "search for an action, such as upload or rename", hint=62),
+        ReadAction("try_now", "R", "Retry now", "reconnect now, even if retries were stopped", _LOST, 1),
+        ReadAction("edit_place", "ctrl+l", "Edit address", "connect to the cluster at another address", _LOST, 2),
+        ReadAction("stop_trying", "x", "Cancel retries", "stop reconnecting until you press R", (RECONNECTING,), 3),
         Action("recovery", "E", "Recovery sheet", "show the recovery sheet; confirm that it is kept safe"),
         ReadAction("suspend", "ctrl+z", "Suspend", "suspend to the shell; fg resumes"),
-        ReadAction("help", "question_mark f1", "Help", "list all key bindings", hint=90),
+        ReadAction("help", "question_mark f1", "Help", "list the key bindings", hint=90),
         ReadAction("back", "escape", "Back", "go back: close a field, clear marks or filter, leave a view"),
         ReadAction("quit", "q ctrl+q ctrl+c", "Quit", "quit; asks first if nodes or transfers are running", hint=80),
     ),
@@ -339,57 +276,32 @@ ACTIONS: tuple[Action, ...] = (
 
 # Keys that the tables handle themselves; listed for the help and the docs.
 MOVES: tuple[tuple[str, str], ...] = (
-    ("j k ↓ ↑", "one row down or up"),
-    ("g G home end", "first or last row"),
-    ("pgdn pgup", "a page down or up; ctrl+f ctrl+b do the same"),
-    ("ctrl+u", "half a page up"),
-    ("tab shift+tab →←", "next or previous list"),
+    ("j k", "Down, up"),
+    ("g G", "First, last"),
+    ("ctrl+d/u", "Half a page"),
+    ("ctrl+f/b", "A page"),
+    ("tab", "Next box"),
 )
 
 # The first footer hints of each view; little more fits into 80 columns. The others follow in the order of `hint`.
 FIRST_HINTS: dict[str, tuple[str, ...]] = {
-    "cluster": ("store", "retrieve", "filter", "kill", "drain", "start", "node_log", "add", "mark", "command"),
-    BOARD: ("start", "add", "limit_less", "limit_more", "view_timeline", "node_log", "actions", "filter", "kill"),
-    "nodes": ("filter", "start", "stop", "kill", "drain", "add", "node_log", "mark", "actions", "remove_node", "sort"),
-    "peers": ("disconnect", "ban", "filter", "mark", "sort", "copy", "command", "start"),
-    PAST: ("restore", "retrieve", "look", "filter", "mark", "trash", "moment", "folders", "sort", "copy"),
-    TWO_PANES: (
-        "across",
-        "compare",
-        "synchronise",
-        "mark",
-        "retrieve",
-        "look",
-        "filter",
-        "machine",
-        "rename",
-        "remove",
-    ),
-    MACHINE: (
-        "across",
-        "compare",
-        "synchronise",
-        "mark",
-        "store_these",
-        "look_here",
-        "filter",
-        "machine",
-        "sort",
-        "copy",
-    ),
+    "cluster": ("store", "retrieve", "filter", "actions", "kill", "drain", "start", "node_log", "add", "command"),
+    BOARD: ("start", "add", "actions", "node_log", "filter", "kill"),
+    "nodes": ("actions", "filter", "start", "kill", "drain", "add", "node_log", "mark", "sort"),
+    "peers": ("menu", "filter", "mark", "sort", "copy", "command", "start"),
+    "repair": ("worker_actions", "pause_worker", "filter", "mark", "sort"),
+    "space": ("menu", "command"),
+    PAST: ("restore", "retrieve", "look", "filter", "file_actions", "mark", "trash", "folders", "sort", "copy"),
+    TWO_PANES: ("across", "compare", "synchronise", "mark", "retrieve", "look", "filter", "machine", "remove"),
+    MACHINE: ("across", "compare", "synchronise", "mark", "store_these", "look_here", "filter", "machine", "sort"),
     "keys": (
         *("retrieve", "look", "filter", "new_name", "remove", "file_actions", "mark", "cut", "paste", "new_folder"),
-        *("undo", "share", "history", "machine", "folders", "moment", "sort", "rename", "copy", "duplicate"),
+        *("undo", "share", "history", "machine", "folders", "sort", "copy"),
     ),
-    "transfers": ("hold", "cancel", "retry", "filter", "tab_after", "clear", "mark", "open", "transfer_detail"),
-    "logs": ("follow", "filter", "level", "node_lines", "wrap", "times", "place_mark", "window", "save_log", "copy"),
-    "repair": ("repair_now", "pause_worker", "pace_worker", "worker_actions", "filter", "mark", "sort"),
-    "folders": ("add_folder", "pause_folder", "run_folder", "remove_folder", "filter", "sort", "command"),
-    "timeline": ("filter", "copy", "command"),
-    "activity": ("copy", "undo", "filter", "sort", "command"),
+    "transfers": ("hold", "cancel", "retry", "filter", "tab_after", "menu", "mark", "open", "transfer_detail"),
+    **dict.fromkeys(("logs", "timeline", "activity"), ("filter", "kind_after", "level", "node_lines", "menu", "copy")),
+    "folders": ("add_folder", "pause_folder", "run_folder", "menu", "filter", "sort", "command"),
     "gateways": ("add_access", "revoke", "copy", "filter", "sort", "command"),
-    "space": ("free_space", "free_selected", "command"),
-    "clusters": ("filter", "sort", "command"),
 }
 _NAMES = {"slash": "/", "question_mark": "?", "escape": "esc", "asterisk": "*", "plus": "+", "underscore": "_"}
 _NAMES |= {"colon": ":", "at": "@", "minus": "-", "left_square_bracket": "[", "right_square_bracket": "]"}
@@ -399,6 +311,7 @@ _NAMES |= {
     "greater_than_sign": ">",
     "ctrl+@": "ctrl+space",
     "delete": "del",
+    "exclamation_mark": "!",
     "backslash": "\\",
 }
 
@@ -473,6 +386,10 @@ class KeyTable:
         here = [action for layer in _layers(view) for action in found if layer in action.views]
         return next(iter(here or [action for action in found if not action.views] or found), None)
 
+    def first_key(self, action: str) -> str:
+        """Return the display name of the first key of the action with this id, or "" if it has none."""
+        return next(map(key_name, self.by_id[action].keys), "")
+
     def describe_other_views(self, action: Action, view: str) -> str:
         """Return a phrase that names the views other than `view` in which `action` works.
 
@@ -495,8 +412,6 @@ class KeyTable:
             and (runs_nodes or action.group != "Nodes" or action.id in _REMOTE_NODE_ACTIONS)
         ]
         shown = [action for action in shown if action.keys and self.action_for(action.keys[0], view) is action]
-        on_screen = {f"view_{layer}" for layer in _layers(view)}
-        shown = [action for action in shown if action.id not in on_screen]
         if (mode := _layers(view)[0]) in _LOST:  # while disconnected, no other action has an effect
             shown = [action for action in shown if mode in action.views or action.id in ("help", "quit")]
         first = {name: position - len(FIRST_HINTS[view]) for position, name in enumerate(FIRST_HINTS.get(view, ()))}
@@ -537,8 +452,7 @@ def markdown() -> str:
     lines = [
         "# Key bindings of the dashboard",
         "",
-        "Keys that change the cluster are upper-case or use ctrl, except `z`, `a` (Home, Nodes), and",
-        "`c`, `p`, `f2`, `f7` and `del` (Files).",
+        "A key means the same in every view. Actions without a key are in the menu (`a`) or the palette (`ctrl+p`).",
         "Esc goes back one step.",
     ]
     for group in dict.fromkeys(action.group for action in ACTIONS):
@@ -546,7 +460,8 @@ def markdown() -> str:
         for action in ACTIONS:
             if action.group != group:
                 continue
-            lines.append(f"| `{shown_keys(action)}` | {action.label}: {action.text} | {describe_scope(action)} |")
+            keys = f"`{shown_keys(action)}`" if action.keys else "menu" if action.in_menu else "palette"
+            lines.append(f"| {keys} | {action.label}: {action.text} | {describe_scope(action)} |")
     lines += ["", "## Moving", "", "| key | what it does |", "|---|---|"]
     lines += [f"| `{keys}` | {text} |" for keys, text in MOVES]
     return "\n".join(lines) + "\n"

@@ -18,7 +18,14 @@ from .rendering import Screen
 from .sample_files import FILES, NEW_PHOTOS, write_files
 
 SIZE = (120, 32)
-OTHER_VIEWS = {"peers": "3", "logs": "6", "repair": "7", "timeline": "t", "activity": "at", "help": "question_mark"}
+OTHER_VIEWS = {
+    "peers": "2 tab",
+    "repair": "tab",
+    "logs": "6",
+    "timeline": "t",
+    "activity": "at",
+    "help": "question_mark",
+}
 Screens = dict[str, Screen]
 
 
@@ -37,8 +44,8 @@ async def capture_views(screens: Screens, others: Screens | None) -> None:
         await _space(camera, screens)
         await _failure(camera, screens)
         if others is not None:
-            for name, key in OTHER_VIEWS.items():
-                await camera.press(key)
+            for name, keys in OTHER_VIEWS.items():
+                await camera.press(*keys.split())
                 others[name] = await camera.capture()
 
 
@@ -109,7 +116,7 @@ async def _sync(camera: Camera, screens: Screens) -> None:
         for name in ("Documents", "Notes"):
             add_to_list((await examine(client, new_synced_folder(Path.home() / name, name))).folder)
     async with _running("folder", "run"):
-        await camera.press("8")
+        await camera.press("3")
         await camera.until(lambda: "Notes/recipes.odt" in camera.app.bridge.keys.entries)
         await camera.until_shown("3 on both sides")
         await asyncio.sleep(3)  # for the state of the second folder
@@ -120,7 +127,7 @@ async def _sharing(camera: Camera, screens: Screens) -> None:
     await _run("access", "create", "restic", "--bucket", "backups", "--no-delete")
     await _run("access", "create", "photo-frame", "--bucket", "photos", "--read-only")
     async with _running("serve", "s3", "--listen", f"127.0.0.1:{BASE_PORT + 60}"):
-        await camera.press("9")
+        await camera.press("7")
         await camera.until_shown("photo-frame")
         await camera.until_shown("http://127.0.0.1")
         screens["sharing"] = await camera.capture()
@@ -136,7 +143,7 @@ async def _space(camera: Camera, screens: Screens) -> None:
 
 
 async def _failure(camera: Camera, screens: Screens) -> None:
-    await camera.press("2", "G", "K")
+    await camera.press("2", "G", "ctrl+k")
     await camera.until(lambda: len(camera.app.screen_stack) > 1)
     await asyncio.sleep(1)  # a dialog ignores keys at first
     await camera.press("k", "1")

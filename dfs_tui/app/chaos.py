@@ -72,7 +72,7 @@ def plan(nodes: Sequence[str], seconds: float, seed: int) -> Plan:
     ChaosError if there are too few nodes.
     """
     if len(nodes) < NODES_MIN:
-        raise ChaosError(f"it needs {NODES_MIN} running local nodes; a adds one, S starts one")
+        raise ChaosError(f"it needs {NODES_MIN} running local nodes; A adds one, S starts one")
     rng = random.Random(seed)
     max_down = (len(nodes) - 1) // 2
     steps: list[Step] = []

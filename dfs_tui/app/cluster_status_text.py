@@ -201,8 +201,8 @@ def banner(view_model: ViewModel) -> Cell:
             waits = max(link.retry_at - view_model.now, 0.0)
             when = f"trying again in {fmt.age(waits + 0.999)}" if waits > 0 else "trying again now"
             when = "not retrying" if link.retry_at < 0 else when
-            key = "r" if view.attached else "ctrl+r"
-            key = f" ({key}: now)" if waits > 0 else " (r: try again)" if link.retry_at < 0 else ""
+            key = "R" if view.attached else "ctrl+r"
+            key = f" ({key}: now)" if waits > 0 else " (R: try again)" if link.retry_at < 0 else ""
             if link.denied:
                 advice = ": ask for 'dfs-core invite --role operator'" if link.needs_certificate else ""
                 text = f"{view_model.glyphs.down} Refused{advice}; {when}{key}:"

@@ -11,6 +11,7 @@ from collections.abc import Callable
 from functools import partial
 
 from dfs_core.client import NodeStatus
+from dfs_tui.app.clusters_dialog import ClustersDialog
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster import local_fs
 from dfs_tui.cluster.connect import DEMO, check_reachable, poll_status, source_at
@@ -18,7 +19,7 @@ from dfs_tui.cluster.controller_base import Answer, Controller
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import Source, SourceError
 from dfs_tui.cluster.state import Connection, KnownCluster
-from dfs_tui.keymap import RECONNECTING, UNCONNECTED, overlay
+from dfs_tui.keymap import CLUSTERS, RECONNECTING, UNCONNECTED, overlay
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.confirm_dialogs import ConfirmDialog
 from dfs_tui.widgets.path_dialogs import ask_address
@@ -75,13 +76,29 @@ class Clusters(Controller):
         statuses = {**self._statuses, self.shown: self.bridge.view.status_or_error}
         return [KnownCluster(label, statuses.get(label), shown=label == self.shown) for label in self.known]
 
-    def poll_others(self, *, on_screen: bool) -> None:
-        """Start polling the status of the other clusters if the Clusters view is `on_screen`; otherwise stop
-        polling.
-        """
+    def choose(self, wanted: str = "") -> None:
+        """Open the list of clusters, filtered by `wanted`. The other clusters are polled only while it is open."""
+        dialog = ClustersDialog(self.listed, self._run_key, self.glyphs, chosen=self.next_label, wanted=wanted)
+        self.show_dialog(dialog, self._after_choice)
+        if self.app.screen is dialog:
+            self._poll_others()
+
+    def _run_key(self, key: str) -> bool:
+        """Close the list and run the action of `key` if it opens a view, or is the user's command for this list."""
+        action = self.app.settings.table.action_for(key, CLUSTERS)
+        if action is None or not (CLUSTERS in action.views or action.id.startswith("view_")):
+            return False
+        self.app.screen.dismiss(None)
+        if action.id != f"view_{CLUSTERS}":
+            self.app.call_later(self.app.perform, action.id, context=CLUSTERS)
+        return True
+
+    def _after_choice(self, label: str | None) -> None:
         self.app.workers.cancel_group(self.app, "looks")
-        if not on_screen:
-            return
+        if label is not None:
+            self.open(label)
+
+    def _poll_others(self) -> None:
         for label in self.known:
             if label != self.shown:
                 location = self.locations.get(label, label)
@@ -92,7 +109,8 @@ class Clusters(Controller):
 
     def _set_status(self, label: str, status: NodeStatus | str) -> None:
         self._statuses[label] = status
-        self.app.draw_soon()
+        if isinstance(self.app.screen, ClustersDialog) and self.app.screen.is_mounted:
+            self.app.screen.show()
 
     @property
     def next_label(self) -> str:
@@ -162,8 +180,6 @@ class Clusters(Controller):
         self.bridge.folders.flat, self.bridge.folders.order = before.folders.flat, before.folders.order
         back = " w goes back." if self.shown != label and self.shown in self.known else ""
         self._shown = label
-        if self.app.view_name == "clusters":
-            self.poll_others(on_screen=True)
         self.app.watch_source()
         self.show_message(f"Switched to {label}.{back}")
         await before.close(stop_nodes=False)
@@ -191,10 +207,8 @@ class Clusters(Controller):
             self.run(self.switch(self.shown), "switch", "switch", exclusive=True)
 
     def do_stop_trying(self) -> None:
-        if self.app.lists.back_out():  # escape first clears a filter or marks
-            return
         self.bridge.source.refresh(dial=False)
-        self.show_message("Stopped reconnecting: r tries again, e edits the address.")
+        self.show_message("Stopped reconnecting: R tries again, ctrl+l edits the address.")
 
     def do_edit_place(self) -> None:
         link = self.bridge.view.next_try()
@@ -230,7 +244,7 @@ class Clusters(Controller):
         if self.app.shares.gateways.listed():
             text += ["", "The links that this dashboard serves will stop working."]
         if self.bridge.steps.busy_message:
-            half = "the change may stay half done. To undo it later, you will need each file's history (h)."
+            half = "the change may stay half done. To undo it later, you will need each file's history (H)."
             text += ["", f"Files are still being changed. If you quit now, {half}"]
         stop = partial(self._leave, stop_nodes=True)
         answers: list[Answer] = [("q", "Quit", stop if nodes and self.nodes_on_exit == "stop" else self._leave)]

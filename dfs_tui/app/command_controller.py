@@ -1,4 +1,4 @@
-"""The controller for the command line, the palette, and repeating an entry of the Activity view.
+"""The controller for the command line, the palette, and repeating an action from the log.
 
 A command behaves like the corresponding key binding and asks for the same confirmations.
 """
@@ -172,6 +172,8 @@ class Commands(Controller):
                 self.app.links.run_command(words)
             case "workers" if not words:
                 self.app.enter("repair")
+            case "clusters":
+                self.app.clusters.choose(command.filter)
             case _ if name in VIEW_NAMES:
                 self.app.enter(name)
                 self.app.lists.filter_by(command.filter, everywhere=True)
@@ -294,7 +296,7 @@ class Commands(Controller):
     # -- repeating an action
 
     def show_activity_entry(self, row: str) -> None:
-        """Show the details of an Activity entry in a dialog, from which the user can repeat the action."""
+        """Show the details of an action in a dialog, from which the user can repeat the action."""
         if row not in self.bridge.activity.entries:
             return
         lines = activity_lines(self.bridge.activity.entries[row], self.app.size.width - 12)
@@ -302,7 +304,7 @@ class Commands(Controller):
         self.ask(dialog, lambda _: self._repeat(row))
 
     def do_again(self) -> None:
-        self._repeat(self.app.pane.main_table().cursor_id)
+        self._repeat(self.app.logs.pane.action)
 
     def _repeat(self, row: str) -> None:
         entry = self.bridge.activity.entries.get(row)

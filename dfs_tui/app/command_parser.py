@@ -93,7 +93,7 @@ COMMANDS: tuple[CommandSpec, ...] = (  # descriptions have at most 40 characters
 )
 BY_NAME: Mapping[str, CommandSpec] = {spec.name: spec for spec in COMMANDS}
 ALIASES: Mapping[str, str] = {
-    "q": "quit", "put": "store", "get": "retrieve", "delete": "rm", "remove": "rm", "log": "logs",
+    "q": "quit", "put": "store", "get": "retrieve", "delete": "rm", "remove": "rm",
     "filter": "keys", "connect": "attach", "cop": "copy", "upload": "store", "download": "retrieve",
     "rename": "mv", "move": "mv", **VIEW_ALIASES,
 }  # fmt: skip

@@ -26,6 +26,7 @@ from dfs_tui.keymap import (
     VIEW_NAMES,
     Action,
     KeyTable,
+    in_view,
     parse_key,
     shown_keys,
 )
@@ -314,6 +315,12 @@ def _key_table(reader: _Reader, given: object, commands: Mapping[str, UserComman
         met = (other for other in chosen if action.views == every[other].views or views & set(every[other].views))
         return next((other for other in met if key in chosen[other]), "")
 
+    def is_taken(action: Action, key: str) -> bool:
+        """Return whether `action` would shadow a binding of the user if it kept its default `key`."""
+        moved = (every[other] for other in chosen if key in chosen[other] and key not in every[other].keys)
+        shadowed = any(in_view(other, view) for other in moved for view in action.views)
+        return shadowed or bool(conflicting_action(action, key))
+
     for name, written in wanted:
         path = paths.get(name, ("keys", name))
         if not reader.check_type(written, path, ""):
@@ -331,7 +338,7 @@ def _key_table(reader: _Reader, given: object, commands: Mapping[str, UserComman
     return KeyTable(
         replace(
             action,
-            bound=" ".join(chosen.get(name, [key for key in action.keys if not conflicting_action(action, key)])),
+            bound=" ".join(chosen.get(name, [key for key in action.keys if not is_taken(action, key)])),
         )
         for name, action in every.items()
     )
@@ -346,7 +353,7 @@ def default_settings_text() -> str:
         "mouse = true  # false leaves the mouse to the terminal, for selecting text",
         'pictures = "auto"  # image protocol: auto (detect it, fall back to blocks), blocks, kitty, iterm2 or sixel',
         "",
-        "# More clusters for the Clusters view (w): a name, and HOST:PORT, a data directory or a control socket.",
+        "# More clusters for the list of clusters (w): a name, and HOST:PORT, a data directory or a control socket.",
         "[clusters]",
         '# nas = "nas.lan:7420"',
         "",

@@ -22,7 +22,6 @@ from textual.worker import Worker, WorkerState
 
 from dfs_tui.app.chaos import Chaos
 from dfs_tui.app.cluster_switcher import Clusters
-from dfs_tui.app.clusters_view import ClustersPane
 from dfs_tui.app.command_controller import Commands
 from dfs_tui.app.config import Settings
 from dfs_tui.app.event_bridge import Bridge
@@ -30,6 +29,7 @@ from dfs_tui.app.frame_pacer import FramePacer
 from dfs_tui.app.home_view import ClusterPane
 from dfs_tui.app.key_queue import KeyQueue
 from dfs_tui.app.list_actions import ListActions
+from dfs_tui.app.nodes_view import NodesPane
 from dfs_tui.app.preferences import THEMES, Preferences
 from dfs_tui.app.status_bars import Status
 from dfs_tui.app.view_model import ViewModel
@@ -52,11 +52,11 @@ from dfs_tui.gateways.view import GatewaysPane
 from dfs_tui.keymap import (
     BASE_VIEW,
     BOARD,
+    CLUSTERS,
     DEFAULT_KEY_TABLE,
     MACHINE,
     NEWEST,
     PAST,
-    SIDE_VIEWS,
     TWO_PANES,
     VIEWS,
     in_view,
@@ -65,15 +65,11 @@ from dfs_tui.keymap import (
 from dfs_tui.local_pane.actions import LocalPaneActions
 from dfs_tui.local_pane.copy import PaneCopy
 from dfs_tui.logs.actions import LogActions
-from dfs_tui.logs.view import ActivityPane, LogsPane, TimelinePane
+from dfs_tui.logs.view import LogsPane
 from dfs_tui.nodes.actions import NodeActions
-from dfs_tui.nodes.view import NodesPane
 from dfs_tui.peers.actions import PeerActions
-from dfs_tui.peers.view import PeersPane
 from dfs_tui.repair.actions import RepairActions
-from dfs_tui.repair.view import RepairPane
 from dfs_tui.space.actions import SpaceActions
-from dfs_tui.space.view import SpacePane
 from dfs_tui.sync.actions import SyncedFolders
 from dfs_tui.sync.view import SyncedPane
 from dfs_tui.textual_internals.base_app import BaseApp
@@ -96,10 +92,7 @@ PUMP_S = 0.25
 ATTENTIVE_S = 3.0  # the frame rate is not lowered for this long after a key press
 QUIET_S = 40  # the app is idle after this long without events or keys; longer than any transient display lasts
 IDLE_REDRAW_S = 5  # interval of full redraws while the app is idle
-PANES = (
-    *(ClusterPane, NodesPane, PeersPane, KeysPane, TransfersPane, LogsPane, RepairPane),
-    *(TimelinePane, ActivityPane, ClustersPane, GatewaysPane, SyncedPane, SpacePane),
-)
+PANES = (ClusterPane, NodesPane, SyncedPane, KeysPane, TransfersPane, LogsPane, GatewaysPane)
 WIDTH_MIN, HEIGHT_MIN = 60, 16
 
 
@@ -186,7 +179,7 @@ class DfsApp(BaseApp):
 
     def compose(self) -> ComposeResult:
         yield Lines("headline")
-        yield Tabs(VIEWS, SIDE_VIEWS)
+        yield Tabs([(name, self.settings.table.first_key(f"view_{name}"), title) for name, _, title in VIEWS])
         with ContentSwitcher(initial=HOME_VIEW, id="views"):
             for make in PANES:
                 yield make()
@@ -260,8 +253,8 @@ class DfsApp(BaseApp):
 
     @property
     def list_name(self) -> str:
-        """The name of the view on screen, or MACHINE or NEWEST if that list of files has the focus."""
-        view = self.view_name
+        """The name of the view or part on screen, or MACHINE or NEWEST if that list of files has the focus."""
+        view = self.pane.part
         if view == HOME_VIEW and self.pane.main_table().table == NEWEST:
             return NEWEST
         on_machine = view == "keys" and self.pane.main_table() is self.local_pane.table
@@ -283,11 +276,10 @@ class DfsApp(BaseApp):
         return self.clusters.key_context_for(view)
 
     def enter(self, view: str, row: str = "") -> None:
-        """Switch to `view` and move the cursor to the row with the id `row`, if one is given."""
-        if view == "clusters":
-            row = row or self.clusters.next_label
-        if "clusters" in (view, self.view_name):
-            self.clusters.poll_others(on_screen=view == "clusters")
+        """Open `view`, which is one of VIEW_NAMES, and move the cursor to the row with the id `row`, if given."""
+        if view == CLUSTERS:
+            self.clusters.choose()
+            return
         self.views.enter(view, row)
         if view == "space":
             self.space.measure_soon()
@@ -382,7 +374,6 @@ class DfsApp(BaseApp):
             self.bridge.view_model(self.glyphs),
             changeable=not self.read_only,
             guided=self.preferences.guided,
-            clusters=self.clusters.listed() if self.view_name == "clusters" else (),
         )
 
     def export_screenshot(self, *, title: str | None = None, simplify: bool = False) -> str:
@@ -401,11 +392,26 @@ class DfsApp(BaseApp):
 
     def action_press(self, key: str) -> None:
         """Run the action that is bound to `key` in the current view, if there is one."""
-        if (action := self.settings.table.action_for(key, self.key_context)) is not None:
+        if (action := self.settings.table.action_for(key, self.key_context)) is None:
+            return
+        if (action.id, key) == ("leave", "h") and self.folders.is_on_top_level_file:
+            self.perform("history")  # as up to 0.10.0, in the one place where there is no folder to leave
+        else:
             self.perform(action.id, key)
 
-    def perform(self, action: str, key: str = "") -> None:
-        """Run the action with the id `action`, or show why it is not available here. `key` is the key pressed."""
+    def action_focus_next(self) -> None:
+        if len(self.screen_stack) > 1 or not self.pane.switch_box(1):
+            super().action_focus_next()
+
+    def action_focus_previous(self) -> None:
+        if len(self.screen_stack) > 1 or not self.pane.switch_box(-1):
+            super().action_focus_previous()
+
+    def perform(self, action: str, key: str = "", *, context: str = "") -> None:
+        """Run the action with the id `action`, or show why it is not available here.
+
+        `key` is the key that was pressed, and `context` the set of its bindings if that is not `key_context`.
+        """
         self.preferences.note_action(action)
         if action.startswith("view_"):
             self.enter(action.removeprefix("view_"))
@@ -417,7 +423,7 @@ class DfsApp(BaseApp):
             self.status.show_message(
                 f"{known.label} works only on files in the cluster: press tab to go there.", Level.WARNING
             )
-        elif not in_view(known, self.key_context):
+        elif not in_view(known, context or self.key_context):
             where = self.settings.table.describe_other_views(known, self.key_context)
             pressed = f"{key_name(key)} does nothing here; " if key else ""
             self.status.show_message(f"{pressed}{known.label} works only {where}.", Level.WARNING)
@@ -474,7 +480,7 @@ class DfsApp(BaseApp):
         if not isinstance(self.focused, VirtualTable) or key in self.focused.bound_keys():
             return False
         action = self.settings.table.action_for(key, self.key_context)
-        if action is None or not action.id.startswith("view_"):
+        if action is None or not action.id.startswith("view_") or action.id == f"view_{CLUSTERS}":
             return False
         self.perform(action.id, key)
         return True
@@ -486,14 +492,25 @@ class DfsApp(BaseApp):
         field = self.focused if isinstance(self.focused, FilterLine) else None
         if field is not None and event.key in ("enter", "escape"):
             await self.lists.close_filter(field, keep=event.key == "enter")
+        elif self._is_rebound_move(event.key):
+            self.action_press(event.key)
         elif field is None or event.key != "tab" or not await self.lists.switch_scope(field):
             await super().on_event(event)
+
+    def _is_rebound_move(self, key: str) -> bool:
+        """Return whether the user has bound `key` in this view, although the focused table would move its cursor."""
+        if key == "enter" or key not in NAVIGATION_KEYS or len(self.screen_stack) > 1:
+            return False
+        action = self.settings.table.action_for(key, self.key_context)
+        return action is not None and in_view(action, self.key_context) and isinstance(self.focused, VirtualTable)
 
     def on_key(self, event: events.Key) -> None:
         """Show a hint if a printable key has no binding. Bound keys also pass through here, and are left alone."""
         known = event.key in NAVIGATION_KEYS or event.key in self.settings.table.keys
         if event.is_printable and not known and len(self.screen_stack) == 1:
-            self.status.show_message(f"{event.character} does nothing here; ? lists all shortcuts.", Level.WARNING)
+            self.status.show_message(
+                f"{event.character} does nothing here; a lists the actions, ? the keys.", Level.WARNING
+            )
 
     def on_paste(self, event: events.Paste) -> None:
         """Treat text that is pasted outside of an input field as the possible paths of dropped files."""
@@ -547,16 +564,10 @@ class DfsApp(BaseApp):
                 self.enter("transfers", self.pane.selected_transfer())
             case "home-log":
                 self.enter("logs")
-            case "clusters":
-                self.clusters.open(message.row)
             case "synced":
                 self.synced.open()
             case "matters":
                 self.synced.choose(message.row)
-            case "timeline":
-                self.logs.show_log_of(message.row)
-            case "activity":
-                self.commands.show_activity_entry(message.row)
             case "keys" if message.row.endswith("/"):
                 self.folders.open(message.row)
             case "keys" if message.row == PARENT:

@@ -45,7 +45,7 @@ FROZEN_MAX = 200_000  # events that may queue up while the screen is frozen: for
 class RunningAction:
     """The handle through which a running user action reports its progress and result.
 
-    Set `message` to the result for the log, and `outcome` if the Activity view should show a different text. If the
+    Set `message` to the result for the log, and `outcome` if the list of actions should show a different text. If the
     action fails, `error_prefix` is put in front of the error message.
     """
 
@@ -123,7 +123,7 @@ class Bridge(ClusterData):
         self.receive(events.Noted(level, text))
 
     def begin(self, line: str, again: str = "") -> str:
-        """Add an entry to the Activity view and return its id. See `events.ActivityBegun` for the arguments."""
+        """Add an entry to the list of actions and return its id. See `events.ActivityBegun` for the arguments."""
         self._serial += 1
         self.steps.is_last_action = False
         name = f"{self._serial:06}"
@@ -136,7 +136,7 @@ class Bridge(ClusterData):
 
     @contextmanager
     def track_action(self, line: str, error_prefix: str, again: str = "") -> Iterator[RunningAction]:
-        """Track the user action in the `with` block as an entry of the Activity view, and report its result.
+        """Track the user action in the `with` block as an entry in the list of actions, and report its result.
 
         If the block raises SourceError, the error is caught and logged with `error_prefix` in front, which states what
         was not done. `line` is the equivalent command, and `again` the dashboard command that repeats the action.

@@ -12,11 +12,11 @@ from dfs_tui.widgets.cells import Cell
 
 GUIDE_STEPS = (
     "Press s and enter twice to store pictures, or drop yours.",
-    "Press K, then k, to kill a node during the upload.",
-    "Press a, then enter, to replace the dead node.",
+    "Press ctrl+k, then k, to kill a node during the upload.",
+    "Press A, then enter, to replace the dead node.",
     "Watch the repair",
     "Press S to start the dead node again.",
-    "Nothing was lost. 4 lists your files, ? all shortcuts.",
+    "Nothing was lost. 4 lists your files, ? the shortcuts.",
 )
 _NODE_STEPS = range(2, 6)  # steps whose shortcuts work only in the Home and Nodes views
 _KILL_STEP, _REPAIR_STEP = 2, 4
@@ -61,7 +61,7 @@ class Guide(msgspec.Struct, frozen=True):
         elif self.step in _NODE_STEPS and view not in ("cluster", "nodes"):
             text = "Press 1 to see the nodes."
         elif self.step == _KILL_STEP and _last_upload(view_model) is not TransferState.ACTIVE:
-            text = "Press K, then k, to kill the selected node."
+            text = "Press ctrl+k, then k, to kill the selected node."
         elif self.step == len(GUIDE_STEPS):
             text = _why_not_done(view_model) or text
         elif self.step == _REPAIR_STEP and (report := view_model.view.reference) is not None:
@@ -80,7 +80,7 @@ def _why_not_done(view_model: ViewModel) -> str:
     """Return the guide's last line if it cannot say that nothing was lost, or else ""."""
     report, upload = view_model.view.reference, _last_upload(view_model)
     if report is not None and (report.absent_chunks or report.lost_chunks):
-        return "Some data cannot be read now. 7 shows which files."
+        return "Some data cannot be read now. :repair shows which files."
     if upload in (TransferState.FAILED, TransferState.CANCELLED):
         return "The upload is incomplete. Press 5, then R, to retry it."
     if upload is TransferState.ACTIVE:

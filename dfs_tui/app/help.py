@@ -1,23 +1,59 @@
-"""The help dialog: all key bindings, those of the current view first, and a legend of the symbols on screen.
+"""The help dialog: the keys of the current view on one page, and behind it a list of all actions and symbols.
 
-Enter runs the selected action, and / filters the list by words.
+In the list, enter runs the selected action, and / filters by words.
 """
 
 from __future__ import annotations
 
+from itertools import zip_longest
 from typing import ClassVar
 
 from textual.binding import Binding, BindingType
 from textual.widgets import Input
 
 from dfs_tui.app.action_search import SYNONYMS
-from dfs_tui.keymap import MOVES, KeyTable, describe_scope, in_view, shown_keys
-from dfs_tui.widgets.cells import Column, Glyphs, Row, cell, text_of
+from dfs_tui.keymap import LIST_ACTIONS, MOVES, VIEWS, Action, KeyTable, describe_scope, in_view, shown_keys
+from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, cell, text_of
 from dfs_tui.widgets.fields import Field
 from dfs_tui.widgets.list_dialog import ListDialog
 from dfs_tui.widgets.table import VirtualTable
+from dfs_tui.widgets.text_lines import Lines
 
 _COLUMNS = (Column("key", "KEY", 18), Column("label", "", 12, priority=1), Column("text", "WHAT IT DOES", 30, flex=1))
+_KEY_WIDTH, _ENTRY_WIDTH, _ENTRIES_ACROSS = 9, 25, 3
+_IN_TAB_BAR = {f"view_{name}" for name, _, _ in VIEWS}
+
+
+def overview(table: KeyTable, view: str) -> list[Cell]:
+    """Return the keys that work in `view` with their labels, in columns that fit a window of 80 x 24."""
+    active = [each for each in table.actions if each.keys and table.action_for(each.keys[0], view) is each]
+    active = [each for each in active if in_view(each, view) and each.id not in _IN_TAB_BAR]
+    groups: dict[str, list[tuple[str, str]]] = {"In this view": [], "In lists": [*MOVES], "Everywhere": []}
+    groups["Everywhere"].append((f"1-{len(VIEWS)}", "Views"))
+    for action in active:
+        groups[_heading(action)].append((table.first_key(action.id), action.label))
+    entries: list[Cell] = []
+    for heading, keys in groups.items():
+        entries += [cell(heading.ljust(_ENTRY_WIDTH), "strong")] * bool(keys)
+        entries += [_entry(key, label) for key, label in keys]
+    height = -(-len(entries) // _ENTRIES_ACROSS)
+    columns = [entries[at : at + height] for at in range(0, len(entries), height)]
+    return [tuple(span for entry in line for span in entry) for line in zip_longest(*columns, fillvalue=())]
+
+
+def _heading(action: Action) -> str:
+    if action.label == "Actions" or (action.views and action.group != LIST_ACTIONS):
+        return "In this view"
+    return "In lists" if action.group == LIST_ACTIONS else "Everywhere"
+
+
+def _entry(key: str, label: str) -> Cell:
+    width = max(len(key) + 1, _KEY_WIDTH)
+    return (
+        (key.ljust(width), "accent"),
+        (fmt.pad(fmt.clip(label, _ENTRY_WIDTH - width - 1, ""), _ENTRY_WIDTH - width), ""),
+    )
 
 
 def symbol_legend(glyphs: Glyphs) -> tuple[tuple[str, str], ...]:
@@ -44,13 +80,19 @@ class HelpDialog(ListDialog[str]):
     BINDINGS: ClassVar[list[BindingType]] = [
         Binding("question_mark,f1,q", "leave", show=False),
         Binding("slash", "filter", show=False),
+        Binding("tab", "list_all", show=False, priority=True),
+        Binding("j,down,enter", "list_all", show=False),
     ]
+    AUTO_FOCUS = ""  # otherwise the hidden filter field would take the keys
     kind = "-help"
 
     def __init__(self, table: KeyTable, view: str, glyphs: Glyphs) -> None:
         self._filter = Field(id="help-filter", compact=True, placeholder="words")
-        hint = "enter runs it, / filters, esc closes"
-        super().__init__("Key bindings", VirtualTable("help", _COLUMNS), glyphs, above=self._filter, keys=hint)
+        self._overview = Lines("help-overview")
+        self._overview.set_lines(overview(table, view))
+        hint = "tab explains all actions and symbols, / searches them, esc closes"
+        listed = VirtualTable("help", _COLUMNS)
+        super().__init__("Key bindings", listed, glyphs, above=self._filter, below=self._overview, keys=hint)
         self._keys, self._view, self._signs = table, view, symbol_legend(glyphs)
         self.table.set_rows(self._ids(), self._cells)
 
@@ -59,8 +101,16 @@ class HelpDialog(ListDialog[str]):
             self.action_filter()
         return key == "slash"
 
+    def action_list_all(self) -> None:
+        """Replace the overview by the list of all actions."""
+        self._overview.display, self.table.display = False, True
+        self.box.styles.max_height = "100%"
+        self.box.border_subtitle = "enter runs it, / filters, esc closes"
+        self.set_focus(self.table)
+
     def action_filter(self) -> None:
         """Show and focus the filter field. A line matches if it contains all of the typed words."""
+        self.action_list_all()
         self._filter.display = True
         self.set_focus(self._filter)
 
@@ -110,7 +160,7 @@ class HelpDialog(ListDialog[str]):
         here = in_view(action, self._view)
         elsewhere = "" if here else f"  ({describe_scope(action)})"
         return {
-            "key": cell(f"  {shown_keys(action)}", "accent" if here else "dim"),
+            "key": cell(f"  {shown_keys(action) or 'in the menu' * bool(action.in_menu)}", "accent" if here else "dim"),
             "label": cell(action.label, "" if here else "dim"),
             "text": ((action.text, "" if here else "dim"), (elsewhere, "dim")),
         }

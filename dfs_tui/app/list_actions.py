@@ -259,7 +259,7 @@ class ListActions(Controller):
             index.set_order(order, self.bridge.wall())
         self.app.draw()
 
-    def back_out(self) -> bool:
+    def _back_out(self) -> bool:
         """Go back one step: clear the marks, or else shrink an enlarged detail box, or else clear a filter.
 
         Returns False if there was nothing to clear or shrink.
@@ -275,7 +275,7 @@ class ListActions(Controller):
         return True
 
     def do_back(self) -> None:
-        if self.back_out():
+        if self._back_out():
             return
         if self.app.list_name == MACHINE:
             self.app.main_screen.set_focus(self.app.keys.pane.table)
@@ -286,7 +286,9 @@ class ListActions(Controller):
             self.bridge.log.show_node("")
             self.bridge.log.show_since(0.0, self.bridge.wall())
             self.app.draw()
-        elif self.app.view_name == "keys":  # stay, because the same shortcuts do other things in the Home view
+        elif self.app.pane.part != self.app.view_name:
+            self.app.enter(self.app.view_name)
+        elif self.app.view_name == "keys":  # stay, so that one esc too many does not leave the files
             self.show_message("This is the top folder; press 1 for the Home view.")
         elif self.app.view_name != "cluster":
             self.app.enter("cluster")
@@ -317,7 +319,7 @@ class ListActions(Controller):
     def _copyable(self) -> Copyable | None:
         """Return the object that the row under the cursor represents, or None if there is none."""
         bridge, row = self.bridge, self.app.pane.main_table().cursor_id
-        match self.app.view_name:
+        match self.app.pane.part:
             case "cluster" if self.app.list_name == NEWEST:
                 return bridge.keys.entries.get(row)
             case "keys":
@@ -325,10 +327,8 @@ class ListActions(Controller):
                 if isinstance(detail, KeyDetail) and detail.entry.key == row:
                     return detail.entry
                 return next(iter(self.app.keys.selected_entries()), None)
-            case "logs":
-                return bridge.log.lines.get(line_of(row))
-            case "activity":
-                return bridge.activity.entries.get(row)
+            case "logs" | "timeline" | "activity":
+                return bridge.activity.entries.get(self.app.logs.pane.action) or bridge.log.lines.get(line_of(row))
             case "gateways":
                 return self.app.main_widget(GatewaysPane, "#gateways").selected()
             case "peers":

@@ -169,7 +169,7 @@ class Preferences(Controller):
         order, folders = self.bridge.keys.order, self.bridge.folders
         remembered = replace(
             self.saved_state,
-            view=self.app.view_name,
+            view=self.app.pane.part,
             sort=order.column,
             reverse=order.reverse,
             flat=folders.flat,

@@ -117,7 +117,7 @@ class Status(Controller):
         if self.app.preferences.guided:
             return ""
         if self.app.view_name == "keys" and self.bridge.past is not None:
-            restores = "" if self.app.read_only else "R restores the marked or selected files; "
+            restores = "" if self.app.read_only else "U restores the marked or selected files; "
             return f"{restores}esc shows the current files."
         action = self.app.settings.table.action_for("s", self.app.view_name)
         storing = action is not None and action.id == "store"

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, fields
 from typing import TYPE_CHECKING
 
 from dfs_core.client import KeyDetail
-from dfs_tui.cluster.state import ClusterView, Connection, KnownCluster
+from dfs_tui.cluster.state import ClusterView, Connection
 from dfs_tui.cluster.trends import CounterId, CounterTrends
 from dfs_tui.files.folder_listing import FolderList
 from dfs_tui.files.state import KeyIndex, PastListing
@@ -84,7 +84,6 @@ class ViewModel(ClusterData):
     now: float
     wall_s: float
     glyphs: Glyphs
-    clusters: Sequence[KnownCluster] = ()  # filled only while the Clusters view is on screen
     changeable: bool = True  # False with --read-only
     guided: bool = False  # the first-minute guide is shown
 

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 
 from textual.widgets import ContentSwitcher
 
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.shared_value_types import Level
+from dfs_tui.keymap import LIST_ACTIONS, PARTS, VIEW_TITLES, in_view
+from dfs_tui.widgets.confirm_dialogs import MenuDialog
 from dfs_tui.widgets.row_marks import ViewHistory
 from dfs_tui.widgets.text_lines import Tabs
 
@@ -33,17 +36,19 @@ class ViewSwitcher(Controller):
                 self._node, self._nodes_seen = nodes[0], nodes
         return self._node
 
-    def enter(self, view: str, row: str = "") -> None:
-        """Show `view`, focus its main table and select `row`. Before the first frame, only record the request."""
-        self.wanted = view
+    def enter(self, name: str, row: str = "") -> None:
+        """Show the view or part `name`, focus its table and select `row`. Before the first frame, only record that."""
+        self.wanted = name
+        view = PARTS[name][0] if name in PARTS else name
         if not self.app.is_drawn:
             return
         self.app.status.dock(view)
-        self.visits.go(view)
+        self.visits.go(name)
         node = self.node
         with self.app.batch_update():
             self.app.main_widget(ContentSwitcher, "#views").current = view
             self.app.main_widget(Tabs, "#tabs").set_view(view)
+            self.app.pane.open_part(name)
             table = self.app.pane.main_table()
             table.screen.set_focus(table, scroll_visible=False)
             self.app.main_screen.lay_out()
@@ -105,6 +110,14 @@ class ViewSwitcher(Controller):
             self.show_message("The dashboard cannot be suspended in a browser.", Level.WARNING)
         else:
             self.app.action_suspend_process()
+
+    def do_menu(self) -> None:
+        """Offer the actions of the current list, those without a key first."""
+        context = self.app.key_context
+        own = [each for each in self.app.settings.table.actions if each.views and in_view(each, context)]
+        names = [each.id for each in sorted(own, key=lambda each: not each.in_menu) if each.group != LIST_ACTIONS]
+        items = [replace(item, key="") if item.key == "enter" else item for item in self.menu_items(*names)]
+        self.ask(MenuDialog(VIEW_TITLES[self.app.pane.part], items, self.glyphs), self.app.perform)
 
     def do_help(self) -> None:
         from dfs_tui.app.help import HelpDialog  # dialogs are imported when one is opened

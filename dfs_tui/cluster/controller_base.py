@@ -17,7 +17,7 @@ from textual.widgets import Input
 from textual.worker import Worker
 
 from dfs_tui.cluster.shared_value_types import Level
-from dfs_tui.widgets.cells import Cell, Glyphs
+from dfs_tui.widgets.cells import Cell, Glyphs, MenuItem
 from dfs_tui.widgets.confirm_dialogs import ConfirmDialog
 from dfs_tui.widgets.dialog import Dialog
 
@@ -87,6 +87,20 @@ class Controller:
                 then(answer)
 
         self.show_dialog(dialog, closed, missed=missed)
+
+    def menu_items(self, *actions: str) -> list[MenuItem]:
+        """Return a menu item for each of the actions with these ids. Those that --read-only forbids are disabled."""
+        table = self.app.settings.table
+        return [
+            MenuItem(
+                name,
+                table.first_key(name) or table.by_id[name].in_menu,
+                table.by_id[name].label,
+                table.by_id[name].text,
+                "" if self.app.is_available(name) else "disabled by --read-only",
+            )
+            for name in actions
+        ]
 
     def confirm(
         self,

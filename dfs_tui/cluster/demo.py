@@ -32,7 +32,7 @@ DAY_NS = 86400 * 10**9
 WELCOME = """\
 This is a real cluster of five nodes on this machine. It is deleted when you quit.
 
-Kill a node (1, K) and watch the cluster replace its copies. Delete a file (ctrl+d) and undo that (z).
+Kill a node (1, ctrl+k) and watch the cluster replace its copies. Delete a file (Delete) and undo that (z).
 """
 
 

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from dfs_tui.app.view_model import ViewModel
 
 
-_EDITS = ("e", " edits the address")
+_EDITS = ("ctrl+l", " edits the address")
 _QUIT: Cell = (("q", "accent"), (" quits; fix the problem above, then start again", "dim"))
 _START: Cell = (
     *(("1", "accent"), (" shows the nodes, ", "dim"), ("S", "accent"), (" starts the selected one, ", "dim")),
@@ -52,7 +52,7 @@ def failed(view: ClusterView) -> list[Cell]:
     """Return lines that explain why the cluster could not be opened or started."""
     why = cell(fmt.printable(view.failure), "warn")
     if not view.opened:  # the source failed before it tried to start anything
-        return [cell("There is no cluster to show.", "bad"), (), why, (), _key_hint("r", " tries again, ", *_EDITS)]
+        return [cell("There is no cluster to show.", "bad"), (), why, (), _key_hint("R", " tries again, ", *_EDITS)]
     return [cell("The cluster could not be started.", "bad"), (), why, (), _QUIT]
 
 
@@ -62,13 +62,13 @@ def lost(view: ClusterView, now: float) -> list[Cell]:
     The advice comes first because short boxes cut off the last lines.
     """
     link = view.next_try()
-    key = "r" if view.attached else "ctrl+r"
+    key = "R" if view.attached else "ctrl+r"
     if link is None:
         return [(("No node answers; ", "warn"), *_key_hint(key, " tries now"))]
     why = [cell(fmt.printable(link.reason), "warn")]
     head = "The node refuses access; " if link.denied else "No node answers; "
     if link.retry_at < 0:
-        first: Cell = ((head, "warn"), ("not retrying, ", "dim"), *_key_hint("r", " tries again"))
+        first: Cell = ((head, "warn"), ("not retrying, ", "dim"), *_key_hint("R", " tries again"))
     else:
         waits = max(link.retry_at - now, 0.0)
         when = f"retrying in {fmt.age(waits + 0.999)}, " if waits > 0 else "trying again now, "
@@ -77,7 +77,7 @@ def lost(view: ClusterView, now: float) -> list[Cell]:
         why.append(cell(f"{CERTIFICATE[0].upper()}{CERTIFICATE[1:]}"))
     if not view.attached:
         return [first, *why]
-    more = _EDITS if link.retry_at < 0 else (*_EDITS, ", ", "esc", " stops trying")
+    more = _EDITS if link.retry_at < 0 else (*_EDITS, ", ", "x", " stops trying")
     return [first, *why, (), _key_hint(*more)]
 
 

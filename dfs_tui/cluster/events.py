@@ -256,7 +256,7 @@ class Noted(msgspec.Struct, frozen=True):
 
 
 class ActivityBegun(msgspec.Struct, frozen=True):
-    """A user action has started. `line` is the equivalent command, which the Activity view shows.
+    """A user action has started. `line` is the equivalent command, which the log shows.
 
     `again` is the dashboard command (starting with a colon) that repeats the action. If there is no such command, it
     tells the user how to repeat the action by hand.

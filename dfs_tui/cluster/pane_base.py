@@ -33,6 +33,7 @@ class Pane(Container):
     def __init__(self, table: VirtualTable, detail: Lines | None = None) -> None:
         """Create a pane with a main `table` and an optional `detail` box, which describes the row under the cursor."""
         super().__init__(id=self.view)
+        self.part = self.view  # the name of the selected box or filter, in a view that has `keymap.PARTS`
         self.table = table
         self.detail = detail or Lines("no-detail")
         self.boxes: list[VirtualTable | Lines] = [table, *([detail] if detail is not None else [])]
@@ -65,12 +66,12 @@ class Pane(Container):
         for detail in details:
             detail.set_note(age)
 
-    def show_marks(self, table: VirtualTable, view_model: ViewModel, rows: Collection[str]) -> str:
-        """Show this view's row marks in `table`, and return a label such as "3 marked", or "" if there are none.
+    def show_marks(self, table: VirtualTable, view_model: ViewModel, rows: Collection[str], name: str = "") -> str:
+        """Show the marks of the list `name` or this view in `table`. Returns a label such as "3 marked", or "".
 
         Marks on rows that are no longer in `rows` are dropped. The mark column is shown only while there are marks.
         """
-        marks = view_model.row_marks.get(self.id or "")
+        marks = view_model.row_marks.get(name or self.view)
         if not marks:
             table.marked = None
             return ""
@@ -95,6 +96,14 @@ class Pane(Container):
         """Apply changed styles at once, so that the boxes can be filled for their new sizes in the same frame."""
         if isinstance(self.screen, MainScreen):
             self.screen.lay_out()
+
+    def open_part(self, name: str) -> None:
+        """Select the box or filter `name`. The view's own name selects the first."""
+        self.part = name
+
+    def switch_box(self, step: int) -> bool:
+        """Select the next (1) or previous (-1) box. Returns False to let Textual move the focus instead."""
+        return False
 
     def main_table(self) -> VirtualTable:
         """Return the table that gets the focus when the view is opened."""

@@ -288,7 +288,7 @@ class KeyActions(Controller):
             f"The version of {fmt.when(version.stored_ms / 1000)} ({fmt.size(version.size)}) is copied to a new "
             "current version. The version that it replaces stays in the history.",
         ]
-        restore = ("R", "Restore it", lambda: self.run(self.bridge.files.restore(key, version.version), "restore"))
+        restore = ("U", "Restore it", lambda: self.run(self.bridge.files.restore(key, version.version), "restore"))
         self.confirm("Restore this version?", text, restore)
 
     def _retrieve_version(self, key: str, version: KeyEntry) -> None:
@@ -306,7 +306,7 @@ class KeyActions(Controller):
         elif self.bridge.steps.next_undo():
             self.run(self.bridge.steps.undo(), "undo")
         else:
-            self.show_message("There is nothing to undo; h shows a file's history.", Level.WARNING)
+            self.show_message("There is nothing to undo; H shows a file's history.", Level.WARNING)
 
     async def _offer_undo(self, step: Step) -> None:
         """Ask whether to undo an earlier step, unless a purge has made that impossible."""

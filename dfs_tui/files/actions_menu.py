@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.files.state import describe_rows
-from dfs_tui.keymap import key_name
-from dfs_tui.widgets.cells import MenuItem
 from dfs_tui.widgets.confirm_dialogs import MenuDialog
 
 # For each action, in the order of the menu: when it applies (see `do_file_actions`), and its description.
@@ -28,8 +28,10 @@ _ITEMS = {
     "copy": ("rows", "copy the name to the clipboard"),
     "new_folder": ("folder", "create a folder in the open folder"),
     "store": ("always", "upload files of this machine"),
+    "moment": ("always", "show the files as they were earlier"),
+    "repair_now": ("always", "make missing copies now"),
 }
-_FOR_PAST_FILES = ("restore", "retrieve", "look", "reveal", "history", "copy")
+_FOR_PAST_FILES = ("restore", "retrieve", "look", "reveal", "history", "copy", "moment")
 
 
 class FileMenu(Controller):
@@ -50,14 +52,7 @@ class FileMenu(Controller):
             "cut": in_folder and bool(bridge.cut),
         }
         names = _ITEMS if bridge.past is None else _FOR_PAST_FILES
-        items = [self._item(name) for name in names if met[_ITEMS[name][0]]]
-        if items:
-            title = describe_rows(rows) or bridge.folders.path or "Files"
-            self.ask(MenuDialog(title, items, self.glyphs), self.app.perform)
-        else:
-            self.show_message("No file is selected.")
-
-    def _item(self, name: str) -> MenuItem:
-        action = self.app.settings.table.by_id[name]
-        why_not = "" if self.app.is_available(name) else "disabled by --read-only"
-        return MenuItem(name, key_name(action.keys[0]) if action.keys else "", action.label, _ITEMS[name][1], why_not)
+        found = self.menu_items(*(name for name in names if met[_ITEMS[name][0]]))
+        items = [replace(item, text=_ITEMS[item.id][1]) for item in found]
+        title = describe_rows(rows) or bridge.folders.path or "Files"
+        self.ask(MenuDialog(title, items, self.glyphs), self.app.perform)

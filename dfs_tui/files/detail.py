@@ -198,7 +198,7 @@ def chunk_map(detail: KeyDetail, wanted: int, glyphs: Glyphs, width: int) -> lis
 def _history(key: str, history: Sequence[KeyEntry]) -> list[Cell]:
     if not history:
         return []
-    more = "  h lists all" if len(history) > _VERSIONS else "  h compares and restores"
+    more = "  H lists all" if len(history) > _VERSIONS else "  H compares and restores"
     lines: list[Cell] = [(("HISTORY", "accent"), (more, "dim"))]
     for version in history[:_VERSIONS]:
         size = "renamed" if version.renamed_to else "removed" if version.removed else fmt.size(version.size)

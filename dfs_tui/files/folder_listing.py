@@ -195,7 +195,7 @@ def folder_summary(row: str, folders: FolderList, glyphs: Glyphs, *, stale: bool
         (("changed ", "dim"), (fmt.when(totals.stored_s), "")),
         (("copies  ", "dim"), *copies),
     ]
-    changes: Cell = (("  N", "accent"), (" copies", "dim")) if changeable else ()
+    changes: Cell = (("  a", "accent"), (" actions", "dim")) if changeable else ()
     return [
         *(figures if totals.keys else []),
         (("target  ", "dim"), (str(targets.of(row)), ""), (f"  {fmt.printable(targets.reason(row))}", "dim")),

@@ -49,7 +49,7 @@ class MoveTask:
         what, was = describe_rows([old for old, _ in self._plan.values()]), "was" if one else "were"
         new, (old, _) = next(iter(self._plan.items()))
         where = f"{new}{'/' * old.endswith('/')}" if one else parent_of(new) or "/"
-        again = "To repeat it, mark the files in Files (4), then press M to move them or C to copy them."
+        again = "To repeat it, mark the files in Files (4), then choose Move or Duplicate in the menu (a)."
         again = f":{self._command} {shell_word(old)} to {shell_word(new)}" if one else again
         folders: list[tuple[str, str]] = []  # those that an undo moves back, as in `Step`
         with (

@@ -72,7 +72,7 @@ def keys_empty(view_model: ViewModel) -> list[Cell]:
     if view_model.past is not None:
         none = "There are no deleted files." if view_model.past.deleted else "No files existed at that time."
         status = "Loading files ..." if view_model.listed.loading else none
-        return [cell(status, "strong"), (), cell("esc shows the current files; press a for another time", "dim")]
+        return [cell(status, "strong"), (), cell("esc shows the current files; the menu (a) has other times", "dim")]
     absent = why_empty(view_model, "Files")
     if absent:
         return absent

@@ -228,7 +228,7 @@ class FileOperations:
         names, one = describe_rows(named), len(named) == 1
         line = f"dfs-core rm {_quoted(keys)}" if keys else f"dfs-core rm -r {_quoted([row[:-1] for row in folders])}"
         again = (
-            f":rm {shell_word(named[0])}" if one else "To repeat it, mark the files in Files (4), then press ctrl+d."
+            f":rm {shell_word(named[0])}" if one else "To repeat it, mark the files in Files (4), then press Delete."
         )
         error_prefix = f"{names} {'was' if one else 'were'} not removed"
         with (
@@ -288,7 +288,7 @@ class FileOperations:
     async def restore(self, key: str, version: int) -> bool:
         """Make an older version of `key` current again, or undelete it if `version` is 0. Return True on success."""
         line = f"dfs-core restore {_restore_arguments(key, version)}"
-        again = "z undoes, Z redoes. To restore another version, press h on a file in Files (4)."
+        again = "z undoes, Z redoes. To restore another version, press H on a file in Files (4)."
         with (
             self.bridge.steps.record_changes(f"restore of {key}") as changes,
             self.bridge.track_action(line, f"{key} was not restored", again) as action,
@@ -309,7 +309,7 @@ class FileOperations:
         names = fmt.names_or_count(keys)
         wanted = {key: past.keys.entries[key].version for key in keys}  # version 0 means undelete
         line = _restore_commands(wanted, folders, past)
-        again = "z undoes, Z redoes. To restore more, press a (past) or d (deleted) in Files (4)."
+        again = "z undoes, Z redoes. To restore more, press d (deleted) in Files (4), or type :at TIME."
         with (
             self.bridge.steps.record_changes(f"restore of {names}") as changes,
             self.bridge.track_action(line, f"The restore of {names} did not complete", again) as action,
@@ -320,7 +320,7 @@ class FileOperations:
             try:
                 await execute_plan(self.bridge, plan, outcome, changes, files, action.start_counting(files, "restored"))
             except NoResponse:
-                action.error_prefix = f"It is not known whether the restore of {names} completed; press R again"
+                action.error_prefix = f"It is not known whether the restore of {names} completed; press U again"
                 raise
             finally:
                 if past.deleted:

@@ -79,7 +79,7 @@ class AccessKeyDialog(FormDialog[Permission, CreatedKey]):
         lines = [cell("access key id", "dim"), *unbroken(key.access_key_id, width), cell("secret access key", "dim")]
         notes = [cell("Save the secret now: it will not be shown again.", "warn"), cell(self._copied, "dim")]
         if grants := created.grants:  # only one, so that the secret stays on a small screen
-            more = f" The Activity view (@) has {len(grants) - 1} more." * (len(grants) > 1)
+            more = f" The log of your actions (@) has {len(grants) - 1} more." * (len(grants) > 1)
             notes.insert(1, cell(f"Note: {grants[0]}.{more}", "warn"))
         buttons = self.buttons([("i", "Copy the id"), ("c", "Copy the secret"), ("esc", "Close")])
         self._text.set_lines([*lines, *secret, (), *self.paragraphs(notes, width), buttons])

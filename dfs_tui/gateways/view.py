@@ -1,4 +1,4 @@
-"""The Sharing view (tab 9): the addresses of the S3 gateways, and the access keys for them."""
+"""The Sharing view (tab 7): the addresses of the S3 gateways, and the access keys for them."""
 
 from __future__ import annotations
 

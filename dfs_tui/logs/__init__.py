@@ -1,1 +1,1 @@
-"""The Logs, Timeline and Activity views: events from the nodes, incidents, and the user's actions."""
+"""The Log view: events from the nodes, incidents, and the user's actions."""

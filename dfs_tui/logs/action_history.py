@@ -8,6 +8,7 @@ import msgspec
 from msgspec.structs import replace
 
 from dfs_tui.cluster.events import ActivityAdvanced, ActivityBegun, ActivityEnded, ActivityEvent
+from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.logs.render import LEVEL_TONES
 from dfs_tui.logs.state import LogLine
 from dfs_tui.widgets import format as fmt
@@ -33,14 +34,10 @@ class ActivityEntry(msgspec.Struct, frozen=True):
 
 
 class Activity:
-    """The last `ENTRIES_MAX` actions taken in this dashboard. `ids` lists them newest first."""
+    """The last `ENTRIES_MAX` actions taken in this dashboard."""
 
     def __init__(self) -> None:
         self.entries: dict[str, ActivityEntry] = {}
-
-    @property
-    def ids(self) -> list[str]:
-        return list(reversed(self.entries))
 
     @property
     def progress(self) -> str:
@@ -87,7 +84,7 @@ ACTIVITY_COLUMNS = (
 
 
 def activity_cells(entry: ActivityEntry, glyphs: Glyphs) -> Row:
-    """Return the cells of one row of the Activity table."""
+    """Return the cells of an action in the list of actions."""
     outcome: Cell = cell(f"{glyphs.starting} {entry.progress or 'running'}", "accent")
     if entry.outcome:
         tone: Tone = "bad" if entry.failed else "good"
@@ -96,14 +93,12 @@ def activity_cells(entry: ActivityEntry, glyphs: Glyphs) -> Row:
     return {"time": cell(fmt.clock(entry.wall_s), "dim"), "line": cell(fmt.printable(entry.line)), "outcome": outcome}
 
 
-def activity_empty() -> list[Cell]:
-    """Return the placeholder text for an empty Activity table."""
-    return [
-        cell("No actions yet.", ""),
-        (),
-        cell("Your actions are listed here as commands,", "dim"),
-        cell("so that you can repeat them in a shell.", "dim"),
-    ]
+def action_line(entry: ActivityEntry) -> LogLine:
+    """Return the line of an action in the log."""
+    level = Level.ERROR if entry.failed else Level.INFO
+    return LogLine(
+        f"a{entry.id}", entry.wall_s, level, "", entry.line, kind="action", source=entry.id, result=entry.outcome
+    )
 
 
 class CannotRepeat(Exception):

@@ -1,4 +1,4 @@
-"""Actions of the Logs view: filter the log, change its display, and save it to a file."""
+"""Actions of the Log view: filter the log, change its display, and save it to a file."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from dfs_tui.cluster.source import SourceError
 from dfs_tui.logs.action_history import record_lines
 from dfs_tui.logs.render import TIMES
 from dfs_tui.logs.state import LEVELS, WINDOWS
-from dfs_tui.logs.view import LogsPane
+from dfs_tui.logs.view import KINDS, LogsPane
 from dfs_tui.nodes.state import row_id
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import MenuItem
@@ -31,20 +31,21 @@ _TIMES = {"clock": "the time of day", "exact": "date and time", "ago": "the age 
 
 
 class LogActions(Controller):
-    """The controller of the Logs view."""
+    """The controller of the Log view."""
 
     @property
     def pane(self) -> LogsPane:
         return self.app.main_widget(LogsPane, "#logs")
 
-    def show_log_of(self, row: str) -> None:
-        """Open the Logs view at the time of the incident step in the timeline row `row`."""
-        step = next((step for _, step in self.bridge.timeline.rows() if step.id == row), None)
-        if step is not None:
-            self.app.enter("logs")
-            self.pane.follow(on=False)
-            self.pane.table.select(self.bridge.log.line_at(step.wall_s))
-            self.app.draw()
+    def do_kind_before(self) -> None:
+        self._switch_kind(-1)
+
+    def do_kind_after(self) -> None:
+        self._switch_kind(1)
+
+    def _switch_kind(self, step: int) -> None:
+        parts = list(KINDS)
+        self.app.enter(parts[(parts.index(self.pane.part) + step) % len(parts)])
 
     def do_level(self) -> None:
         log = self.bridge.log
@@ -99,10 +100,21 @@ class LogActions(Controller):
         self.app.draw()
 
     def do_record(self) -> None:
+        """Show the whole line. In the list of incidents, show what else happened at that time instead."""
         line = self.bridge.log.lines.get(self.pane.line)
         if line is None or line.mark:
             return
-        self.show_dialog(TextDialog("Record", record_lines(line, self.app.size.width - 12), self.glyphs))
+        if line.kind == "action":
+            self.app.commands.show_activity_entry(line.source)
+        elif self.pane.part == "timeline":
+            self.app.enter("logs")
+            self.pane.follow(on=False)
+            self.pane.table.select(
+                line.id if line.id in self.bridge.log.visible else self.bridge.log.line_at(line.wall_s)
+            )
+            self.app.draw()
+        else:
+            self.show_dialog(TextDialog("Record", record_lines(line, self.app.size.width - 12), self.glyphs))
 
     def do_save_log(self) -> None:
         log = self.bridge.log

@@ -1,4 +1,4 @@
-"""The sections below the log in a large window: the selected line, the lines of each node, and the latest actions."""
+"""The sections below the log in a large window: the selected line, and the lines of each node."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.state import node_names
-from dfs_tui.logs.action_history import activity_cells, record_lines
+from dfs_tui.logs.action_history import record_lines
 from dfs_tui.logs.render import LEVEL_TONES
 from dfs_tui.logs.state import LEVELS, LogLine
 from dfs_tui.widgets import format as fmt
@@ -17,7 +17,6 @@ from dfs_tui.widgets.sections import Section, paragraph
 if TYPE_CHECKING:
     from dfs_tui.app.view_model import ViewModel
 
-_ACTIONS_SHOWN = 5
 _COUNT_WIDTH = 10
 
 
@@ -28,7 +27,9 @@ def line_section(line: LogLine | None, width: int) -> Section:
 
 def counts_section(view_model: ViewModel, width: int) -> Section:
     """Return a table with the number of lines of each node and level. Nodes with errors and warnings come first."""
-    counts = Counter((line.node, line.level) for line in view_model.log.lines.values() if not line.mark)
+    counts = Counter(
+        (line.node, line.level) for line in view_model.log.lines.values() if line.kind == "event" and not line.mark
+    )
     nodes = sorted({node for node, _ in counts}.union(node_names(view_model.view).values()))
     nodes.sort(key=lambda node: (-counts[node, Level.ERROR], -counts[node, Level.WARNING]))
     name_width = width - len(LEVELS) * _COUNT_WIDTH
@@ -41,12 +42,3 @@ def counts_section(view_model: ViewModel, width: int) -> Section:
             row += cell(text.rjust(_COUNT_WIDTH), LEVEL_TONES[level] if number else "faint")
         lines.append(row)
     return Section("Lines by node", lines)
-
-
-def actions_section(view_model: ViewModel, width: int) -> Section:
-    """Return the newest entries of the Activity view."""
-    lines: list[Cell] = []
-    for name in view_model.activity.ids[:_ACTIONS_SHOWN]:
-        row = activity_cells(view_model.activity.entries[name], view_model.glyphs)
-        lines += [(*row["time"], ("  ", ""), *row["line"]), ((" " * 10, ""), *row["outcome"])]
-    return Section("Your last actions", lines or paragraph("None yet. Each is listed here with its command.", width))

@@ -10,7 +10,7 @@ from rich.cells import cell_len, set_cell_size
 
 from dfs_tui.cluster.empty_view_placeholders import why_empty
 from dfs_tui.cluster.shared_value_types import Level
-from dfs_tui.logs.state import LogLine
+from dfs_tui.logs.state import EventLog, LogLine
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, Tone, cell
 
@@ -36,7 +36,7 @@ LEVEL_TONES: dict[Level, Tone] = {Level.INFO: "dim", Level.WARNING: "warn", Leve
 
 
 class LogOptions(msgspec.Struct, frozen=True):
-    """The display options of the Logs view: the format of timestamps, and whether long lines are wrapped."""
+    """The display options of the Log view: the format of timestamps, and whether long lines are wrapped."""
 
     times: Times = "clock"
     wrapped: bool = False
@@ -125,7 +125,7 @@ def log_cells(line: LogLine, glyphs: Glyphs, times: Times = "clock", wall_s: flo
     return {
         "time": cell(time_text(line.wall_s, times, wall_s), "dim"),
         "level": cell(line.level, LEVEL_TONES[line.level]),
-        "node": cell(fmt.printable(line.node) or glyphs.dot, "dim"),
+        "node": cell("you" if line.kind == "action" else fmt.printable(line.node) or glyphs.dot, "dim"),
         "text": cell(fmt.printable(line.text), _text_tone(line)),
     }
 
@@ -144,7 +144,9 @@ def time_text(at_s: float, times: Times, wall_s: float) -> str:
 
 
 def _text_tone(line: LogLine) -> Tone:
-    return "" if line.level is Level.INFO else LEVEL_TONES[line.level]
+    if line.level is Level.INFO:
+        return "accent" if line.kind == "action" else ""
+    return LEVEL_TONES[line.level]
 
 
 def home_log_cells(line: LogLine, glyphs: Glyphs) -> Row:
@@ -154,9 +156,25 @@ def home_log_cells(line: LogLine, glyphs: Glyphs) -> Row:
     return {"time": row["time"], "text": ((who, "dim"), *row["text"])}
 
 
+def kind_tabs(log: EventLog, incidents: int, actions: int) -> Cell:
+    """Return the line above the log that names the kinds of lines, with the selected one in brackets."""
+    tabs = {None: "all", "incident": f"incidents {incidents}", "action": f"actions {actions}"}
+    return tuple((f" [{text}]", "accent") if kind == log.kind else (f"  {text} ", "dim") for kind, text in tabs.items())
+
+
+def kind_empty(view_model: ViewModel) -> list[Cell]:
+    """Return the placeholder text for the list of the Log view."""
+    if view_model.log.kind == "action" and not view_model.activity.entries:
+        return [cell("No actions yet."), (), cell("Each is listed here as a command that you can copy.", "dim")]
+    if view_model.log.kind == "incident" and not view_model.timeline.incidents:
+        steps = cell("When one does, each step is listed here: suspected, down, repairing, healthy again.", "dim")
+        return why_empty(view_model, "Incidents") or [cell("No node has gone offline."), (), steps]
+    return log_empty(view_model)
+
+
 def log_empty(view_model: ViewModel) -> list[Cell]:
     """Return the placeholder text for when the log is empty or no line matches its filters."""
     if view_model.log.lines:
-        return [cell("No line matches.", ""), (), cell("esc clears the filter, L changes the level", "dim")]
+        return [cell("No line matches.", ""), (), cell("esc clears the filter, ! changes the level", "dim")]
     absent = why_empty(view_model, "Lines")
     return absent or [cell("Nothing has happened yet: node and dashboard events appear here.", "dim")]

@@ -1,9 +1,10 @@
-"""The dashboard's event log, which merges the events of all nodes with the dashboard's own messages."""
+"""The dashboard's event log, which merges the nodes' events, its own messages, incidents and the user's actions."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
+from typing import Literal
 
 import msgspec
 
@@ -14,13 +15,14 @@ from dfs_tui.widgets.filter import Filter, split_terms
 
 LINES_MAX = 5000  # about an hour on a busy cluster; older lines are in the nodes' own logs
 LEVELS = tuple(Level)  # from least to most severe
+Kind = Literal["event", "incident", "action"]
 
 
 class LogLine(msgspec.Struct, frozen=True):
     """One line of the log.
 
     `node` is the name of the node that reported it, or empty for the dashboard. `mark` is true for a separator that the
-    user inserted.
+    user inserted. The line of an incident's step or of an action has the id of that `source`, and its `result`.
     """
 
     id: str
@@ -29,10 +31,17 @@ class LogLine(msgspec.Struct, frozen=True):
     node: str
     text: str
     mark: bool = False
+    kind: Kind = "event"
+    source: str = ""
+    result: str = ""
+    is_repeated: bool = False  # whether an event says the same, so that only the list of its own kind shows it
 
 
 class EventLog:
-    """The last `LINES_MAX` log lines, with the current filters and the ids of the lines that pass them (`visible`)."""
+    """The log lines in the order of time, the current filters, and the ids of the lines that pass them (`visible`).
+
+    It keeps the last `LINES_MAX` events. Incidents and actions have their own limits, so events cannot displace them.
+    """
 
     def __init__(self) -> None:
         self.lines: dict[str, LogLine] = {}
@@ -41,6 +50,8 @@ class EventLog:
         self.node = ""  # show only this node's lines; empty for all nodes
         self.level = Level.INFO
         self.window_s = 0.0  # show only lines younger than this; 0 for no limit
+        self.kind: Kind | None = None  # show only lines of this kind; None for all
+        self._others: list[LogLine] = []  # the lines that are not events
         self._next = 0
 
     def add(self, notes: Sequence[Noted], wall_s: float) -> bool:
@@ -49,21 +60,35 @@ class EventLog:
         `wall_s` is the timestamp for notes that have none.
         """
         before, late = self._next, False
-        known = {(line.wall_s, line.text) for line in self.lines.values()} if any(n.wall_s for n in notes) else set()
+        events = self._events() if any(note.wall_s for note in notes) else ()
+        known = {(line.wall_s, line.text) for line in events}
         for note in notes:
             if (note.wall_s, note.text) in known:
                 continue  # several nodes report the same cluster-wide event
             known.add((note.wall_s or -1.0, note.text))
             line = LogLine(self._next_id(), note.wall_s or wall_s, note.level, note.node, note.text)
-            late = late or any(line.wall_s < newest.wall_s for newest in self.latest(1))
+            late = late or line.wall_s < next(reversed(self.lines.values()), line).wall_s
             self._append(line)
         if self._next == before:
             return False
         if late:  # nodes also send events from before the dashboard was opened
-            self.lines = dict(sorted(self.lines.items(), key=lambda item: item[1].wall_s))
-            self.visible = [name for name, line in self.lines.items() if self._matches(line)]
+            self._arrange(self.lines.values())
         self._trim()
         return True
+
+    def set_others(self, lines: list[LogLine]) -> None:
+        """Replace the lines of incidents and actions."""
+        if lines != self._others:
+            self._others = lines
+            self._arrange([*self._events(), *lines])
+
+    def _events(self) -> Iterator[LogLine]:
+        return (line for line in self.lines.values() if line.kind == "event")
+
+    def _arrange(self, lines: Iterable[LogLine]) -> None:
+        in_order = sorted(lines, key=lambda line: (line.wall_s, line.kind != "action"))  # an action precedes its result
+        self.lines = {line.id: line for line in in_order}
+        self.visible = [line.id for line in in_order if self._matches(line)]
 
     def mark(self, wall_s: float) -> None:
         """Add a separator line with the time `wall_s` after the newest line."""
@@ -80,10 +105,10 @@ class EventLog:
             self.visible.append(line.id)
 
     def _trim(self) -> None:
-        over = len(self.lines) - LINES_MAX
+        over = len(self.lines) - len(self._others) - LINES_MAX
         if over > 0:
-            for name in list(self.lines)[:over]:
-                del self.lines[name]
+            for line in list(islice(self._events(), over)):
+                del self.lines[line.id]
             self.visible = [name for name in self.visible if name in self.lines]
 
     def show(self, text: str, level: Level) -> None:
@@ -96,6 +121,12 @@ class EventLog:
         """Show only the lines of `node`, or those of all nodes if it is empty."""
         self.node = node
         self.show(self.filter.text, self.level)
+
+    def show_kind(self, kind: Kind | None) -> None:
+        """Show only the lines of `kind`, or those of all kinds if it is None."""
+        if kind != self.kind:
+            self.kind = kind
+            self.show(self.filter.text, self.level)
 
     def show_since(self, window_s: float, wall_s: float) -> None:
         """Show only the lines of the last `window_s` seconds before `wall_s`, or all lines if `window_s` is 0."""
@@ -127,25 +158,28 @@ class EventLog:
         return sorted({line.node for line in self.lines.values()} - {""})
 
     def latest(self, count: int) -> list[LogLine]:
-        """Return the newest `count` lines, newest first, ignoring the filters and leaving out separators."""
-        return list(islice((line for line in reversed(self.lines.values()) if not line.mark), max(count, 0)))
+        """Return the newest `count` events, newest first, ignoring the filters and leaving out separators."""
+        events = (line for line in reversed(self.lines.values()) if line.kind == "event" and not line.mark)
+        return list(islice(events, max(count, 0)))
 
     def _matches(self, line: LogLine) -> bool:
+        if line.is_repeated if self.kind is None else line.kind != self.kind:
+            return False
         if line.mark:
             return True
         if LEVELS.index(line.level) < LEVELS.index(self.level):
             return False
         if self.node and line.node != self.node:
             return False
-        return self.filter.matches_words(f"{line.node} {line.text}")
+        return self.filter.matches_words(f"{line.node} {line.text} {line.result}".rstrip())
 
 
 def file_line(line: LogLine) -> str:
     """Format a log line for a file, with its timestamp, level and node, and with control characters escaped."""
     if line.mark:
         return f"---- {line.text} ----"
-    node = fmt.printable(line.node) or "-"
-    return f"{fmt.exact_time(line.wall_s)} {line.level.upper():<7} {node} {fmt.printable(line.text)}"
+    node, text = fmt.printable(line.node) or "-", f"{line.text}: {line.result}" if line.result else line.text
+    return f"{fmt.exact_time(line.wall_s)} {line.level.upper():<7} {node} {fmt.printable(text)}"
 
 
 # The menu of time windows: shortcut, seconds (0 for no limit), label.

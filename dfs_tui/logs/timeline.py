@@ -20,6 +20,7 @@ from dfs_core.released_texts import LoggedEvent, decode_event
 from dfs_tui.cluster.events import Noted
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.state import ClusterView, Connection, node_names
+from dfs_tui.logs.state import LogLine
 from dfs_tui.nodes.state import NodeRow, NodeState, count_writable, is_creating_nodes, node_rows
 from dfs_tui.repair.render import readability
 from dfs_tui.widgets import format as fmt
@@ -188,6 +189,7 @@ class Incident:
     changed_at: float = 0.0  # when a node last became unreachable or came back
     unhealthy_seen: bool = False  # whether a health check has found a problem since the last node became unreachable
     reported: set[str] = field(default_factory=set)
+    is_recalled: bool = False  # whether its steps are events from before the dashboard was opened
 
     @property
     def open(self) -> bool:
@@ -226,7 +228,7 @@ class Timeline:
         past = [*itertools.dropwhile(lambda each: each[1].is_back or each[0].wall_s < first_s, self._past)]
         begun_s, repaired_s = past[0][0].wall_s, past[-1][0].wall_s
         title = next((matched.lost for _, matched in past if matched.lost), "the cluster")
-        incident = Incident(title, begun_s - opened_s, begun_s, repaired_at=repaired_s - opened_s)
+        incident = Incident(title, begun_s - opened_s, begun_s, repaired_at=repaired_s - opened_s, is_recalled=True)
         incident.steps = [
             IncidentStep(next(self._ids), note.wall_s - opened_s, note.wall_s, *_SIGNS[note.level], note.text)
             for note, _ in past
@@ -392,7 +394,7 @@ TIMELINE_LONG_COLUMNS = (
 
 
 def incident_step_cells(incident: Incident, step: IncidentStep, glyphs: Glyphs) -> Row:
-    """Return the cells of one row of the Timeline table."""
+    """Return the cells of a step in a list of incidents."""
     text: Cell = ((f"{getattr(glyphs, step.sign)} ", step.tone), (fmt.printable(step.text), step.tone))
     return {
         "time": cell(fmt.clock(step.wall_s), "dim"),
@@ -402,11 +404,10 @@ def incident_step_cells(incident: Incident, step: IncidentStep, glyphs: Glyphs) 
     }
 
 
-def timeline_empty(*, changeable: bool = True) -> list[Cell]:
-    """Return the placeholder text for a timeline without incidents."""
-    lines: list[Cell] = [
-        cell("No node has gone offline since the dashboard was opened.", ""),
-        (),
-        (("When one does, each step is listed here: suspected, down, repairing, healthy again. ", "dim"),),
-    ]
-    return [*lines, (("K", "accent"), (" kills a local node, to try it out.", "dim"))] if changeable else lines
+def step_line(incident: Incident, step: IncidentStep) -> LogLine:
+    """Return the line of an incident's step in the log."""
+    level = next((level for level, (_, tone) in _SIGNS.items() if tone == step.tone), Level.INFO)
+    is_repeated = incident.is_recalled or step.text == incident.outcome
+    return LogLine(
+        f"i{step.id}", step.wall_s, level, "", step.text, kind="incident", source=step.id, is_repeated=is_repeated
+    )

@@ -1,7 +1,6 @@
-"""The Logs view (tab 6), and the Timeline and Activity views.
+"""The Log view: one list of events, incidents and actions, with filters.
 
-The log shows the events of the nodes and the dashboard, newest at the bottom. While the cursor is on the last line, it
-follows new lines.
+The newest line is at the bottom. While the cursor is on the last line, it follows new lines.
 """
 
 from __future__ import annotations
@@ -10,32 +9,34 @@ from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
-from dfs_tui.cluster.empty_view_placeholders import why_empty
+from textual.app import ComposeResult
+
 from dfs_tui.cluster.pane_base import Pane
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.state import ClusterView, node_names
-from dfs_tui.logs.action_history import ACTIVITY_COLUMNS, ENTRIES_MAX, activity_cells, activity_empty
-from dfs_tui.logs.detail import actions_section, counts_section, line_section
-from dfs_tui.logs.render import LogOptions, LogRows, line_of, log_empty
-from dfs_tui.logs.state import LINES_MAX, WINDOWS, EventLog
-from dfs_tui.logs.timeline import TIMELINE_LONG_COLUMNS, incident_step_cells, timeline_empty
+from dfs_tui.logs.action_history import ACTIVITY_COLUMNS, action_line, activity_cells
+from dfs_tui.logs.detail import counts_section, line_section
+from dfs_tui.logs.render import LogOptions, LogRows, kind_empty, kind_tabs, line_of
+from dfs_tui.logs.state import LINES_MAX, WINDOWS, EventLog, Kind
+from dfs_tui.logs.timeline import TIMELINE_LONG_COLUMNS, incident_step_cells, step_line
 from dfs_tui.nodes.state import NAME_MAX, row_id
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Row, cell, text_of, widen_column
 from dfs_tui.widgets.sections import SectionsBox
 from dfs_tui.widgets.table import VirtualTable
+from dfs_tui.widgets.text_lines import Lines
 
 if TYPE_CHECKING:
     from dfs_tui.app.view_model import ViewModel
 
 
+KINDS: dict[str, Kind | None] = {"logs": None, "timeline": "incident", "activity": "action"}  # by the name of the part
+_KIND_COLUMNS = {"timeline": TIMELINE_LONG_COLUMNS, "activity": ACTIVITY_COLUMNS}
 _LEVELS = {Level.INFO: "all levels", Level.WARNING: "warnings and errors", Level.ERROR: "errors only"}
 
 
 class LogsPane(Pane):
-    """The Logs view. The log does its own filtering, by text, level, node and age, instead of leaving it to the
-    table.
-    """
+    """The Log view. The log filters itself, by kind, text, level, node and age, instead of leaving it to the table."""
 
     view = "logs"
     detail: SectionsBox
@@ -48,6 +49,21 @@ class LogsPane(Pane):
         self._view = ClusterView()
         self._log = EventLog()
         self.node = ""  # the selected node, whose name is highlighted
+        self.tabs = Lines("log-tabs")
+
+    def compose(self) -> ComposeResult:
+        yield from (self.tabs, self.table, self.detail)
+
+    def open_part(self, name: str) -> None:
+        if name != self.part:
+            self.follow(on=True)
+        super().open_part(name)
+
+    @property
+    def action(self) -> str:
+        """The id of the user's action under the cursor, or "" for another kind of line."""
+        line = self._log.lines.get(self.line)
+        return line.source if line is not None and line.kind == "action" else ""
 
     def nodes_of(self, row: str) -> Sequence[str]:
         """Return the node that the log row `row` is about, as a tuple with its row id in the Nodes view, or ().
@@ -82,26 +98,34 @@ class LogsPane(Pane):
     def show(self, view_model: ViewModel) -> None:
         log, glyphs, options = view_model.log, view_model.glyphs, self.options
         self._view, self._log = view_model.view, log
+        actions = view_model.activity.entries
+        steps = {step.id: (incident, step) for incident, step in view_model.timeline.rows()}
+        log.set_others([*(step_line(*each) for each in steps.values()), *map(action_line, actions.values())])
+        log.show_kind(kind := KINDS[self.part])
         log.hide_expired(view_model.wall_s)
-        self.table.set_columns(widen_column(options.columns, "node", node_names(view_model.view).values(), NAME_MAX))
-        width = self.table.column_width("text") if options.wrapped else 0
+        self.tabs.set_lines([kind_tabs(log, len(view_model.timeline.incidents), len(actions))])
+        names = node_names(view_model.view).values()
+        self.table.set_columns(_KIND_COLUMNS.get(self.part) or widen_column(options.columns, "node", names, NAME_MAX))
+        width = self.table.column_width("text") if options.wrapped and kind is None else 0
         self._rows.lay_out(log.lines, log.visible, width)
 
         def cells(row: str) -> Row:
-            line = log.lines[line_of(row)]
+            line = log.lines.get(line_of(row))
+            if line is None:  # dropped since the rows were set
+                return {}
+            if kind == "incident":
+                return incident_step_cells(*steps[line.source], glyphs)
+            if kind == "action":
+                return activity_cells(actions[line.source], glyphs) if line.source in actions else {}
             drawn = self._rows.cells(line, row, options, view_model.wall_s, glyphs)
             if "node" not in drawn or not line.node or row_id(view_model.view, line.node) != self.node:
                 return drawn
             return {**drawn, "node": cell(text_of(drawn["node"]), "strong")}
 
-        self.table.set_rows(self._rows.ids, cells, empty=log_empty(view_model))
-        self.table.set_title("Logs", f" {glyphs.dot} ".join(self._status_parts(view_model)))
+        self.table.set_rows(self._rows.ids, cells, empty=kind_empty(view_model))
+        self.table.set_title("Log", f" {glyphs.dot} ".join(self._status_parts(view_model)))
         self.detail.set_title("Details")
-        self.detail.show(
-            partial(line_section, log.lines.get(self.line)),
-            partial(counts_section, view_model),
-            partial(actions_section, view_model),
-        )
+        self.detail.show(partial(line_section, log.lines.get(self.line)), partial(counts_section, view_model))
 
     def _status_parts(self, view_model: ViewModel) -> list[str]:
         log = view_model.log
@@ -114,40 +138,3 @@ class LogsPane(Pane):
             parts.append("/" + fmt.clip(fmt.printable(log.filter.text), 30, view_model.glyphs.ellipsis))
         newest = "the newest " if len(log.lines) >= LINES_MAX else ""
         return [*parts, f"{fmt.count(len(log.visible))} of {newest}{fmt.count(len(log.lines))}"]
-
-
-class TimelinePane(Pane):
-    """The Timeline view: the newest incident first, and each incident's steps in chronological order."""
-
-    view = "timeline"
-    reported = False
-
-    def __init__(self) -> None:
-        super().__init__(VirtualTable("timeline", TIMELINE_LONG_COLUMNS, noun="step"))
-
-    def show(self, view_model: ViewModel) -> None:
-        rows = {step.id: (incident, step) for incident, step in view_model.timeline.rows()}
-        self.table.set_title("Timeline", fmt.plural(len(view_model.timeline.incidents), "incident") if rows else "")
-        self.table.set_rows(
-            list(rows),
-            lambda row: incident_step_cells(*rows[row], view_model.glyphs),
-            empty=why_empty(view_model, "Incidents") or timeline_empty(changeable=view_model.changeable),
-        )
-
-
-class ActivityPane(Pane):
-    """The Activity view: the actions taken in this dashboard, newest first."""
-
-    view = "activity"
-    reported = False
-
-    def __init__(self) -> None:
-        super().__init__(VirtualTable("activity", ACTIVITY_COLUMNS, follow="start", sorts="rows", noun="action"))
-
-    def show(self, view_model: ViewModel) -> None:
-        entries = view_model.activity.entries
-        which = f"last {ENTRIES_MAX} actions" if len(entries) >= ENTRIES_MAX else "actions"
-        self.table.set_title("Activity", f"your {which}, as commands")
-        self.table.set_rows(
-            view_model.activity.ids, lambda row: activity_cells(entries[row], view_model.glyphs), empty=activity_empty()
-        )

@@ -21,6 +21,7 @@ from dfs_tui.cluster.events import OperatorsListed
 from dfs_tui.cluster.shared_value_types import NOT_RUNNING, Level, NewNode, NodeProposal
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.cluster.state import SAFE, node_names
+from dfs_tui.keymap import BOARD
 from dfs_tui.nodes.new_node_form import AddRequested
 from dfs_tui.nodes.render import (
     SHARES_MAX,
@@ -81,9 +82,7 @@ class NodeActions(Controller):
         one = len(found) == 1
         if found and all(row.wish is not None for row in found):
             was, what = "was" if one else "were", _it(found)
-            message = (
-                f"{_names(found)} {was} never created: press a to edit and retry {what}, ctrl+d to discard {what}."
-            )
+            message = f"{_names(found)} {was} never created: press A to edit and retry {what}, or a to discard {what}."
             self.show_message(message, Level.WARNING)
         elif found and not local:
             verb_be, where = ("is", "it where it runs") if one else ("are", "them where they run")
@@ -146,7 +145,7 @@ class NodeActions(Controller):
             self.run(work, "up", "nodes")
 
     def do_start(self) -> None:
-        listed = self.app.view_name in NODE_VIEWS
+        listed = self.app.pane.part in NODE_VIEWS
         found = self._selected_local("start", gone=True, among=self._to_start(listed=listed))
         for row in found:
             self._run_node("start", row.id)
@@ -242,12 +241,14 @@ class NodeActions(Controller):
 
     def do_actions(self) -> None:
         if self.app.pane.selected_transfer():
-            self.app.perform("cancel")
+            self.ask(MenuDialog("Transfer", self.menu_items("hold", "cancel"), self.glyphs), self.app.do)
             return
         found = self.selected()
         if not found:
             return
         items = node_items(found, can_run_nodes=self.bridge.view.can_run_nodes)
+        if self.app.key_context == BOARD:
+            items += self.menu_items("limit_less", "limit_more")
         self.ask(MenuDialog(f"What to do with {_names(found)}", items, self.glyphs), self.app.do)
 
     def do_add(self) -> None:

@@ -219,12 +219,11 @@ def _action_hints(row: NodeRow) -> list[Cell]:
     if not row.local:
         return []
     if row.wish is not None:
-        edits, discards = " edits it and tries again, ", " discards it"
-        return [(("          ", ""), ("a", "accent"), (edits, "dim"), ("ctrl+d", "accent"), (discards, "dim"))]
+        edits, discards = " edits it and tries again, ", " can discard it"
+        return [(("          ", ""), ("A", "accent"), (edits, "dim"), ("a", "accent"), (discards, "dim"))]
     if row.state in GONE:
         return [(("          ", ""), ("S", "accent"), (" starts it", "dim"))]
-    stops, kills = " stops it cleanly, ", " kills it as a crash would"
-    return [(("          ", ""), ("H", "accent"), (stops, "dim"), ("K", "accent"), (kills, "dim"))]
+    return []
 
 
 SHARES_MAX = 6
@@ -280,8 +279,8 @@ def node_items(rows: Sequence[NodeRow], *, can_run_nodes: bool) -> list[MenuItem
     """Return the action menu for `rows`. An action that applies to none of them is disabled, with the reason."""
     if all(row.wish is not None for row in rows):
         return [
-            MenuItem("add", "a", "Try again", "edit its settings, then retry"),
-            MenuItem("remove_node", "ctrl+d", "Discard", "it was never created"),
+            MenuItem("add", "A", "Try again", "edit its settings, then retry"),
+            MenuItem("remove_node", "del", "Discard", "it was never created"),
         ]
     one = len(rows) == 1
     local = [row for row in rows if row.local and row.wish is None and can_run_nodes]
@@ -290,12 +289,13 @@ def node_items(rows: Sequence[NodeRow], *, can_run_nodes: bool) -> list[MenuItem
     ended = "" if any(row.state not in GONE for row in local) else "not running"
     return [
         MenuItem("start", "S", "Start", "its process; its copies are available again", elsewhere or runs),
-        MenuItem("stop", "H", "Stop", "cleanly; it keeps its data", elsewhere or ended),
-        MenuItem("restart", "ctrl+t", "Restart", "stop and start", elsewhere),
-        MenuItem("kill", "K", "Kill", "abruptly, as a crash would (SIGKILL)", elsewhere or ended),
+        MenuItem("stop", "s", "Stop", "cleanly; it keeps its data", elsewhere or ended),
+        MenuItem("restart", "r", "Restart", "stop and start", elsewhere),
+        MenuItem("kill", "ctrl+k", "Kill", "abruptly, as a crash would (SIGKILL)", elsewhere or ended),
         MenuItem("drain", "D", "Drain", "move all data off it, or cancel the drain"),
-        MenuItem("node_log", "l", "Log", "show the end of its log file", elsewhere),
-        MenuItem("remove_node", "ctrl+d", "Remove", "permanently; deletes a local node's data"),
+        MenuItem("node_log", "l", "Open log", "show the end of its log file", elsewhere),
+        MenuItem("remove_node", "del", "Remove", "permanently; deletes a local node's data"),
+        MenuItem("add", "A", "Add node", "one more on this machine", "" if can_run_nodes else "not a local cluster"),
     ]
 
 

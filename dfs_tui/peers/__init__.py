@@ -1,1 +1,1 @@
-"""The Peers view: the connections between nodes."""
+"""The box Peers of the Nodes view: the connections between nodes."""

@@ -23,7 +23,7 @@ LinkAction = Callable[["Bridge", PeerLink], Coroutine[Any, Any, None]]
 
 
 class PeerActions(Controller):
-    """The controller of the Peers view. An action applies to the marked connections, or to the one under the cursor."""
+    """The controller of the box Peers. An action applies to the marked connections, or to the one under the cursor."""
 
     def _links(self) -> list[PeerLink]:
         """Return the selected connections, leaving out those reported by a node that no longer responds.
@@ -110,7 +110,7 @@ async def ban(bridge: Bridge, link: PeerLink, length: tuple[float, str]) -> None
     with _track_action(bridge, link, "ban", f" --for {duration}") as action:
         await bridge.source.call(lambda client: client.ban_peer(link.nodes[1], for_s), link.via)
         action.message, action.level = (
-            f"{link.seen_by} has banned {link.name} for {duration}; B lifts the ban",
+            f"{link.seen_by} has banned {link.name} for {duration}; the menu lifts the ban",
             Level.WARNING,
         )
 

@@ -29,7 +29,7 @@ _TONES: dict[str, Tone] = {"up": "good", "suspect": "warn", "down": "bad", "unkn
 
 
 def peer_cells(link: PeerLink, glyphs: Glyphs, round_trips: Sequence[float] = (), *, changeable: bool = True) -> Row:
-    """Return the cells of one row of the Peers table. If the peer is banned or unreachable, the reason replaces the
+    """Return the cells of one row of the box Peers. If the peer is banned or unreachable, the reason replaces the
     numbers.
     """
     signs = {"up": glyphs.up, "suspect": glyphs.suspect, "down": glyphs.down}
@@ -46,7 +46,9 @@ def peer_cells(link: PeerLink, glyphs: Glyphs, round_trips: Sequence[float] = ()
         "state": cell(f"{signs.get(link.peer.liveness, glyphs.suspect)} {fmt.printable(link.peer.liveness)}", tone),
     }
     if link.peer.banned_s:
-        message = f"{fmt.printable(link.address)}  {ban_left(link)}{'; B lifts it' if changeable else ''}".strip()
+        message = (
+            f"{fmt.printable(link.address)}  {ban_left(link)}{'; the menu lifts it' if changeable else ''}".strip()
+        )
         return {
             **row,
             "state": cell(f"{glyphs.stopped} banned", "dim" if link.stale else "warn"),
@@ -97,13 +99,12 @@ def _format_rtt(round_trip_ms: float) -> str:
 
 
 def peers_empty(view: ClusterView) -> list[Cell]:
-    """Return the placeholder text for an empty Peers table."""
+    """Return the placeholder text for an empty list of connections."""
     if not view.reports:
         return [cell("No node has reported its connections yet.", "dim")]
     return [
         cell("This node has no peers.", ""),
-        (),
-        cell("Run 'dfs-core invite' on its machine to invite another node", "dim"),
+        cell("'dfs-core invite' invites one.", "dim"),
     ]
 
 
@@ -116,22 +117,26 @@ def link_detail(
     *,
     changeable: bool = True,
 ) -> list[Cell]:
-    """Return the detail panel of a connection: its state in both directions, its statistics, any error, and advice."""
+    """Return the detail panel of a connection: its state in both directions, any error with advice, and statistics."""
     lines: list[Cell] = [_liveness_line(link)]
     back = next((each for each in others if (each.seen_by, each.name) == (link.name, link.seen_by)), None)
     if back is not None:
         lines.append(_liveness_line(back))
+    lines += _problem_lines(link, back, width, changeable=changeable)
     lines += _detail_line("address", link.address)
     lines.append(_round_trip(link, round_trips, glyphs, width))
     sent, received = fmt.size(link.peer.sent_bytes), fmt.size(link.peer.received_bytes)
     lines += _detail_line("traffic", f"{sent} sent, {received} received since {fmt.printable(link.seen_by)} started")
     lines += _detail_line("last seen", f"{fmt.duration(link.peer.seen_s)} ago" if link.peer.seen_s >= 0 else "never")
+    return lines
+
+
+def _problem_lines(link: PeerLink, back: PeerLink | None, width: int, *, changeable: bool) -> list[Cell]:
     if link.peer.banned_s:
         message = f"{fmt.printable(link.seen_by)} refuses {fmt.printable(link.name)}: {ban_left(link)}."
-        message += " B lifts it." if changeable else ""
-        return [*lines, *(cell(text, "warn") for text in fmt.wrap(message, width))]
-    if link.peer.error:
-        lines += [cell(text, "warn") for text in fmt.wrap(link.peer.error, width)]
+        message += " The menu (a) lifts it." if changeable else ""
+        return [cell(text, "warn") for text in fmt.wrap(message, width)]
+    lines = [cell(text, "warn") for text in fmt.wrap(link.peer.error, width)] if link.peer.error else []
     return [*lines, *(cell(text, "dim") for text in fmt.wrap(_advice(link, back), width))]
 
 
@@ -192,7 +197,7 @@ def _advice(link: PeerLink, back: PeerLink | None) -> str:
         return f"{name} reaches {by}, but not the other way round: check for a firewall that blocks one direction."
     if link.peer.liveness == "suspect":
         return f"{name} has stopped responding; in a few more seconds it will count as down."
-    return f"Check that {name} is running (press 2) and that {by} can reach its address. Its own log may say why."
+    return f"Check that {name} is running and that {by} can reach its address. Its own log may say why."
 
 
 def disconnect_lines(links: Sequence[PeerLink]) -> list[str | Cell]:
@@ -217,7 +222,7 @@ def ban_lines(view: ClusterView, links: Sequence[PeerLink]) -> list[str | Cell]:
     link = links[0]
     by, name = fmt.printable(link.seen_by), fmt.printable(link.name)
     lines: list[str | Cell] = [
-        f"{by} refuses all connections with {name} until the ban expires, you press B again, or {by} restarts.",
+        f"{by} refuses all connections with {name} until the ban expires, you lift it, or {by} restarts.",
         "",
         f"{by} and {name} will see each other as down. All other nodes stay connected to both.",
     ]
@@ -240,8 +245,8 @@ def _ban_all(view: ClusterView, links: Sequence[PeerLink]) -> list[str | Cell]:
     lines: list[str | Cell] = [
         _names(links),
         "",
-        "In each pair, the first node refuses all connections with the other until the ban expires, you press "
-        "B again, or it restarts. They will see each other as down; all other nodes stay connected to both.",
+        "In each pair, the first node refuses all connections with the other until the ban expires, you lift "
+        "it, or it restarts. They will see each other as down; all other nodes stay connected to both.",
     ]
     if any(view.leader in link.nodes for link in links):
         warning = "One of these nodes is the leader: nodes that cannot reach it will miss all changes."

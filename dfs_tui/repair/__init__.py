@@ -1,1 +1,1 @@
-"""The Repair view: repair progress, background workers and the recovery sheet."""
+"""The box Repair of the Nodes view: repair progress, background workers and the recovery sheet."""

@@ -33,11 +33,12 @@ from dfs_tui.widgets.filter import parse_size
 if TYPE_CHECKING:
     from dfs_tui.app.event_bridge import Bridge
 
+_REPAIR_ACTIONS = ("repair_now", "limit_less", "limit_more")
 LIMIT_SETTING = "repair_bytes_s"  # the name of the cluster setting that limits the repair rate
 
 
 class RepairActions(Controller):
-    """The controller of the Repair view. A worker action applies to the marked workers, or to the one under the
+    """The controller of the box Repair. A worker action applies to the marked workers, or to the one under the
     cursor.
     """
 
@@ -101,13 +102,18 @@ class RepairActions(Controller):
             return
         at = _worker_at(row, rows[row])
         items = worker_items(at, paused=rows[row][1].paused, nodes=len(worker_nodes(self.bridge.view)))
+        items += self.menu_items(*_REPAIR_ACTIONS)
         dialog = MenuDialog(f"What to do with {at.worker} on {at.node}", items, self.glyphs)
         self.ask(dialog, lambda chosen: self._after_worker_actions(chosen, at))
 
     def _after_worker_actions(self, chosen: str, at: WorkerAt) -> None:
         action, everywhere = chosen.removesuffix("_every"), chosen.endswith("_every")
         workers = self._matching_workers(at.worker) if everywhere else [at]
-        if action == "pace":
+        if chosen in _REPAIR_ACTIONS:
+            self.app.perform(chosen)
+        elif chosen == "pace":
+            self.do_pace_worker()
+        elif action == "pace":
             self._ask_pace(workers, everywhere=everywhere)
         elif action == "scrub":
             nodes = worker_nodes(self.bridge.view) if everywhere else [(at.link, at.node)]
@@ -287,7 +293,7 @@ async def scrub(bridge: Bridge, nodes: Sequence[tuple[str, str]], *, everywhere:
     _report_result(
         bridge,
         activity_id,
-        f"{fmt.names_or_count(done, 'nodes')} {verb}; press 7 to see the progress" if done else "",
+        f"{fmt.names_or_count(done, 'nodes')} {verb}; :repair shows the progress" if done else "",
         failed,
     )
 

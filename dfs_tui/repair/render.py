@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 _BAR_SHORT = 8  # for 80-column screens, where the progress is a single line
-LIMIT_MIN, LIMIT_MAX = 1 << 20, 1 << 30  # range of the shortcuts [ and ]; a command can set other limits
+LIMIT_MIN, LIMIT_MAX = 1 << 20, 1 << 30  # range of the menu's Slower and Faster; a command can set other limits
 
 
 def histogram(
@@ -108,6 +108,22 @@ def _progress_text(report: NodeStatus, *, rate: bool = True) -> str:
     return ", ".join(parts)
 
 
+def repair_lines(view_model: ViewModel, weak: UnderReplicatedKeys, width: int) -> list[Cell]:
+    """Return the lines of the box Repair, the most important first."""
+    report, glyphs = view_model.view.reference, view_model.glyphs
+    if report is None:
+        return []
+    if not report.copies_found:
+        return [weak.state(view_model)]
+    chunks = repair_summary(report, glyphs)
+    return [
+        weak.state(view_model),
+        *([chunks, *outlook(view_model)] if chunks else ()),
+        *histogram(report, glyphs, "" if view_model.view.leader else "dim", view_model.direction, width),
+        *surplus_lines(report),
+    ]
+
+
 def next_limit(limit: int, step: int, rate: float) -> int:
     """Return the next lower (`step` -1) or higher (`step` 1) repair rate limit.
 
@@ -127,12 +143,11 @@ def format_limit(limit: int) -> str:
     return f"{fmt.rate(limit)} per node" if limit else "none"
 
 
-def outlook(view_model: ViewModel, *, brackets: bool = True, unlimited: bool = True) -> list[Cell]:
+def outlook(view_model: ViewModel, *, unlimited: bool = True) -> list[Cell]:
     """Return the note below the repair progress.
 
     If too few nodes are up to hold the missing copies, it says so and suggests a fix. Otherwise it shows the repair
     limit, if one is set or, with `unlimited`, there is something to repair.
-    `brackets` is passed to `limit_line`.
     """
     view, newest = view_model.view, view_model.view.freshest
     if newest is None:
@@ -145,30 +160,19 @@ def outlook(view_model: ViewModel, *, brackets: bool = True, unlimited: bool = T
         with_key = f"S starts {which}" if len(gone) == 1 else f"select {gone[0]} and press S"
         advice = with_key if has_keys else f"start {which}"
         if view.can_store:  # no node can join without a majority
-            advice += ", a adds one" if has_keys else " or add one"
+            advice += ", A adds one" if has_keys else " or add one"
         return [cell(f"Too few nodes for more copies: {fmt.printable(advice)}", "warn")]
     limit = view.repair_limit
     to_limit = limit > 0 or (unlimited and (report.under_chunks or report.repair.left))
-    return limit_line(limit, changeable=view_model.changeable, brackets=brackets) if to_limit else []
+    return limit_line(limit, changeable=view_model.changeable) if to_limit else []
 
 
-def limit_line(limit: int, *, changeable: bool, brackets: bool = True) -> list[Cell]:
-    """Return a line with the repair limit and how to change it, or an empty list if the limit is unknown.
-
-    If `brackets` is true, the hint names the shortcuts `[` and `]`. Otherwise it names the `:repair` command, because
-    in some views those shortcuts do something else.
-    """
+def limit_line(limit: int, *, changeable: bool) -> list[Cell]:
+    """Return a line with the repair limit and how to change it, or an empty list if the limit is unknown."""
     if limit < 0:
         return []
-    how: Cell
-    if not brackets:
-        how = (("  :repair 80M", "accent"), (" limits it", "dim"))
-    elif limit:
-        how = (("  ]", "accent"), (" faster, ", "dim"), ("[", "accent"), (" slower", "dim"))
-    else:
-        how = (("; press ", "dim"), ("[", "accent"), (" to limit", "dim"))
-    text = f"up to {format_limit(limit)}" if limit else "unlimited"
-    return [(("repair speed ", "dim"), (text, ""), *(how if changeable else ()))]
+    how: Cell = (("  :repair 80M", "accent"), (" limits it", "dim")) if changeable else ()
+    return [(("repair speed ", "dim"), (f"up to {format_limit(limit)}" if limit else "unlimited", ""), *how)]
 
 
 SHOWN_MAX = 200
@@ -204,6 +208,21 @@ class UnderReplicatedKeys:
             weak = (table.with_copies(range(n, n + 1), part) for n, _, part, _ in sorted(found) if n >= 0)
             self._rows = list(map(table.name, islice(chain.from_iterable(weak), SHOWN_MAX)))
         return self._rows
+
+    def state(self, view_model: ViewModel) -> Cell:
+        """Return one sentence that says whether the current files have their copies."""
+        self.rows(view_model)
+        report, glyphs = view_model.view.reference, view_model.glyphs
+        if self.count:
+            files = fmt.plural(self.count, "file lacks", "files lack")
+            at_least = "At least " * bool(self.uncounted or view_model.keys.loading)
+            return cell(f"{glyphs.attention} {at_least}{files} copies.", "warn")
+        if self.uncounted or view_model.keys.loading:
+            return cell("Counting the copies ...", "dim")
+        enough = "enough" if view_model.wanted.chosen else str(view_model.copies_wanted)
+        if report is not None and report.under_chunks:
+            return cell(f"Every current file has {enough} copies. Old versions and deleted files may have fewer.")
+        return cell(f"Every file has {enough} copies.", "dim" if view_model.age_note else "good")
 
     def summary(self, view_model: ViewModel) -> str:
         """Return how many files have too few copies, and whether the list shows only some of them."""

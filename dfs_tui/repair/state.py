@@ -183,7 +183,7 @@ def worker_items(at: WorkerAt, *, paused: bool, nodes: int) -> list[MenuItem]:
     return [
         MenuItem("resume" if paused else "pause", "P", "Resume" if paused else "Pause", f"{at.worker} on {at.node}"),
         MenuItem("pace", "W", "Throttle", f"{at.worker} on {at.node}"),
-        MenuItem("pause_every", "a", "Pause on all", f"{at.worker}, on {nodes} nodes", why_not_all),
+        MenuItem("pause_every", "A", "Pause on all", f"{at.worker}, on {nodes} nodes", why_not_all),
         MenuItem("resume_every", "u", "Resume on all", f"{at.worker}, on {nodes} nodes", why_not_all),
         MenuItem("pace_every", "e", "Throttle on all", f"{at.worker}, on {nodes} nodes", why_not_all),
         MenuItem("scrub", "s", "Scrub now", f"read and verify all chunks on {at.node}"),

@@ -1,4 +1,4 @@
-"""Measure the space while the Space view is open, and free space on request."""
+"""Measure the space while the box Space is selected, and free space on request."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ UNCHANGED_S = 60.0  # the pause after which it is repeated anyway, since some ch
 
 
 class SpaceActions(Controller):
-    """The controller of the Space view."""
+    """The controller of the box Space."""
 
     def prepare(self) -> None:
         self._measuring: Bridge | None = None
@@ -51,8 +51,8 @@ class SpaceActions(Controller):
         self._is_requested = True
 
     def poll_when_due(self) -> None:
-        """Start a measurement if the Space view is open and its figures may be out of date."""
-        if not self.app.is_drawn or self.app.view_name != "space" or self.is_measuring:
+        """Start a measurement if the box Space is selected and its figures may be out of date."""
+        if not self.app.is_drawn or self.app.pane.part != "space" or self.is_measuring:
             return
         pause_s = self._pause_s + (0.0 if self.is_outdated else UNCHANGED_S)
         is_due = (
@@ -81,7 +81,7 @@ class SpaceActions(Controller):
         return found
 
     def do_free_space(self) -> None:
-        """Open the Space view, and offer to delete everything that can be deleted."""
+        """Select the box Space, and offer to delete everything that can be deleted."""
         self.app.enter("space")
         self._measuring = self.bridge
         self.run(self._offer([group.kind for group in GROUPS]), "free")

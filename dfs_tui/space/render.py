@@ -1,4 +1,4 @@
-"""The texts and bars of the Space view."""
+"""The texts and bars of the box Space."""
 
 from __future__ import annotations
 
@@ -85,8 +85,9 @@ def purge_question(kinds: Sequence[Freeable]) -> str:
     return f"Purge {fmt.join_names(lost) if lost else 'this history'} permanently?"
 
 
-def summary_lines(found: FreeableFound, status: NodeStatus | None, width: int, glyphs: Glyphs) -> list[Cell]:
-    """Return the totals of the cluster, and a bar that shows how full it is."""
+def summary_lines(found: FreeableFound | None, status: NodeStatus | None, width: int, glyphs: Glyphs) -> list[Cell]:
+    """Return the totals of the cluster, and a bar that shows how full it is. `found` is None if not measured."""
+    found = found or FreeableFound([], [])
     used = sum(each.used_bytes for each in found.accounts)
     bound = "" if all(each.complete for each in found.accounts) else ">"
     parts: list[Cell] = [((bound + fmt.size(used), "strong"), (" used", ""))] if found.accounts else []
@@ -99,7 +100,7 @@ def summary_lines(found: FreeableFound, status: NodeStatus | None, width: int, g
     sizes = data_size_text(status.data, fmt.size) if status else ""
     saving: list[Cell] = [(("all versions: ", "dim"), (sizes, ""))] if sizes else []
     if not found.accounts:
-        return [line, *saving]
+        return [line, *saving] if line else saving
     free_bytes = _free_bytes(found.accounts, status)
     full = f" {used / max(used + free_bytes, 1):4.0%} full"
     return [line, (*usage_bar(found.accounts, free_bytes, width - len(full), glyphs), (full, "dim")), *saving]
@@ -169,5 +170,7 @@ def detail_lines(found: FreeableFound, group: Group, width: int) -> list[Cell]:
         texts.append(f"What you lose by freeing it: {FREEABLE[group.kind][1]}.")
     if group.kind and (deletable.disk_bytes if deletable else 0) < group.size_in(found.accounts) and found.accounts:
         texts.append("Data that is on a vault, locked, in use, or shared with another row is not counted as freeable.")
+    if not found.accounts:
+        texts.append("The space of each node is reported by dfs 0.10.0 and later.")
     lines = [cell(line) for text in texts for line in fmt.wrap(text, width)]
     return lines + [cell(line, "warn") for note in notes(found) for line in fmt.wrap(fmt.printable(note), width)]

@@ -1,4 +1,4 @@
-"""The rows of the Space view, which group the categories of the nodes' space accounts."""
+"""The rows of the box Space, which group the categories of the nodes' space accounts."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from dfs_tui.widgets.cells import Tone
 
 
 class Group(NamedTuple):
-    """A row of the Space view. `kind` is the `Freeable.kind` that deletes such data, or "" if there is none."""
+    """A row of the box Space. `kind` is the `Freeable.kind` that deletes such data, or "" if there is none."""
 
     name: str
     categories: tuple[str, ...]
@@ -30,7 +30,7 @@ class Group(NamedTuple):
 
 GROUPS = (
     Group("Files", ("current",), "accent", "The current version of every file, with all its copies.", "", True),
-    Group("Old versions", ("versions",), "image", "Earlier states of files. h in Files lists them.", "versions", True),
+    Group("Old versions", ("versions",), "image", "Earlier states of files. H in Files lists them.", "versions", True),
     Group("Deleted files", ("removed",), "warn", "Files that can be restored. d in Files lists them.", "removed", True),
     Group("Surplus copies", ("surplus",), "good", "Copies beyond the number that their folder needs.", "copies", True),
     Group("Uploads", ("unfinished",), "video", "Uploads in progress, and parts of S3 uploads.", "unfinished"),

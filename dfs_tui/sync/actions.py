@@ -67,7 +67,7 @@ class SyncedFolders(Controller):
         self.app.main_widget(Tabs, "#tabs").set_marks({"folders": mark} if undecided else {})
         waiting = {one.folder.path for one in folders if one.state.state == "waits"}
         for path in sorted(waiting - self._reported_waiting):
-            self.bridge.note(Level.WARNING, f"{tilde(path)} needs your confirmation to sync: press 8 (Sync)")
+            self.bridge.note(Level.WARNING, f"{tilde(path)} needs your confirmation to sync: press 3 (Sync)")
         self._reported_waiting = frozenset(waiting)
 
     def _chosen(self) -> FolderWithState | None:

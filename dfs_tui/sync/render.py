@@ -76,7 +76,7 @@ def nothing_synced(known: Sequence[FolderWithState] | str | None, *, changeable:
 
 def stopped_text(*, changeable: bool) -> str:
     """Return the message that the sync service is not running, and how to start it."""
-    text = f"{STOPPED.partition(':')[0]}: R starts it" if changeable else STOPPED
+    text = f"{STOPPED.partition(':')[0]}: ctrl+s starts it" if changeable else STOPPED
     return f"{text[:1].upper()}{text[1:]}."
 
 

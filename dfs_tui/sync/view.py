@@ -1,4 +1,4 @@
-"""The Sync view (tab 8): this machine's synced folders, and below them the issues of the selected folder."""
+"""The Sync view (tab 3): this machine's synced folders, and below them the issues of the selected folder."""
 
 from __future__ import annotations
 

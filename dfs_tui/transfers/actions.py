@@ -174,7 +174,7 @@ class TransferActions(Controller):
         if not entries:
             self.show_message("There is no file to retrieve.", Level.WARNING)
         elif self.bridge.past is not None and self.bridge.past.deleted and any(e.key.endswith("/") for e in entries):
-            self.show_message("First restore this folder (R), then retrieve it.", Level.WARNING)
+            self.show_message("First restore this folder (U), then retrieve it.", Level.WARNING)
         elif not self.app.is_web:
             self.ask_destination(entries, self.download_dir)
         elif not self.app.keys.refuse_incomplete_selection():  # a browser gets the listed files one by one

@@ -30,7 +30,7 @@ from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.dialog import Dialog
 from dfs_tui.widgets.fields import DropInput
 
-INSTANT = frozenset("jk:@123456789tbuw")  # the default keys for the cursor, the command line and the views
+INSTANT = frozenset("jk:@123456789tu")  # the default keys for the cursor, the command line and the views
 FIELD_KEYS = ("colon", "slash")  # these keys open a text field, which must receive the characters after them
 PASTE_S = 0.08  # several dropped files may arrive as several pastes within this time
 

@@ -42,10 +42,10 @@ UPLOAD_ADVICE: Advice = (
 )
 DOWNLOAD_ADVICE: Advice = (
     (KeyNotFound, "The file has been removed. Nothing was written"),
-    (VersionNotFound, "Nothing was written; h on the file lists its versions"),
+    (VersionNotFound, "Nothing was written; H on the file lists its versions"),
     (
         (ChunkCorrupt, ChunkNotFound),
-        "Nothing was written; start the missing nodes and retry (R), or get an older version (h)",
+        "Nothing was written; start the missing nodes and retry (R), or get an older version (H)",
     ),
     (IntegrityError, "The download was discarded; press R to retry"),
     (FileUnusable, "Nothing was written; fix the cause and retry (R), or choose another destination (r)"),

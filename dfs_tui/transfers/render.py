@@ -186,7 +186,7 @@ def time_left(transfer: Transfer, now: float, glyphs: Glyphs) -> Cell:
     Once all bytes are transferred, an upload shows "confirming" and a download shows "checking".
     """
     if transfer.state is TransferState.PAUSED:
-        return cell("p resumes", "dim")
+        return cell("P resumes", "dim")
     if transfer.state is TransferState.QUEUED:
         return ()
     progress = transfer.progress

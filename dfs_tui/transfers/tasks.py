@@ -442,7 +442,7 @@ def retrieve_again(request: DownloadRequest) -> str:
     it.
     """
     if request.version:
-        return "To retrieve this older version again, press h on the file in Files (4), then r."
+        return "To retrieve this older version again, press H on the file in Files (4), then r."
     place = f" --if-exists {request.if_exists} to {shell_word(request.place)}"
     asks = request.is_folder or request.if_exists is IfExists.REPLACE
     return f":retrieve {shell_word(request.key)}{'' if asks else place}"

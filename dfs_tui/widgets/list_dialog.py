@@ -40,7 +40,8 @@ class ListDialog(Dialog[Result]):
         yield self.box
 
     def on_mount(self) -> None:
-        self.table.focus()
+        if self.table.display:
+            self.table.focus()
 
     def on_row_chosen(self, message: RowChosen) -> None:
         message.stop()

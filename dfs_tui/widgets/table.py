@@ -108,6 +108,7 @@ class VirtualTable(LazyStyles, CachedScrollView, BoxTitles):  # type: ignore[mis
         Binding("G,end", "edge(1)", show=False),
         Binding("ctrl+f,pagedown", "page(1)", show=False),
         Binding("ctrl+b,pageup", "page(-1)", show=False),
+        Binding("ctrl+d", "page(0.5)", show=False),
         Binding("ctrl+u", "page(-0.5)", show=False),
         Binding("enter", "choose", show=False),
         Binding("right", "app.focus_next", show=False),

@@ -202,10 +202,8 @@ class Hints(Clickable):
 class Tabs(Clickable):
     """The tab bar. `set_view` highlights the current tab, and `set_marks` flags tabs that need attention."""
 
-    def __init__(self, views: Sequence[Tab], side: Sequence[Tab] = ()) -> None:
-        """Create the tab bar, with one tab for each of `views`. A view in `side` has a tab only while it is open."""
+    def __init__(self, views: Sequence[Tab]) -> None:
         super().__init__(id="tabs")
-        self._side = tuple(side)
         self._views = tuple(views)
         self._current = ""
         self._marks: Mapping[str, str] = {}
@@ -221,7 +219,7 @@ class Tabs(Clickable):
             self.draw()
 
     def draw(self) -> None:
-        views = [*self._views, *(view for view in self._side if view[0] == self._current)]
+        views = self._views
         spans: list[Span] = []
         self._click_regions = []
         at = 0

@@ -77,7 +77,7 @@ def test_a_session_stores_and_retrieves_a_file_kills_a_node_and_leaves_a_cluster
     assert "nodes 3/3" in terminal.text
     terminal.answer("\x1b", "new version")
 
-    terminal.press("jK")
+    terminal.press("j\x0b")
     terminal.sees("Kill n2?")
     terminal.press("k")
     terminal.sees("✖ killed")
@@ -127,7 +127,7 @@ def test_no_color_is_respected(tmp_path):
     terminal.press("4")
     terminal.sees("[4 Files]")
     terminal.press("D")
-    terminal.sees("Disconnect works only in")
+    terminal.sees("Drain works only in")
     assert not re.search(rb"\x1b\[(?:\d+;)*(?:3[0-8]|4[0-8]|9[0-7]|10[0-7])(?:;\d+)*m", bytes(terminal.raw))
     terminal.press("q")
     assert terminal.leaves() == 0

@@ -120,7 +120,7 @@ async def screens(size):
             await drive.press("4")
             await _inspected(drive)
             await keep("keys-hostile", drive)
-            await drive.press("ctrl+d")
+            await drive.press("delete")
             await keep("dialog-delete-hostile", drive)
         await _local_pane(size, tree, keep)
         async with dashboard(clock=HandClock(), size=(50, 12)) as drive:
@@ -134,9 +134,12 @@ async def _large(drive, keep):
     drive.cluster.busy = True
     for _ in range(30):
         await drive.pass_time(1.0)
-    for key, name in (("2", "nodes"), ("1", "cluster"), ("5", "transfers"), ("6", "logs"), ("9", "gateways")):
+    for key, name in (("2", "nodes"), ("1", "cluster"), ("5", "transfers"), ("6", "logs"), ("7", "gateways")):
         await drive.press(key)
         await keep(name, drive)
+    await drive.press("u")
+    await _settle(drive, lambda: "Old versions" in drive.text)
+    await keep("space", drive)
 
 
 def _announce(drive, entry):
@@ -177,9 +180,9 @@ async def _local_pane(size, tree, keep):
 
 async def _views(drive, keep):
     drive.clock.time += 20  # let the first message expire
-    names = ("cluster", "nodes", "peers", "keys", "transfers", "logs", "repair")
-    for number, name in enumerate(names, 1):
-        await drive.press(str(number))
+    keys = {"cluster": "1", "nodes": "2", "peers": "tab", "repair": "tab", "keys": "4", "transfers": "5", "logs": "6"}
+    for name, key in keys.items():
+        await drive.press(key)
         if name == "keys":
             await _inspected(drive)
         await keep(name, drive)
@@ -234,7 +237,7 @@ async def _clusters(drive, keep):
     with mock.patch.object(clusters_module, "poll_status", poll):
         await drive.press("w")
         await _settle(drive, lambda: "no answer" in drive.text)
-        await keep("clusters", drive)
+        await keep("dialog-clusters", drive)
         await drive.press("4")
     clusters.known = before
 
@@ -248,16 +251,23 @@ async def _dialogs(drive, tree, keep):
         (("y",), "copy"),
         (("o",), "sort"),
         (("r",), "retrieve"),
-        (("ctrl+d",), "delete"),
-        (("h",), "history"),
+        (("delete",), "delete"),
+        (("H",), "history"),
+        (("a",), "file-actions"),
     ):
         await drive.press(*keys)
         await _settle(drive, lambda: len(drive.app.screen_stack) > 1)
         await keep(f"dialog-{name}", drive)
         await drive.press("escape")
     await drive.press("1")
-    for key, name in (("x", "node-actions"), ("K", "kill"), ("D", "drain"), ("a", "add"), ("ctrl+d", "remove-node")):
-        await drive.press(key)
+    for key, name in (
+        ("a", "node-actions"),
+        ("ctrl+k", "kill"),
+        ("D", "drain"),
+        ("A", "add"),
+        ("a delete", "remove-node"),
+    ):
+        await drive.press(*key.split())
         await _settle(drive, lambda: len(drive.app.screen_stack) > 1)
         if name == "add":
             await _settle(drive, lambda: "90% of" in drive.text)
@@ -321,21 +331,25 @@ async def _add(drive, keep):
 
 
 async def _repair(drive, keep):
-    await drive.press("1", "j", "K", "k")
+    await drive.press("1", "j", "ctrl+k", "k")
     for step in range(1, 26):
         await drive.pass_time(1.0)
         if step == 12:
             await keep("healing", drive)
-            await drive.press("7")
+            await drive.press("2")
+            await keep("healing-nodes", drive)
+            await drive.press("tab", "tab")
             await keep("healing-repair", drive)
             await drive.press("1")
     await drive.press("t")
     await keep("timeline", drive)
+    await drive.press("6")
+    await keep("logs-after-incident", drive)
     await drive.press("at")
     await keep("activity", drive)
-    await drive.press("3", "j")
+    await drive.press("2", "tab", "j")
     await keep("peers-one-down", drive)
-    await drive.press("g", "j", "B")
+    await drive.press("g", "j", "a", "B")
     await keep("dialog-ban", drive)
     await drive.press("B")
     await drive.sees("banned, 9 min")
@@ -345,11 +359,11 @@ async def _repair(drive, keep):
 async def _log(drive, keep):
     drive.app.bridge.log.mark(drive.clock.wall())
     drive.app.bridge.receive(events.Noted(Level.WARNING, LONG, "n2", drive.clock.wall()))
-    await drive.press("6", "w", "t")
+    await drive.press("6", "a", "w", "a", "t")
     drive.clock.time += 20
     await keep("logs-wrapped", drive)
-    for key, name in (("0", "window"), ("ctrl+s", "save")):
-        await drive.press(key)
+    for key, name in (("0", "window"), ("s", "save")):
+        await drive.press("a", key)
         await keep(f"dialog-{name}", drive)
         await drive.press("escape")
 

@@ -8,7 +8,7 @@ from functools import partial
 from dfs_tui.cluster import events
 from dfs_tui.cluster.shared_value_types import Direction, Level, ProcessState, TransferState
 from dfs_tui.cluster.source import Source
-from dfs_tui.keymap import VIEW_NAMES
+from dfs_tui.keymap import CLUSTERS, VIEW_NAMES
 from tests.tui.app_driver import dashboard
 from tests.tui.values import entry_of, replace, transfer_of
 from tests.tui.worlds import HEALTHY, IDS, WALL_S, HandClock, local, report
@@ -41,6 +41,7 @@ async def _dashboard_after(size, *happened, read_only=False):
         yield drive
 
 
+PANE_NAMES = [name for name in VIEW_NAMES if name != CLUSTERS]
 LAYOUTS = ("cluster", "nodes", "keys")  # one view of each layout: several boxes, two boxes, one box
 
 
@@ -57,7 +58,7 @@ async def states(size, keep, *, read_only=False):
     set.
     """
     large = size[0] > 80
-    views = LAYOUTS if large and not read_only else VIEW_NAMES
+    views = LAYOUTS if large and not read_only else PANE_NAMES
     after = partial(_dashboard_after, size, read_only=read_only)
     page = tuple(entry_of(f"photos/{number:04}.raw", number + 1, 1 << 20, WALL_S, 3) for number in range(40))
     filled = (events.NodeReported(name, report(name, files=len(page))) for name in IDS)
@@ -84,7 +85,7 @@ async def states(size, keep, *, read_only=False):
         await _keep_views(drive, keep, "opening", ("cluster", "keys"))
     starting = events.LocalNodesListed(tuple(local(name, ProcessState.STARTING) for name in IDS))
     async with after(HEALTHY[0], starting) as drive:
-        await _keep_views(drive, keep, "starting", VIEW_NAMES)
+        await _keep_views(drive, keep, "starting", PANE_NAMES)
     async with after(*HEALTHY, events.KeysListed((), True)) as drive:
         await _keep_views(drive, keep, "empty", ("peers", "logs", "repair", "activity"))
     async with after(HEALTHY[0], events.SourceFailed(WHY)) as drive:
@@ -94,7 +95,7 @@ async def states(size, keep, *, read_only=False):
         await _keep_views(drive, keep, "denied", LAYOUTS)
     async with after(opened, events.LinkLost(NAS, UNREACHABLE, 1009.0)) as drive:
         await _keep_views(drive, keep, "away", ("cluster", "logs"))
-        await drive.press("e")
+        await drive.press("ctrl+l")
         await keep("dialog-address", drive)
         await drive.press("escape")
         drive.app.bridge.receive(events.LinkLost(NAS, UNREACHABLE, -1.0))
@@ -105,7 +106,13 @@ async def states(size, keep, *, read_only=False):
         return
     async with dashboard(clock=HandClock(), size=size) as drive:
         drive.app.read_only = True
-        for view, key in (("cluster", "s"), ("nodes", "K"), ("keys", "ctrl+d"), ("transfers", "s"), ("repair", "R")):
+        for view, key in (
+            ("cluster", "s"),
+            ("nodes", "ctrl+k"),
+            ("keys", "delete"),
+            ("transfers", "s"),
+            ("repair", "P"),
+        ):
             drive.app.enter(view)
             drive.app.action_press(key)
             await keep(f"read-only-{view}", drive)

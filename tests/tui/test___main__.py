@@ -37,7 +37,8 @@ def test_the_keys_can_be_printed_as_a_document(capsys):
     assert command.main(["--keys"]) == 0
     printed = capsys.readouterr().out
     for action in ACTIONS:
-        assert f"| `{shown_keys(action)}` | {action.label}: {action.text} |" in printed
+        assert f" | {action.label}: {action.text} |" in printed
+        assert not action.keys or f"| `{shown_keys(action)}` | {action.label}:" in printed
 
 
 def test_without_a_terminal_the_error_names_dfs_core(capsys):

@@ -1,64 +1,89 @@
 """The keymap, from which the bindings, the footer hints, the help and the docs derive."""
 
+from collections import defaultdict
+
 import pytest
 
 from dfs_tui.app.dashboard import DfsApp
 from dfs_tui.keymap import (
     ACTIONS,
-    BOARD,
+    BASE_VIEW,
+    CLUSTERS,
     DEFAULT_KEY_TABLE,
+    MACHINE,
     RECONNECTING,
     UNCONNECTED,
+    VIEW_NAMES,
     VIEWS,
     fit_hints,
     in_view,
     overlay,
     shown_keys,
 )
+from dfs_tui.widgets.table import NAVIGATION_KEYS
+from tests.tui.app_driver import dashboard
+
+PANES = [name for name in VIEW_NAMES if name != CLUSTERS]
+CONTEXTS = [*dict.fromkeys([*PANES, *BASE_VIEW, MACHINE])]
+CONTEXTS += [overlay(mode, view) for mode in (RECONNECTING, UNCONNECTED) for view in CONTEXTS]
+# The keys that move the cursor, scroll or change the place in vim, yazi or lazygit.
+MOVING_ELSEWHERE = {*"hjklgGHJKLMwWbBeEfFtTnN0", *(f"ctrl+{key}" for key in "bdefinopuy"), *NAVIGATION_KEYS}
+MOVING_ELSEWHERE |= {"backspace", "space", "tab", "minus", "plus", "left_square_bracket", "right_square_bracket"}
 
 
-@pytest.mark.parametrize("view", [name for name, _, _ in VIEWS])
-def test_each_key_has_one_action_in_a_view(view):
-    own = [key for action in ACTIONS if view in action.views for key in action.keys]
+def test_each_key_has_one_meaning():
+    verbs = defaultdict(set)
+    for action in ACTIONS:
+        for key in action.keys:
+            verbs[key].add(action.label.split()[0])
+    assert {key: found for key, found in verbs.items() if len(found) > 1} == {}
+    assert {key: verbs[key] for key in NAVIGATION_KEYS if key in verbs} == {"enter": {"Open"}}
+
+
+def test_each_key_has_one_action_in_a_view():
+    for view in CONTEXTS:
+        if "/" not in view:
+            own = [key for action in ACTIONS if action.views and in_view(action, view) for key in action.keys]
+            assert len(own) == len(set(own)), view
     everywhere = [key for action in ACTIONS if not action.views for key in action.keys]
-    assert len(own) == len(set(own))
     assert len(everywhere) == len(set(everywhere))
 
 
-def test_a_view_may_give_a_key_its_own_meaning():
-    for key in DEFAULT_KEY_TABLE.keys:
-        for view, _, _ in VIEWS:
-            action = DEFAULT_KEY_TABLE.action_for(key, view)
-            others = [a for a in ACTIONS if key in a.keys and view in a.views]
-            assert not others or action in others
+def test_no_key_that_moves_in_other_programs_destroys_anything():
+    changing = {action.id for action in ACTIONS if not action.reads and MOVING_ELSEWHERE & set(action.keys)}
+    assert changing == {"share", "recovery"}, "both open a dialog, and remove nothing"
 
 
-def test_the_recovery_view_has_the_keys_of_the_home_screen_and_two_more():
-    own = {"left_square_bracket": "limit_less", "right_square_bracket": "limit_more"}
-    assert {key: DEFAULT_KEY_TABLE.action_for(key, BOARD).id for key in own} == own
-    assert DEFAULT_KEY_TABLE.action_for("left_square_bracket", "cluster").id == "go_back"
-    for key in set(DEFAULT_KEY_TABLE.keys) - set(own):
-        assert DEFAULT_KEY_TABLE.action_for(key, BOARD) is DEFAULT_KEY_TABLE.action_for(key, "cluster")
-    assert {action.id for action in DEFAULT_KEY_TABLE.hints("cluster")} < {
-        action.id for action in DEFAULT_KEY_TABLE.hints(BOARD)
-    }
+async def test_the_help_of_each_view_fits_80x24_and_names_all_its_keys(monkeypatch):
+    async with dashboard(size=(80, 24), keys=3) as drive:
+        for view in [*(each for each in CONTEXTS if "/" not in each), overlay(RECONNECTING, "beside")]:
+            monkeypatch.setattr(DfsApp, "key_context", view)
+            await drive.press("question_mark")
+            shown = " ".join(drive.text.split())
+            for action in ACTIONS:
+                is_active = action.keys and DEFAULT_KEY_TABLE.action_for(action.keys[0], view) is action
+                if is_active and in_view(action, view) and not action.keys[0].isdigit():
+                    assert f"{shown_keys(action).split()[0]} {action.label}" in shown, view
+            await drive.press("escape")
 
 
-@pytest.mark.parametrize("view", [name for name, _, _ in VIEWS])
-def test_while_reconnecting_three_keys_change_their_action(view):
-    own = {"r": "try_now", "e": "edit_place", "escape": "stop_trying"}
-    for key in DEFAULT_KEY_TABLE.keys:
-        expected = own[key] if key in own else DEFAULT_KEY_TABLE.action_for(key, view).id
-        assert DEFAULT_KEY_TABLE.action_for(key, overlay(RECONNECTING, view)).id == expected
-    assert DEFAULT_KEY_TABLE.action_for("escape", overlay(UNCONNECTED, view)).id == "back"
-    assert [action.id for action in DEFAULT_KEY_TABLE.hints(overlay(RECONNECTING, view))] == [
-        *own.values(),
-        "quit",
-        "help",
-    ]
-    for action in ACTIONS:
-        assert in_view(action, overlay(RECONNECTING, view)) == (in_view(action, view) or action.id in own.values())
-    assert not any(in_view(DEFAULT_KEY_TABLE.by_id[name], view) for name in own.values())
+async def test_the_menu_of_each_view_has_its_actions_without_a_key(drive):
+    assert [each.id for each in ACTIONS if each.views and not each.keys and not each.in_menu] == []
+    for view in PANES:
+        drive.app.enter(view)
+        await drive.press("a")
+        shown = " ".join(drive.text.split())
+        for action in ACTIONS:
+            if action.in_menu and in_view(action, view):
+                assert f" {action.in_menu} {action.label} " in shown, view
+        await drive.press("a", "escape")
+        assert not drive.app.bridge.activity.entries, "a second a chooses nothing"
+
+
+def test_while_reconnecting_the_footer_offers_only_what_works():
+    hints = DEFAULT_KEY_TABLE.hints(overlay(RECONNECTING, "keys"))
+    assert [action.id for action in hints] == ["try_now", "edit_place", "stop_trying", "quit", "help"]
+    assert DEFAULT_KEY_TABLE.action_for("R", overlay(UNCONNECTED, "transfers")).id == "try_now"
 
 
 def test_every_key_is_bound_and_only_quitting_works_in_fields():
@@ -71,8 +96,6 @@ def test_actions_that_change_the_cluster_need_upper_case_ctrl_or_an_answer():
     asks = {
         "store",
         "store_these",
-        "add",
-        "again",
         "actions",
         "worker_actions",
         "revoke",
@@ -80,7 +103,7 @@ def test_actions_that_change_the_cluster_need_upper_case_ctrl_or_an_answer():
         "new_folder",
         "remove",
     }
-    seen = {"limit_less", "limit_more", "undo", "paste"}  # they say what they do, and another key takes it back
+    seen = {"undo", "paste"}  # they say what they do, and another key takes it back
     for action in ACTIONS:
         if not action.reads and action.id not in asks | seen:
             assert all(key.isupper() or key.startswith("ctrl+") for key in action.keys), action.id
@@ -105,5 +128,3 @@ def test_hints_offer_only_what_works_in_the_view():
         action.id for action in DEFAULT_KEY_TABLE.hints("cluster", runs_nodes=False)
     }
     assert in_view(DEFAULT_KEY_TABLE.by_id["store"], "logs")
-    assert "view_timeline" in {action.id for action in DEFAULT_KEY_TABLE.hints("activity")}
-    assert "view_timeline" not in {action.id for action in DEFAULT_KEY_TABLE.hints("timeline")}, "it is on screen"

@@ -32,7 +32,7 @@ def named(text: str, view: str) -> list[str]:
 def test_the_test_finds_hints_that_name_a_disabled_key():
     assert named("  S starts the selected one", "nodes")
     assert named("Drop a file here, or press s.", "keys")
-    assert named("ctrl+d forgets it", "nodes")
+    assert named("del forgets it", "nodes")
     assert not named("12 s ago; r retrieves the selected file; h lists all 9; n2 stops", "keys")
 
 

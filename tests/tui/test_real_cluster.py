@@ -181,7 +181,7 @@ class Scenario:
         assert f"nodes {len(self.running())}/{len(status['peers'])}" in headline
         for folder in ("", f"{self.folders[-1]}/0/"):
             await self.check_folder(drive, folder, files)
-        await drive.press("7")
+        await drive.press("2", "tab", "tab")
         weak = sum(one["copies"] < COPIES for one in files.values())
         summary = f"{weak:,} files, {SHOWN_MAX} shown" if weak > SHOWN_MAX else fmt.plural(weak, "file")
         assert (f" {summary} " if weak else f"file has {COPIES} copies") in drive.text

@@ -62,7 +62,7 @@ async def test_quitting_warns_about_a_running_change_of_keys(monkeypatch):
     monkeypatch.setattr(GeneratedClient, "remove", slow)
     async with dashboard() as drive:
         drive.offer()
-        await drive.press("4", "ctrl+d", "d")
+        await drive.press("4", "delete", "d")
         await drive.until(lambda: bool(drive.app.bridge.steps.busy_message))
         await drive.press("w", "enter")
         assert "is still running; press z when it is done. Wait for it" in drive.message
@@ -126,9 +126,6 @@ async def test_all_clusters_are_listed_and_one_that_does_not_answer_blocks_nothi
         await drive.sees("no such file or directory:")
         await drive.until(lambda: any("nas" in line and "HEALTHY" in line for line in drive.text.splitlines()))
         assert any("first  shown" in line and "5/5" in line for line in drive.text.splitlines())
-        drive.app.clusters.locations["first"] = str(tmp_path / "first")
-        await drive.app.clusters.switch_by_name("second")
-        await drive.until(lambda: any("first" in line and "no answer" in line for line in drive.text.splitlines()))
         await drive.press("1")
         assert not [worker for worker in drive.app.workers if worker.group == "looks" and worker.is_running]
 
@@ -136,7 +133,7 @@ async def test_all_clusters_are_listed_and_one_that_does_not_answer_blocks_nothi
 async def test_read_only_mode_disables_all_changes(tmp_path, drive):
     (tmp_path / "a.raw").write_bytes(b"x")
     drive.app.read_only = True
-    for key in ("s", "K", "a", "S", "ctrl+t"):
+    for key in ("s", "ctrl+k", "A", "S", "a"):
         await drive.press(key)
         assert "--read-only" in drive.message, key
         assert len(drive.app.screen_stack) == 1
@@ -147,9 +144,9 @@ async def test_read_only_mode_disables_all_changes(tmp_path, drive):
     await drive.paste(str(tmp_path / "a.raw"))
     await drive.pass_time(1.0)
     assert not drive.app.bridge.transfers
-    await drive.press("4", "ctrl+d")
+    await drive.press("4", "delete")
     assert "--read-only" in drive.message
-    await drive.press("r")
+    await drive.press("R")
     assert "Retrieve" in drive.text
 
 
@@ -172,12 +169,12 @@ async def lost(drive):
     await drive.look()
 
 
-async def test_while_reconnecting_other_keys_work_and_escape_clears_a_filter_first(tmp_path):
+async def test_while_reconnecting_other_keys_work_and_escape_clears_a_filter(tmp_path):
     async with looking(tmp_path / "s") as drive:
         await lost(drive)
-        await drive.press("6", "L", "s")
+        await drive.press("6", "exclamation_mark")
         assert "warnings" in drive.text, "Logs have their own keys"
-        await drive.press("2", "h")
+        await drive.press("2", "H")
         assert "History works only in" in drive.message
         await drive.press("s")
         assert "Cannot store files: no node is reachable" in drive.message
@@ -185,17 +182,17 @@ async def test_while_reconnecting_other_keys_work_and_escape_clears_a_filter_fir
         await drive.press("escape")
         assert not drive.app.pane.main_table().filter
         assert "RECONNECTING" in drive.text
-        await drive.press("escape")
+        await drive.press("x")
         await drive.sees("NOT CONNECTED")
 
 
-@pytest.mark.parametrize("keys", [("r",), ("e", "enter")], ids=["r", "the same address"])
+@pytest.mark.parametrize("keys", [("R",), ("ctrl+l", "enter")], ids=["R", "the same address"])
 async def test_after_giving_up_r_or_the_same_address_tries_to_connect_again(keys, tmp_path, world):
     async with looking(tmp_path / "s") as drive:
         await lost(drive)
-        await drive.press("escape")
+        await drive.press("x")
         await drive.sees("NOT CONNECTED")
-        assert hints(drive) == "r Try now  e Edit address  q Quit  ? Help"
+        assert hints(drive) == "R Retry now  ctrl+l Edit address  q Quit  ? Help"
         await drive.press("5", "escape")
         assert "[1 Home]" in drive.text, "escape backs out again"
         (tmp_path / "s").symlink_to(world.control)
@@ -203,20 +200,20 @@ async def test_after_giving_up_r_or_the_same_address_tries_to_connect_again(keys
         assert "NOT CONNECTED" in drive.text
         await drive.press(*keys)
         await drive.sees("HEALTHY")
-        assert "e Edit address" not in hints(drive)
+        assert "Edit address" not in hints(drive)
 
 
 async def test_a_new_address_replaces_the_old_one_once_it_answers(tmp_path, world):
     async with looking(tmp_path / "old") as drive:
         await lost(drive)
-        await drive.press("e")
+        await drive.press("ctrl+l")
         assert "Where is the cluster?" in drive.text
         assert drive.app.focused.value == str(tmp_path / "old")
         await drive.enter(str(tmp_path / "new"), instead=True)
         await drive.sees("Not attached: no such file or directory:")
         assert "RECONNECTING" in drive.text
         (tmp_path / "new").symlink_to(world.control)
-        await drive.press("e")
+        await drive.press("ctrl+l")
         await drive.enter(str(tmp_path / "new"), instead=True)
         await drive.sees("HEALTHY")
         assert tuple(drive.app.clusters.known) == (str(tmp_path / "new"),)
@@ -229,9 +226,9 @@ async def test_a_cluster_never_reached_can_be_tried_again(tmp_path, world):
     async with dashboard(source=LazySource(nothing), clock=clock) as drive:
         drive.app.clusters.known = {"node": lambda: attached(clock, data_dir=str(tmp_path))}
         await drive.sees("There is no cluster to show.")
-        assert hints(drive) == "r Try now  e Edit address  q Quit  ? Help"
+        assert hints(drive) == "R Retry now  ctrl+l Edit address  q Quit  ? Help"
         (tmp_path / "control.sock").symlink_to(world.control)
-        await drive.press("r")
+        await drive.press("R")
         await drive.sees("HEALTHY")
 
 
@@ -241,9 +238,9 @@ async def test_a_local_cluster_offers_to_start_and_no_other_address():
             drive.app.bridge.receive(LinkLost(name, "silent for 5 s", drive.clock.now() + 60.0))
         await drive.look()
         assert "RECONNECTING" in drive.text
-        await drive.press("e")
-        assert "Flat list works only in Files" in drive.message
-        await drive.press("escape")
+        await drive.press("ctrl+l")
+        assert "Edit address works only while no node answers" in drive.message
+        await drive.press("x")
         assert "NOT CONNECTED" not in drive.text
 
 
@@ -253,7 +250,7 @@ async def test_reconnecting_is_possible_in_read_only_mode(tmp_path):
     async with dashboard(source=source, clock=clock) as drive:
         drive.app.read_only = True
         await lost(drive)
-        for key in ("r", "e", "escape", "escape"):
+        for key in ("R", "ctrl+l", "escape", "x"):
             await drive.press(key)
             assert "--read-only" not in drive.message, key
         await drive.sees("NOT CONNECTED")

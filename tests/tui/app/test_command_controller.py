@@ -152,13 +152,13 @@ async def test_repeating_a_dangerous_action_asks_again(drive):
     await drive.press("2")
     drive.app.pane.main_table().select("n2")
     await drive.look()
-    await drive.press("K", "k")
+    await drive.press("ctrl+k", "k")
     await drive.until(lambda: not drive.app.bridge.view.local["n2"].pid)
     drive.cluster.start("n2")
     await drive.until(lambda: "nodes 5/5" in drive.text)
     pid = drive.cluster.nodes["n2"].pid
     await to_activity(drive, ":node kill n2")
-    await drive.press("r")
+    await drive.press("a", "r")
     await drive.sees("Kill n2?")
     assert drive.cluster.nodes["n2"].pid == pid
     await drive.press("k")
@@ -168,7 +168,7 @@ async def test_repeating_a_dangerous_action_asks_again(drive):
 async def test_an_action_can_be_repeated_from_its_details(drive):
     await drive.press("4")
     key = drive.app.keys.pane.table.cursor_id
-    await drive.press("V")
+    await drive.press("a", "V")
     await to_activity(drive, "dfs-core verify")
     await drive.press("enter")
     await drive.sees("r repeats it, esc closes")
@@ -178,14 +178,14 @@ async def test_an_action_can_be_repeated_from_its_details(drive):
 
 
 async def test_an_action_that_cannot_be_repeated_shows_the_reason(drive):
-    await drive.press("at", "r")
+    await drive.press("at", "a", "r")
     assert "No action is selected" in drive.message
-    await drive.press("4", "space", "space", "ctrl+d", "d")
+    await drive.press("4", "space", "space", "delete", "d")
     await to_activity(drive, "dfs-core rm")
-    await drive.press("r")
+    await drive.press("a", "r")
     assert "To repeat it, mark the files" in drive.message
     drive.app.read_only = True
-    await drive.press("r")
+    drive.app.perform("again")
     assert "--read-only" in drive.message
     await drive.press("enter")
     assert "esc closes" in drive.text

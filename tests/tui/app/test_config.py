@@ -4,6 +4,8 @@ import re
 import shlex
 import subprocess
 import sys
+import tomllib
+from pathlib import Path
 
 import pytest
 
@@ -58,11 +60,37 @@ def test_an_error_is_reported_with_its_line_and_other_settings_still_apply(text,
     assert said in mistake
 
 
+async def test_the_printed_settings_of_the_last_release_still_apply():
+    text = Path(__file__).with_name("settings-of-0.10.0.toml").read_text()
+    found = parse_settings(text)
+    assert found.mistakes == ()
+    for name, keys in tomllib.loads(text)["keys"].items():
+        action = found.table.by_id[name]
+        for key in map(parse_key, keys.split()):
+            assert found.table.action_for(key, (*action.views, "clusters")[0]) is action, name
+    async with dashboard(keys=3) as drive:
+        drive.app.configure(found)
+        await drive.press("3")
+        assert drive.app.key_context == "peers"
+        await drive.press("4", "ctrl+d")
+        assert "Delete this file?" in drive.text
+        await drive.press("escape")
+        for name in re.search(r"the last one used\. (.*)", text)[1].split(", "):
+            assert parse_settings(f'view = "{name}"').view == name
+            await drive.command(name)
+            assert name in (drive.app.key_context, getattr(drive.app.focused, "table", ""))
+            await drive.press("escape")
+
+
+def test_a_key_that_the_user_binds_everywhere_is_not_shadowed_by_a_default():
+    table = parse_settings('[keys]\ntheme = "A"').table
+    assert table.action_for("A", "nodes").id == "theme"
+
+
 def test_a_rebound_key_is_removed_from_its_default_action():
     table = parse_settings('[keys]\nstore = "r ctrl+y"\nkill = ""').table
     assert [table.action_for(key, "logs").id for key in ("r", "ctrl+y")] == ["store", "store"]
     assert table.by_id["retrieve"].keys == table.by_id["kill"].keys == ()
-    assert table.action_for("r", "activity") == DEFAULT_KEY_TABLE.by_id["again"]  # a view's own meaning stays
     assert all(parse_key(key_name(key)) == key for key in DEFAULT_KEY_TABLE.keys)
     former = parse_settings('[keys]\nstop = "t"').table
     assert [former.action_for("t", view).id for view in ("nodes", "cluster")] == ["stop", "view_timeline"]

@@ -52,22 +52,21 @@ async def test_the_list_on_screen_has_the_keys_after_the_window_was_very_small(d
 
 async def test_ascii_mode_draws_only_ascii():
     async with dashboard(glyphs=ASCII, size=(80, 24)) as drive:
-        for key in (*(key for _, key, _ in VIEWS), "1", "K"):
+        for key in (*(key for _, key, _ in VIEWS), "1", "ctrl+k"):
             await drive.press(key)
             assert drive.text.isascii(), [line for line in screen_lines(drive.app) if not line.isascii()]
 
 
 async def test_an_action_of_another_view_names_that_view(drive):
-    await drive.press("3", "K")
-    assert "K does nothing here; Kill works only in Home and Nodes." in drive.message
-    await drive.press("x")
-    assert "Actions works only in Files, Home, Nodes and Repair." in drive.message
-    await drive.press("3")
+    await drive.press("3", "ctrl+k")
+    assert "ctrl+k does nothing here; Kill works only in Home and Nodes." in drive.message
+    await drive.press("i")
+    assert "Preview works only in Files." in drive.message
     await drive.press("ctrl+p")
     await drive.type("halve repair limit")
-    await drive.sees("in Home while a node is offline: halve the repair limit")
+    await drive.sees("in Home while a node is offline: halve")
     await drive.press("enter")
-    assert "Slower works only in Home while a node is offline." in drive.message
+    assert "Slower works only in Nodes (Repair), and in Home while a node is offline." in drive.message
     await drive.press("r")
     assert "Choose a file" in drive.message
     assert drive.app.view_name == "keys"
@@ -82,7 +81,7 @@ async def test_the_action_that_is_chosen_in_the_help_is_done(drive):
 
 async def test_only_an_unbound_letter_shows_a_hint(drive):
     await drive.press("Q")
-    assert "Q does nothing here; ? lists all shortcuts." in drive.message
+    assert "Q does nothing here; a lists the actions, ? the keys." in drive.message
     await drive.pass_time(60.0)
     await drive.press("j", "G", "f", "f", "slash", "d", "u", "enter", "escape")
     assert "does nothing" not in drive.message
@@ -92,7 +91,7 @@ async def test_a_click_on_a_tab_or_a_hint_equals_its_key(drive):
     await drive.click("5 Transfers")
     assert drive.app.view_name == "transfers"
     await drive.click("? Help")
-    assert "enter runs it" in drive.text
+    assert "Key bindings" in drive.text
 
 
 async def test_the_first_report_and_a_killed_node_are_shown_immediately():

@@ -25,7 +25,7 @@ async def test_keys_follow_the_focus_through_several_dialogs(drive):
     assert drive.app.bridge.keys.order.column == "size"
     await drive.press("colon")
     await drive.burst("drop instant\r3")
-    await drive.until(lambda: drive.app.view_name == "peers")
+    await drive.until(lambda: drive.app.view_name == "folders")
     assert drive.app.preferences.saved_state.drop == "instant"
 
 

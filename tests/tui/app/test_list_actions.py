@@ -89,12 +89,12 @@ async def test_every_table_is_filtered_while_typing(drive):
         await drive.type(typed)
         await drive.look()
         assert said in drive.text
-        assert all(other not in line for line in drive.text.splitlines()[3 : 3 + table.size.height])
+        assert all(other not in line for line in drive.text.splitlines()[table.region.y : table.region.bottom])
         await drive.press("enter")
         assert drive.app.focused is table
         await drive.press("escape")
         assert other in drive.text
-        assert drive.app.view_name == view
+        assert drive.app.pane.part == view
 
 
 async def test_a_filter_that_hides_all_rows_is_cleared_by_a_key_or_by_opening_one(drive):
@@ -102,7 +102,7 @@ async def test_a_filter_that_hides_all_rows_is_cleared_by_a_key_or_by_opening_on
     await drive.type("no such thing")
     assert "No node matches no such thing." in drive.text
     assert "esc clears the filter" in drive.text
-    await drive.press("enter", "K")
+    await drive.press("enter", "ctrl+k")
     assert "No node is selected" in drive.message
     await drive.press("escape")
     assert "5 on this machine" not in drive.message
@@ -136,7 +136,7 @@ async def test_marked_keys_show_number_and_size_and_share_an_action(drive):
     assert f"2 marked · {size}" in drive.text
     assert "▸ ✔" not in drive.text
     assert drive.app.keys.selected() == [first, second]
-    await drive.press("ctrl+d")
+    await drive.press("delete")
     assert "Delete 2 files" in drive.text
     await drive.press("d")
     await drive.sees(f"Removed {first} and {second}")
@@ -166,7 +166,7 @@ async def test_marked_nodes_are_stopped_after_one_question_and_only_stopped_ones
     await drive.press("j", "space", "space")
     assert "2 marked: actions apply to the marked nodes" in drive.message
     assert drive.text.count("✔ n") == 2
-    await drive.press("2", "H")
+    await drive.press("2", "a", "s")
     assert "Stop n2 and n3?" in drive.text
     await drive.press("s")
     await drive.until(lambda: running(drive) == ["n1", "n4", "n5"])
@@ -178,7 +178,7 @@ async def test_marked_nodes_are_stopped_after_one_question_and_only_stopped_ones
 
 
 async def test_stopping_a_majority_requires_typing_all_names(drive):
-    await drive.press("v", "j", "j", "v", "K")
+    await drive.press("v", "j", "j", "v", "ctrl+k")
     assert "Kill n1 n2 n3?" in drive.text
     assert "Only 2 of 5 voters would be left" in drive.text
     await drive.enter("n1 n2")
@@ -190,7 +190,7 @@ async def test_stopping_a_majority_requires_typing_all_names(drive):
 async def test_several_nodes_are_drained_after_one_question_and_removed_one_by_one_by_typing_their_names(drive):
     await drive.press("2", "j", "space", "space", "D")
     await drive.sees("Drain n2 and n3?")
-    await drive.press("escape", "ctrl+d")
+    await drive.press("escape", "a", "delete")
     await drive.sees("Remove n2?")
     assert "Next, you will be asked about n3." in drive.text
     await drive.press("enter")
@@ -203,16 +203,16 @@ async def test_several_nodes_are_drained_after_one_question_and_removed_one_by_o
 
 
 async def test_an_action_on_marked_links_names_all_of_them(drive):
-    await drive.press("3", "space", "space", "D")
+    await drive.press("2", "tab", "space", "space", "a", "D")
     assert "Drop 2 connections?" in drive.text
     assert "n1>n2, n1>n3" in drive.text
-    await drive.press("escape", "B")
+    await drive.press("escape", "a", "B")
     assert "Ban 2 connections?" in drive.text
     await drive.press("B")
     await drive.until(lambda: len(drive.cluster.nodes["n1"].bans) == 2)
     assert "marked" not in drive.text
     await drive.until(lambda: drive.text.count("○ banned") == 2)
-    await drive.press("g", "space", "space", "B")
+    await drive.press("g", "space", "space", "a", "B")
     await drive.until(lambda: not drive.cluster.nodes["n1"].bans)
 
 
@@ -221,7 +221,7 @@ async def test_marks_hidden_by_a_filter_still_count_and_are_mentioned(drive):
     await drive.press("2", "space", "space")
     await drive.filter("n2")
     assert "2 marked, 1 of them hidden by the filter" in drive.message
-    await drive.press("H")
+    await drive.press("a", "s")
     assert "Stop n2 and n1?" in drive.text
     await drive.press("escape", "escape")
     assert "marked" not in drive.text
@@ -270,7 +270,7 @@ async def test_keys_their_hashes_and_commands_can_be_copied(drive):
 
 async def test_other_rows_offer_their_values_for_copying(drive):
     assert await copied(drive, "n") == "n1"
-    await drive.press("3")
+    await drive.press("2", "tab")
     assert await copied(drive, "l") == "n1 > n2"
     await drive.press("6")
     assert "This is a demo" in await copied(drive, "t")
@@ -305,7 +305,7 @@ async def test_the_log_can_be_limited_to_a_node_to_a_level_to_words_and_to_the_l
     assert "pears" not in drive.text
     await drive.press("n")
     assert "only n2" in drive.text
-    await drive.press("escape", "0", "2")
+    await drive.press("escape", "a", "0", "2")
     assert "last 5 minutes" in drive.text
     assert "pears" in drive.text
     assert "apples" not in drive.text
@@ -313,7 +313,7 @@ async def test_the_log_can_be_limited_to_a_node_to_a_level_to_words_and_to_the_l
     assert "pears" not in drive.text
     await drive.press("escape")
     assert "apples" in drive.text
-    await drive.press("L")
+    await drive.press("exclamation_mark")
     assert "warnings and errors" in drive.text
     assert "apples" not in drive.text
 
@@ -324,37 +324,37 @@ async def test_a_wrapped_log_line_is_still_one_line_and_the_log_can_be_paused():
         await drive.look()
         await drive.press("6")
         assert "word29" not in drive.text
-        await drive.press("w")
+        await drive.press("a", "w")
         assert "word29" in drive.text
         table = drive.app.pane.main_table()
         assert table.cursor_id.endswith(("+3", "+4"))
-        await drive.press("x")
+        await drive.press("l")
         assert "Record" in drive.text
         await drive.press("escape", "y")
         assert "Copy what?" in drive.text
-        await drive.press("escape", "w", "s")
+        await drive.press("escape", "a", "w", "a", "f")
         assert "not following" in drive.text
         here = table.cursor_id
         say(drive, "later")
         await drive.look()
         assert table.cursor_id == here
-        await drive.press("s")
+        await drive.press("a", "f")
         assert table.cursor_id != here, "it continues at the end"
 
 
 async def test_the_format_of_times_can_be_changed_and_a_mark_stays_visible(drive):
     say(drive, "before", "n1", ago=125.0)
     await drive.look()
-    await drive.press("6", "m")
+    await drive.press("6", "a", "m")
     assert "mark " in drive.text
     for said in ("date and time", "the age of each line", "no times", "the time of day"):
-        await drive.press("t")
+        await drive.press("a", "t")
         assert f"The log shows {said}." in drive.message
         assert ("2 min " in drive.text) == (said == "the age of each line")
     await drive.filter("nowhere")
     assert "before" not in drive.text
     assert "mark " in drive.text
-    await drive.press("g", "x")
+    await drive.press("g", "l")
     assert "Record" not in drive.text, "there is nothing more to a mark"
 
 
@@ -365,7 +365,7 @@ async def test_the_shown_log_lines_can_be_exported(tmp_path, drive):
     await drive.look()
     await drive.press("6")
     await drive.filter("pears")
-    await drive.press("ctrl+s")
+    await drive.press("a", "s")
     assert "Write 1 line of the log" in drive.text
     await drive.press("enter")
     await drive.sees("Wrote 1 line to")
@@ -373,12 +373,12 @@ async def test_the_shown_log_lines_can_be_exported(tmp_path, drive):
     assert written.name.startswith("dfs-log-")
     assert written.read_text(encoding="utf-8").endswith("INFO    n2 pears\n")
     await drive.filter("nothing")
-    await drive.press("ctrl+s")
+    await drive.press("a", "s")
     assert "no lines to save" in drive.message
 
 
 async def test_enter_on_the_timeline_opens_the_log_at_that_time(drive):
-    await drive.press("K", "k")
+    await drive.press("ctrl+k", "k")
     await drive.until(lambda: bool(drive.app.bridge.timeline.incidents))
     await drive.press("t", "enter")
     await drive.until(lambda: drive.app.view_name == "logs" and not drive.app.logs.pane.follows)

@@ -5,10 +5,10 @@ from msgspec.structs import replace
 
 from dfs_core.client import Load
 from dfs_tui.app.home_view import ClusterPane
+from dfs_tui.app.nodes_view import NodesPane
 from dfs_tui.cluster import events
 from dfs_tui.cluster.shared_value_types import Direction
 from dfs_tui.cluster.state import reduce
-from dfs_tui.nodes.view import NodesPane
 from tests.tui.app_driver import dashboard
 from tests.tui.widget_host import hosted
 from tests.tui.worlds import IDS, healthy, peers, picture_of, report, transfers_of
@@ -48,7 +48,40 @@ async def test_a_resize_redraws_the_whole_layout_without_waiting_for_a_frame():
         assert "Storage" in drive.text
 
 
-async def test_home_and_peers_count_the_same_connections(drive):
-    assert "10 of 10 connections up" in drive.text
-    await drive.press("3")
-    assert "10 of 10 connections up" in drive.text
+@pytest.mark.parametrize("size", [(60, 16), (80, 24), (200, 55)])
+async def test_nodes_shows_its_boxes_at_once_and_tab_selects_each(size):
+    async with dashboard(size=size, keys=3) as drive:
+        await drive.press("2", "j")
+        for text in ("Peers", "n2 → n1", "Repair", "Space"):
+            assert text in drive.text
+        assert "n1 → n2" not in drive.text
+        for part, text in (
+            ("peers", "10 of 10 connections up"),
+            ("repair", "Workers"),
+            ("space", "Files  "),
+            ("space", "ON DISK"),
+        ):
+            await drive.press("tab")
+            await drive.sees(text)
+            assert (drive.app.view_name, drive.app.key_context) == ("nodes", part)
+        await drive.press("tab")
+        assert drive.app.key_context == "nodes"
+        await drive.click("Repair")
+        assert drive.app.key_context == "repair"
+        await drive.press("escape")
+        assert drive.app.key_context == "nodes"
+
+
+async def test_the_log_has_events_incidents_and_actions_and_its_filters_combine(drive):
+    await drive.press("j", "ctrl+k", "k", "6")
+    event, incident, action = "demo: the nodes", "n2 was killed (SIGKILL)", ":node kill n2"
+    await drive.sees(incident)
+    for keys, expected in (
+        ((), [event, incident, action]),
+        (("right_square_bracket",), [incident]),
+        (("right_square_bracket",), [action]),
+        (("escape", "exclamation_mark"), [incident]),
+    ):
+        await drive.press(*keys)
+        listed = drive.text.rpartition("╰")[0]
+        assert [text for text in (event, incident, action) if text in listed] == expected

@@ -36,7 +36,7 @@ async def again(act):
     bridge = Bridge(GeneratedSource(cluster, SystemClock()), SystemClock())
     await act(bridge)
     bridge.pump()
-    return parse_command(repeating_command(bridge.activity.entries[bridge.activity.ids[0]]))
+    return parse_command(repeating_command([*bridge.activity.entries.values()][-1]))
 
 
 @pytest.mark.parametrize(
@@ -67,7 +67,7 @@ async def test_an_action_with_a_key_is_repeated_by_its_command(act, verb, words)
     ("act", "why"),
     [
         (lambda bridge: bridge.files.remove([KEY, "other"]), "mark the files"),
-        (lambda bridge: bridge.files.restore(KEY, 3), "h on a file"),
+        (lambda bridge: bridge.files.restore(KEY, 3), "H on a file"),
         (
             lambda bridge: create_access(bridge, NewAccessKey("laptop", Permission.READ, "")),
             "cannot repeat this action",

@@ -8,16 +8,18 @@ from tests.tui.app_driver import dashboard
 
 async def test_keys_go_back_and_forward_from_pane_to_pane_and_to_a_shell(drive):
     await drive.press("4", "6")
-    await drive.press("left_square_bracket")
+    await drive.press("ctrl+o")
     assert drive.app.view_name == "keys"
-    await drive.press("left_square_bracket", "left_square_bracket")
+    await drive.press("ctrl+o", "ctrl+o")
     assert drive.app.view_name == "cluster"
     assert "There is no earlier view" in drive.message
-    await drive.press("right_square_bracket")
+    drive.app.perform("go_forward")
+    await drive.look()
     assert drive.app.view_name == "keys"
     await drive.press("minus")
     assert drive.app.view_name == "cluster"
-    await drive.press("right_square_bracket")
+    drive.app.perform("go_forward")
+    await drive.look()
     assert "There is no later view" in drive.message
     await drive.home()
     first = drive.app.focused
@@ -66,16 +68,16 @@ async def test_the_selected_node_is_selected_in_the_next_view(drive):
     selected = lambda: pane().nodes_of(pane().main_table().cursor_id)  # noqa: E731
     await drive.press("j", "j", "2")
     assert pane().selected_node() == "n3"
-    for key in ("3", "7"):
-        await drive.press(key)
-        assert "n3" in selected(), key
+    for part in ("peers", "repair"):
+        await drive.press("tab")
+        assert "n3" in selected(), part
     drive.app.bridge.receive(Noted(Level.INFO, "pears", "n2"))
     drive.app.bridge.receive(Noted(Level.INFO, "apples", "n3"))
     await drive.press("6", "n")
     assert "only n3" in drive.text
     await drive.press("escape", "4", "2")
     assert pane().selected_node() == "n3", "a view without nodes changes nothing"
-    await drive.press("3", "g", "1")
+    await drive.press("2", "tab", "g", "1")
     assert pane().selected_node() == "n2", "a link selects the node at its other end"
 
 

@@ -13,7 +13,7 @@ from tests.tui.generated.source import GeneratedClient
 
 
 async def test_the_lists_and_the_clock_go_on_behind_a_question(drive):
-    await drive.press("j", "j", "K")
+    await drive.press("j", "j", "ctrl+k")
     await drive.sees("Kill n3?")
     await drive.press("enter")
     assert "Enter does not confirm: press k" in drive.text
@@ -29,7 +29,7 @@ async def test_the_lists_and_the_clock_go_on_behind_a_question(drive):
 
 async def test_an_answer_changes_nothing_in_a_cluster_that_was_attached_meanwhile(drive):
     copy = drive.offer(seed=7, nodes=5, keys=40)
-    await drive.press("4", "ctrl+d")
+    await drive.press("4", "delete")
     await drive.sees("Delete this file?")
     await drive.app.clusters.switch("second")
     await drive.press("d")
@@ -82,13 +82,13 @@ FIELD, COMMAND = ("slash", "d", "o"), ("j",)
     ("typed", "view", "key", "said"),
     [
         (FIELD, "2", "D", '"Drain n1?" did not open, because you'),
-        (COMMAND, "2", "ctrl+d", "Remove n1?"),
-        (FIELD, "4", "h", "History of"),
+        (COMMAND, "2", "a delete", "Remove n1?"),
+        (FIELD, "4", "H", "History of"),
         (COMMAND, "4", "l", "':open' to confirm"),
     ],
 )
 async def test_a_question_does_not_open_while_something_else_is_typed(typed, view, key, said, held, drive):
-    await drive.press(view, key, *typed)
+    await drive.press(view, *key.split(), *typed)
     held.set()
     await drive.until(lambda: any(said in line.text for line in drive.app.bridge.log.lines.values()))
     assert len(drive.app.screen_stack) == 1

@@ -32,7 +32,7 @@ def with_a_past(drive: Drive) -> str:
 async def test_undo_and_redo_include_versions_stored_while_the_delete_dialog_was_open(drive):
     await drive.press("4")
     key = drive.app.keys.pane.table.cursor_id
-    await drive.press("ctrl+d")
+    await drive.press("delete")
     drive.cluster.remove(key)
     drive.cluster.hold(key, 7, "another computer")
     await drive.press("d")
@@ -59,7 +59,7 @@ async def test_undo_waits_for_a_deletion_that_runs(monkeypatch, drive):
     monkeypatch.setattr(GeneratedClient, "remove", slow)
     await drive.press("4")
     drive.app.keys.pane.table.select(second)
-    await drive.press("ctrl+d", "d", "z")
+    await drive.press("delete", "d", "z")
     assert f"The deletion of {second} is still running" in drive.message
     await drive.pass_time(60.0)
     await drive.press("Z")
@@ -87,7 +87,7 @@ async def test_an_older_version_is_compared_retrieved_and_after_a_question_resto
     old, before = drive.cluster.past.of(key)[1], drive.cluster.keys[key].entry.version
     await drive.press("4")
     drive.app.keys.pane.table.select(key)
-    await drive.press("h")
+    await drive.press("H")
     await drive.sees(f"History of {key[:12]}")
     await drive.press("space", "j", "c")
     await drive.sees("The content differs")
@@ -99,13 +99,13 @@ async def test_an_older_version_is_compared_retrieved_and_after_a_question_resto
     await drive.sees("Retrieved")
     (written,) = tmp_path.iterdir()
     assert f".{old.version}." in written.name
-    await drive.press("h")
+    await drive.press("H")
     await drive.sees("History of")
-    await drive.press("j", "R")
+    await drive.press("j", "U")
     assert "Restore this version?" in drive.text
     await drive.press("enter")
     assert drive.cluster.keys[key].entry.version == before, "enter is no answer"
-    await drive.press("R")
+    await drive.press("U")
     await drive.sees("Restored version")
     assert drive.cluster.keys[key].entry.version > before
 
@@ -114,7 +114,7 @@ async def test_changing_the_copies_of_a_folder_shows_the_cost_first():
     async with dashboard(folders=True) as drive:
         await drive.press("4")
         drive.app.keys.pane.table.select("photos/")
-        await drive.press("N")
+        await drive.press("a", "N")
         await drive.sees("files survive the loss of one node")
         await drive.enter("2")
         await drive.sees("Disk usage falls")
@@ -246,11 +246,11 @@ async def test_folders_are_opened_and_left_and_the_flat_list_is_a_key_away():
         table.select(folder)
         await drive.press("l")
         assert f"Files ▸ {folder}" in drive.text
-        await drive.press("g", "h")
+        await drive.press("g", "H")
         assert table.cursor_id == folder
         await drive.press("l", "g", "l")
         assert table.cursor_id == folder, "as in vi"
-        await drive.press("h")
+        await drive.press("H")
         assert "Only files have a history" in drive.message
 
 
@@ -281,7 +281,7 @@ async def test_folders_are_sorted_filtered_copied_retrieved_and_deleted_like_key
         await drive.enter(f"{tmp_path}/", instead=True)
         await drive.sees("Retrieved")
         assert sorted(str(path.relative_to(tmp_path)) for path in tmp_path.rglob("*.md")) == below
-        await drive.press("ctrl+d")
+        await drive.press("delete")
         assert f"Delete {len(below)} files" in drive.text
         await drive.press("d")
         await drive.until(lambda: not any(key in drive.cluster.keys for key in below))
@@ -295,7 +295,7 @@ async def test_the_keys_of_an_earlier_point_in_time_are_listed_and_retrieved(tmp
         key = with_a_past(drive)
         newest, old = past.of(key)[:2]
         moment = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(newest.stored_ms / 1000 - 1))
-        await drive.press("4", "a")
+        await drive.press("4", "a", "t")
         await drive.type("soon")
         assert "invalid time" in drive.text
         await drive.press("enter")
@@ -306,7 +306,7 @@ async def test_the_keys_of_an_earlier_point_in_time_are_listed_and_retrieved(tmp
         await drive.sees(f"as of {moment[:16]}")
         drive.app.folders.show(key)
         assert drive.app.bridge.listed.entries[key].version == old.version
-        await drive.press("ctrl+d")
+        await drive.press("delete")
         assert "Past and deleted files are read-only" in drive.message
         await drive.press("r")
         await drive.enter(f"{tmp_path}/", instead=True)
@@ -336,7 +336,7 @@ async def test_keys_and_folders_are_renamed_in_place():
         old = next(key for key in sorted(keys) if key.startswith("notes/"))
         await drive.press("4")
         drive.app.folders.show(old)
-        await drive.press("M")
+        await drive.press("a", "M")
         await drive.sees(f"mv {old} to {old}")
         await drive.press("backspace", "x", "enter")
         await drive.until(lambda: old not in keys)
@@ -345,7 +345,7 @@ async def test_keys_and_folders_are_renamed_in_place():
         drive.app.folders.open("")
         drive.app.keys.pane.table.select("notes/")
         count = sum(key.startswith("notes/") for key in keys)
-        await drive.press("C")
+        await drive.press("a", "C")
         await drive.sees("cp notes/ to notes/")
         await drive.press("backspace", "2", "enter")
         await drive.until(lambda: sum(key.startswith("notes2/") for key in keys) == count)
@@ -360,11 +360,11 @@ async def test_a_rename_can_be_undone_and_replaces_a_file_only_after_a_question(
         drive.cluster.hold(key, 1 + len(key) * (key == "a/two"), "")
     await drive.press("4")
     await drive.until(lambda: drive.app.keys.pane.table.select("a/one"))
-    await drive.press(verb, *["backspace"] * 3, "t", "w", "o", "enter")
+    await drive.press("a", verb, *["backspace"] * 3, "t", "w", "o", "enter")
     await drive.sees("Replace this file?")
     await drive.press("escape")
     assert drive.cluster.past.of("a/two")[0].size == 6
-    await drive.press(verb, *["backspace"] * 3, "t", "w", "o", "enter")
+    await drive.press("a", verb, *["backspace"] * 3, "t", "w", "o", "enter")
     await drive.sees("Replace this file?")
     await drive.press("r")
     await drive.sees("a/one to a/two; z undoes it")
@@ -396,7 +396,7 @@ async def test_keys_with_the_same_name_are_not_moved_over_each_other():
         drive.app.folders.open("a/")
         drive.app.bridge.marks.reset()
         drive.app.keys.pane.table.select("..")
-        await drive.press("M")
+        drive.app.perform("rename")
         assert "There is no file to move or copy" in drive.message
 
 
@@ -507,7 +507,7 @@ async def test_a_folder_is_not_deleted_or_copied_until_the_listing_has_passed_it
         first, rest = (entry_of(key, 1, 5, 0.0, 3) for key in ("a/1", "b"))
         for event in (KeysRestarted(), KeysListed((first,), complete=False)):
             drive.app.bridge.receive(event)
-        await drive.press("4", "ctrl+d")
+        await drive.press("4", "delete")
         assert "still being listed" in drive.message
         await drive.press("m")
         await drive.sees("This machine")
@@ -515,7 +515,7 @@ async def test_a_folder_is_not_deleted_or_copied_until_the_listing_has_passed_it
         assert "still being listed" in drive.message
         drive.app.bridge.receive(KeysListed((rest,), complete=False))
         await drive.look()
-        await drive.press("ctrl+d")
+        await drive.press("delete")
         assert len(drive.app.screen_stack) == 2, drive.text
 
 

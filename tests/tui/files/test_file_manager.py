@@ -46,7 +46,7 @@ async def test_a_filter_stays_in_the_open_folder_until_the_search_is_widened():
         assert "Files ▸ all folders" in drive.text
         await drive.press("e")
         assert "2 of 4 · /*.jpg · e searches all folders" in drive.text
-        await drive.press("backspace")
+        await drive.press("h")
         assert list(table.ids) == ["raw/", "wedding/", "e.jpg"], "the filter ends with its folder"
 
 
@@ -68,7 +68,7 @@ async def test_deleted_files_and_folders_are_brought_back_from_the_trash_which_s
     async with dashboard(folders=True, keys=0) as drive:
         await opened(drive, "trips/rome/map.txt", "trips/rome/bill.txt", "trips/oslo.txt", "stays.txt")
         drive.app.keys.pane.table.select("trips/rome/map.txt")
-        await drive.press("ctrl+d", "d")
+        await drive.press("delete", "d")
         await drive.until(lambda: len(drive.cluster.keys) == 3)
         await drive.press("d")
         await drive.sees("map.txt")
@@ -78,19 +78,19 @@ async def test_deleted_files_and_folders_are_brought_back_from_the_trash_which_s
         assert drive.app.folders.current == "trips/rome/"
         drive.app.folders.open("")
         drive.app.keys.pane.table.select("trips/")
-        await drive.press("ctrl+d", "d")
+        await drive.press("delete", "d")
         await drive.until(lambda: list(drive.cluster.keys) == ["stays.txt"])
         await drive.press("d")
         await drive.sees("Files ▸ deleted")
-        assert "R Restore" in drive.text
+        assert "U Restore" in drive.text
         await drive.until(lambda: len(drive.app.bridge.listed.entries) == 3)
         assert "stays.txt" not in drive.text
         drive.app.folders.open("trips/")
         drive.app.keys.pane.table.select("trips/oslo.txt")
-        await drive.press("R")
+        await drive.press("U")
         await drive.until(lambda: "trips/oslo.txt" in drive.cluster.keys)
         await drive.until(lambda: "trips/oslo.txt" not in drive.app.bridge.listed.entries)
-        await drive.press("g", "j", "R")
+        await drive.press("g", "j", "U")
         await drive.until(lambda: len(drive.cluster.keys) == 4)
         await drive.sees("There are no deleted files")
         await drive.press("d")
@@ -110,7 +110,7 @@ async def test_a_folder_is_restored_to_a_point_in_time():
         drive.app.folders.open("")
         drive.app.folders.show_as_of(moment)
         await drive.until(lambda: "trips/bill.txt" in drive.app.bridge.listed.entries)
-        await drive.press("R")
+        await drive.press("U")
         await drive.sees("Replace this file?")
         assert "trips/map.txt" in drive.text
         await drive.press("r")
@@ -119,16 +119,15 @@ async def test_a_folder_is_restored_to_a_point_in_time():
         assert sizes == {"trips/map.txt": 9, "trips/bill.txt": 9}
 
 
-async def test_tab_and_t_do_the_same_in_every_view():
+async def test_tab_reaches_every_list_of_a_view():
     async with dashboard(folders=True) as drive:
-        for number, (view, _, _) in enumerate(VIEWS, 1):
-            await drive.press(str(number))
+        for _, key, _ in VIEWS:
+            await drive.press(key)
             left = {table for table in drive.app.pane.query(VirtualTable) if table.display}
-            while left:
+            for _ in range(5):
                 await drive.press("tab")
-                left.remove(drive.app.focused)
-            await drive.press("t")
-            assert drive.app.view_name == ("logs" if view == "logs" else "timeline")
+                left.discard(drive.app.focused)
+            assert not left
 
 
 @pytest_asyncio.fixture(loop_scope="module")

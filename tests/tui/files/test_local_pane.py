@@ -188,14 +188,14 @@ async def test_shortcuts_for_cluster_files_do_nothing_in_the_local_pane(here):
     async with dashboard(folders=True, size=(80, 24)) as drive:
         await drive.press("4", "m")
         await drive.sees("This machine")
-        await drive.press("ctrl+d")
+        await drive.press("delete")
         assert "Delete works only on files in the cluster: press tab to go there." in drive.text
         await drive.press("g", "j", "c")
         await drive.sees("There is no file to copy.")
         assert len(drive.app.screen_stack) == 1
         await drive.press("tab", "e", "tab", "c")
         assert "The cluster pane lists all files" in drive.text
-        await drive.press("tab", "e", "tab", "escape", "ctrl+d")
+        await drive.press("tab", "e", "tab", "escape", "delete")
         await drive.sees("Delete")
         assert len(drive.app.screen_stack) == 2
         await drive.press("escape", "m")

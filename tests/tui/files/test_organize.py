@@ -130,7 +130,7 @@ async def test_a_search_result_leads_to_its_folder_which_is_shown_between_its_pa
         await drive.sees("rome/")
         await drive.filter("*.jpg")
         await drive.press("e")
-        await drive.press("x", "J")
+        await drive.press("a", "J")
         assert (drive.app.folders.current, drive.app.keys.pane.table.cursor_id) == ("rome/", "rome/forum.jpg")
         await drive.press("k")
         await drive.sees("b.txt")

@@ -326,7 +326,7 @@ async def test_an_undo_or_redo_that_failed_can_be_tried_again(did, bridge, sourc
         assert now(source) == new
         assert bool(bridge.steps.next_undo()) == (name == "redo")
         bridge.pump()
-        assert bridge.activity.entries[bridge.activity.ids[0]].line == f":{name}"
+        assert [*bridge.activity.entries.values()][-1].line == f":{name}"
 
 
 @pytest.mark.parametrize("target", ["new", "taken"])

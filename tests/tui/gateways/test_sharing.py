@@ -58,9 +58,9 @@ async def test_share_starts_a_gateway_on_loopback_and_its_link_ends_with_it(own_
         assert scanned(drive.text) == link
         await drive.press("escape", "q")
         await drive.sees("The links that this dashboard serves will stop working.")
-        await drive.press("escape", "9")
+        await drive.press("escape", "7")
         await drive.sees("this dashboard  S3, links")
-        await drive.press("ctrl+d", "s")
+        await drive.press("delete", "s")
         await drive.sees("No S3 gateway is running.")
         with pytest.raises(aiohttp.ClientConnectionError):
             await fetch(link)
@@ -91,7 +91,7 @@ async def test_an_access_key_is_created_and_revoked_and_its_secret_is_only_in_th
     """It takes over a second because it drives a whole dashboard on a real node."""
     client = own_world.client
     async with on(own_world, (80, 24)) as (drive, events):
-        await drive.press("9")
+        await drive.press("7")
         await drive.sees("There are no access keys")
         await client.store("photos/a", b"sun")
         await drive.app.shares.gateways.link(drive.app.bridge.source, LOOPBACK, "photos/a", 60)  # a gateway and its key
@@ -114,7 +114,7 @@ async def test_an_access_key_is_created_and_revoked_and_its_secret_is_only_in_th
         assert secret not in drive.app.export_screenshot()
         await drive.press("escape")
         await drive.sees("objects only")
-        await drive.press("ctrl+d")
+        await drive.press("delete")
         assert "Revoke nas?" in drive.text
         await drive.enter("nas")
         await drive.sees("1 access key")

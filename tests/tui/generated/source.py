@@ -408,7 +408,14 @@ class GeneratedClient:
         ]
         used = {category: count * CHUNK_BYTES for category, count in left.values()} | {"metadata": 3 * CHUNK_BYTES}
         accounts = [
-            api.SpaceAccount(name, name, "full", {"current": size, **used}, free=CAPACITY_BYTES - size, complete=True)
+            api.SpaceAccount(
+                self._cluster.nodes[name].node,
+                name,
+                "full",
+                {"current": size, **used},
+                free=CAPACITY_BYTES - size,
+                complete=True,
+            )
             for name, size in stored.items()
         ]
         return api.FreeableFound(kinds, [], accounts)

@@ -31,11 +31,11 @@ def test_an_action_is_running_until_its_outcome_is_known():
     assert text_of(failed["line"]) == "dfs-core rm \\x1b[2J"
 
 
-def test_actions_are_listed_newest_first_and_limited():
+def test_actions_are_limited_to_the_newest():
     book = Activity()
     book.add([ActivityBegun(str(number), "x") for number in range(ENTRIES_MAX + 5)], 0.0)
     assert len(book.entries) == ENTRIES_MAX
-    assert book.ids[0] == str(ENTRIES_MAX + 4)
+    assert [*book.entries][-1] == str(ENTRIES_MAX + 4)
     assert not book.add([], 0.0)
     book.add([ActivityEnded("0", "done")], 0.0)
     assert "0" not in book.entries, "it is forgotten"

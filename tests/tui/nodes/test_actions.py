@@ -19,7 +19,7 @@ from tests.tui.worlds import PinnedClock, notes
 
 
 async def test_a_node_is_killed_after_a_question_that_names_it_and_the_timeline_opens(drive):
-    await drive.press("j", "j", "K")
+    await drive.press("j", "j", "ctrl+k")
     assert "Kill n3?" in drive.text
     assert "SIGKILL" in drive.text
     await drive.press("enter")
@@ -39,7 +39,7 @@ async def test_the_question_about_killing_offers_to_drain_the_nodes_that_it_name
     await drive.sees("✖ killed")
     await drive.press("2")
     drive.app.bridge.row_marks["nodes"].mark(("n2", "n3"))
-    await drive.press("K")
+    await drive.press("ctrl+k")
     assert "Kill n2?" in drive.text
     assert "D Drain it instead" in drive.text
     await drive.press("D")
@@ -50,29 +50,30 @@ async def test_the_question_about_killing_offers_to_drain_the_nodes_that_it_name
 async def test_a_node_is_restarted_or_stopped_cleanly_and_a_disabled_action_says_why(drive):
     await drive.press("S")
     assert "n1 is already running" in drive.message
-    await drive.press("ctrl+t", "r")
+    await drive.press("a", "r", "r")
     await drive.sees("◐ stopping")
     await drive.sees("nodes 5/5")
     await drive.press("2", "t")
-    assert drive.app.view_name == "timeline", "t is harmless in every view"
-    await drive.press("2", "H", "s")
+    assert drive.app.pane.part == "timeline", "t is harmless in every view"
+    await drive.press("2", "a", "s", "s")
     await drive.sees("◐ stopping")
     await drive.sees("○ stopped")
-    for key in ("K", "H"):
-        await drive.press(key)
-        assert "n1 is not running" in drive.message
+    await drive.press("ctrl+k")
+    assert "n1 is not running" in drive.message
+    await drive.press("a", "s")
+    assert "not running" in drive.text and "What to do with n1" in drive.text
 
 
 async def test_only_nodes_of_the_local_cluster_can_be_killed(drive, monkeypatch):
     monkeypatch.setattr(drive.cluster, "local_nodes", lambda: LocalNodesListed(()))
     drive.app.bridge.receive(drive.cluster.local_nodes())
     await drive.look()
-    await drive.press("K")
+    await drive.press("ctrl+k")
     assert "is not in the local cluster: kill it where it runs" in drive.message
 
 
 async def test_a_node_is_added_as_given_in_the_dialog_or_the_command(drive):
-    await drive.press("a")
+    await drive.press("A")
     assert "Add a node on this machine" in drive.text
     await drive.press("enter")
     await drive.sees("joining")
@@ -98,17 +99,17 @@ async def test_a_node_that_could_not_be_created_can_be_discarded_or_edited_and_r
     assert "nodes 5/5" in drive.text and "10 of 10 connections" in drive.text, "it is no node of the cluster"
     assert all(row.name != "tea" for row in node_rows(drive.app.bridge.view) if row.node), "chaos would not kill it"
     await drive.press("G", "S")
-    assert "tea was never created: press a to edit" in drive.message
-    await drive.press("x")
+    assert "tea was never created: press A to edit" in drive.message
+    await drive.press("a")
     assert "Try again" in drive.text
     await drive.press("escape", "enter")
     assert "✖ port 7421 is taken" in drive.text
     assert "dfs-core local add --name tea --port 7421" in drive.text
     drive.app.bridge.source.remove = forget = mock.AsyncMock()
-    await drive.press("escape", "ctrl+d")
+    await drive.press("escape", "a", "delete")
     await drive.sees("Discarded tea: it was never created")
     assert forget.await_args.args == ("tea",)
-    await drive.press("2", "G", "a")
+    await drive.press("2", "G", "A")
     assert "✖ port 7421 is taken" in drive.text
     await drive.press("enter")
     await drive.sees("nodes 6/6")
@@ -154,7 +155,7 @@ async def test_draining_shows_its_effects_first_and_can_be_undone(drive):
     await drive.sees("empty: safe to remove")
     assert not any("n2" in key.holders for key in drive.cluster.keys.values())
     assert all(key.entry.copies == 3 for key in drive.cluster.keys.values())
-    await drive.press("ctrl+d")
+    await drive.press("a", "delete")
     await drive.sees("It is empty: safe to remove.")
     await drive.press("escape", "D")
     await drive.sees("Stop draining n2?")
@@ -198,7 +199,7 @@ async def test_the_commands_for_draining_and_undraining_are_distinct(drive):
 async def test_a_question_names_what_would_be_lost_or_that_it_is_not_known(drive):
     asked = mock.AsyncMock(return_value=preview_of(5, 10, 20, 10, at_risk_chunks=3, lost_chunks=2))
     drive.answer(preview_layout=asked)
-    await drive.press("j", "ctrl+d")
+    await drive.press("j", "a", "delete")
     await drive.sees("Remove n2?")
     assert "3 chunks with too few copies" in drive.text
     assert "2 chunks would lose the last copy" in drive.text
@@ -247,7 +248,7 @@ async def test_a_failed_action_reports_its_reason():
     source.remove = mock.AsyncMock(side_effect=SourceError("it holds the last copy of 3 chunks"))
     await actions.run_node(bridge, "remove", "n1")
     assert notes(bridge) == ["n1 was not removed: it holds the last copy of 3 chunks"]
-    assert bridge.activity.entries[bridge.activity.ids[0]].failed
+    assert [*bridge.activity.entries.values()][-1].failed
     await actions.add_node(bridge, AddRequested(NewNode("n1"), "dfs-core local add --name n1"))
     assert notes(bridge)[-1] == "no node was added: there is a node n1 here already; choose another name"
     assert isinstance(await actions.propose_node(bridge, NewNode()), NodeProposal)

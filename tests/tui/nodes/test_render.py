@@ -213,6 +213,7 @@ def test_an_action_is_offered_if_it_is_possible_for_one_of_the_marked_nodes():
 def test_a_node_on_another_machine_cannot_be_started_or_killed():
     for found in (why_not(NodeRow("x", "x", NodeState.UP)), why_not(UP, can_run_nodes=False)):
         assert not {"drain", "remove_node"} & found.keys(), "it is the cluster that does it, wherever the node runs"
+        found.pop("add", "")
         assert set(found.values()) == {"it runs elsewhere"}
     assert why_not(UP, UP, can_run_nodes=False)["kill"] == "they run elsewhere"
 

@@ -15,7 +15,7 @@ from tests.tui.printed_commands.templates import assert_all_were_run, fixed
 
 KEY = "it's a/key"
 # The arguments of the commands that a sentence only names.
-ARGUMENTS = {":attach": " demo", ":theme": " nord"}
+ARGUMENTS = {":attach": " demo", ":theme": " nord", ":at": " 1h"}
 # Commands that are understood, but have nothing to act on here.
 NOTHING_TO_DO = {":open": "retrieved", ":redo": "nothing to redo", ":chaos stop": "No chaos run"}
 

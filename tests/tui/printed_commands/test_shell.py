@@ -97,7 +97,7 @@ class User:
         """Let the dashboard do `action`, and return the command that the Activity view shows for it."""
         await action
         self.bridge.pump()
-        entry = self.bridge.activity.entries[self.bridge.activity.ids[0]]
+        entry = [*self.bridge.activity.entries.values()][-1]
         assert not entry.failed, entry
         return entry.line
 

@@ -11,7 +11,7 @@ from tests.tui.values import replace, watched_of
 
 
 async def on_link(drive: Drive, by: str, name: str) -> None:
-    await drive.press("3")
+    await drive.press("2", "tab")
 
     def select() -> bool:
         found = [link.id for link in peer_links(drive.app.bridge.view) if (link.seen_by, link.name) == (by, name)]
@@ -23,7 +23,7 @@ async def on_link(drive: Drive, by: str, name: str) -> None:
 
 async def test_a_ban_is_explained_shown_at_both_ends_and_on_the_home_screen_and_lifted(drive):
     await on_link(drive, "n1", "n3")
-    await drive.press("B")
+    await drive.press("a", "B")
     assert "Make n1 ban n3?" in drive.text
     assert "n1 is the leader: n3 will miss all changes" in drive.text
     await drive.press("h")
@@ -33,7 +33,7 @@ async def test_a_ban_is_explained_shown_at_both_ends_and_on_the_home_screen_and_
     await drive.sees("n1 refuses n3: banned, 59 min")
     await on_link(drive, "n1", "n3")
     assert "○ banned" in drive.text
-    await drive.press("B")
+    await drive.press("a", "B")
     await drive.sees("n1 accepts n3 again")
     assert len(drive.app.screen_stack) == 1, "lifting a ban asks nothing"
     await drive.until(lambda: "○ banned" not in drive.text)
@@ -47,12 +47,12 @@ async def test_a_ban_is_explained_shown_at_both_ends_and_on_the_home_screen_and_
 async def test_a_ban_that_is_refused_or_cannot_be_asked_for_says_why(drive):
     await on_link(drive, "n1", "n3")
     drive.answer(ban_peer=mock.AsyncMock(side_effect=SourceError("it would reach no majority")))
-    await drive.press("B", "B")
+    await drive.press("a", "B", "B")
     await drive.until(lambda: "n1 to n3: it would reach no majority" in drive.app.bridge.log.text)
     await drive.press("space")
     drive.app.bridge.receive(LinkLost("n1", "silent for 5 s", drive.clock.now() + 60.0))
     await drive.look()
-    await drive.press("B")
+    await drive.press("a", "B")
     assert "n1 is not responding, so its connections cannot be changed." in drive.message
     assert len(drive.app.bridge.row_marks["peers"]) == 1, "it stays marked"
 
@@ -60,7 +60,7 @@ async def test_a_ban_that_is_refused_or_cannot_be_asked_for_says_why(drive):
 async def test_commands_ask_the_same_questions_as_keys(drive):
     await drive.command("peers ban n2 n4")
     await drive.sees("Make n2 ban n4?")
-    await drive.press("B")
+    await drive.press("a", "B")
     await drive.until(lambda: bool(drive.cluster.nodes["n2"].bans))
     await drive.sees("○ banned")
     await drive.command("peers ban n2 n4")
@@ -76,7 +76,7 @@ async def test_commands_ask_the_same_questions_as_keys(drive):
 
 
 async def on_worker(drive: Drive, row: str) -> None:
-    await drive.press("7")
+    await drive.press("2", "tab", "tab")
     await drive.until(lambda: drive.app.pane.main_table().select(row))
     await drive.look()
 
@@ -108,7 +108,7 @@ async def test_marked_workers_are_changed_together_with_a_chosen_pace(drive):
     await drive.until(lambda: paused(drive) == {"n2/scrub", "n3/scrub"})
     assert "marked" not in drive.text
     await on_worker(drive, "n4/scrub")
-    await drive.press("W")
+    await drive.press("a", "W")
     assert "Throttle scrub on n4" in drive.text
     await drive.press("t")
     await drive.sees("now idles 20 times as long")
@@ -117,17 +117,17 @@ async def test_marked_workers_are_changed_together_with_a_chosen_pace(drive):
 
 async def test_the_menu_can_change_the_worker_on_all_nodes(drive):
     await on_worker(drive, "n3/resync")
-    await drive.press("x", "a")
+    await drive.press("a", "A")
     await drive.sees("resync on 5 nodes is paused, even across restarts; repair needs it")
     assert paused(drive) == {f"n{number}/resync" for number in range(1, 6)}
-    await drive.press("x", "S")
+    await drive.press("a", "S")
     await drive.sees("5 nodes are scrubbing their chunks")
-    await drive.press("x", "c")
+    await drive.press("a", "c")
     await drive.sees("0 chunks (0 B) are being freed")
 
 
 async def test_commands_change_workers_and_name_unknown_ones(drive):
-    await drive.press("7")
+    await drive.press("2", "tab", "tab")
     await drive.sees("audit")
     await drive.command("workers pause scrub n3")
     await drive.until(lambda: paused(drive) == {"n3/scrub"})
@@ -145,19 +145,18 @@ async def hurt(drive: Drive) -> None:
     await drive.sees("too few copies")
 
 
-async def test_in_the_recovery_view_brackets_change_the_repair_limit(drive):
+async def test_in_the_recovery_view_the_menu_changes_the_repair_limit(drive):
     await hurt(drive)
-    assert "[ Slower  ] Faster" in drive.text
-    await drive.press("left_square_bracket", "left_square_bracket")
+    await drive.press("a", "minus", "a", "minus")
     assert "repair speed up to 512 MiB/s per node" in drive.text
     await drive.until(lambda: drive.cluster.repair_limit == 512 << 20)
-    await drive.press("right_square_bracket", "right_square_bracket", "right_square_bracket")
+    await drive.press("a", "plus", "a", "plus", "a", "plus")
     await drive.until(lambda: drive.cluster.repair_limit == 0)
     assert "Repair cannot go faster" in drive.message
     await drive.press("at")
     assert "dfs-core settings repair_bytes_s 536870912" in drive.text
     drive.answer(change_setting=mock.AsyncMock(side_effect=SourceError("no majority")))
-    await drive.press("1", "left_square_bracket")
+    await drive.press("1", "a", "minus")
     await drive.sees("not changed: no majority")
     assert "repair speed up to" not in drive.text
 
@@ -165,11 +164,11 @@ async def test_in_the_recovery_view_brackets_change_the_repair_limit(drive):
 async def test_with_read_only_neither_workers_nor_the_repair_limit_are_changed(drive):
     drive.app.read_only = True
     await hurt(drive)
-    assert "[ to limit" not in drive.text
-    await drive.press("left_square_bracket")
+    assert "limits it" not in drive.text
+    await drive.press("a")
     assert "disabled by --read-only" in drive.message
     await on_worker(drive, "n3/scrub")
-    for key in ("P", "W", "x"):
+    for key in ("P", "a"):
         await drive.press(key)
         assert "--read-only" in drive.message
     await drive.command("collect")
@@ -181,7 +180,7 @@ async def test_copies_on_a_restarted_node_are_reported_as_returned(drive):
     await drive.press("2")
     drive.app.pane.main_table().select("n2")
     await drive.look()
-    await drive.press("K", "k", "1", "t")
+    await drive.press("ctrl+k", "k", "1", "t")
     await drive.sees("copies are missing")
     await drive.press("2", "S", "1", "t")
     await drive.sees("needed no repair: n2 still has its copies")
@@ -190,6 +189,7 @@ async def test_copies_on_a_restarted_node_are_reported_as_returned(drive):
     (incident,) = drive.app.bridge.timeline.incidents
     assert "100% came back" in incident.outcome, "nobody had begun to make copies"
     assert "all files stayed readable" in incident.outcome
+    await drive.press("6")
     assert drive.app.bridge.log.text.count(f"n2: {incident.outcome}") == 1
     await drive.press("at")
     await drive.sees("Killed n2; repaired in")
@@ -215,7 +215,7 @@ async def test_the_recovery_sheet_is_confirmed_and_leaves_no_trace():
 
 
 async def test_gateways_access_keys_and_operators_are_listed(drive):
-    await drive.press("2")
+    await drive.press("2", "plus")
     await drive.sees("invited by laptop, seen")
     operator = drive.app.bridge.view.operators[0]
     many = tuple(replace(operator, name=f"phone{number}") for number in range(30))
@@ -224,7 +224,7 @@ async def test_gateways_access_keys_and_operators_are_listed(drive):
     assert "phone0 " in drive.text
     assert "more; 'dfs-core peers --operators' lists them" in drive.text
     await drive.home()
-    await drive.press("j", "b")
+    await drive.press("j", "7")
     await drive.sees("DEMOLAPTOP0000000002")
     assert "http://127.0.0.1:7480" in drive.text
     await drive.press("y")

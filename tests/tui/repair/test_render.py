@@ -78,14 +78,14 @@ def test_too_few_nodes_for_the_copies_are_named_instead_of_the_limit():
     def said(**changes: object) -> str:
         return "".join(map(text_of, outlook(replace(picture_of(view), **changes))))
 
-    assert said() == "Too few nodes for more copies: S starts n3, a adds one"
+    assert said() == "Too few nodes for more copies: S starts n3, A adds one"
     assert said(changeable=False) == "Too few nodes for more copies: start n3 or add one"
     leaderless = view
     for name in ("n1", "n2", "n3"):
         leaderless = reduce(leaderless, NodeReported(name, replace(short, leader="")), 2.0)
     assert said(view=leaderless) == "Too few nodes for more copies: S starts n3"
     enough = NodeReported("n1", replace(short, copies=2, repair=Repair(7, 7, 7 << 20, 1e6, 7.0), repair_limit=1 << 20))
-    assert said(view=reduce(view, enough, 2.0)) == "repair speed up to 1.00 MiB/s per node  ] faster, [ slower"
+    assert said(view=reduce(view, enough, 2.0)) == "repair speed up to 1.00 MiB/s per node  :repair 80M limits it"
     assert outlook(picture_of(healthy())) == [], "there is nothing to limit"
 
 

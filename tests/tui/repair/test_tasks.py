@@ -91,7 +91,7 @@ async def test_a_command_to_all_nodes_names_those_that_do_not_answer(bridge, mon
 
 async def test_scrub_and_collect_report_their_results(bridge, monkeypatch):
     await repair.scrub(bridge, [("n1", "n1")], everywhere=False)
-    assert said(bridge) == ["n1 is scrubbing its chunks; press 7 to see the progress"]
+    assert said(bridge) == ["n1 is scrubbing its chunks; :repair shows the progress"]
     for found, text in (
         (CollectReported(2, 4096, PendingFree(chunks=1), ""), "2 chunks (4.00 KiB) are being freed; 1 more still"),
         (CollectReported(0, 0, PendingFree(), "the history of settings is frozen"), "Cannot collect garbage now"),

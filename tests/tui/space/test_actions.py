@@ -10,7 +10,7 @@ async def test_freeing_space_can_be_limited_to_what_loses_no_file_and_the_view_f
     await drive.command("free")
     await drive.sees("Free up space?")
     assert "Old versions: 5 versions, 25.0 MiB. What you lose: files can no longer" in drive.text
-    await drive.press("F")
+    await drive.press("a", "F")
     await drive.sees("will be freed within a minute")
     assert drive.cluster.freed == {"deleted"}
     await drive.sees("25.0 MiB freeable")
@@ -20,9 +20,9 @@ async def test_freeing_space_can_be_limited_to_what_loses_no_file_and_the_view_f
 async def test_only_the_selected_row_is_freed(drive):
     await drive.press("u")
     await drive.sees("after 30 d")
-    await drive.press("ctrl+d")
+    await drive.press("a", "delete")
     await drive.sees("This row cannot be freed")
-    await drive.press("j", "ctrl+d")
+    await drive.press("j", "a", "delete")
     await drive.sees("Purge 5 old versions permanently?")
     await drive.enter("purge")
     await drive.sees("will be freed within a minute")
@@ -50,7 +50,7 @@ async def test_the_view_says_that_it_measures_and_that_its_figures_are_out_of_da
         return found
 
     drive.answer(space=space)
-    await drive.press("F")
+    await drive.press("a", "F")
     assert "Measuring what can be freed" in drive.message
     assert "measuring again" in drive.text
     drive.cluster.hold("new", 1 << 30, "")

@@ -19,7 +19,7 @@ def test_the_splash_screen_matches_the_layout_and_fits_the_terminal(size):
     assert lines[0].startswith(" dfs ▸ dem")
     assert lines[2].strip() == "" or size[1] < 6
     if size[0] >= 80:
-        assert lines[1].split()[:4] == ["[1", "Home]", "2", "Nodes"] and "9 Sharing" in lines[1]
+        assert lines[1].split()[:4] == ["[1", "Home]", "2", "Nodes"] and "7 Sharing" in lines[1]
         assert "Opening …" in lines[size[1] // 2 - 1]
 
 

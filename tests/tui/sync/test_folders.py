@@ -40,8 +40,8 @@ def keep(path: Path | str, direction: str = "both", **state: object) -> SyncedFo
 
 async def test_a_folder_that_needs_confirmation_is_reported_and_can_be_confirmed(drive):
     keep("/srv/letters", state="waits", questions=(ASKED,))
-    await drive.until(lambda: "needs your confirmation to sync: press 8" in drive.message)
-    await drive.press("8")
+    await drive.until(lambda: "needs your confirmation to sync: press 3" in drive.message)
+    await drive.press("3")
     await drive.until(lambda: "/srv/letters: is empty" in drive.text)
     await drive.press("enter")
     await drive.press("y")
@@ -56,7 +56,7 @@ async def test_a_folder_that_needs_confirmation_is_reported_and_can_be_confirmed
 async def test_the_question_about_a_restored_folder_offers_versions_instead_of_a_deletion(drive):
     question = Question("/srv/letters", "3 files went back", "store the older versions", 3, went_back=True)
     keep("/srv/letters", state="waits", questions=(question,))
-    await drive.press("8")
+    await drive.press("3")
     await drive.until(lambda: "3 files went back" in drive.text)
     await drive.press("enter")
     assert "Undo the change" in drive.text and "Delete everywhere" not in drive.text
@@ -72,7 +72,7 @@ async def test_what_is_pending_and_each_conflict_are_shown_with_both_versions_si
     waiting = (PendingFile("store", "large", 5 << 20),)
     made = keep(home / "letters", state="same", pending=waiting)
     async with dashboard() as drive:
-        await drive.press("8")
+        await drive.press("3")
         await drive.until(lambda: "large" in drive.text)
         write_state(FolderState(made.id, "same", conflicts=(str(copy),), pending=waiting), default_config_dir())
         await drive.until(lambda: "1 conflict" in drive.text)
@@ -96,13 +96,13 @@ def test_a_new_folder_uses_the_cluster_on_screen(home, monkeypatch):
 
 
 def test_a_stopped_sync_service_is_shown_with_the_shortcut_that_starts_it():
-    assert stopped_text(changeable=True).endswith(": R starts it.")
+    assert stopped_text(changeable=True).endswith(": ctrl+s starts it.")
     assert "dfs-core folder resume" in stopped_text(changeable=False)
 
 
 async def test_no_folder_can_be_synced_with_the_demo(drive):
     drive.app.clusters.known = {DEMO: lambda: drive.app.bridge.source}
-    await drive.press("8", "A")
+    await drive.press("3", "A")
     assert "it is deleted when you quit" in drive.message
 
 
@@ -127,20 +127,20 @@ async def test_a_conflict_marks_the_tab_and_a_download_only_folder_cannot_keep_t
     (home / "letters/tea.txt").write_text("theirs")
     made = keep(home / "letters", direction="down", state="same", conflicts=(str(copy),))
     async with dashboard(size=(80, 24)) as drive:
-        await drive.sees("[1 Home] 2 Nodes 3 Peers 4 Files 5 Transfers 6 Logs 7 Repair 8 Sync▲1 9 Sharing")
-        await drive.press("8", "enter", "enter")
+        await drive.sees("3 Sync ▲1")
+        await drive.press("3", "enter", "enter")
         await drive.sees("the cluster's version keeps the name")
         await drive.press("2")
         assert "Keep both" in drive.text and "Keep the right one" not in drive.text
         await drive.press("1")
         await drive.until(lambda: not copy.exists())
         write_state(FolderState(made.id, "same"), default_config_dir())
-        await drive.sees("[8 Sync] 9 Sharing")
+        await drive.sees("[3 Sync]  4 Files")
     assert (home / "letters/tea.txt").read_text() == "theirs"
 
 
 async def test_a_large_window_shows_the_settings_of_the_selected_folder(drive):
-    await drive.press("8")
+    await drive.press("3")
     await drive.sees("How sync works")
     keep("/srv/letters", "down", state="same", files=12)
     await drive.sees("only from the cluster")
@@ -156,5 +156,5 @@ async def test_the_folders_are_shown_even_if_reading_them_takes_longer_than_the_
 
     monkeypatch.setattr(tasks, "folders", slowly)
     keep("/srv/letters", state="same")
-    await drive.press("8")
+    await drive.press("3")
     await drive.sees("/srv/letters")

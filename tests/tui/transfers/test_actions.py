@@ -28,11 +28,11 @@ async def test_an_upload_shows_durable_bytes_and_details_and_continues_after_a_p
     await drive.press("enter")
     await drive.sees("on enough nodes")
     assert "with all copies" in drive.text
-    await drive.press("escape", "p")
+    await drive.press("escape", "P")
     await drive.sees("○ paused")
     assert "1 paused" in drive.text
     assert not drive.cluster.transfers, "nothing is sent any more"
-    await drive.press("p")
+    await drive.press("P")
     await drive.until(lambda: "✓ stored" in drive.text, seconds=0.5)
     assert "big.raw" in drive.cluster.keys
 
@@ -68,7 +68,7 @@ async def test_a_transfer_that_is_under_way_is_selected_and_can_be_cancelled_and
     await drive.press("R")
     await drive.until(lambda: drive.text.count("✓ stored") == 2, seconds=0.5)
     assert "big.raw" in drive.cluster.keys
-    await drive.press("c")
+    await drive.press("a", "c")
     assert "✓ stored" not in drive.text
 
 

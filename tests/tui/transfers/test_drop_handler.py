@@ -27,7 +27,7 @@ async def test_pastes_are_one_drop_and_a_later_one_is_added_unless_another_dialo
     assert not drive.app.bridge.transfers, "a line break at the end is not enter"
     await drive.paste(f"{folder}/sub/c.raw")
     await drive.sees("2 files")
-    await drive.press("escape", "K")
+    await drive.press("escape", "ctrl+k")
     await drive.paste(str(folder))
     await drive.sees("Close this dialog first")
     assert "Kill n1?" in drive.text
@@ -61,13 +61,13 @@ async def test_a_text_that_arrives_as_a_burst_and_names_no_file_does_nothing(dri
     await drive.sees("Not a file on this machine: awk is gone")
     assert len(drive.app.screen_stack) == 1
     await drive.home()
-    await drive.press("2", "j", "H")
+    await drive.press("2", "j", "a", "s")
     await drive.sees("Stop n2?")
     await drive.burst("stty sane")
     await drive.sees("Not a file on this machine: stty sane")
     assert "Stop n2?" in drive.text
     await drive.home()
-    await drive.press("K")
+    await drive.press("ctrl+k")
     await drive.burst("/photoky")
     await drive.sees("Not a file on this machine: /photoky")
     assert "Kill n1?" in drive.text

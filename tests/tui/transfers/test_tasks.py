@@ -273,13 +273,13 @@ ID, CHUNK = "ab" * 32, "cd" * 32
         (UPLOAD_ADVICE, OutcomeUnknown("00ff"), ("not known", "Check in Files")),
         (UPLOAD_ADVICE, Cancelled("somebody else cancelled it"), ("somebody else cancelled it",)),
         (DOWNLOAD_ADVICE, KeyNotFound("a"), ("'a'", "has been removed", "Nothing was written")),
-        (DOWNLOAD_ADVICE, VersionNotFound("a", 3), ("no version 3", "h on the file lists")),
+        (DOWNLOAD_ADVICE, VersionNotFound("a", 3), ("no version 3", "H on the file lists")),
         (
             DOWNLOAD_ADVICE,
             ChunkCorrupt(CHUNK, f"every node ({ID[:12]})"),
             (CHUNK[:12], "damaged", "(n2)", "Nothing was"),
         ),
-        (DOWNLOAD_ADVICE, ChunkNotFound(CHUNK), (CHUNK[:12], "any reachable node", "get an older version (h)")),
+        (DOWNLOAD_ADVICE, ChunkNotFound(CHUNK), (CHUNK[:12], "any reachable node", "get an older version (H)")),
         (DOWNLOAD_ADVICE, IntegrityError("it does not hash to b3"), ("does not hash", "press R to retry")),
         (
             DOWNLOAD_ADVICE,

@@ -19,7 +19,7 @@ async def test_without_colours_the_screen_below_stays_readable(monkeypatch):
         await drive.press("T")
         assert "NO_COLOR is set" in drive.message
         assert drive.app.theme == "ansi-dark"
-        await drive.press("K")
+        await drive.press("ctrl+k")
         assert "SIGKILL" in drive.text
         assert "HEALTHY" in drive.text.splitlines()[0], "the terminal's own colours mix with nothing"
 

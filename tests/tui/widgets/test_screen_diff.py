@@ -129,7 +129,7 @@ async def test_a_letter_of_a_filter_takes_few_bytes(painted):
         terminals.assert_same()
 
 
-@pytest.mark.parametrize(("keys", "seen"), [("", "HEALTHY"), ("K", "Kill n1?")])
+@pytest.mark.parametrize(("keys", "seen"), [((), "HEALTHY"), (("ctrl+k",), "Kill n1?")])
 async def test_a_shortcut_repairs_a_screen_that_another_program_wrote_to(keys, seen, painted):
     terminals = painted(120, 36)
     async with dashboard(paints=True) as drive:

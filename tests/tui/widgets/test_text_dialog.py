@@ -60,6 +60,7 @@ async def test_the_start_of_a_text_comes_back_even_if_its_end_is_not_text():
 
 async def test_help_lists_every_action_and_movement_key():
     async with shown(lambda: HelpDialog(DEFAULT_KEY_TABLE, "cluster", UNICODE), (130, 160)) as dialog:
+        await dialog.press("tab")
         seen = dialog.text
         for action in ACTIONS:
             assert action.text in seen
@@ -70,10 +71,10 @@ async def test_help_lists_every_action_and_movement_key():
 
 async def test_enter_chooses_an_action_and_ignores_headings():
     async with shown(lambda: HelpDialog(DEFAULT_KEY_TABLE, "peers", UNICODE)) as dialog:
-        await dialog.press("enter")
+        await dialog.press("tab", "enter")
         assert dialog.app.answers == []
         await dialog.press("j", "enter")
-        assert dialog.app.answers == ["disconnect"], "the keys of this view come first"
+        assert dialog.app.answers == ["menu"], "the keys of this view come first"
 
 
 async def test_the_symbols_on_screen_are_explained_and_found_by_their_words():
@@ -122,9 +123,9 @@ async def test_a_version_is_compared_with_the_marked_one_or_else_the_newest_othe
 
 async def test_only_an_older_version_can_be_restored():
     async with shown(dialog_of) as dialog:
-        await dialog.press("R")
+        await dialog.press("U")
         assert "already the current version" in dialog.text
-        await dialog.press("j", "R")
+        await dialog.press("j", "U")
         assert "This entry is a deletion" in dialog.text
-        await dialog.press("j", "R")
+        await dialog.press("j", "U")
         assert dialog.app.answers == [VersionRequest("restore", VERSIONS[2])]

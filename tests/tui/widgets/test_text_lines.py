@@ -59,9 +59,9 @@ async def test_lines_are_shown_unchanged_and_clipped_at_the_edge():
 
 async def test_a_narrow_line_of_tabs_keeps_the_numbers_and_the_current_name():
     tabs = Tabs(VIEWS)
-    async with hosted(tabs, (50, 3)) as host:
+    async with hosted(tabs, (40, 3)) as host:
         tabs.set_view("transfers")
         await host.pilot.pause()
         assert "[5 Transfers]" in host.lines[0]
         assert "Home" not in host.lines[0]
-        assert len(host.lines[0]) <= 50
+        assert len(host.lines[0]) <= 40

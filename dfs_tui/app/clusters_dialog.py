@@ -1,16 +1,20 @@
-"""The Clusters view (shortcut w), which lists all of the user's clusters with their health and used space."""
+"""The dialog that lists all of the user's clusters with their health and used space."""
 
 from __future__ import annotations
 
+from collections.abc import Callable, Sequence
+
+from textual import events
+
 from dfs_core.client import NodeStatus
-from dfs_tui.app.view_model import ViewModel
-from dfs_tui.cluster.pane_base import Pane
 from dfs_tui.cluster.state import KnownCluster
 from dfs_tui.home.health import HEALTH_TONES
 from dfs_tui.home.storage import space_of
 from dfs_tui.widgets import charts
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, Tone, cell
+from dfs_tui.widgets.filter import parse_rows
+from dfs_tui.widgets.list_dialog import ListDialog
 from dfs_tui.widgets.table import VirtualTable
 
 CLUSTER_COLUMNS = (
@@ -52,18 +56,42 @@ def cluster_cells(cluster: KnownCluster, glyphs: Glyphs) -> Row:
     }
 
 
-class ClustersPane(Pane):
-    """The pane that lists all known clusters. The other clusters are polled only while it is visible."""
+class ClustersDialog(ListDialog[str]):
+    """The list of all known clusters. Its result is the label of the chosen one."""
 
-    view = "clusters"
-    reported = False
+    kind = "-text"
 
-    def __init__(self) -> None:
-        super().__init__(VirtualTable("clusters", CLUSTER_COLUMNS, sorts="rows", noun="cluster"))
+    def __init__(
+        self,
+        listed: Callable[[], Sequence[KnownCluster]],
+        run_key: Callable[[str], bool],
+        glyphs: Glyphs,
+        *,
+        chosen: str,
+        wanted: str,
+    ) -> None:
+        """Create the dialog. `wanted` filters the list. `run_key` gets each key first, and returns True to take it."""
+        super().__init__("Clusters", VirtualTable("clusters", CLUSTER_COLUMNS, sorts="rows", noun="cluster"), glyphs)
+        self._listed, self._run_key, self._chosen = listed, run_key, chosen
+        self.table.filter = parse_rows(wanted, CLUSTER_COLUMNS)
 
-    def show(self, view_model: ViewModel) -> None:
-        rows = {each.label: each for each in view_model.clusters}
+    def on_mount(self) -> None:
+        self.show()
+        if self._chosen in self.table.ids:
+            self.table.select(self._chosen)
+        self.set_interval(1.0, self.show)
+
+    def show(self) -> None:
+        """Fill the list with the latest status of each cluster."""
+        rows = {each.label: each for each in self._listed()}
         healthy = sum(isinstance(each.status, NodeStatus) and each.status.health == "HEALTHY" for each in rows.values())
-        subtitle = f"{healthy} of {len(rows)} healthy {view_model.glyphs.dot} enter opens one, :attach PLACE adds one"
-        self.table.set_title("Clusters", subtitle)
-        self.table.set_rows(list(rows), lambda row: cluster_cells(rows[row], view_model.glyphs))
+        hint = "enter opens one, esc closes; :attach PLACE adds one"
+        self.box.border_subtitle = f"{healthy} of {len(rows)} healthy {self.glyphs.dot} {hint}"
+        self.table.set_rows(list(rows), lambda row: cluster_cells(rows[row], self.glyphs))
+
+    def on_key(self, event: events.Key) -> None:
+        if self._run_key(event.key):
+            event.stop()
+
+    def choose(self, row: str) -> None:
+        self.dismiss(row)

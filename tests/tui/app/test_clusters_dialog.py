@@ -1,6 +1,6 @@
 """The list of all clusters."""
 
-from dfs_tui.app.clusters_view import cluster_cells
+from dfs_tui.app.clusters_dialog import cluster_cells
 from dfs_tui.cluster import events
 from dfs_tui.cluster.state import KnownCluster, reduce
 from dfs_tui.widgets.cells import ASCII, text_of
