@@ -19,14 +19,14 @@ import sys
 import unicodedata
 from collections.abc import Iterator
 
+from dfs_core.model.conflict_mark import CONFLICT_MARK as CONFLICT_MARK
+from dfs_core.model.conflict_mark import original_name as original_name
 from dfs_core.model.ids import FOLDER_PART as FOLDER_PART
 from dfs_core.model.ids import check_key as check_key
 from dfs_core.model.ids import to_nfc as to_nfc
 
 _ESCAPED = re.compile("‛x([89A-F][0-9A-F])")
 _AMBIGUOUS = re.compile("‛(?=x[89A-F][0-9A-F])|^‛(?=(?:folder|uploads)$)")
-CONFLICT_MARK = ".conflict-"  # in the name of a conflict copy made by `sync`; the time and machine follow
-_CONFLICT = re.compile(rf"{re.escape(CONFLICT_MARK)}[0-9]{{8}}-[0-9]{{6}}(-[A-Za-z0-9-]*)?(?=(\.[^.]*)?$)")
 _QUOTE = "".join(f"‛x{byte:02X}" for byte in "‛".encode())
 
 
@@ -79,12 +79,3 @@ def folders_above(key: str) -> Iterator[str]:
 def is_below(key: str, folder: str) -> bool:
     """Return whether `key` is inside `folder`, at any depth."""
     return key.startswith(f"{folder}/")
-
-
-def original_name(name: str) -> str:
-    """Return the original file name if `name` is the name of a conflict copy, and "" otherwise.
-
-    `sync` makes a conflict copy to keep both versions of a file that was changed on both sides.
-    """
-    found = _CONFLICT.search(name)
-    return name[: found.start()] + name[found.end() :] if found else ""

@@ -29,6 +29,7 @@ from dfs_core.encoding.control_messages import (
 )
 from dfs_core.encoding.trash_messages import PlanRemoval, RemovalPage
 from dfs_core.errors import InvalidInput, NotFound
+from dfs_core.model.bucket_settings import bucket_of_entry
 from dfs_core.model.ids import as_list, check_key, normal_forms
 
 if TYPE_CHECKING:
@@ -178,7 +179,7 @@ class HistoryCalls(Calls):
                 if entry.key != key:
                     continue
                 if not entry.removed:
-                    if removed:
+                    if removed or bucket_of_entry(key):  # a bucket's entry returns with the first of its files
                         return entry.version
                     raise InvalidInput(
                         f"{key!r} is not removed; specify the version to restore ('dfs-core history' lists them)"

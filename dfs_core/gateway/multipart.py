@@ -35,6 +35,7 @@ from dfs_core.gateway.objects import Objects, conditions
 from dfs_core.gateway.request import S3Request, S3Response, page_of, with_failover
 from dfs_core.gateway.s3_xml import Element, Value
 from dfs_core.gateway.tags import TAGGING
+from dfs_core.model.object_acl import inherited_acl
 
 PARTS_MAX = 10_000
 PART_BYTES_MIN = 5 * 1024 * 1024
@@ -197,7 +198,7 @@ class MultipartUploads:
         async def copied() -> S3Response:
             if span == (0, entry.size):
                 sources = [FileVersion(entry.key, entry.version)]
-                attributes = {
+                attributes = inherited_acl(entry.attributes) | {
                     name: value for name, value in entry.attributes.items() if name == "etag" and "-" not in value
                 }
                 stored = await self._client.compose(key, sources, attributes=attributes)
@@ -220,7 +221,7 @@ class MultipartUploads:
                     self._pinned_sources.clear()
                 self._pinned_sources.add(pin_key)
         etag = metadata.opaque_etag(blake3(f"{entry.hash} {span}".encode()).hexdigest())
-        attributes = {"etag": etag, _RANGE: f"{entry.version} {span[0]} {span[1]}"}
+        attributes = {"etag": etag, _RANGE: f"{entry.version} {span[0]} {span[1]}", **inherited_acl(entry.attributes)}
         await self._client.store(key, b"", attributes=attributes)
         return etag
 
@@ -258,7 +259,7 @@ class MultipartUploads:
                     yield block
 
         # Keep the ETag that the client knows, so that a failed completion can be retried.
-        attributes = {"etag": part.attributes["etag"]}
+        attributes = {"etag": part.attributes["etag"], **inherited_acl(part.attributes)}
         return (await self._client.store_stream(blocks(), part.key, size=end - start, attributes=attributes)).version
 
     async def abort(self, request: S3Request) -> S3Response:
@@ -307,6 +308,8 @@ class MultipartUploads:
         lock = requested_lock(saved, bucket)
         own = {*_UPLOAD_ATTRIBUTES, *lock_attributes(saved)}
         attributes = {name: value for name, value in upload.attributes.items() if name not in own}
+        for part in parts:  # a copied part has the ACL of its source
+            attributes = inherited_acl(part.attributes) | attributes
         attributes |= {"etag": _etag(parts), metadata.UPLOAD: request.query["uploadId"]} | _checksum(parts, upload)
         for header in checksums.HEADERS.keys() & request.headers.keys():
             if request.headers[header] != attributes.get(header, "").partition("-")[0] and request.headers[header] != (

@@ -38,7 +38,7 @@ from dfs_core.gateway.request_object_scope import extend_scope
 from dfs_core.gateway.s3_xml import Value
 from dfs_core.gateway.tags import TAGGING, read_tags, tag_set, written_tags
 from dfs_core.gateway.upload_retry_buffer import ReplayBuffer
-from dfs_core.model.object_acl import ACL, ACL_PERMISSION
+from dfs_core.model.object_acl import ACL, ACL_PERMISSION, inherited_acl
 from dfs_core.model.s3_versioning import original_number
 
 _DELETES_MAX = 1000
@@ -449,7 +449,7 @@ class Objects:
             attributes |= metadata.attributes_of(headers)
         else:
             attributes |= metadata.option_attributes(headers)
-        attributes = bucket.defaults | attributes | {metadata.COPIED: "1"}
+        attributes = bucket.defaults | inherited_acl(entry.attributes) | attributes | {metadata.COPIED: "1"}
         if tags and headers.get("x-amz-tagging-directive", "COPY").upper() == "COPY":
             attributes[TAGGING] = tags
         expects, lock = await self.expected_version(request, bucket), requested_lock(headers, bucket)

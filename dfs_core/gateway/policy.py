@@ -16,8 +16,9 @@ from typing import Any, NamedTuple
 
 from dfs_core.client.filename_key_mapping import to_nfc
 from dfs_core.gateway.errors import S3Error, not_implemented
+from dfs_core.model.stored_policy import ARN as ARN
+from dfs_core.model.stored_policy import as_list as as_list
 
-ARN = "arn:aws:s3:::"
 _USER = re.compile(r"arn:aws:iam::\d*:user/(.+)")
 _LISTS = frozenset(("listbucket", "listbucketversions"))
 _WRITES = frozenset(("putobject",))
@@ -121,6 +122,13 @@ CONDITION_KEYS: dict[str, frozenset[str] | None] = {
 
 def is_for_object(action: str) -> bool:
     return action in _OBJECT_ACTIONS
+
+
+def action_name(pattern: str) -> str:
+    """Return an action of a parsed statement as a policy spells it: "deleteobject*" gives "s3:DeleteObject*"."""
+    action = pattern if pattern in ACTION_NAMES else next(one for one in ACTION_NAMES if wildcard_match(pattern, one))
+    name = ACTION_NAMES[action].removeprefix("s3:")
+    return "s3:" + re.sub("[a-z]+", lambda part: name[action.index(part[0]) :][: len(part[0])], pattern)
 
 
 def _instant(text: str) -> float:
@@ -243,11 +251,7 @@ class Statement(NamedTuple):
 
 
 class Policy(NamedTuple):
-    """A parsed bucket policy.
-
-    `bucket` is the bucket that the policy was written for. If its folder has been renamed since, only the Deny
-    statements remain in force (see `public_access.py`).
-    """
+    """The parsed policy of `bucket`."""
 
     bucket: str
     statements: tuple[Statement, ...]
@@ -319,10 +323,6 @@ def read_policy(data: bytes, bucket: str) -> Policy:
         return Policy(bucket, tuple(_statement(each, bucket) for each in statements))
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
         raise S3Error("MalformedPolicy", f"This policy contains invalid JSON, or lacks a part: {error}") from None
-
-
-def as_list(value: Any) -> list[Any]:
-    return list(value) if isinstance(value, list | tuple) else [value]
 
 
 def _statement(statement: dict[str, Any], bucket: str) -> Statement:

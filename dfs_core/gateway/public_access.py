@@ -40,11 +40,12 @@ from dfs_core.gateway.acls import ACCEPTED_ACLS, ACLS, PUBLIC_READ, PUBLIC_WRITE
 from dfs_core.gateway.buckets import DOCUMENT_BYTES_MAX, Bucket, Buckets, acl_document, acl_ownership_conflict
 from dfs_core.gateway.errors import S3Error, not_implemented
 from dfs_core.gateway.key_mapping import has_prefix
-from dfs_core.gateway.policy import ARN, Policy, as_list, read_policy
+from dfs_core.gateway.policy import ARN, Policy, read_policy
 from dfs_core.gateway.request import GrantedAccess, S3Request, S3Response, access_denied, allows_reading, subresources
 from dfs_core.gateway.s3_xml import Element
 from dfs_core.model.bucket_settings import PUBLIC_MARKER
 from dfs_core.model.object_acl import ACL, ACL_PERMISSION, has_public_acl
+from dfs_core.model.stored_policy import POLICY_RULES, SIMPLE_POLICY, policy_of, stored_policy, without_public_grants
 
 _ID = re.compile(r"PUBLIC-([A-Z]+)-.*")
 CACHE_TTL_S = 0.5
@@ -53,8 +54,6 @@ _POLICY_BYTES_MAX = 20 * 1024
 _POLICY_KEPT_BYTES_MAX = 2048  # a longer simple policy is regenerated on GET: a bucket's documents share 16 KiB
 # Bucket document that ends the public ACLs that name no permission, as those of releases before 0.9.0 do.
 _OLD_ACLS_ENDED = "old-acls-ended"
-_POLICY = "policy"  # bucket document: a simple policy, as the client sent it
-_RULES = "rules"  # bucket document: "BUCKET/POLICY" for a policy that is not simple
 _NAMES = {
     "READ": "anyone reads {}",
     "LIST": "anyone lists {}",
@@ -86,17 +85,14 @@ def bucket_policy(bucket: Bucket) -> Policy | None:
 
     Returns None if the bucket has no policy, or only a simple one that its public permissions represent completely.
     """
-    text = bucket.documents.get(_RULES, "")
+    text = bucket.documents.get(POLICY_RULES, "")
     return _rules(text, bucket.name) if text else None
 
 
 @lru_cache(maxsize=256)
-def _rules(text: str, bucket: str) -> Policy:
-    made_for, _, document = text.partition("/")
-    policy = read_policy(document.encode(), made_for)
-    if made_for == bucket:
-        return policy
-    return policy._replace(statements=tuple(each for each in policy.statements if not each.allows))
+def _rules(text: str, bucket: str) -> Policy | None:
+    document = policy_of(bucket, text)  # an older node renames a bucket without rewriting its policy
+    return read_policy(document.encode(), bucket) if document else None
 
 
 class PublicAccess:
@@ -297,7 +293,9 @@ class PublicAccess:
             await self._check_names(policy)
             if len(data) > DOCUMENT_BYTES_MAX:
                 raise S3Error("MalformedPolicy", f"A policy must not exceed {DOCUMENT_BYTES_MAX} bytes")
-            await self._buckets.change(bucket, documents={_POLICY: "", _RULES: f"{bucket}/{data.decode()}"})
+            await self._buckets.change(
+                bucket, documents={SIMPLE_POLICY: "", POLICY_RULES: stored_policy(bucket, data.decode())}
+            )
         else:
             await self._save_policy_text(bucket, data if len(data) <= _POLICY_KEPT_BYTES_MAX else b"")
         await self._replace(bucket, _BY_POLICY, wanted)
@@ -317,12 +315,12 @@ class PublicAccess:
         known = await self._buckets.get(request.bucket)
         bucket = known.name
         found = await self._permissions_of(bucket, *_BY_POLICY)
-        sent = known.documents.get(_POLICY, "").encode()
+        sent = known.documents.get(SIMPLE_POLICY, "").encode()
         if rules := bucket_policy(known):
-            sent = known.documents[_RULES].partition("/")[2].encode()
-            if found or not rules.public_actions():
-                return S3Response(headers={"content-type": "application/json"}, body=sent)
-            statements = [each for each in as_list(json.loads(sent)["Statement"]) if each["Effect"] == "Deny"]
+            document = policy_of(bucket, known.documents[POLICY_RULES])
+            if document := document if found or not rules.public_actions() else without_public_grants(document):
+                return S3Response(headers={"content-type": "application/json"}, body=document.encode())
+            statements: list[dict[str, object]] = []
         elif not found:
             statements = []
         elif sent and {each[:3] for each in _simple_permissions(read_policy(sent, bucket)) or ()} == {
@@ -368,16 +366,16 @@ class PublicAccess:
         if text.encode() != data:
             text = ""
         documents = (await self._buckets.get(bucket, refresh=True)).documents
-        if text == documents.get(_POLICY, "") and _RULES not in documents:
+        if text == documents.get(SIMPLE_POLICY, "") and POLICY_RULES not in documents:
             return
         try:
-            await self._buckets.change(bucket, documents={_POLICY: text, _RULES: ""})
+            await self._buckets.change(bucket, documents={SIMPLE_POLICY: text, POLICY_RULES: ""})
         except S3Error as error:
-            if _RULES in documents or error.code != "OperationAborted":  # a concurrent configuration change
+            if POLICY_RULES in documents or error.code != "OperationAborted":  # a concurrent configuration change
                 raise
         except InvalidInput:  # the bucket's other documents leave too little space
-            if _RULES in documents:
-                await self._buckets.change(bucket, documents={_POLICY: "", _RULES: ""})
+            if POLICY_RULES in documents:
+                await self._buckets.change(bucket, documents={SIMPLE_POLICY: "", POLICY_RULES: ""})
 
     async def revoke_all(self, bucket: str) -> None:
         """Revoke the public permissions of a deleted bucket, so that they no longer appear among the access keys."""

@@ -13,7 +13,7 @@ from typing import Literal, NamedTuple
 from dfs_core.client import AccessEntry, BucketScope, Client, DfsError
 from dfs_core.gateway.buckets import Bucket, Buckets
 from dfs_core.gateway.errors import S3Error
-from dfs_core.gateway.policy import ACTION_NAMES, Statement, wildcard_match
+from dfs_core.gateway.policy import Statement, action_name, wildcard_match
 from dfs_core.gateway.public_access import PublicAccess, bucket_policy
 from dfs_core.gateway.request import page_of
 from dfs_core.model.access_rules import POLICY
@@ -93,7 +93,7 @@ def _rules_about(name: str, bucket: Bucket) -> str:
     """Describe the statements that name an access key, as in "allows it s3:GetObject on photos/*"."""
     return ", and ".join(
         f"{'allows' if each.allows else 'denies'} it"
-        f" {', '.join(ACTION_NAMES.get(action, f's3:{action}') for action in each.actions)}"
+        f" {', '.join(map(action_name, each.actions))}"
         f" on {', '.join(each.resources)}{' under a condition' * bool(each.conditions)}"
         for each in _statements(bucket)
         if name in each.names

@@ -15,6 +15,7 @@ import msgspec
 from dfs_core.model.ids import FOLDER_PART, is_hidden
 from dfs_core.model.imported_keys import IMPORTED_KEYS
 from dfs_core.model.s3_versioning import CREATED, DOCUMENT, SPANS, STATUS, format_spans, spans_of
+from dfs_core.model.stored_policy import POLICY_RULES, SIMPLE_POLICY, policy_of, stored_policy, without_public_grants
 
 PUBLIC_MARKER = "public"  # a document: the bucket's public permissions are valid while it holds the bucket's name
 FORMER_NAMES = "former-names"  # a document: a JSON list of `FormerName`, oldest first
@@ -60,12 +61,20 @@ def former_names(settings: Mapping[str, str]) -> list[FormerName]:
         return []
 
 
-def carried_over(settings: Mapping[str, str], entry: int, renamed: FormerName | None = None) -> dict[str, str]:
-    """Return the settings in version `entry` of a folder entry as they are after a rename or an undelete.
+def carried_over(
+    settings: Mapping[str, str], entry: int, bucket: str, renamed: FormerName | None = None
+) -> dict[str, str]:
+    """Return the settings in version `entry` of a folder entry as `bucket` has them after a rename or an undelete.
 
-    Public access and the admission of imported keys were granted to a name, and end permanently.
+    Public access and the admission of imported keys were granted to a name, and end permanently. With a rename, so do
+    the policy's other Allow statements.
     """
-    found = {name: text for name, text in settings_in(settings).items() if name != IMPORTED_KEYS}
+    ended = (IMPORTED_KEYS, DOCUMENT + SIMPLE_POLICY)
+    found = {name: text for name, text in settings_in(settings).items() if name not in ended}
+    old_name = renamed.name if renamed else bucket
+    policy = without_public_grants(policy_of(old_name, found.pop(DOCUMENT + POLICY_RULES, "")))
+    if policy := policy_of(bucket, stored_policy(old_name, policy)):
+        found[DOCUMENT + POLICY_RULES] = stored_policy(bucket, policy)
     if DOCUMENT + PUBLIC_MARKER in found:
         found[DOCUMENT + PUBLIC_MARKER] = _NO_BUCKET
     if STATUS in found:

@@ -18,12 +18,17 @@ def has_public_acl(attributes: Mapping[str, str]) -> bool:
     return attributes.get(ACL, "").startswith("public-read")
 
 
+def inherited_acl(source: Mapping[str, str]) -> dict[str, str]:
+    """Return the ACL, as attributes, that a version gets from one with the attributes `source` if it names none."""
+    return {ACL: "private"} if source.get(ACL) == "private" else {}
+
+
 def attributes_of_upload(given: Mapping[str, str], replaced: Mapping[str, str]) -> dict[str, str]:
     """Return the attributes for an upload. It stays private like the version that it replaces, unless it names an ACL.
 
     An empty ACL in `given` asks for none.
     """
-    found = {ACL: "private", **given} if replaced.get(ACL) == "private" else given
+    found = {**inherited_acl(replaced), **given}
     return {name: text for name, text in found.items() if text or name != ACL}
 
 

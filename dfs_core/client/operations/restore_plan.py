@@ -109,16 +109,18 @@ class RestorePlan:
         async def restore(key: str) -> None:
             stored = await call(lambda client: client.restore(key, self.keys[key].version))
             outcome.add(KeyEffect(stored.key, stored, current[key]))
+            current[key] = stored.version
 
         if len(self.folders) > 1:
             with contextlib.suppress(PeerTooOld):
                 await call(partial(prepare, check_only=True))
         if self.folders:
             await call(partial(prepare, check_only=False))
+        await outcome.run_each([key for key, step in self.keys.items() if step.stage == FIRST], restore)
         chains = {chain[0]: chain for chain in self._chains()}
         waiting = set(self.moves)  # a key whose file has not come back must not be overwritten: it may be in a chain
         await outcome.run_each(chains, lambda key: self._move_back(call, outcome, chains[key], current, waiting))
-        for stage in (FIRST, NORMAL, LAST):
+        for stage in (NORMAL, LAST):
             keys = (key for key, step in self.keys.items() if step.stage == stage and key not in waiting)
             await outcome.run_each(
                 [key for key in keys if key not in self.moves or not self.moves[key].suffices], restore
@@ -214,7 +216,7 @@ async def plan_undeletion(client: Client, folder: str, since: datetime | None = 
 
 
 def _stage(key: str) -> int:
-    """Return FIRST for the entry of a top-level folder: a bucket gets its settings back only while it has no files."""
+    """Return FIRST for the entry of a removed top-level folder: its settings must return before files move back."""
     return FIRST if is_folder_key(key) and key.count("/") == 1 else NORMAL
 
 
@@ -227,7 +229,8 @@ async def plan_return_to(client: Client, folder: str, at: datetime, *, delete: b
         found = await compare_with_past(client, prefix, at, delete=delete)
         plan = RestorePlan(entries=found.entries, newer=found.newer, delete=delete, renamed=found.renamed)
         for entry in found.entries:
-            plan.keys[entry.key] = KeyRestore(entry.version, found.current.get(entry.key, 0), _stage(entry.key))
+            replaces = found.current.get(entry.key, 0)
+            plan.keys[entry.key] = KeyRestore(entry.version, replaces, NORMAL if replaces else _stage(entry.key))
             if now := found.moves.get(entry.key):
                 plan.moves[entry.key] = MoveBack(now.key, now.version, is_same(entry, now))
         plan.numbers = await numbers_of_copies(client) if found.renamed else {}

@@ -1,4 +1,4 @@
-"""Carry a bucket's settings and versions over to its new name, and delete versions from before a rename.
+"""Carry a bucket's settings and versions over a rename or an undelete, and delete versions from before a rename.
 
 `replication/files/stored_buckets.py` explains former names and stand-ins. Invariant: after a rename, a key that has
 versions under a former name also has a row under the present one, so that listings find it.
@@ -7,12 +7,14 @@ versions under a former name also has a row under the present one, so that listi
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from stat import S_IFDIR
 
 from dfs_core.encoding.commands import AnyCommand, EndVersion, MarkRemoved
 from dfs_core.errors import Refused, VersionChanged
 from dfs_core.limits import ENTRY_COMMANDS_MAX
+from dfs_core.model.file_version import Version
 from dfs_core.model.ids import FOLDER_PART, VersionId
 from dfs_core.model.layout import LEVEL_OBJECT_LOCK
 from dfs_core.model.manifest import attributes_of
@@ -44,14 +46,28 @@ class BucketRenames:
 
     async def begin(self, source: str, target: str) -> None:
         """Give `target` the settings of `source`, if moving that folder there renames a bucket."""
-        attributes = attributes_of(await asyncio.to_thread(self._settings.for_new_name, source, target))
-        if attributes:
-            entry = await asyncio.to_thread(self._catalog.current, f"{source}/{FOLDER_PART}")
-            mtime_ns, mode = (entry.mtime_ns, entry.mode) if entry else (0, S_IFDIR | 0o755)
-            request = UploadRequest(
-                f"{target}/{FOLDER_PART}", self._new_id(), 0, mtime_ns, mode, expects=0, attributes=lambda: attributes
-            )
-            await self._writer.store(request, BytesSource(b""), lambda *_: None)
+        if settings := await asyncio.to_thread(self._settings.for_new_name, source, target):
+            await self._create(target, settings, await asyncio.to_thread(self._last_entry, source))
+
+    async def before_restore(self, key: str, number: int) -> None:
+        """Bring a removed bucket back with its settings, if version `number` of `key` is the first file to return."""
+        await catch_up_or_fail(self._context.consensus)
+        if settings := await asyncio.to_thread(self._settings.returning_with, key, number):
+            bucket = key.partition("/")[0]
+            with suppress(VersionChanged):  # the restore of another file was faster
+                await self._create(bucket, settings, await asyncio.to_thread(self._last_entry, bucket))
+
+    def _last_entry(self, bucket: str) -> Version | None:
+        return next((row for row in self._catalog.history(f"{bucket}/{FOLDER_PART}", 2) if not row.removed), None)
+
+    async def _create(self, bucket: str, settings: Mapping[str, str], like: Version | None) -> None:
+        """Store the entry of `bucket`, with the time and mode of `like`. Raises VersionChanged if it exists."""
+        attributes = attributes_of(settings)
+        mtime_ns, mode = (like.mtime_ns, like.mode) if like else (0, S_IFDIR | 0o755)
+        request = UploadRequest(
+            f"{bucket}/{FOLDER_PART}", self._new_id(), 0, mtime_ns, mode, expects=0, attributes=lambda: attributes
+        )
+        await self._writer.store(request, BytesSource(b""), lambda *_: None)
 
     async def is_rename(self, source: str, target: str) -> bool:
         """Return whether `target` is the bucket that was last called `source`."""

@@ -6,7 +6,7 @@ permissions:
 - A client stores the bucket's folder entry with other settings. The gateways of all releases do that.
 - A bucket is renamed: the new name gets the settings before the first file arrives.
 - A bucket is removed: its entry stays for as long as it has other keys, so that no file outlasts the rules for it.
-- A removed bucket is restored, and no new file has taken its folder meanwhile.
+- A removed bucket is restored: its settings return before its first key, unless a new file has taken its folder.
 
 Every other version of the entry is a file operation, and has no settings.
 """
@@ -70,19 +70,21 @@ class BucketSettings:
         # A program that only adds an attribute of its own sends the present ones along.
         return CREATED in given and settings_in(given) != self._of(bucket).attributes
 
-    def _restored(self, entry: str) -> dict[str, str]:
-        """Return the last settings of a removed bucket, or {} if it was not removed or its folder has new files."""
-        removal = self._catalog.newest(entry)
-        if removal is None or not removal.removed:
+    def _restored(self, entry: str, after: int = 0) -> dict[str, str]:
+        """Return the last settings of a bucket that was removed after the version `after`, and has no files; or {}."""
+        removal, bucket = self._catalog.newest(entry), bucket_of_entry(entry)
+        if removal is None or not removal.removed or removal.number < after or any(self._files(bucket)):
             return {}
         last = StoredBuckets(self._reader).settings_before(entry, removal.number)
-        if not last.attributes or any(self._is_new(each, removal) for each in self._files(bucket_of_entry(entry))):
-            return {}
-        return carried_over(last.attributes, last.entry)
+        return carried_over(last.attributes, last.entry, bucket)
 
-    def _is_new(self, file: Version, removal: Version) -> bool:
-        earlier = self._catalog.history(file.key, -1, removal.number)
-        return all(each.content_token != file.content_token for each in earlier)
+    def returning_with(self, key: str, number: int) -> dict[str, str]:
+        """Return the settings that must be back before version `number` of the file `key` is restored, or {}."""
+        bucket, slash, _ = key.partition("/")
+        if not slash or is_hidden(key) or bucket_of_entry(key):
+            return {}
+        settings = self._restored(f"{bucket}/{FOLDER_PART}", number)
+        return settings if has_configuration(settings) else {}
 
     def _files(self, bucket: str) -> Iterator[Version]:
         """Yield the current versions in a bucket, except that of its entry."""
@@ -147,7 +149,7 @@ class BucketSettings:
         if not settings.attributes:
             return {}
         until = self._catalog.last_version() if settings.spans else 0
-        return carried_over(settings.attributes, settings.entry, FormerName(source, until))
+        return carried_over(settings.attributes, settings.entry, target, FormerName(source, until))
 
     # -- the right `manage`
 
@@ -155,13 +157,17 @@ class BucketSettings:
         """Return whether `request` would set, replace, move or end the settings of a bucket."""
         if isinstance(request, DescribeStore):
             return any(map(is_setting, request.attributes))  # the request does not name its key
-        if not any(map(bucket_of_entry, _keys_in(request))):
+        if not (_restore_in(request) or any(map(bucket_of_entry, _keys_in(request)))):
             return False
         await catch_up_or_fail(self._log)
         return await asyncio.to_thread(self._changes, request)
 
     def _changes(self, request: msgspec.Struct) -> bool:
-        keys = _keys_in(request)
+        keys, restore = _keys_in(request), _restore_in(request)
+        if restore and self.returning_with(*restore):
+            return True
+        if not any(map(bucket_of_entry, keys)):
+            return False
         if isinstance(request, StoreFiles):
             return any(self._sets(file.key, file.attributes) for file in request.files)
         if isinstance(request, StoreFileWith):
@@ -182,6 +188,15 @@ class BucketSettings:
             return False
         present = self._of(bucket)
         return present.is_damaged or bool({*settings_in(given), *present.attributes} - {CREATED})
+
+
+def _restore_in(request: msgspec.Struct) -> tuple[str, int] | None:
+    """Return the key and the number of the version that `request` may make current again, or None."""
+    if isinstance(request, CopyKey) and request.source == request.target:
+        return request.target, request.version
+    if isinstance(request, ComposeFile) and [part.key for part in request.parts] == [request.key]:
+        return request.key, request.parts[0].version
+    return None
 
 
 def _keys_in(request: msgspec.Struct) -> list[str]:

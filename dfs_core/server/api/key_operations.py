@@ -711,6 +711,8 @@ class KeysApi(KeyListings):
         opened = await self._lookup.find_for_change(request.source, request.version)
         if request.move and opened.version.key != await self._to_remove(request.source):
             raise KeyNotFound(request.source)
+        if target == request.source:
+            await self._renames.before_restore(target, opened.version.number)
         if request.version and has_public_acl(dict(opened.head.attributes)):
             await catch_up_or_fail(self._log)  # the target may just have been made private
         if request.move and opened.version.key == target:

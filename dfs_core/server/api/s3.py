@@ -68,6 +68,8 @@ class S3Api:
         sources = await self._lookup.find_all([(part.key, part.version) for part in request.parts])
         first = sources[0]
         is_restore = len(sources) == 1 and request.parts[0].key == key and first.head.attributes == attributes
+        if is_restore:
+            await self._renames.before_restore(key, first.version.number)
         store = UploadRequest(
             key=key,
             version_id=version_id,

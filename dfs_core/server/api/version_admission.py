@@ -4,7 +4,8 @@
 handler can leave it out, and a long upload gets the rules that apply at its end.
 
 - A request names its lock, or gets the bucket's default retention. The lock is part of the commit.
-- A private file stays private unless the request names an ACL, and keeps its mode unless the request has one.
+- A private file stays private unless the request names an ACL, also after a removal and as a conflict copy.
+- A file keeps its mode unless the request has one.
 - `BucketSettings` decides the attributes of a folder entry.
 """
 
@@ -22,6 +23,7 @@ from dfs_core.encoding.control_messages import NODE_LOCKS_PROTOCOL, VersionLock
 from dfs_core.errors import IntegrityError
 from dfs_core.limits import INLINE_BYTES_MAX
 from dfs_core.model.bucket_settings import bucket_of_entry
+from dfs_core.model.conflict_mark import original_name
 from dfs_core.model.default_retention import NO_RETENTION, default_lock
 from dfs_core.model.file_version import Version
 from dfs_core.model.ids import FOLDER_PART, is_hidden
@@ -43,6 +45,7 @@ from dfs_core.store.blocking_io import InlineRunner
 from dfs_core.transport.exchange import Exchange
 
 _DAY_MS = 86_400_000
+_HISTORY_PAGE = 16
 _INLINE_FILES_MAX = 16  # a larger batch is admitted in a thread
 _GATEWAY_ATTRIBUTES = ("etag", "x-amz-checksum-", "x-amz-tagging", "dfs-")
 
@@ -116,11 +119,11 @@ class VersionAdmission:
             return request
         current = newest[0] if newest and not newest[0].removed else None
         given = {name: text for name, text in request.attributes() if name != STANDS_FOR}
+        last = self._attributes_of(self._predecessor(key, newest))
         if source is None:
-            found = attributes_of_upload(given, self._attributes_of(current))
+            found = attributes_of_upload(given, last)
         else:
-            last = next((row for row in newest if not row.removed), None)
-            found = attributes_of_copy(given, self._attributes_of(last), same_file=bool(current) and source.key == key)
+            found = attributes_of_copy(given, last, same_file=bool(current) and source.key == key)
         if is_folder := key.endswith(f"/{FOLDER_PART}"):
             found = self._settings.entry_attributes(key, found, source)
         if original := _original_of(request, buckets):
@@ -128,6 +131,16 @@ class VersionAdmission:
         lock = None if original else self._lock_for(request, given, buckets)
         attributes, mode = attributes_of(found), _mode_for(request, current, is_folder=is_folder)
         return replace(request, attributes=lambda: attributes, mode=mode, lock=lock)
+
+    def _predecessor(self, key: str, rows: Sequence[Version]) -> Version | None:
+        """Return the last version of `key`, given its newest `rows`. A new conflict copy has the original's."""
+        folder, slash, name = key.rpartition("/")
+        if not rows and (original := original_name(name)):
+            key = folder + slash + original
+            (rows,) = self._catalog.newest_two([key])
+        while rows and all(row.removed for row in rows):  # S3 adds a delete marker even to a removed key
+            rows = self._catalog.history(key, _HISTORY_PAGE, rows[-1].number, heads=True)
+        return next((row for row in rows if not row.removed), None)
 
     def _attributes_of(self, version: Version | None) -> dict[str, str]:
         with suppress(IntegrityError):  # it must be possible to replace a damaged version

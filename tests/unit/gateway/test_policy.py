@@ -229,7 +229,7 @@ async def test_a_key_that_may_create_a_bucket_may_not_open_it(ask, box):
 async def test_a_renamed_bucket_is_no_longer_open_but_still_protected(store, ask, box):
     await box({}, {"Effect": "Deny", "Principal": "*", "Action": "s3:DeleteObject"})
     folder = store.current("box/‛folder")
-    await store.store("new/‛folder", b"", attributes=folder.attributes)  # as `dfs-core mv -r box new` does
+    await store.store("new/‛folder", b"", attributes=folder.attributes)  # as `mv -r box new` does on an older node
     await store.store("new/k", b"x")
     assert await ask("HEAD", "/new/k", by="guest") == 403
     assert await ask("DELETE", "/new/k") == 403

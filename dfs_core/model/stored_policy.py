@@ -1,0 +1,68 @@
+"""The text of a bucket's policy, and what remains of it when grants end.
+
+A policy is stored as "BUCKET/JSON", with the bucket for which it was written. The gateway has validated it.
+"""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+ARN = "arn:aws:s3:::"
+SIMPLE_POLICY = "policy"  # bucket document: a policy that only allows everyone to read or list, as the client sent it
+POLICY_RULES = "rules"  # bucket document: any other policy
+
+
+def as_list(value: Any) -> list[Any]:
+    return list(value) if isinstance(value, list | tuple) else [value]
+
+
+def stored_policy(bucket: str, document: str) -> str:
+    """Return the value of the bucket document for the JSON `document`, or "" if that is empty."""
+    return document and f"{bucket}/{document}"
+
+
+def policy_of(bucket: str, stored: str) -> str:
+    """Return the JSON of a stored policy as it applies to `bucket`, or "" if nothing of it does.
+
+    Of a policy that was written for another name, only the Deny statements apply.
+    """
+    written_for, _, document = stored.partition("/")
+    if not document or written_for == bucket:
+        return document
+    denials = [
+        each | {"Resource": [_renamed(resource, bucket) for resource in as_list(each["Resource"])]}
+        for each in _statements(document)
+        if each["Effect"] == "Deny"
+    ]
+    return _with_statements(document, denials)
+
+
+def without_public_grants(document: str) -> str:
+    """Return the JSON `document` without the permissions that it gives to everyone, or "" if nothing remains."""
+    kept = []
+    for each in _statements(document):
+        principals = ["*"] if each["Principal"] == "*" else as_list(each["Principal"]["AWS"])
+        if each["Effect"] == "Deny" or "*" not in principals:
+            kept.append(each)
+        elif named := [one for one in principals if one != "*"]:
+            kept.append(each | {"Principal": {"AWS": named}})
+    return _with_statements(document, kept)
+
+
+def _renamed(resource: str, bucket: str) -> str:
+    name, slash, rest = resource.removeprefix(ARN).partition("/")
+    pattern = bucket.replace("${", "?{")  # which would begin a variable
+    return resource if name == "*" else f"{ARN}{pattern}{'*' * ('*' in name)}{slash}{rest}"
+
+
+def _statements(document: str) -> list[dict[str, Any]]:
+    return as_list(json.loads(document.encode())["Statement"]) if document else []
+
+
+def _with_statements(document: str, statements: list[dict[str, Any]]) -> str:
+    if statements == _statements(document):
+        return document  # programs compare the text
+    if not statements:
+        return ""
+    return json.dumps(json.loads(document.encode()) | {"Statement": statements}, separators=(",", ":"))
