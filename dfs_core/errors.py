@@ -151,10 +151,11 @@ class KeyNotFound(NotFound):
 
     code = "key_not_found"
     fields = ("key",)
+    noun = "key"  # or "access key"
 
     def __init__(self, key: str, advice: str = "'dfs-core ls' lists what is stored", *, noun: str = "key") -> None:
         super().__init__(Explanation(f"no such {noun}: {key!r}", advice, "; "))
-        self.key = key
+        self.key, self.noun = key, noun
 
 
 class VersionNotFound(NotFound):

@@ -62,6 +62,7 @@ from dfs_core.model.layout import (
     LEVEL_S3,
     Layout,
 )
+from dfs_core.model.locked_version import LockedVersion
 from dfs_core.model.member import STATES, Member, check_permission, check_role
 from dfs_core.model.receipt import Receipt
 from dfs_core.model.snapshot_note import SnapshotNote
@@ -217,20 +218,23 @@ class CatalogReader:
             query = "SELECT number FROM locked WHERE hold = 1 OR ends_ms > ?"
             return frozenset(number for (number,) in connection.execute(query, (counter(connection, "log_ms"),)))
 
-    def has_locked(self, prefix: str, until: int = 0) -> bool:
-        """Return whether Object Lock currently protects a version of a key that begins with `prefix`.
+    def last_locked(self, prefix: str, until: int = 0) -> LockedVersion | None:
+        """Return the version that Object Lock protects longest among the keys that begin with `prefix`, or None.
 
         If `until` is given, only the versions up to that number count.
         """
         with self._borrowed() as connection:
             if not counter(connection, "locked"):
-                return False
+                return None
             query = (
-                "SELECT 1 FROM version CROSS JOIN locked USING (number)"
-                " WHERE key >= ? AND key < ? AND number <= ? AND (hold = 1 OR ends_ms > ?) LIMIT 1"
+                "SELECT key, number FROM version CROSS JOIN locked USING (number)"
+                " WHERE key >= ? AND key < ? AND number <= ? AND (hold = 1 OR ends_ms > ?)"
+                " ORDER BY hold DESC, ends_ms DESC LIMIT 1"
             )
-            bounds = (prefix, prefix_upper_bound(prefix), until or _NUMBER_MAX, counter(connection, "log_ms"))
-            return bool(connection.execute(query, bounds).fetchall())
+            now_ms = counter(connection, "log_ms")
+            bounds = (prefix, prefix_upper_bound(prefix), until or _NUMBER_MAX, now_ms)
+            rows = connection.execute(query, bounds).fetchall()
+            return removal_queries.locked_version(connection, rows[0][0], rows[0][1], now_ms) if rows else None
 
     def access_keys(self, key_id: str = "") -> list[AccessKeyRecord]:
         """Return all S3 access keys ordered by name or, if `key_id` is given, only the one with that id."""

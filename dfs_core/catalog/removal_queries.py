@@ -9,6 +9,7 @@ from dfs_core.db.connection import Connection
 from dfs_core.encoding.trash_messages import PlannedRemoval
 from dfs_core.errors import Refused, VersionChanged
 from dfs_core.model.file_history import changed_text, locked_text
+from dfs_core.model.locked_version import LockedVersion
 
 VERSIONS_LISTED_MAX = 100_000  # of one file, so that it fits in a message
 
@@ -20,6 +21,15 @@ def current_versions(connection: Connection, keys: Iterable[str]) -> Iterator[Pl
             yield PlannedRemoval(key, row[0])
 
 
+def locked_version(connection: Connection, key: str, number: int, now_ms: int) -> LockedVersion | None:
+    """Return version `number` of `key` if it is locked at the log time `now_ms`, and otherwise None."""
+    query = "SELECT mode, until_ms, ends_ms, hold FROM locked WHERE number = ? AND (hold = 1 OR ends_ms > ?)"
+    if (row := connection.execute(query, (number, now_ms)).fetchone()) is None:
+        return None
+    mode, until_ms, ends_ms, hold = row
+    return LockedVersion(key, number, mode if ends_ms > now_ms else "", until_ms, hold == 1)
+
+
 def purged_versions(
     connection: Connection, keys: Iterable[str], locks_at_ms: int | None, up_to: int
 ) -> Iterator[PlannedRemoval]:
@@ -28,14 +38,13 @@ def purged_versions(
     Raises the error with which the log would refuse the purge. `locks_at_ms` is the log time, or None without locks.
     """
     moves = Moves.reading(connection)
-    is_locked = "SELECT 1 FROM locked WHERE number = ? AND (hold = 1 OR ends_ms > ?)"
     for key in keys:
         if not (file := moves.file(key)):
             continue
         rows = sorted((row.number, each.key) for each in file for row in each.rows if not row.removed)
-        for number, _ in rows if locks_at_ms is not None else ():
-            if connection.execute(is_locked, (number, locks_at_ms)).fetchone():
-                raise Refused("locked", locked_text(key))
+        for number, name in reversed(rows):
+            if locks_at_ms is not None and (locked := locked_version(connection, name, number, locks_at_ms)):
+                raise Refused("locked", f"{locked_text(key)}: {locked.text}")
         if 0 < up_to < max(each.rows[-1].number for each in file):
             raise VersionChanged(changed_text(key))
         versions: dict[str, list[int]] = {}

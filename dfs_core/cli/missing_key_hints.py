@@ -37,7 +37,7 @@ async def with_advice(client: Client, error: KeyNotFound) -> KeyNotFound:
 
     The name may be that of a folder, a removed key, or a local file that was never stored.
     """
-    if error.key.startswith("b3:") or error.stale:
+    if error.noun != "key" or error.key.startswith("b3:") or error.stale:
         return error
     name = error.key.rstrip("/")
     try:

@@ -110,6 +110,8 @@ def describe_access(key: AccessEntry) -> tuple[str, str]:
     if key.can == POLICY:
         return "expired" if has_expired(key.policies, datetime.now(UTC)) else "imported policy", _scope(key.policies)
     scope = ", ".join(map(str, key.buckets or [BucketScope(key.bucket or "all", key.prefix)]))
+    if key.ended:
+        return "none (ended)", scope
     if key.public:
         return f"EVERYONE MAY {'READ' if key.read_only else 'WRITE'}", scope
     kinds = {OBJECTS: "objects only", ADD: "read, add", WRITE_ONLY: "write only"}

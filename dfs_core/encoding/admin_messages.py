@@ -797,6 +797,7 @@ class AccessEntry(msgspec.Struct, frozen=True):
     - `made_by` is the operator who created it. It is empty if the creator is unknown or worked on a node's machine.
     - `buckets` lists its buckets and their prefixes if there are several.
     - `policies` are those of an imported MinIO user. Each of them must allow a request.
+    - `ended` marks a public permission that allows nothing, because its bucket has been removed or renamed.
     """
 
     name: str
@@ -809,6 +810,7 @@ class AccessEntry(msgspec.Struct, frozen=True):
     made_by: str = ""
     buckets: tuple[BucketScope, ...] = ()
     policies: tuple[KeyPolicy, ...] = ()
+    ended: bool = False
 
     @property
     def public(self) -> bool:

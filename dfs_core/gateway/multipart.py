@@ -30,7 +30,7 @@ from dfs_core.gateway.buckets import OWNER, Bucket, Buckets, timestamp
 from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.key_mapping import dfs_key, is_upload_into, new_key, uploads_prefix
 from dfs_core.gateway.multipart_hashes import RunningHashes
-from dfs_core.gateway.object_lock import lock_attributes, requested_lock, saved_lock_headers
+from dfs_core.gateway.object_lock import lock_attributes, permitted_lock, requested_lock, saved_lock_headers
 from dfs_core.gateway.objects import Objects, conditions
 from dfs_core.gateway.request import S3Request, S3Response, page_of, with_failover
 from dfs_core.gateway.s3_xml import Element, Value
@@ -96,7 +96,7 @@ class MultipartUploads:
         if algorithm == "crc64nvme" and kind == "COMPOSITE":
             raise S3Error("InvalidRequest", "The COMPOSITE checksum type cannot be used with crc64nvme")
         upload_id = secrets.token_hex(16)
-        requested_lock(request.headers, bucket)
+        permitted_lock(request, bucket)
         attributes = bucket.defaults | metadata.attributes_of(request.headers)
         attributes |= {_BUCKET: bucket.name, _KEY: request.key}
         attributes |= lock_attributes(request.headers)

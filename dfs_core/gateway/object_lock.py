@@ -16,6 +16,8 @@ from dfs_core.gateway.buckets import Bucket, Buckets
 from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.request import S3Request, S3Response, access_denied
 from dfs_core.gateway.s3_xml import Element, Value, read, to_xml
+from dfs_core.gateway.signing import SKEW_MAX_S
+from dfs_core.model.access_rules import OBJECTS
 from dfs_core.model.default_retention import NO_RETENTION, OBJECT_LOCK, default_lock
 from dfs_core.model.s3_versioning import DOCUMENT
 
@@ -69,6 +71,20 @@ def requested_lock(headers: Mapping[str, str], bucket: Bucket) -> VersionLock | 
     if rule := default_lock({f"{DOCUMENT}{OBJECT_LOCK}": bucket.documents[OBJECT_LOCK]}):
         return _retention(rule.mode, datetime.now(UTC) + timedelta(days=rule.days), hold)
     return VersionLock(hold=True) if hold else None
+
+
+def permitted_lock(request: S3Request, bucket: Bucket) -> VersionLock | None:
+    """Return `requested_lock` for an upload or a copy.
+
+    Raises S3Error if an access key for objects asks for less than the bucket's default retention.
+    """
+    lock = requested_lock(request.headers, bucket)
+    if lock and request.access.can == OBJECTS and (default := requested_lock({}, bucket)):
+        is_shorter = lock.until_ms < default.until_ms - 1000 * SKEW_MAX_S  # the client has used its own clock
+        if is_shorter or (lock.mode, default.mode) == ("governance", "compliance"):
+            least = f"{default.mode.upper()} mode until {_format_date(default.until_ms)}"
+            raise S3Error("AccessDenied", f"This access key may not ask for less than the default retention: {least}")
+    return lock
 
 
 def imported_lock(headers: Mapping[str, str]) -> VersionLock:

@@ -31,7 +31,7 @@ from dfs_core.gateway.errors import S3Error, not_implemented
 from dfs_core.gateway.key_mapping import IMPORTED, SOURCE_VERSION_ID, dfs_key, new_key, uploads_prefix
 from dfs_core.gateway.listing import Listings
 from dfs_core.gateway.null_markers import NullMarkers
-from dfs_core.gateway.object_lock import ObjectLocks, may_bypass, requested_lock
+from dfs_core.gateway.object_lock import ObjectLocks, may_bypass, permitted_lock
 from dfs_core.gateway.public_access import PublicAccess
 from dfs_core.gateway.request import S3Request, S3Response, access_denied, s3_error, with_failover
 from dfs_core.gateway.request_object_scope import extend_scope
@@ -341,7 +341,7 @@ class Objects:
         metadata.check_supported(request.headers)
         bucket = await self._buckets.get(request.bucket)
         attributes = bucket.defaults | metadata.attributes_of(request.headers)
-        lock = requested_lock(request.headers, bucket)
+        lock = permitted_lock(request, bucket)
         if 0 <= request.body.size <= metadata.MD5_BYTES_MAX:  # compute the MD5 even if the client sent none
             request.body.add_digest("md5")
         stored = await self.store(request, bucket, new_key(bucket.name, request.key), attributes, lock=lock)
@@ -452,7 +452,7 @@ class Objects:
         attributes = bucket.defaults | inherited_acl(entry.attributes) | attributes | {metadata.COPIED: "1"}
         if tags and headers.get("x-amz-tagging-directive", "COPY").upper() == "COPY":
             attributes[TAGGING] = tags
-        expects, lock = await self.expected_version(request, bucket), requested_lock(headers, bucket)
+        expects, lock = await self.expected_version(request, bucket), permitted_lock(request, bucket)
 
         async def copied() -> S3Response:
             with conditions():

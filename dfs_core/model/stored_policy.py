@@ -50,6 +50,11 @@ def without_public_grants(document: str) -> str:
     return _with_statements(document, kept)
 
 
+def allows_access_keys(document: str) -> bool:
+    """Return whether the JSON `document` gives permissions to named access keys."""
+    return any(each["Effect"] == "Allow" for each in _statements(without_public_grants(document)))
+
+
 def _renamed(resource: str, bucket: str) -> str:
     name, slash, rest = resource.removeprefix(ARN).partition("/")
     pattern = bucket.replace("${", "?{")  # which would begin a variable

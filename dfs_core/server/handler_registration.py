@@ -171,7 +171,13 @@ def _cluster_handlers(parts: NodeParts, full: FullParts, meter: NodeSpaceMeter) 
     )
     return [
         survey,
-        AccessApi(context, writer=full.writer, secrets=lambda: full.replica.keyring.secrets, levels=levels),
+        AccessApi(
+            context,
+            writer=full.writer,
+            secrets=lambda: full.replica.keyring.secrets,
+            levels=levels,
+            buckets=full.bucket_settings,
+        ),
         SettingsApi(context, full.writer, full.apply_listener.reload, levels),
         ClusterApi(context, admission=full.admission, removal=full.removal, levels=levels),
         LayoutApi(

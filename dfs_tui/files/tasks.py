@@ -241,7 +241,7 @@ class FileOperations:
             # A file that has arrived since the user was asked stays.
             plan.entries = {key: one for key, one in plan.entries.items() if key in shown or is_folder_key(key)}
             try:
-                await execute_plan(self.bridge, plan, Outcome(), changes, len(keys), count)
+                await execute_plan(self.bridge, plan, outcome := Outcome(), changes, len(keys), count)
             except NoResponse:
                 action.error_prefix = (
                     f"It is not known whether {names} {'was' if one else 'were'} removed; z undoes any removal"
@@ -256,6 +256,7 @@ class FileOperations:
             action.message = f"{names} {'was' if one else 'were'} already removed"
             if gone or (changes and not keys):
                 action.message = f"Removed {names}; z restores {'it' if one else 'them'}"
+            add_warnings(action, outcome.warnings)
 
     async def move_or_copy(self, plan: MovePlan, *, moves: bool, replaces: Container[str] = ()) -> None:
         """Move files and folders as one undoable step, or copy them if `moves` is false.

@@ -84,6 +84,8 @@ def _effect_of_revoking(key: AccessEntry) -> str:
 
     if key.name == SIGNER:
         return "All links that were ever shared from this cluster stop working within a second. This cannot be undone."
+    if key.ended:
+        return "This public access has already ended with its bucket. Only the entry is removed."
     who = "Everyone loses this public access" if key.public else "Programs that use this access key lose their access"
     return f"{who} within a second. This cannot be undone."
 

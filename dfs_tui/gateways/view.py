@@ -55,7 +55,7 @@ def access_cells(key: AccessEntry) -> Row:
     return {
         "name": cell(fmt.printable(key.name), "strong"),
         "id": cell(fmt.printable(key.access_key_id)),
-        "rights": cell(rights, "bad" if key.public else "" if key.read_only else "accent"),
+        "rights": cell(rights, "dim" if key.ended else "bad" if key.public else "" if key.read_only else "accent"),
         "bucket": cell(fmt.printable(scope), "" if key.bucket else "dim"),
         "created": cell(fmt.when(key.created_ms / 1000), "dim"),
     }

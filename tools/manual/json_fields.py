@@ -561,6 +561,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
     AccessEntry: {
         "created_ms": "when the access key was created, in milliseconds since 1970",
         "made_by": "id of the operator that created the access key; empty if unknown or created on a node's machine",
+        "ended": "whether the entry is a public permission that has ended, because its bucket was removed or renamed",
     },
     Mismatch: {
         "kind": "`added` (only in the local directory), `removed` (only in the cluster) or `changed`",

@@ -40,6 +40,8 @@ A ✓ means that an access key with that restriction may use the operation. Thes
 - An access key with `--objects-only` may create a bucket, but without a public ACL, object lock, tags or ownership.
 - An access key with `--objects-only`, `--prefix` or `--no-delete` cannot give an object a public ACL.
 - An access key with `--objects-only` or `--no-delete` can neither bypass a lock nor end a legal hold.
+- An access key with `--objects-only` cannot give a new version a shorter or weaker lock than the bucket's default
+  retention. It may lock for any longer time, as backup programs do. A key with `--no-delete` may name any lock.
 - An access key with `--prefix` may use only the objects and listings within its prefix.
 - To copy an object, a client also needs permission for the action `s3:GetObject` on the source object, or
   `s3:GetObjectVersion` if it names a version.

@@ -24,7 +24,7 @@ from dfs_core.cli.terminal import confirm_with_yes, is_interactive, out, printab
 from dfs_core.client.filename_key_mapping import folder_key, is_folder_key
 from dfs_core.client.operations.execution import Outcome
 from dfs_core.client.operations.removal import RemovalPlan, plan_removal
-from dfs_core.client.operations.warning_types import VersionsKept, of_type
+from dfs_core.client.operations.warning_types import SettingsEnd, VersionsKept, of_type
 from dfs_core.client.read_scope import confirmed_reads
 from dfs_core.client.tree import FOLDER_MODE
 from dfs_core.errors import InvalidInput, KeyNotFound, NotFound
@@ -158,8 +158,9 @@ async def _preview(client: Client, plan: RemovalPlan, options: RemoveOptions) ->
             say(f"this deletes {'version' if len(numbers) == 1 else 'versions'} {listed}, stored as {name}")
         if entry.unlisted:
             say(f"this also deletes {counted(entry.unlisted, 'older version')}")
-    for kept in of_type(plan.warnings, VersionsKept):
-        say(kept.text)
+    for warning in plan.warnings:
+        if isinstance(warning, VersionsKept | SettingsEnd):
+            say(warning.text)
     code = await _report_missing(client, plan.missing, options)
     say(f"{counted(len(files), 'key')} would be {verb}d; nothing was changed")
     return code
@@ -193,8 +194,10 @@ async def _remove(client: Client, plan: RemovalPlan, selection: Selection, optio
     if options.recursive:
         empty = 0 if removed else len(outcome.effects)
         out(f"{done} {counted(empty, 'empty folder') if empty else counted(len(removed), 'key')}")
+    for ended in of_type(outcome.warnings, SettingsEnd):
+        say(ended.text)
     outcome.raise_first_error()
-    if outcome.warnings:
+    if options.purge and outcome.warnings:
         from dfs_core.cli.purge_notes import purge_notes  # most removals do not need it
 
         async for note in purge_notes(client, outcome.warnings):

@@ -12,14 +12,16 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from dfs_core.client.filename_key_mapping import is_folder_key
+from dfs_core.client.operations.ending_settings import ending_settings
 from dfs_core.client.operations.execution import UNANSWERED, Caller, KeyEffect, Outcome, gather_each
-from dfs_core.client.operations.warning_types import EarlierNames, OperationWarning, VersionsKept
+from dfs_core.client.operations.warning_types import EarlierNames, OperationWarning, SettingsEnd, VersionsKept, of_type
 from dfs_core.client.paged_listing import pages
 from dfs_core.client.read_scope import confirmed_reads
 from dfs_core.encoding.control_messages import KeyEntry, KeysRemoved
 from dfs_core.encoding.trash_messages import PlannedRemoval, RemovalPage
 from dfs_core.errors import DfsError, KeyNotFound, PeerError, Refused
 from dfs_core.limits import PURGE_NAMES_MAX
+from dfs_core.model.bucket_settings import bucket_of_entry
 from dfs_core.model.ids import check_key
 
 if TYPE_CHECKING:
@@ -57,10 +59,12 @@ class RemovalPlan:
         except DfsError as error:
             outcome.stopped_by = error
         if self.up_to and outcome.stopped_by is None:
-            outcome.warnings += self.warnings
+            outcome.warnings += [one for one in self.warnings if not isinstance(one, SettingsEnd)]
         else:
             earlier = [reply.earlier_keys for reply in replies]
             outcome.warnings += _rename_warnings(earlier, [reply.kept for reply in replies], self.entries)
+        ended = {bucket_of_entry(effect.key) for effect in outcome.effects}
+        outcome.warnings += [one for one in of_type(self.warnings, SettingsEnd) if one.bucket in ended]
 
     async def _remove(self, call: Caller, outcome: Outcome, names: list[str], *, prefix: bool) -> KeysRemoved:
         was_lost = False
@@ -129,6 +133,9 @@ async def plan_removal(
     plan.up_to = min((page.up_to for page in found), default=0)
     earlier = [name for entry in plan.entries.values() for name in entry.versions]
     plan.warnings = _rename_warnings([earlier], [page.kept for page in found], plan.entries)
+    with confirmed_reads():
+        ending = await gather_each([*filter(None, map(bucket_of_entry, entries))], partial(ending_settings, client))
+    plan.warnings += [warning for each in ending for warning in each]
     return plan
 
 

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from dfs_core.client.concurrent_work import as_async, run_concurrently
 from dfs_core.client.filename_key_mapping import is_folder_key
+from dfs_core.client.operations.ending_settings import ending_settings, was_renamed
 from dfs_core.client.operations.execution import UNANSWERED, Caller, KeyEffect, Outcome, current_entry, gather_each
 from dfs_core.client.operations.folder_transfer import (
     copies_changes,
@@ -19,10 +20,11 @@ from dfs_core.client.operations.folder_transfer import (
     transfer_folder,
     unfinished_move,
 )
-from dfs_core.client.operations.warning_types import OperationWarning, Overwrite
+from dfs_core.client.operations.warning_types import OperationWarning, Overwrite, SettingsEnd, of_type
 from dfs_core.client.paged_listing import pages
 from dfs_core.client.read_scope import confirmed_reads
 from dfs_core.errors import DfsError, InvalidInput, PeerTooOld, Refused
+from dfs_core.model.bucket_settings import bucket_of_entry
 from dfs_core.model.ids import check_key
 
 if TYPE_CHECKING:
@@ -57,6 +59,7 @@ class Transfer(NamedTuple):
     is_folder: bool = False
     is_resumed: bool = False
     merges: bool = False  # whether the target folder has keys already
+    ending: Sequence[SettingsEnd] = ()
 
 
 @dataclass
@@ -118,6 +121,7 @@ class TransferPlan:
         done = [effect for effect in outcome.effects if not is_folder_key(effect.key)]
         if replaced := sorted(effect.key for effect in done if effect.replaced):
             outcome.warnings.append(Overwrite(replaced))
+        outcome.warnings += [one for one in of_type(self.warnings, SettingsEnd) if one.bucket in outcome.completed]
         if done and len(self.numbers) > 1 and not isinstance(outcome.stopped_by, UNANSWERED):
             with contextlib.suppress(DfsError):  # the files have arrived, even if this query fails
                 keys = {effect.source: effect.key for effect in done}
@@ -146,6 +150,7 @@ async def plan_transfer(
     steps = (step for one in transfers for step in one.keys.values())
     if replaced := sorted(step.target for step in steps if step.replaces and not is_folder_key(step.target)):
         plan.warnings.append(Overwrite(replaced))
+    plan.warnings += [warning for one in transfers for warning in one.ending]
     for key in replaced:
         if may_replace is not None and key not in may_replace:
             raise Refused("exists", f"{key} exists and was not replaced; try again to confirm replacing it")
@@ -180,7 +185,11 @@ async def _plan_folder(client: Client, source: str, target: str, *, move: bool) 
     older = {key: one.version for key, one in existing.items() if not resumed or one.stored_ms < resumed.started_ms}
     keys = {key: KeyTransfer(entries[key].version, new, older.get(new, 0)) for key, new in targets.items()}
     merges = not all(map(is_folder_key, existing))
-    return Transfer(source, target, keys, is_folder=True, is_resumed=resumed is not None, merges=merges)
+    ending: list[SettingsEnd] = []
+    if move and any(map(bucket_of_entry, entries)):
+        is_renamed = "/" not in target and (not existing or await was_renamed(client, source, target))
+        ending = await ending_settings(client, source, is_renamed=is_renamed)
+    return Transfer(source, target, keys, is_folder=True, is_resumed=resumed is not None, merges=merges, ending=ending)
 
 
 async def _entries_below(client: Client, folder: str) -> dict[str, KeyEntry]:

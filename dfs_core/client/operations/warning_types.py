@@ -145,6 +145,17 @@ class VersionsKept(NamedTuple):
         return f"versions stored as {old} remain, because that file was renamed to {now}"
 
 
+class SettingsEnd(NamedTuple):
+    """The settings of an S3 bucket that end with its removal, move or rename, such as "versioning"."""
+
+    bucket: str
+    settings: Sequence[str]
+
+    @property
+    def text(self) -> str:
+        return f"this ends these settings of the S3 bucket {self.bucket}: {', '.join(self.settings)}"
+
+
 OperationWarning = (
     Overwrite
     | CopiesChange
@@ -156,6 +167,7 @@ OperationWarning = (
     | OutsideMoves
     | EarlierNames
     | VersionsKept
+    | SettingsEnd
 )
 Kind = TypeVar("Kind")
 

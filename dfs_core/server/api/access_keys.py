@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
+from msgspec.structs import replace
+
 from dfs_core.catalog.query import AccessKeyRecord
 from dfs_core.crypto.access_keys import (
     ID_RANDOM_BYTES,
@@ -47,6 +49,7 @@ from dfs_core.model.layout import (
 from dfs_core.replication.files.writer import FileWriter
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
+from dfs_core.server.api.bucket_settings import BucketSettings
 from dfs_core.server.api.catching_up import catch_up_or_fail
 from dfs_core.server.api.dispatch import answers
 from dfs_core.transport.exchange import Exchange
@@ -56,8 +59,15 @@ class AccessApi:
     """Handles requests to create, list, revoke and look up S3 access keys."""
 
     def __init__(
-        self, context: FullContext, *, writer: FileWriter, secrets: Callable[[], ClusterSecrets], levels: FeatureLevels
+        self,
+        context: FullContext,
+        *,
+        writer: FileWriter,
+        secrets: Callable[[], ClusterSecrets],
+        levels: FeatureLevels,
+        buckets: BucketSettings,
     ) -> None:
+        self._buckets = buckets
         self._consensus, self._catalog, self._cluster = context.consensus, context.catalog, context.cluster
         self._clock, self._events = context.clock, context.events
         self._writer, self._secrets, self._levels = writer, secrets, levels
@@ -114,7 +124,11 @@ class AccessApi:
         stale = not await self._consensus.catch_up()
         keys = await asyncio.to_thread(self._catalog.access_keys)
         knows_rules = exchange.link.supports(CreateAccess, "write_only")
-        await exchange.respond(AccessListed([_entry(key, knows_rules=knows_rules) for key in keys], stale))
+        entries = [_entry(key, knows_rules=knows_rules) for key in keys]
+        if public := {entry.bucket for entry in entries if entry.public}:
+            ended = await asyncio.to_thread(self._buckets.no_longer_public, public)
+            entries = [replace(each, ended=each.public and each.bucket in ended) for each in entries]
+        await exchange.respond(AccessListed(entries, stale))
 
     @answers(DeleteAccess)
     async def _delete(self, exchange: Exchange, request: DeleteAccess) -> None:

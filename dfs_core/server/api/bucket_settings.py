@@ -14,7 +14,7 @@ Every other version of the entry is a file operation, and has no settings.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
 import msgspec
 
@@ -31,6 +31,7 @@ from dfs_core.encoding.folder_move_messages import EndFolderMove, PrepareFolderC
 from dfs_core.errors import Refused
 from dfs_core.limits import LIST_PAGE_MAX
 from dfs_core.model.bucket_settings import (
+    PUBLIC_MARKER,
     FormerName,
     bucket_of_entry,
     carried_over,
@@ -40,7 +41,8 @@ from dfs_core.model.bucket_settings import (
 )
 from dfs_core.model.file_version import Version
 from dfs_core.model.ids import FOLDER_PART, is_hidden
-from dfs_core.model.s3_versioning import CREATED
+from dfs_core.model.locked_version import LockedVersion
+from dfs_core.model.s3_versioning import CREATED, DOCUMENT
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.files.stored_buckets import StoredBuckets, StoredSettings
 from dfs_core.server.api.catching_up import LogProgress, catch_up_or_fail
@@ -55,6 +57,10 @@ class BucketSettings:
 
     def _of(self, bucket: str) -> StoredSettings:
         return StoredBuckets(self._reader).settings(bucket)
+
+    def no_longer_public(self, buckets: Iterable[str]) -> set[str]:
+        """Return those of `buckets` for whose name no public permission is valid."""
+        return {name for name in buckets if self._of(name).attributes.get(DOCUMENT + PUBLIC_MARKER) != name}
 
     # -- new versions of a folder entry
 
@@ -125,19 +131,25 @@ class BucketSettings:
         if bucket and (await asyncio.to_thread(self._of, bucket)).entry == number and not await self.removable([key]):
             raise Refused("settings", f"version {number} holds the settings of the S3 bucket {bucket!r}")
 
-    async def check_unlocked(self, folder: str) -> None:
-        """Raise Refused if `folder` is a bucket with locked versions, which S3 would no longer show if it ended."""
-        if "/" not in folder and await asyncio.to_thread(self._has_locks, folder):
-            raise Refused(
-                "locked",
-                f"the S3 bucket {folder!r} has locked versions, so it cannot be removed or renamed yet;"
-                f" to remove only its files: {command_line(['rm', '-r'], f'{folder}/*')}",
-            )
+    async def check_unlocked(self, folder: str, *, new_name: str = "") -> None:
+        """Raise Refused if `folder` is a bucket with locked versions, which S3 would no longer show if it ended.
 
-    def _has_locks(self, bucket: str) -> bool:
+        `new_name` is the target if the folder is to be moved.
+        """
+        if "/" in folder or (locked := await asyncio.to_thread(self._locked_version, folder)) is None:
+            return
+        advice = f"to remove only its files: {command_line(['rm', '-r'], f'{folder}/*')}"
+        if new_name:
+            advice = f"to copy its files instead: {command_line(['cp', '-r', '-T'], folder, new_name)}"
+        problem = (
+            f"the S3 bucket {folder!r} has locked versions, so it cannot be {'moved' if new_name else 'removed'} yet"
+        )
+        raise Refused("locked", f"{problem} ({locked.text}); {advice}")
+
+    def _locked_version(self, bucket: str) -> LockedVersion | None:
         settings = self._of(bucket)
-        names = (FormerName(bucket, 0), *settings.former_names)
-        return bool(settings.spans) and any(self._catalog.has_locked(f"{name}/", until) for name, until in names)
+        names = (FormerName(bucket, 0), *settings.former_names) if settings.spans else ()
+        return next(filter(None, (self._catalog.last_locked(f"{name}/", until) for name, until in names)), None)
 
     # -- renaming
 

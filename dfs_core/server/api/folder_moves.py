@@ -71,7 +71,7 @@ class FolderMovesApi:
         check_folders(source, target)
         await catch_up_or_fail(self._context.consensus)
         if request.move:
-            await self._buckets.check_unlocked(source)
+            await self._buckets.check_unlocked(source, new_name=target)
         before = await asyncio.to_thread(self._numbers)
         moved = _at_or_below(before, source) if request.move else []
         carried = await asyncio.to_thread(self._carried, before, moved, source, target)

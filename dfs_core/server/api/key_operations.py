@@ -627,7 +627,8 @@ class KeysApi(KeyListings):
             return
         if not request.prefix and not all(map(is_hidden, found)):
             await self._log.catch_up()  # otherwise the reply could miss a recent rename
-        if len(found) > 1 or request.up_to:  # the log refuses each key separately, and would purge the others
+        # The log refuses each key separately, so it would purge the others, and it does not name the lock.
+        if len(found) > 1 or request.up_to or not all(map(is_hidden, found)):
             await asyncio.to_thread(self._catalog.planned_removals, found, purge=True, up_to=request.up_to)
         earlier = await asyncio.to_thread(self._catalog.earlier_keys, found, PURGE_NAMES_MAX)
         removed, absent = await self._remover.remove(found, purge=True, up_to=request.up_to)

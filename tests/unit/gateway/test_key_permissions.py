@@ -2,6 +2,7 @@
 
 import json
 import re
+from datetime import UTC, datetime, timedelta
 
 import pytest
 import pytest_asyncio
@@ -13,6 +14,7 @@ from dfs_core.model.ids import FOLDER_PART
 from dfs_core.model.imported_keys import ALL_KEYS
 from dfs_core.s3_import.local_bucket import LocalBucket
 from tests.unit.gateway.conftest import policy
+from tests.unit.server.test_version_admission import RULE
 from tools.manual.permissions import PLACE as PERMISSIONS
 
 VERSIONED = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
@@ -103,6 +105,24 @@ async def test_a_write_only_key_uploads_and_does_nothing_else(store, ask, answer
     assert [await ask(*each, by="anywhere") for each in (("GET", "/"), ("PUT", "/four"))] == [403, 403]
     with pytest.raises(InvalidInput, match="both"):
         await create(store, "neither", read_only=True, write_only=True)
+
+
+async def test_a_key_for_objects_may_lock_for_longer_than_the_default_but_not_more_weakly(store, ask):
+    def lock(mode, days):
+        until = datetime.now(UTC) + timedelta(days=days)
+        return {"x_amz_object_lock_mode": mode, "x_amz_object_lock_retain_until_date": until.isoformat()}
+
+    await create(store, "app", objects_only=True)
+    assert await ask("PUT", "/box", x_amz_bucket_object_lock_enabled="true") == 200
+    assert await ask("PUT", "/box?object-lock", RULE.replace("GOVERNANCE", "COMPLIANCE").encode()) == 200
+    for method, target, more in (
+        ("PUT", "/box/a", {}),
+        ("PUT", "/box/b", {"x_amz_copy_source": "box/a"}),
+        ("POST", "/box/c?uploads", {}),
+    ):
+        locks = (lock("COMPLIANCE", 364), lock("GOVERNANCE", 400), lock("COMPLIANCE", 365), lock("COMPLIANCE", 4000))
+        assert [await ask(method, target, by="app", **each, **more) for each in locks] == [403, 403, 200, 200]
+    assert await ask("PUT", "/box/a", **lock("GOVERNANCE", 1)) == 200
 
 
 async def test_a_key_for_objects_changes_no_setting_and_deletes_no_history(store, ask, answer):

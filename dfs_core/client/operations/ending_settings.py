@@ -1,0 +1,65 @@
+"""Find the settings of an S3 bucket that a removal or a move ends. The node decides; this only predicts it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING
+
+from dfs_core.client.operations.warning_types import SettingsEnd
+from dfs_core.errors import KeyNotFound
+from dfs_core.model.bucket_settings import PUBLIC_MARKER, former_names, settings_in
+from dfs_core.model.default_retention import OBJECT_LOCK
+from dfs_core.model.ids import FOLDER_PART
+from dfs_core.model.imported_keys import admitted_keys
+from dfs_core.model.s3_versioning import CREATED, DOCUMENT, STATUS
+from dfs_core.model.stored_policy import POLICY_RULES, allows_access_keys, policy_of
+
+if TYPE_CHECKING:
+    from dfs_core.client.client import Client
+    from dfs_core.encoding.admin_messages import AccessEntry
+
+_HISTORY_PAGE = 16
+_LABELS = {STATUS: "versioning", DOCUMENT + OBJECT_LOCK: "object lock", DOCUMENT + "lifecycle": "expiry rules"}
+
+
+async def ending_settings(client: Client, folder: str, *, is_renamed: bool = False) -> list[SettingsEnd]:
+    """Return the warning about the settings that end when `folder` ends or is renamed, or [] if there are none."""
+    if not (settings := await _settings_of(client, folder)):
+        return []
+    ending = [label for name, label in _LABELS.items() if name in settings and not is_renamed]
+    policy = policy_of(folder, settings.get(DOCUMENT + POLICY_RULES, ""))
+    if policy and not is_renamed:
+        ending.append("policy")
+    elif allows_access_keys(policy):
+        ending.append("the policy's Allow statements")
+    ending += _ending_access(folder, settings, await client.list_access())
+    return [SettingsEnd(folder, ending)] if ending else []
+
+
+async def was_renamed(client: Client, source: str, target: str) -> bool:
+    """Return whether `target` is the bucket that was last called `source`."""
+    return [each.name for each in former_names(await _settings_of(client, target))[-1:]] == [source]
+
+
+def _ending_access(bucket: str, settings: Mapping[str, str], keys: Sequence[AccessEntry]) -> list[str]:
+    admitted, is_marked = admitted_keys(bucket, settings), settings.get(DOCUMENT + PUBLIC_MARKER) == bucket
+    found = {
+        "public access": is_marked and any(key.public and key.bucket == bucket for key in keys),
+        "access for imported keys": any(key.policies and admitted.includes(key.name) for key in keys),
+    }
+    return [label for label, ends in found.items() if ends]
+
+
+async def _settings_of(client: Client, folder: str) -> dict[str, str]:
+    before = 0
+    while "/" not in folder:
+        try:
+            page = await client.page_history(f"{folder}/{FOLDER_PART}", before, _HISTORY_PAGE, hashes=True)
+        except KeyNotFound:
+            break
+        for entry in page.entries:
+            if entry.removed or CREATED in entry.attributes:
+                return settings_in(entry.attributes)
+        if not (before := page.before):
+            break
+    return {}
