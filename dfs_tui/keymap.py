@@ -88,7 +88,7 @@ def describe_scope(action: Action, joint: str = ", ") -> str:
     `joint` separates the last two views.
     """
     if BOARD in action.views:
-        return "in Nodes (Repair), and in Home while a node is offline"
+        return "in Home while a node is offline"
     if PAST in action.views:
         return "in Files with past or deleted (d) files"
     if set(_LOST) & set(action.views):
@@ -106,7 +106,6 @@ _REMOTE_NODE_ACTIONS = ("drain", "actions")  # node actions with a hint that als
 _NODES = ("cluster", "nodes")
 _KEYS, _PEERS, _TRANSFERS, _LOGS, _REPAIR = ("keys",), ("peers",), ("transfers",), ("logs",), ("repair",)
 _FOLDERS, _SPACE, _GATEWAYS, _MACHINE = ("folders",), ("space",), ("gateways",), (MACHINE,)
-_REPAIRING = (BOARD, "repair")
 _BOTH_PANES = (TWO_PANES, MACHINE)
 _SORTED = ("keys", "nodes", "peers", "transfers", "repair", "gateways", "folders", MACHINE)
 _MOVING = ("cluster", "transfers")
@@ -170,8 +169,8 @@ ACTIONS: tuple[Action, ...] = (
     *_group(
         "Repair and space",
         Action("repair_now", "", "Repair", "repair now, skipping retry delays", ("keys", "repair"), in_menu="R"),
-        Action("limit_less", "", "Slower", "halve the repair limit; :repair 80M sets it", _REPAIRING, in_menu="-"),
-        Action("limit_more", "", "Faster", "double the repair limit; :repair 80M sets it", _REPAIRING, in_menu="+"),
+        Action("limit_less", "", "Slower", "halve the repair limit; :repair 80M sets it", (BOARD,), in_menu="-"),
+        Action("limit_more", "", "Faster", "double the repair limit; :repair 80M sets it", (BOARD,), in_menu="+"),
         Action("pause_worker", "P", "Pause", "pause or resume the marked workers, or the selected one", _REPAIR, 20),
         Action("pace_worker", "", "Throttle", "set how long a worker pauses between steps", _REPAIR, in_menu="W"),
         Action("worker_actions", "a", "Actions", "list all worker actions, for one node or all", _REPAIR, 34),

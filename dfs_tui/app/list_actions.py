@@ -171,7 +171,11 @@ class ListActions(Controller):
         """Apply the filter `text` to `table`, by default the main one. `everywhere` searches all folders of Files."""
         table = table or self.app.pane.main_table()
         if table.table == "keys":
+            before = table.cursor_id
             self.app.inspector.filter_by(text, everywhere=everywhere)
+            self.app.draw()
+            if text and table.cursor_id != before:  # the filter has hidden the selected row
+                table.action_edge(0)
         elif table.table == MACHINE:
             self.app.local_pane.filter_by(text)
         elif table.table == "logs":

@@ -92,14 +92,18 @@ class FolderList:
     def _matching_rows(self, index: KeyIndex) -> Sequence[str]:
         """Return the matching files, and the subfolders whose own name matches a filter that tests only names."""
         if self._matching[0] is not self._rows or self._matching[1] is not index.visible:
+            wanted, table = index.filter, index.entries
+
+            def is_wanted(row: str) -> bool:
+                return row.endswith("/") and not wanted.depends_on_values and wanted.matches_words(leaf_of(row))
+
+            rows: Sequence[str]
             with index.computing():
-                files, wanted = set(index.visible), index.filter
-                by_name = not wanted.depends_on_values
-                rows = [
-                    row
-                    for row in self._rows
-                    if row in files or (by_name and row.endswith("/") and wanted.matches_words(leaf_of(row)))
-                ]
+                if isinstance(self._rows, LevelRows):
+                    rows = self._rows.only(index.matching, is_wanted)
+                else:
+                    files = set(map(table.name, index.matching))
+                    rows = [row for row in self._rows if row in files or is_wanted(row)]
             self._matching = self._rows, index.visible, rows
         return self._matching[2]
 

@@ -111,6 +111,16 @@ class LevelRows(Sequence[str]):
     def __init__(self, level: Level, positions: Sequence[int], leading: Sequence[str]) -> None:
         self._level, self._positions, self._leading, self._first = level, positions, leading, len(leading)
 
+    def only(self, files: Iterable[int], is_wanted: Callable[[str], bool]) -> LevelRows:
+        """Return the rows of the files at the positions `files`, and of the subfolders that are wanted."""
+        level = self._level
+        kept = bytearray(len(level.table))
+        for at in chain(files, (each.start for each in level.subfolders if is_wanted(level.row_at(each.start)))):
+            kept[at] = 1
+        return LevelRows(
+            level, array("I", filter(kept.__getitem__, self._positions)), [*filter(is_wanted, self._leading)]
+        )
+
     def __len__(self) -> int:
         return self._first + len(self._positions)
 
@@ -132,7 +142,9 @@ class LevelRows(Sequence[str]):
         if row in self._leading:
             return True
         level = self._level
-        return isinstance(row, str) and (at := level.table.position(row)) in level.keys and level.row_at(at) == row
+        if not isinstance(row, str) or (at := level.table.position(row)) not in level.keys or level.row_at(at) != row:
+            return False
+        return len(self._positions) == len(level) or at in self._positions
 
     def index(self, row: str, start: int = 0, stop: int = sys.maxsize) -> int:
         """Return the index of `row`. Raises ValueError if it is not in this sequence."""

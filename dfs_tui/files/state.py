@@ -152,6 +152,7 @@ class KeyIndex:
         self.folders = FolderEntries()
         self.visible: Sequence[str] = ()
         self.filter = Filter()
+        self.matching: Sequence[int] = ()  # with a filter: the ascending positions of the visible keys
         self.order = Order()
         self.sorts_folders = False  # whether `order` also applies while a single folder is shown
         self.loading = True
@@ -362,13 +363,14 @@ class KeyIndex:
         self._needs_sort = self._needs_filter = False
         shown = self._all
         if self.filter:
-            found = self.filter.select(self.entries, wall_s)
-            shown = self.order.positions(self.entries, found)
+            self.matching = self.filter.select(self.entries, wall_s)
+            shown = self.order.positions(self.entries, self.matching)
         self.visible, self.unlocated = KeySequence(self.entries, shown), []
         if self.filter.nodes:
             self.visible, self.unlocated = self.locations.split_by_location(
                 self.visible, self.entries, self.filter.nodes
             )
+            self.matching = sorted(map(self.entries.position, self.visible))
 
     def record_location(self, key: str, version: int, nodes: Sequence[str]) -> bool:
         """Record that `nodes` hold copies of this version of `key`.

@@ -55,10 +55,8 @@ def peer_cells(link: PeerLink, glyphs: Glyphs, round_trips: Sequence[float] = ()
             ">address": cell(message, "warn"),
         }
     if link.peer.error and link.peer.liveness != "up":
-        return {
-            **row,
-            ">address": cell(f"{fmt.printable(link.address)}  {fmt.printable(link.peer.error)}".strip(), "warn"),
-        }
+        error = link.peer.error.removeprefix(f"{link.address}: ")
+        return {**row, ">address": cell(fmt.printable(f"{link.address}  {error}".strip()), "warn")}
     return {
         **row,
         "address": cell(fmt.printable(link.address), quiet),

@@ -110,7 +110,7 @@ class RepairActions(Controller):
         action, everywhere = chosen.removesuffix("_every"), chosen.endswith("_every")
         workers = self._matching_workers(at.worker) if everywhere else [at]
         if chosen in _REPAIR_ACTIONS:
-            self.app.perform(chosen)
+            self.app.do(chosen)
         elif chosen == "pace":
             self.do_pace_worker()
         elif action == "pace":

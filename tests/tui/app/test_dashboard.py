@@ -66,7 +66,7 @@ async def test_an_action_of_another_view_names_that_view(drive):
     await drive.type("halve repair limit")
     await drive.sees("in Home while a node is offline: halve")
     await drive.press("enter")
-    assert "Slower works only in Nodes (Repair), and in Home while a node is offline." in drive.message
+    assert "Slower works only in Home while a node is offline." in drive.message
     await drive.press("r")
     assert "Choose a file" in drive.message
     assert drive.app.view_name == "keys"

@@ -119,9 +119,10 @@ def test_a_folder_too_large_for_natural_order_has_the_same_rows(order, monkeypat
     keys = [f"top/{number:04}{'/inner' * (number % 400 == 7)}" for number in range(1000)]
     index = index_of(entry("a"), *(entry(key, at * 7 % 1000, age_s=at) for at, key in enumerate(keys)), entry("z"))
 
-    def rows():
+    def rows(wanted=""):
         folders = FolderList()
         folders.path, folders.order = "top/", order
+        index.set_filter(filters.parse(wanted, "top/"), WALL_S)
         return folders.rows(index)
 
     expected = rows()
@@ -129,6 +130,9 @@ def test_a_folder_too_large_for_natural_order_has_the_same_rows(order, monkeypat
     assert list(lazy := rows()) == expected
     assert [lazy.index(row) for row in expected] == list(range(1001))
     assert not any(row in lazy for row in ("a", "top/0007", "top/0007/inner"))
+    matching = [row for row in expected if "07" in row]
+    assert list(lazy := rows("07")) == matching
+    assert [row for row in expected if row in lazy] == matching
 
 
 names = st.lists(st.sampled_from("ab"), min_size=1, max_size=4).map("/".join)
