@@ -125,6 +125,9 @@ async def test_only_a_manager_changes_the_rules_of_a_bucket(client, enter):
     await storer.store("photos/a", b"x", attributes={"x-amz-tagging": "a=b", "dfs-imported": "1"})
     await storer.copy(entry, "backup/photos/‛folder")
     await storer.store(entry, b"", mode=0o700)
+    await manager.remove("photos", prefix=True)
+    with pytest.raises(NotAllowed):  # the settings would return with the file
+        await storer.restore("photos/a")
     for attributes in ({}, {"dfs-created": "1"}):  # a folder, or a bucket for which nothing was set
         await storer.store("albums/‛folder", b"", mode=0o700, attributes=attributes)
         await storer.remove("albums", prefix=True)
