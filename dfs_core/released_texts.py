@@ -63,6 +63,8 @@ def decode_health_reason(text: str) -> tuple[Explanation, str, list[str]]:
         return explanation, "copies", nodes
     if text.startswith(("copies are being counted: ", "the leader has no list of stored chunks")):
         return explanation, "counting", nodes
+    if text.startswith("each chunk should have "):
+        return explanation, "few_nodes", nodes
     if text.startswith("as last counted, "):
         return explanation, "earlier", nodes
     return explanation, "unreachable" if "check the network" in explanation.advice else "", nodes

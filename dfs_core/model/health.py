@@ -48,7 +48,7 @@ from dfs_core.advice import (
 )
 from dfs_core.limits import SNAPSHOTS_KEPT
 from dfs_core.model.fullness import why_full
-from dfs_core.model.health_finding import COPIES, COUNTING, EARLIER, HealthFinding, finding
+from dfs_core.model.health_finding import COPIES, COUNTING, EARLIER, FEW_NODES, HealthFinding, finding
 from dfs_core.model.ids import EMPTY_SUM, PARTITION_COUNT, Address, NodeId, PartitionSum, digest_term
 from dfs_core.model.layout import Layout
 from dfs_core.model.member import Member
@@ -558,6 +558,7 @@ def _too_few_nodes_reason(
         f"{subject} should have {wanted} {'copy' if wanted == 1 else 'copies'}, but only {storing} chunks{besides}",
         advice,
         UNDO_DRAIN(node=draining[0].short) if draining else "",
+        kind=FEW_NODES if is_setting else "",
     )
 
 

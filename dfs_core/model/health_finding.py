@@ -11,7 +11,7 @@ from dfs_core.advice import Explanation, with_advice
 from dfs_core.model.ids import NodeId
 from dfs_core.released_texts import decode_health_reason
 
-COPIES, COUNTING, EARLIER = "copies", "counting", "earlier"  # kinds of findings
+COPIES, COUNTING, EARLIER, FEW_NODES = "copies", "counting", "earlier", "few_nodes"  # kinds of findings
 
 
 class _Report(Protocol):
@@ -26,8 +26,8 @@ class HealthFinding(msgspec.Struct, frozen=True):
 
     `kind` is "unreachable" if the advice is to start nodes or to check the network, "storage_failed" if a node's disk
     has failed, "copies" for a count of chunks that lack copies, "counting" if those counts are incomplete, "earlier"
-    for the reasons of an outdated report, and otherwise empty. `nodes` are the short ids of the absent or failed nodes
-    that it is about.
+    for the reasons of an outdated report, "few_nodes" if the setting `copies` needs more nodes, and otherwise empty.
+    `nodes` are the short ids of the absent or failed nodes that it is about.
     """
 
     problem: str

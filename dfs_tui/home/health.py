@@ -96,7 +96,11 @@ def _in_files(view_model: ViewModel, report: NodeStatus, weak: UnderReplicatedKe
 
     That sentence follows the names of the nodes that are down, because it says what their loss means.
     """
-    findings = findings_of(report)
+    reworded = {
+        "counting": "Copies are being counted",
+        "few_nodes": f"Too few nodes for {report.wanted_copies or report.copies} copies of each file",
+    }
+    findings = [replace(each, problem=reworded.get(each.kind, each.problem)) for each in findings_of(report)]
     counts = [each for each in findings if each.kind == "copies"]
     is_down = health_tone(view_model) != "good"  # otherwise the nodes are only offline as expected
     down = next((each for each in findings if is_down and each.kind == "unreachable" and report.leader), None)

@@ -75,7 +75,7 @@ COMMON: dict[str, str] = {  # fields that have the same meaning in several objec
     "reasons": "texts that explain the health state",
     "findings": (
         "the `reasons` as objects with `problem`, `advice`, `kind` (`unreachable`, `storage_failed`, `copies`,"
-        " `counting`, `earlier` or empty) and"
+        " `counting`, `earlier`, `few_nodes` or empty) and"
         " `nodes` (short ids); empty from a node older than 0.11.0"
     ),
     "capacity": "storage space that the node makes available to the cluster",

@@ -88,6 +88,12 @@ def test_a_node_that_is_down_and_what_that_means_for_the_files_take_one_line(cou
     assert health(view, 70, most=1) == [f"! n2 is down. {said}"]
 
 
+def test_files_are_not_called_readable_while_the_count_is_incomplete():
+    reasons = ["copies are being counted: 9 of 4,096 partitions are done", "9 chunks have 2 of 3 copies"]
+    view = reporting(health="DEGRADED", reasons=reasons, under_chunks=9)
+    assert health(view) == ["! Some files have too few copies", "! Copies are being counted"]
+
+
 def test_the_used_space_is_the_sum_of_the_cards_also_while_a_node_drains():
     peers = [replace(peer, bytes=1, capacity=2000) for peer in report("n1").peers]
     peers[2] = replace(peers[2], member_state="draining")
