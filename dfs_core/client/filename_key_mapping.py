@@ -64,9 +64,12 @@ def folder_key(key: str) -> str:
     return f"{key}/{FOLDER_PART}"
 
 
+_FOLDER_SUFFIX = f"/{FOLDER_PART}"
+
+
 def is_folder_key(key: str) -> bool:
     """Return whether `key` is a "folder entry", which represents a directory. No real file gets such a key."""
-    return key == FOLDER_PART or key.endswith(f"/{FOLDER_PART}")
+    return key.endswith(_FOLDER_SUFFIX) or key == FOLDER_PART
 
 
 def folders_above(key: str) -> Iterator[str]:

@@ -60,6 +60,10 @@ class PackedStat(bytes):
     def with_times(self, mtime_ns: int, ctime_ns: int) -> PackedStat:
         return PackedStat(_PACKED_STAT.pack(*_PACKED_STAT.unpack(self)[:4], min(mtime_ns, TIME_MAX_NS), ctime_ns))
 
+    def fields(self) -> tuple[int, ...]:
+        """Return the mode, device, inode, size, mtime and ctime. That is faster than reading several properties."""
+        return _PACKED_STAT.unpack(self)
+
     @property
     def st_mode(self) -> int:
         return int(_PACKED_STAT.unpack(self)[0])
@@ -90,7 +94,8 @@ _PACKED_STAT = struct.Struct("<IQQqqq")
 
 def mtime_of(file_stat: os.stat_result) -> int:
     """Return the mtime to store, clamped to the range of 64-bit nanoseconds (the years 1677 to 2262)."""
-    return max(-TIME_MAX_NS, min(file_stat.st_mtime_ns, TIME_MAX_NS))
+    mtime_ns = file_stat.st_mtime_ns
+    return mtime_ns if abs(mtime_ns) <= TIME_MAX_NS else max(-TIME_MAX_NS, min(mtime_ns, TIME_MAX_NS))
 
 
 # The mtime resolutions of FAT, HFS+ and ext3, exFAT, some network file systems, and NTFS and SMB.

@@ -10,11 +10,11 @@ from __future__ import annotations
 import os
 import stat
 from enum import Enum, auto
-from typing import NamedTuple, Self
+from typing import NamedTuple, Self, cast
 
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.folders.comparison_policy import ReadPolicy
-from dfs_core.client.tree import TIME_MAX_NS, Found, has_mtime, mtime_of
+from dfs_core.client.tree import TIME_MAX_NS, Found, PackedStat, has_mtime, mtime_of
 from dfs_core.encoding.control_messages import KeyEntry
 
 SETTLE_S = 60  # a ctime is trusted only if it was this old when the file was read (see `state_db`)
@@ -49,6 +49,9 @@ class KnownFile(NamedTuple):
         """Build a record from the `stat` result of a file. For a directory, only the mode is recorded."""
         if is_folder_key(key):
             return cls(version, 0, 0, 0, file_stat.st_mode)
+        if isinstance(packed := cast("object", file_stat), PackedStat):
+            mode, _, _, size, mtime_ns, ctime_ns = packed.fields()
+            return cls(version, size, mtime_ns, ctime_ns, mode)
         return cls(
             version, file_stat.st_size, mtime_of(file_stat), min(file_stat.st_ctime_ns, TIME_MAX_NS), file_stat.st_mode
         )

@@ -19,7 +19,7 @@ from dfs_core.client.concurrent_work import PER_FILE_ERRORS, as_async, run_concu
 from dfs_core.client.connection import with_reconnect
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.folders.batch_listing_and_hashing import batched, hash_small_files, local_hash, stored_hash
-from dfs_core.client.folders.change_detection import ContentMatch, compare
+from dfs_core.client.folders.change_detection import UNKNOWN_NS, ContentMatch, compare
 from dfs_core.client.folders.comparison_policy import Direction, FolderPolicy, ReadPolicy
 from dfs_core.client.folders.merge_join import Pair
 from dfs_core.client.folders.state_db import StatCache, SyncBaseEntry
@@ -67,10 +67,9 @@ def compare_contents(pair: Pair, base: SyncBaseEntry | None, content: str = "") 
 def recorded_hash(pair: Pair, base: SyncBaseEntry | None) -> str:
     """Return the hash of the local file if its ctime proves it unchanged since the last sync, otherwise ""."""
     key, found, _ = pair
-    is_proven = (
-        found is not None and base is not None and base.certainly_unchanged(SyncBaseEntry.of(key, 0, found.facts))
-    )
-    return base.hash if base is not None and is_proven else ""
+    if found is None or base is None or base.ctime_ns == UNKNOWN_NS:
+        return ""
+    return base.hash if base.certainly_unchanged(SyncBaseEntry.of(key, 0, found.facts)) else ""
 
 
 def _must_read(pair: Pair, base: SyncBaseEntry | None, *, reads_all: bool) -> bool:

@@ -10,7 +10,7 @@ import re
 import stat
 import time
 from collections.abc import Collection, Container, Sequence
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 
 from dfs_core.client import confined_disk as disk
@@ -120,9 +120,12 @@ def _folders_awaiting_deletion(run: Execution, steps: Sequence[Step], planned: S
 def _downloads_onto_directories(run: Execution, steps: Sequence[Step]) -> list[tuple[KeyEntry, Path]]:
     """Return the stored files whose name a new local directory has taken, each with its path. Does blocking I/O."""
     clashing = []
+    has_directory = cache(lambda folder: disk.lexists(run.seen.directory_path(folder)))
     for step in steps:
         key, found, entry = step.pair
         if step.action in DOWNLOADS and found is None and entry is not None and not step.is_folder:
+            if not has_directory(key.rpartition("/")[0]):
+                continue
             path = run.seen.folder / key.removeprefix(f"{run.seen.root.key}/")
             if is_folder(path) and not run.seen.overlap.has_keys_below(key):
                 clashing.append((entry, path))

@@ -21,7 +21,7 @@ async def hash_lookalikes(seen: Observation, local: Sequence[Step], stored: Sequ
     Lookalikes have the same size, and about the same mtime now or at the last sync. Empty files and files without a
     readable hash are left out. The steps of `stored` are returned with the hash in their versions too.
     """
-    if not local or not stored:
+    if not any(step.size for step in local) or not any(step.size for step in stored):
         return [], []
     local, stored = _lookalikes(local, stored), _lookalikes(stored, local)
     entries = await seen.cluster.with_hashes([one.pair.entry for one in stored if one.pair.entry])

@@ -68,7 +68,7 @@ class Recorder:
 
     def entry(self, key: str, entry: SyncBaseEntry, *, shared: bool = False) -> None:
         """Record `entry` as the state of `key`. With `shared`, even a one-way sync records that both sides have it."""
-        self._synced[key] = entry._replace(shared=shared or self._marks_shared)
+        self._synced[key] = SyncBaseEntry(*entry[:5], shared or self._marks_shared, *entry[6:])
 
     def synced(self, found: Found, stored: KeyEntry, *, shared: bool = False) -> None:
         """Record that the local file `found` has the content of the version `stored`.
