@@ -22,7 +22,7 @@ from tests.support.virtual_time import advance, advance_until
 
 from .conftest import on_disk, refusing, write
 
-ANSWERS = ("delete", "bring-back")
+ANSWERS = ("accept", "undo")
 MACHINE = platform.node().partition(".")[0]
 
 

@@ -15,7 +15,7 @@ from dfs_core.client.folders.batch_listing_and_hashing import local_hash
 from dfs_core.client.folders.change_detection import UNKNOWN_NS
 from dfs_core.client.folders.directory_maker import DirectoryMaker
 from dfs_core.client.folders.execute.conflict_copies import make_conflict_copy
-from dfs_core.client.folders.execute.execution import Execution
+from dfs_core.client.folders.execute.execution import Execution, report_holds
 from dfs_core.client.folders.observe.databases import Database, combined_version, replaced_text, require_unused_journal
 from dfs_core.client.folders.plan.database_units import changes_content_on_disk
 from dfs_core.client.folders.plan.safe_replace import restat, with_precondition
@@ -82,7 +82,7 @@ async def _prepare(run: Execution, unit: Database, step: Step) -> list[Step]:
     if entry is not None and unit.stored_journals:
         return await _download_with_journals(run, unit, step, entry)
     step = step if is_planned else await with_precondition(run.seen, step)
-    run.report_holds([step])
+    report_holds(run.report, [step])
     return [step]
 
 

@@ -19,7 +19,7 @@ from dfs_core.client.atomic_file_swap import seems_unchanged
 from dfs_core.client.concurrent_work import PER_FILE_ERRORS, as_async, run_concurrently
 from dfs_core.client.filename_key_mapping import file_name, folder_key, folders_above, is_folder_key, key_part
 from dfs_core.client.folders.execute.conflict_copies import conflict_name
-from dfs_core.client.folders.execute.execution import Execution
+from dfs_core.client.folders.execute.execution import Execution, report_holds
 from dfs_core.client.folders.observe.directory_modes import needs_step
 from dfs_core.client.folders.plan.safe_replace import with_precondition
 from dfs_core.client.folders.plan.steps import Step, SyncAction
@@ -63,7 +63,7 @@ async def delete_files(run: Execution, steps: list[Step]) -> list[Step]:
                 changed.append(step)
 
     await run_concurrently(as_async(_by_inode(step for step in deleted if not step.is_folder)), delete_names)
-    run.report_holds(changed)
+    report_holds(run.report, changed)
     run.removed_locally += [step.pair.found for step in deleted if step.pair.found and step.pair.entry is None]
     await remove_empty(run)
     for step in deleted:

@@ -27,9 +27,6 @@ class Execution:
     check_root: Callable[[], None]
     removed_locally: list[Found] = field(default_factory=list)  # local files that were deleted or renamed
 
-    def report_holds(self, steps: Iterable[Step]) -> None:
-        report_holds(self.report, steps)
-
 
 def report_holds(report: PassReport, steps: Iterable[Step]) -> None:
     """Report the errors of the steps that are held."""

@@ -10,6 +10,7 @@ import contextlib
 import os
 import stat
 import struct
+import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
@@ -22,6 +23,7 @@ _STAT = struct.Struct("!10I")  # ctime and mtime in two parts each, device, inod
 _HASH_SIZES = (20, 32)
 _NAME_LENGTH_MASK, _EXTENDED = 0xFFF, 0x4000
 _COMMAND_NS = 60 * 10**9  # the time that a git command may take from writing a file to writing the index
+_LOCK_NS = 600 * 10**9
 
 _Stamp = tuple[int, int, int, int]  # the seconds of the ctime and mtime, the inode and the size, each in 32 bits
 
@@ -77,7 +79,7 @@ class WorkTree(NamedTuple):
         now = (facts.st_ctime_ns // 10**9, facts.st_mtime_ns // 10**9, facts.st_ino, facts.st_size)
         if abs(facts.st_ctime_ns - facts.st_mtime_ns) > TIME_STEP_MAX_NS:  # git never sets an mtime
             return False
-        if self.is_locked or tuple(number % 2**32 for number in now) in self.stamps:
+        if (self.is_locked and facts.st_size) or tuple(number % 2**32 for number in now) in self.stamps:
             return True
         # `git stash pop` and `git restore --source` write the index, but do not enter their files into it.
         precedes_index = 0 <= self.written_ns - facts.st_ctime_ns < _COMMAND_NS
@@ -119,7 +121,9 @@ def _read_work_tree(folder: Path) -> WorkTree:
         named = os.fsdecode(_read(directory)).removeprefix("gitdir: ").rstrip("\r\n")
         directory = Path(os.path.realpath(folder / named))
     index = directory / "index"
-    is_locked, written_ns = disk.lexists(directory / "index.lock"), disk.lstat(index).st_mtime_ns
+    is_locked, written_ns = False, disk.lstat(index).st_mtime_ns
+    with contextlib.suppress(FileNotFoundError):  # an older lock was left by a crash
+        is_locked = abs(time.time_ns() - disk.lstat(directory / "index.lock").st_mtime_ns) < _LOCK_NS
     files = parse_index(_read(index))
     return WorkTree(folder, index, files, frozenset(files.values()), written_ns, is_locked)
 

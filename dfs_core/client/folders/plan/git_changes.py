@@ -24,10 +24,8 @@ from dfs_core.limits import MIB
 
 _GIT_DIRECTORY = re.compile(r".*?\.git(?=/)")
 _REFLOG = re.compile(r"/logs/(?:HEAD|refs/heads/.+)$")
-_LOOSE_REF = re.compile(r"(?<!/logs)/(?:HEAD|refs/heads/.+)(?<!\.lock)$")
-_NEVER_EMPTY = re.compile(
-    r"(?<!/logs)/(?:HEAD|index|refs/heads/.+|objects/(?:[0-9a-f]{2}/[0-9a-f]+|pack/.+\.(?:pack|idx)))$"
-)
+_LOOSE_REF = re.compile(r"/(?:HEAD|refs/heads/.+)(?<!\.lock)$")
+_NEVER_EMPTY = re.compile(r"/(?:HEAD|index|refs/heads/.+|objects/(?:[0-9a-f]{2}/[0-9a-f]+|pack/.+\.(?:pack|idx)))$")
 _REFLOG_BYTES_MAX = 16 * MIB
 _EARLIER_INDEXES = 3  # the index may be uploaded a few passes before the removals
 
@@ -68,10 +66,12 @@ class GitChanges:
         steps = [step for step in self.repositories[directory] if not step.is_folder]
         uploads = [step for step in steps if step.intended is SyncAction.STORE]
         replacing = [step for step in uploads if replaces_synced_version(step)]
-        if any(is_emptied(step) and _NEVER_EMPTY.search(step.pair.key) for step in replacing):
+        logs = {step.pair.key for step in uploads if "/logs/" in step.pair.key.removeprefix(directory)}
+        emptied = {step.pair.key for step in replacing if is_emptied(step)}
+        if any(map(_NEVER_EMPTY.search, emptied - logs)):
             return True
         packed = [step for step in replacing if step.pair.key.endswith("/packed-refs")]
-        loose = [step for step in uploads if _LOOSE_REF.search(step.pair.key)]
+        loose = [step for step in uploads if _LOOSE_REF.search(step.pair.key) and step.pair.key not in logs]
         if not loose and not await in_history(self._seen, packed):
             return False
         reflogs = [step for step in replacing if _REFLOG.search(step.pair.key)]

@@ -71,7 +71,7 @@ async def _finish(
 
 async def _add_preconditions(seen: Observation, plan: Plan) -> None:
     """Examine the local files that the steps change. This can only save files, so the guard need not see it."""
-    steps = await with_preconditions(seen, plan.steps, SyncAction.RETRIEVE, SyncAction.CONFLICT, SyncAction.DELETE)
+    steps = await with_preconditions(seen, plan.steps)
     steps = without_replacements(steps, plan.withheld_links) if plan.withheld_links else steps
     uploads = (SyncAction.STORE, SyncAction.RENAME_KEY)
     plan.steps = [with_upload_mode(seen, step) if step.action in uploads else step for step in steps]

@@ -36,13 +36,14 @@ if TYPE_CHECKING:
     import os
 
 
-async def with_preconditions(seen: Observation, steps: list[Step], *actions: SyncAction) -> list[Step]:
-    """Apply `with_precondition` to the steps with `actions`, except those of databases whose journals come first."""
+async def with_preconditions(seen: Observation, steps: list[Step]) -> list[Step]:
+    """Apply `with_precondition` to the steps that change a local file, unless a journal must be applied first."""
     checked: dict[str, Step] = {}
 
     async def check(step: Step) -> None:
         checked[step.pair.key] = await with_precondition(seen, step)
 
+    actions = (SyncAction.RETRIEVE, SyncAction.CONFLICT, SyncAction.DELETE)
     wanted = (one for one in steps if one.action in actions and one.pair.found and one.expects is None)
     await run_concurrently(as_async(one for one in wanted if one.database is None or one.database.is_plain), check)
     return [checked.get(step.pair.key, step) for step in steps] if checked else steps
