@@ -55,8 +55,7 @@ def peer_cells(link: PeerLink, glyphs: Glyphs, round_trips: Sequence[float] = ()
             ">address": cell(message, "warn"),
         }
     if link.peer.error and link.peer.liveness != "up":
-        error = link.peer.error.removeprefix(f"{link.address}: ")
-        return {**row, ">address": cell(fmt.printable(f"{link.address}  {error}".strip()), "warn")}
+        return {**row, ">address": cell(fmt.printable(f"{link.address}  {link.peer.error}".strip()), "warn")}
     return {
         **row,
         "address": cell(fmt.printable(link.address), quiet),
