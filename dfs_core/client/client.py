@@ -729,6 +729,7 @@ class Client(HistoryCalls, AdministrationCalls):
         at: datetime | None = None,
         replaces: os.stat_result | None = None,
         mode: int = 0,
+        similar: Path | None = None,
     ) -> Retrieved:
         """Download a file to `path`, which is replaced atomically at the end.
 
@@ -741,7 +742,8 @@ class Client(HistoryCalls, AdministrationCalls):
         result of the existing file as `replaces`, the file is replaced only if it has not changed since then. The
         object `afterwards` fsyncs directories and deletes leftover temporary files; pass the same object to all calls
         if you download many files. A nonzero `mode` gives the file these permissions instead of the stored ones, but
-        only if the whole file is downloaded with `IfExists.REPLACE`.
+        only if the whole file is downloaded with `IfExists.REPLACE`. A node on another machine does not send the
+        blocks that the local file `similar` has, which defaults to the one at `path`.
 
         Raises KeyNotFound or VersionNotFound if the file does not exist, and FileThere if `if_exists` or `replaces`
         forbids replacing the file at `path`. Raises IntegrityError if the data does not match the stored hash; nothing
@@ -752,7 +754,7 @@ class Client(HistoryCalls, AdministrationCalls):
         overwrites = not version and if_exists is IfExists.REPLACE and await asyncio.to_thread(_is_replaceable, path)
         with confirmed_if(overwrites):
             request = await self._download_request(name, version, start, end, at)
-        place = Place(Path(path), if_exists, replaces, mode)
+        place = Place(Path(path), if_exists, replaces, mode, similar)
 
         def retrieve(link: Link) -> Awaitable[Retrieved]:
             return download.retrieve_to(
@@ -834,6 +836,10 @@ class Client(HistoryCalls, AdministrationCalls):
         link = await self._open_link()
         with label_link_errors(link):
             return await batch.retrieve_batch(link, as_list(entries, KeyEntry), views=views)
+
+    async def uses_deltas(self) -> bool:
+        """Return whether transfers leave out the blocks that the receiver has, as they do between two machines."""
+        return uses_deltas(await self._open_link())
 
     async def grouped_bytes_max(self) -> int:
         """Return the size in bytes of the largest file that the node accepts and sends as part of a batch."""

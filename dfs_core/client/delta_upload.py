@@ -159,6 +159,8 @@ async def _base_of(link: Link, key: str, source: FileSource) -> tuple[_Base | No
         if found is None or found.size_exists:
             content_hash = await source.hash_ahead()
             (found,) = await _find_bases(link, [BaseQuery(key, source.size, bytes.fromhex(content_hash))])
+        if not found.version and source.similar_key:
+            (found,) = await _find_bases(link, [BaseQuery(source.similar_key, source.size)])
         if _is_useful(found, source.size):
             return (await _with_signatures(link, [found]))[0], content_hash
     except DfsError as error:  # the upload itself reports any other error that matters

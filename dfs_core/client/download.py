@@ -496,7 +496,7 @@ async def retrieve_to(
     afterwards = afterwards or Afterwards()
     whole = request.start == 0 and request.end == -1
     wanted = msgspec.structs.replace(request, lends=can_pass_file(link))
-    base_path = place.path if whole and uses_deltas(link) else None
+    base_path = (place.similar or place.path) if whole and uses_deltas(link) else None
     async with _local_base(base_path, follow) as base, Retrieval(link, wanted, base=base) as retrieval:
         is_link = request.key and stat.S_ISLNK(retrieval.entry.mode)  # a request by hash always returns the content
         if whole and is_link and await asyncio.to_thread(_may_create_symlink, place.path):

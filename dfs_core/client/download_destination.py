@@ -30,3 +30,4 @@ class Place(NamedTuple):
     if_exists: IfExists = IfExists.REPLACE
     replaces: os.stat_result | None = None  # with REPLACE: raise FileThere unless the file still matches this
     mode: int = 0  # if nonzero, the file gets this mode instead of the stored one
+    similar: Path | None = None  # the base of a delta, if that is not the file at `path`

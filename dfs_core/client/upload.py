@@ -141,6 +141,7 @@ class FileSource:
         self.file_stat, self.began_ns = file_stat, began_ns
         self.touched = self.grown = False
         self.path = path
+        self.similar_key = ""  # a stored file that can be the base of a delta if the upload's own key has none
         self._descriptor = descriptor
         self.first_block = self._beginning = first
         self._end_hash = _hash_end(descriptor, self.size) if self._open and self.size >= CLIENT_BLOCK_BYTES else None

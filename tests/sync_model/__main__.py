@@ -13,7 +13,7 @@ import os
 import sys
 import time
 import traceback
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
 from tests.simulation.seeds import SeedResult, run
@@ -39,7 +39,7 @@ def _results(seeds: Sequence[int]) -> Iterator[SeedResult]:
             gc.unfreeze()
 
 
-def main() -> int:
+def main(results: Callable[[Sequence[int]], Iterator[SeedResult]] = _results) -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.sync_model")
     parser.add_argument("seeds", help="a seed, or a range such as 1-2000")
     parser.add_argument("--log", type=Path, metavar="FILE", help="record results here and skip recorded seeds")
@@ -48,7 +48,7 @@ def main() -> int:
         os.execve(sys.executable, sys.orig_argv, {**os.environ, "PYTHONHASHSEED": "0", "DFS_MDNS": "off"})
     logging.disable()
     first, _, last = arguments.seeds.partition("-")
-    return bool(run(range(int(first), int(last or first) + 1), _results, arguments.log))
+    return bool(run(range(int(first), int(last or first) + 1), results, arguments.log))
 
 
 if __name__ == "__main__":

@@ -7,19 +7,21 @@ import asyncio
 import contextlib
 import shutil
 import stat
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from pathlib import Path
 from random import Random
 from unittest.mock import patch
 
 from dfs_core.client import batch, client, connection, delta_upload
 from dfs_core.client.folders import scheduler
+from dfs_core.client.folders.excluded_paths import MOVED_MARK
 from dfs_core.encoding.control_messages import KeyChanged, KeyEntry
-from dfs_core.errors import NotFound
+from dfs_core.errors import KeyNotFound, NotFound, Unconfirmed
 from tests.sync_model import laws
+from tests.sync_model.commands import DOWNLOADS, TWO_WAY, UPLOADS, run_command
 from tests.sync_model.computer import Computer, simulated_disks
 from tests.sync_model.ledger import PATTERNS, Ledger, patterns_matching
-from tests.sync_model.loop import SkippingLoop
+from tests.sync_model.loop import HOST, SkippingLoop
 from tests.sync_model.trees import Item, Sentinel, Tree, read_tree, tokens_in
 from tests.sync_model.user import FILES, ODD_FILES, User
 from tests.world import World
@@ -28,6 +30,7 @@ DAYS = (1, 1, 2, 3)  # short seeds find more for their time, and are easier to r
 HABITS = ("directories", "ignore files", "attributes", "symlinks", "hard links", "databases", "large files")
 HABITS += ("exFAT", "downloads", "backups", "projects")
 TROUBLES = ("", "", "off", "paused", "unmounted", "lost events", "lost connection", "expired history", "full disk")
+_EXCLUDING_HABITS = {"ignore files", "projects"}
 _SETTLE_S = 1500.0
 _QUIET_S = 1.25  # longer than the interval at which a service writes its state
 
@@ -39,6 +42,7 @@ class Month:
         self._world, self._random, self._ledger = world, Random(seed), Ledger()
         self._loop: SkippingLoop = asyncio.get_running_loop()
         self._habits = {habit for habit in HABITS if self._random.random() < 0.4}
+        self._commands = Random(f"commands {seed}")  # decides which days have them
         self._sentinel = Sentinel(place / "outside")
         names = "ABC" if self._random.random() < 0.25 else "AB"
         exfat = names[-1] if "exFAT" in self._habits else ""
@@ -121,6 +125,8 @@ class Month:
         random = self._random
         if "backups" in self._habits and random.random() < 0.2:
             await self._restore_backup(random.choice(self._users))
+        elif self._commands.random() < 0.25:
+            await self._use_commands(self._users[0])
         else:
             away = random.choice(self._computers)
             async with self._trouble(away, random.choice(TROUBLES)):
@@ -129,7 +135,7 @@ class Month:
                 await self._work(users)
         await self._check(compares=is_last)
 
-    async def _work(self, users: list[User]) -> None:
+    async def _work(self, users: list[User], between: Callable[[], Awaitable[None]] | None = None) -> None:
         random, download = self._random, None
         if (
             "downloads" in self._habits
@@ -143,6 +149,8 @@ class Month:
             self._check_single_user()
             user.act(random.choice(actions))
             self._left = user.computer, read_tree(user.computer.folder)
+            if between is not None:
+                await between()
             draw = random.random()
             if draw < 0.2:  # the next action falls into the middle of a sync
                 await self._loop.after_calls(random.randrange(80))
@@ -182,6 +190,33 @@ class Month:
         elif trouble == "lost connection":
             await cut
 
+    async def _use_commands(self, user: User) -> None:
+        """Stop a user's service for a day, and run commands instead. A one-way command runs only while it is safe."""
+        computer, ledger, others = user.computer, self._ledger, self._users[1:]
+        # `retrieve -r` knows no excludes, so it would replace the user's excluded files.
+        downloads = [one for one in DOWNLOADS if "retrieve" not in one or not self._habits & _EXCLUDING_HABITS]
+        ways = (([user], UPLOADS), (others, [*downloads, "retrieve"]), (self._users, TWO_WAY))
+        users, commands = self._commands.choice(ways)
+
+        async def run(command: str) -> None:
+            HOST.set(computer)
+            outside_links = computer.options.get("outside_links", False)
+            with contextlib.suppress(Unconfirmed, KeyNotFound):
+                await run_command(
+                    self._world.client, command, computer.folder, self._world.key("k"), outside_links=outside_links
+                )
+
+        async def between() -> None:
+            if self._commands.random() < 0.6:
+                self._log(f"{computer.name}: runs {(command := self._commands.choice(commands))}")
+                ledger.actors.update(one.name for one in self._computers)
+                await asyncio.create_task(run(command))
+
+        before = set(ledger.discarded)
+        async with self._trouble(computer, "off"):
+            await self._work(users, between)
+        ledger.may_return |= ledger.discarded - before  # these commands copy a deleted file back
+
     async def _cut_connection(self, delay_s: float) -> None:
         await asyncio.sleep(delay_s)
         self._log("the connection that was used last breaks")
@@ -217,10 +252,23 @@ class Month:
                 if state.state == "waits" and computer.has_answered():
                     self._log(f"{computer.name}: answers '{self._answer}' to: {state.questions[0].text}")
                     computer.service.wish(self._answer)
-            was_quiet = all(state.state == "same" and not state.problems for state in states)
+            was_quiet = not self._lift_moved_exclusions() and all(
+                state.state == "same" and not state.problems for state in states
+            )
             if was_quiet and count == len(self._changes) and all(one.has_answered() for one in self._computers):
                 return
         raise AssertionError("convergence: the services never report that they are in sync")
+
+    def _lift_moved_exclusions(self) -> bool:
+        """Delete the rules that keep moved files excluded, as their notice offers. Return whether there were any."""
+        copies = [path for one in self._computers for path in one.folder.rglob(".dfsignore.kept-*")]
+        copies = [path for path in copies if path.read_text().startswith(MOVED_MARK)]
+        for path in copies:
+            self._log(f"a user deletes {path.relative_to(self._sentinel.folder.parent)}")
+            self._ledger.lifted.update(PATTERNS)
+            self._ledger.actors.update(one.name for one in self._computers)
+            path.unlink()
+        return bool(copies)
 
     async def _snapshot(self) -> laws.Snapshot:
         prefix = self._world.key("k/")

@@ -13,3 +13,11 @@ def test_the_laws_of_synced_folders_hold():
         [sys.executable, "-m", "tests.sync_model", "1-4"], capture_output=True, text=True, check=False
     )
     assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.mark.model
+@pytest.mark.needs("git")
+def test_repositories_and_databases_survive_every_command():
+    command = [sys.executable, "-m", "tests.sync_model.programs", "1-3"]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr

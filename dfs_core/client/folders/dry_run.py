@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from dfs_core.client.folders.execute.conflict_copies import conflict_name
+from dfs_core.client.conflict_names import conflict_name
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.plan.steps import RENAMES, HoldReason, Plan, Step, SyncAction
 from dfs_core.client.folders.sync_reports import PassReport

@@ -186,6 +186,7 @@ class LocalFiles(NamedTuple):
     may_rename: Collection[str] = ()  # keys of files that get a substitute name if a directory has theirs
     key_of: Callable[[str], str] = str  # maps a stored key to its spelling on disk (see `NameMapper`)
     modes: Mapping[str, int] = {}  # the modes of files and directories that must not get the stored one
+    similar: Mapping[str, Path] = {}  # local files that have most of the content of new ones
 
 
 async def retrieve_entries(
@@ -445,7 +446,7 @@ class _TreeDownloader:
             folder: Path | None = None
             taken: frozenset[str] = frozenset()
             for entry in entries:
-                if entry.key in self._local_files.same:
+                if entry.key in self._local_files.same or entry.key in self._local_files.similar:
                     continue
                 name = entry.key.rpartition("/")[2]
                 if folder is not None and is_portable_name(name):
@@ -555,6 +556,7 @@ class _TreeDownloader:
                 afterwards=self._afterwards,
                 replaces=replaces,
                 mode=mode,
+                similar=self._local_files.similar.get(entry.key),
             )
         )
 

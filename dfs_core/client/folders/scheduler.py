@@ -171,7 +171,7 @@ class Scheduler:
         later, total = {}, 0
         for step in sorted(large, key=transfer_size):
             key = step.pair.key
-            is_local_copy = step.action is SyncAction.RETRIEVE and step.source is not None
+            is_local_copy = step.action is SyncAction.RETRIEVE and (step.source is not None or step.similar)
             if (
                 is_local_copy
                 or is_ignore_file(key)
@@ -188,6 +188,9 @@ class Scheduler:
     def start(self, seen: Observation, steps: Sequence[Step]) -> None:
         """Queue the transfers that `split` has set aside. The pass must have saved its own results."""
         self._queue.add(seen, steps)
+        for step in steps:
+            if step.repository:  # its later waves wait for this transfer
+                self._after_transfer.setdefault(step.pair.key, set()).add(step.repository)
         self._release_removals()
 
     @contextlib.contextmanager

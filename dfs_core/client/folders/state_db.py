@@ -384,6 +384,17 @@ class GuardRecord(NamedTuple):
     held: int
 
 
+class ExcludedPath(NamedTuple):
+    """An excluded file or directory (`excluded_paths`). `size` and `mtime_ns` are those of its path plus `sample`."""
+
+    inode: int
+    parent: int
+    sample: bytes
+    size: int
+    mtime_ns: int
+    is_gone: bool = False
+
+
 class JournalOwner(NamedTuple):
     """The database file beside which a journal was seen (`journal_owners`). `stamp` is the file's size and times."""
 
@@ -394,6 +405,7 @@ class JournalOwner(NamedTuple):
 
 
 _FOLDER = "sync"
+_GONE_PATHS_MAX = 5000
 _UNUSED_MARK = "unused"  # a file next to a sync base that only transfers have written (see `transfer_base`)
 # Releases before 0.9.0 need `agreed` to have exactly these columns. They do not update `stored`, so a row of `stored`
 # counts only if its version is that of the row in `agreed`. Likewise, 0.9.0 needs the columns of `sent` and does
@@ -406,6 +418,9 @@ CREATE TABLE IF NOT EXISTS reverted (key BLOB PRIMARY KEY, noticed_s INTEGER, he
 CREATE TABLE IF NOT EXISTS journals (
     key BLOB PRIMARY KEY, journal TEXT, inode TEXT, stamp TEXT, hash TEXT
 ) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS excluded (
+    key BLOB UNIQUE, inode INTEGER, parent INTEGER, sample BLOB, size INTEGER, mtime_ns INTEGER, is_gone INTEGER
+);
 CREATE TABLE IF NOT EXISTS identity (id BLOB);
 CREATE TABLE IF NOT EXISTS mounts (path BLOB PRIMARY KEY) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS sent (key BLOB PRIMARY KEY, size INTEGER, mtime_ns INTEGER, mode INTEGER) WITHOUT ROWID;
@@ -588,6 +603,26 @@ class SyncBase:
             ("DELETE FROM journals WHERE key = ?", [(key.encode(),)]),
             ("INSERT INTO journals VALUES (?, ?, ?, ?, ?)", [(key.encode(), *owner)] if owner else []),
         )
+
+    def excluded_paths(self, key: str) -> dict[str, ExcludedPath]:
+        """Return the records of what is or was excluded at or below `key`."""
+        rows = self._state_file.read(f"SELECT * FROM excluded {_BELOW}", *_range(key))
+        return {row[0].decode(): ExcludedPath(*row[1:]) for row in rows}
+
+    def write_excluded_paths(self, records: Mapping[str, ExcludedPath], deleted_keys: Iterable[str]) -> None:
+        """Save and delete such records. Of the paths that are gone, only the most recent ones are kept."""
+        oldest = "SELECT rowid FROM excluded WHERE is_gone ORDER BY rowid DESC LIMIT -1 OFFSET ?"
+        rows = ((key.encode(), *record) for key, record in records.items())
+        self._state_file.write(
+            ("INSERT OR REPLACE INTO excluded VALUES (?, ?, ?, ?, ?, ?, ?)", rows),
+            ("DELETE FROM excluded WHERE key = ?", ((key.encode(),) for key in deleted_keys)),
+            (f"DELETE FROM excluded WHERE rowid IN ({oldest})", [(_GONE_PATHS_MAX,)]),
+        )
+
+    def with_sizes(self, smallest: int, largest: int) -> dict[str, SyncBaseEntry]:
+        """Return the entries whose sizes lie in this range."""
+        rows = self._state_file.read(f"{_ROWS} WHERE size BETWEEN ? AND ?", smallest, largest)
+        return SyncBaseCursor(rows, self.lost).finish()
 
     def keys_with_hash(self, prefix: str, content: str) -> list[str]:
         """Return the keys that begin with `prefix` and had the hash `content` at the last sync."""

@@ -173,7 +173,7 @@ async def files_to_store(
     how = Walked(keep_links, excluded=excluded)
     async with open_stat_cache(client, is_needed=any(root.folder for root in roots)) as stat_cache:
         with confined_to_roots(roots):
-            candidates = ChangeScanner(client, watcher, stat_cache).roots(roots, how)
+            candidates = ChangeScanner(client, watcher, stat_cache).roots(roots, how, writes=False)
             async for found, entry, same, *_ in unit_uploads(client, watcher, roots).without_surplus(candidates):
                 try:
                     is_likely = entry is not None and same is ContentMatch.LIKELY
@@ -299,8 +299,8 @@ class ChangeScanner:
         self.databases: dict[str, Found] = {}  # by key, those that may have side files in the cluster
         self._with_journals = lru_cache(maxsize=64)(_names_with_journals)
 
-    async def roots(self, roots: Sequence[Root], how: Walked) -> AsyncIterator[UploadCandidate]:
-        """Walk all roots and yield an upload candidate for each file."""
+    async def roots(self, roots: Sequence[Root], how: Walked, *, writes: bool = True) -> AsyncIterator[UploadCandidate]:
+        """Walk all roots and yield an upload candidate for each file. A dry run `writes` nothing."""
         left_out: list[str] = []
         how = how._replace(left_out=left_out.append)
         for root in roots:
@@ -308,7 +308,7 @@ class ChangeScanner:
                 with confirmed_reads():  # the result is the spelling of the keys that are written
                     resolved, exists = await resolve_root(self._client, root, roots)
                 name_mapper = NameMapper(resolved, partial(fetch_listing, self._client)) if exists else None
-                files = self.compare_below(f"{resolved.key}/", walk(resolved, how), name_mapper)
+                files = self.compare_below(f"{resolved.key}/", await self._walk(resolved, how, writes), name_mapper)
             else:
                 files = self.without_comparing(walk(root, how))
             async for candidate in files:
@@ -320,6 +320,13 @@ class ChangeScanner:
             for path in left_out:
                 _call_optional(self._watcher, "left_out", path)
             left_out.clear()
+
+    async def _walk(self, root: Root, how: Walked, writes: bool) -> Iterator[Found | Problem]:
+        from dfs_core.client.folders.record.excluded_records import without_moved  # other calls need no SQLite
+
+        cluster, excluded = (await with_reconnect(self._client.status)).cluster, list[str]()
+        files = walk(root, how._replace(passed_over=excluded.append))
+        return without_moved(cluster, root, files, excluded, writes=writes)
 
     async def without_comparing(self, files: Iterator[Found | Problem]) -> AsyncIterator[UploadCandidate]:
         """Yield each file as a candidate that must be uploaded, without comparing it with the cluster."""

@@ -16,7 +16,7 @@ import msgspec
 from dfs_core.client import confined_disk as disk
 from dfs_core.client.client import Client
 from dfs_core.client.connection import with_reconnect
-from dfs_core.client.excludes import Rules, is_ignore_file
+from dfs_core.client.excludes import Rules
 from dfs_core.client.filename_key_mapping import file_name, folders_above, is_folder_key
 from dfs_core.client.folders.comparison_policy import SymlinkPolicy
 from dfs_core.client.folders.linked_files import SeenLinks
@@ -54,11 +54,10 @@ class TreeDiff(FolderScan[Result]):
         at the last sync; a symlink there is not followed.
         """
         self.left_out: list[str] = []  # paths that were skipped because they hold dfs's own data
-        self.excluded = 0  # the number of local files and directories that patterns exclude
-        self.excluded_ignore_files: list[str] = []  # their paths
+        self.excluded: list[str] = []  # the paths of the local files and directories that patterns exclude
         self.seen_links = SeenLinks()
         self._how = how = how._replace(
-            keep_links=links is SymlinkPolicy.KEEP, left_out=self.left_out.append, passed_over=self._count_excluded
+            keep_links=links is SymlinkPolicy.KEEP, left_out=self.left_out.append, passed_over=self.excluded.append
         )
         self._root, self._links, self._is_part = root, links, rules is not None
         self._was_link = was_link
@@ -75,11 +74,6 @@ class TreeDiff(FolderScan[Result]):
             entries = [entry for entry in own.entries if entry.key == key]
             return msgspec.structs.replace(page, entries=[*entries, *page.entries])
         return page
-
-    def _count_excluded(self, path: str) -> None:
-        self.excluded += 1
-        if is_ignore_file(path):
-            self.excluded_ignore_files.append(path)
 
     def _fail(self, problem: Problem) -> None:
         super()._fail(problem)

@@ -91,6 +91,7 @@ class FolderWorker:
         self._bytes_left = 0  # bytes that the current run still has to upload or download
         self._pending: dict[str, PendingFile] = {}  # the files of the current run, and those that failed, by key
         self._unconfirmed: list[Unconfirmed] = []  # confirmations that the current run needs
+        self._ignore_file_notes: dict[str, set[str]] = {}  # by path; they end with the next version of the file
         self._conflict_copies: set[str] = set()  # paths of conflict copies that this run made, downloaded or renamed
         self._replaced: set[str] = set()  # keys of planned steps whose file counts in `state.files` already
         self._replaced_count = 0  # their number in the last plan
@@ -307,8 +308,8 @@ class FolderWorker:
         }
 
     def synced(self, done: SyncOutcome, sent: int) -> None:
-        if is_ignore_file(done.key) and done.path:  # the warnings about its lines are outdated
-            self._set(notes=tuple(note for note in self.state.notes if not note.startswith(f"{done.path}, ")))
+        if outdated := self._ignore_file_notes.pop(done.path, None):
+            self._set(notes=tuple(note for note in self.state.notes if note not in outdated))
         if is_folder_key(done.key):
             return
         for key in (done.key, done.other):
@@ -336,6 +337,8 @@ class FolderWorker:
         if text in self.state.notes:
             return
         self._log(text)
+        if is_ignore_file(path):
+            self._ignore_file_notes.setdefault(path, set()).add(text)
         if path in self._root_paths or is_ignore_file(path):
             self._set(notes=(text, *self.state.notes))
 

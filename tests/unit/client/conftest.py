@@ -2,6 +2,7 @@
 
 import os
 from contextlib import nullcontext
+from pathlib import Path
 from unittest.mock import AsyncMock, MagicMock, patch
 
 import msgspec
@@ -9,9 +10,12 @@ import pytest
 import pytest_asyncio
 
 from dfs_core.client import Client, IfExists, Root, retrieve_folder, store_roots
+from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.folders.plan import ignore_file_saves
-from dfs_core.client.tree import STAT_CACHE_NAME, STATE_DIR
+from dfs_core.client.folders.store import leaving_base
+from dfs_core.client.tree import STAT_CACHE_NAME, STATE_DIR, Walked, needs_entry, walk
 from dfs_core.encoding.control_messages import FileFollows, SmallFile
+from dfs_core.model.file_version import stored_mode
 from dfs_core.transport.fd_passing import PassedFiles
 from tests.world import own_world, world, world_of_file
 
@@ -106,13 +110,15 @@ async def retrieve_all(world, folder, if_exists=IfExists.FAIL):
     return watcher
 
 
-async def store_singly(world, folder):
+async def store_singly(world, folder, *, leaves_base=False):
     """Store each changed file by itself and remove nothing, like `store -r` up to 0.10.0."""
     stored = {entry.key: entry.mtime_ns async for entry in world.client.keys(world.key("k/"))}
-    for name, data in sorted(on_disk(folder).items()):
-        key, facts = world.key(f"k/{name}"), (folder / name).stat()
-        if stored.get(key) != facts.st_mtime_ns:
-            await world.client.store(key, data, mtime_ns=facts.st_mtime_ns, mode=facts.st_mode & 0o777)
+    async with leaving_base(world.client, Watcher(), [str(folder)] * leaves_base) as watcher:
+        for found in walk(Root(str(folder), world.key("k"), folder=True), Walked(folders=True)):
+            is_file, facts = not is_folder_key(found.key), found.facts
+            if stored.get(found.key) != facts.st_mtime_ns if is_file else needs_entry(found):
+                data, mode = Path(found.path).read_bytes() if is_file else b"", stored_mode(facts.st_mode)
+                watcher.stored(found, await world.client.store(found.key, data, mtime_ns=facts.st_mtime_ns, mode=mode))
 
 
 def refusing(code: int) -> MagicMock:

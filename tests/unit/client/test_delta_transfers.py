@@ -19,6 +19,9 @@ from dfs_core.server.cluster_join import join
 from dfs_core.transport.link import Link
 from tests.support.edits import edited, text
 from tests.support.virtual_time import advance
+from tests.sync_model.commands import run_command
+
+from .conftest import on_disk, write
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 SIZE = 3 * MIB // 2  # more than one block of a local file
@@ -306,3 +309,21 @@ async def test_an_operator_that_may_only_read_can_fetch_deltas_but_not_store(wor
         await reader.retrieve_path(world.key("a"), file)
         with pytest.raises(NotAllowed):
             await reader.store_path(file, world.key("b"))
+
+
+async def test_a_sync_builds_a_copied_or_renamed_file_from_the_local_one(world, laptop, tmp_path):
+    a, b = tmp_path / "a", tmp_path / "b"
+
+    async def sync_both():
+        for folder in (a, b):
+            await run_command(laptop.client, "sync both --delete", folder, world.key("k"))
+        assert on_disk(a) == on_disk(b)
+
+    write(a / "track", content := Random(1).randbytes(SIZE))
+    await sync_both()
+    write(a / "title", b"tag" + content + b"tag")
+    (a / "track").unlink()
+    assert await laptop.cost(sync_both()) < SIZE // 8
+    write(a / "copy", (a / "title").read_bytes())
+    write(a / "edited copy", content + b"more")
+    assert await laptop.cost(sync_both()) < SIZE // 8

@@ -15,7 +15,7 @@ from dfs_core.client.local_writer import PartialFile, partial_name
 from dfs_core.errors import Unconfirmed
 from tests.support.virtual_time import advance_until
 
-from .conftest import Watcher, damage, fill, on_disk, refusing, write
+from .conftest import Watcher, damage, fill, on_disk, refusing, store_all, write
 from .test_folder_sync import in_store, put, sync_options
 from .test_watch import watching
 
@@ -462,3 +462,61 @@ async def test_a_line_that_cannot_work_is_reported(a, lines, warning):
     fill(a.path, "private/plan", "private/pay")
     write(a / ".dfsignore", lines)
     assert [warning in note for note in (await a.sync()).notes] == [True] * bool(warning)
+
+
+MOVES = {
+    "parent": lambda top: (top / "work").rename(top / "old"),
+    "itself": lambda top: (top / "work/private").rename(top / "work/hidden"),
+    "copy": lambda top: shutil.copytree(top / "work", top / "copy", copy_function=shutil.copyfile),
+}
+
+
+@pytest.mark.parametrize("command", ["sync", "store"])
+@pytest.mark.parametrize("move", MOVES)
+async def test_an_excluded_file_stays_excluded_under_a_new_path_until_the_user_lifts_that(world, a, move, command):
+    async def upload():
+        done = await (a.sync() if command == "sync" else store_all(world, a.path))
+        return [name for name in await in_store(world) if name.endswith("pay")], done.notes + done.problems
+
+    fill(a.path, "other", "work/plan", "work/private/pay")
+    write(a / ".dfsignore", "work/private")
+    await upload()
+    MOVES[move](a.path)
+    stored, (notice,) = await upload()
+    (copy,) = a.path.rglob(".dfsignore.kept-*")
+    assert not stored and str(copy) in str(notice)
+    assert await upload() == ([], [])
+    copy.unlink()
+    assert (await upload())[0]
+
+
+async def test_a_rename_exposes_no_file_that_was_created_since_the_last_sync(world, a):
+    fill(a.path, "other", "work/plan")
+    write(a / ".dfsignore", "work/private")
+    await a.sync()
+    fill(a.path, "work/private/pay")
+    MOVES["parent"](a.path)
+    await a.sync()
+    assert set(await in_store(world)) == {".dfsignore", "other", "old/plan"}
+
+
+async def test_a_finished_download_loses_its_exclusion(world, a):
+    fill(a.path, "film.part", "album.part/song")
+    write(a / ".dfsignore", "*.part")
+    await a.sync()
+    for name in ("film", "album"):
+        (a / f"{name}.part").rename(a / name)
+    await a.sync()
+    assert set(await in_store(world)) == {".dfsignore", "film", "album/song"}
+
+
+@pytest.mark.parametrize("syncs_between", [False, True])
+async def test_a_pattern_that_follows_a_renamed_directory_exposes_nothing_elsewhere(world, a, b, syncs_between):
+    await share_project(a, b, ".dfsignore", ".env\np/modules")
+    (a / "p").rename(a / "q")
+    for machine in (a, b) if syncs_between else ():
+        await machine.sync()
+    write(a / ".dfsignore", ".env\nq/modules")
+    for machine in (a, b, b):
+        await machine.sync()
+    assert not [name for name in await in_store(world) if "modules" in name]

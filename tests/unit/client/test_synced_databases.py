@@ -261,7 +261,7 @@ async def test_the_removal_of_a_stored_journal_commits_its_transaction(world, sy
     journal = (a / "db-journal").read_bytes()
     program.run("DELETE FROM n", "INSERT INTO n VALUES ('2')", "COMMIT").close()
     await world.client.store(world.key("k/db-journal"), journal)
-    await world.client.store(world.key("k/db"), (a / "db").read_bytes())
+    await world.client.store(world.key("k/db"), (a / "db").read_bytes(), mtime_ns=1)  # during the commit
     await sync(b)
     assert databases(b) == ["1"]
     await world.client.remove(world.key("k/db-journal"))
@@ -504,7 +504,7 @@ async def test_store_uploads_a_snapshot_and_removes_stored_journals(world, start
 
 
 @pytest.mark.parametrize("is_closed", [False, True])
-async def test_retrieve_applies_a_stored_journal_unless_it_is_left_over(world, start, a, b, is_closed):
+async def test_a_stored_journal_is_applied_unless_it_is_left_over(world, sync, start, a, b, is_closed):
     program = start(a).add(1)
     await store_singly(world, a)
     if is_closed:
@@ -514,6 +514,8 @@ async def test_retrieve_applies_a_stored_journal_unless_it_is_left_over(world, s
     assert not (await retrieve_all(world, b)).problems
     assert databases(b) == ["12" if is_closed else "1"]
     assert all(one.skipped for one in (await retrieve_all(world, a)).came)
+    await sync(b.with_name("c"))
+    assert databases(b.with_name("c")) == databases(b)
 
 
 async def test_a_single_database_travels_with_its_rows_and_replaces_a_journal(world, start, a):

@@ -4,18 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
-import platform
-import re
 import stat
-import time
 from collections.abc import Collection, Container, Sequence
 from functools import cache, partial
 from pathlib import Path
 
 from dfs_core.client import confined_disk as disk
 from dfs_core.client.concurrent_work import PER_FILE_ERRORS, as_async, run_concurrently
-from dfs_core.client.filename_key_mapping import CONFLICT_MARK, folders_above, key_part
+from dfs_core.client.conflict_names import conflict_name, rename_to_conflict_copy
+from dfs_core.client.filename_key_mapping import folders_above, key_part
 from dfs_core.client.folders.comparison_policy import SymlinkPolicy
 from dfs_core.client.folders.execute.execution import Execution
 from dfs_core.client.folders.execute.leftover_files import move_leftover_aside
@@ -23,15 +20,10 @@ from dfs_core.client.folders.merge_join import Pair
 from dfs_core.client.folders.plan.steps import DOWNLOADS, HoldReason, Step, SyncAction
 from dfs_core.client.folders.plan.transfer_modes import with_upload_mode
 from dfs_core.client.folders.state_db import SyncBaseEntry
-from dfs_core.client.local_writer import numbered, rename_no_replace, substitute_name
-from dfs_core.client.sqlite_files import require_replaceable
+from dfs_core.client.local_writer import rename_no_replace, substitute_name
 from dfs_core.client.tree import Found, Problem, Walked, is_folder, stat_path
 from dfs_core.encoding.control_messages import KeyEntry
-from dfs_core.errors import FileUnusable
 from dfs_core.limits import METADATA_OPS_IN_FLIGHT
-
-_NAME_BYTES_MAX = 255
-_MACHINE_CHARACTERS_MAX = 32
 
 
 async def set_conflicts_aside(run: Execution, steps: list[Step], withheld_links: Container[str]) -> list[Step]:
@@ -45,7 +37,7 @@ async def set_conflicts_aside(run: Execution, steps: list[Step], withheld_links:
         with run.report.per_file_errors(found.path):
             copy = await make_conflict_copy(run, step.pair, found, step.base)
             remaining += [copy] if copy is not None and run.seen.is_two_way else []
-            if key in withheld_links:
+            if key in withheld_links or entry is None:
                 run.recorder.forget(key)
             else:
                 remaining.append(Step(Pair(key, None, entry), SyncAction.RETRIEVE))
@@ -160,27 +152,3 @@ def _files_among(run: Execution, keys: Collection[str]) -> list[tuple[Path, str]
             if not stat.S_ISDIR(disk.lstat(path).st_mode):
                 found.append((path, key))
     return found
-
-
-def rename_to_conflict_copy(path: Path) -> Path:
-    """Rename a file to an unused conflict name, which includes the time and host name, and return the new path.
-
-    Raises FileUnusable if the rename fails. Does blocking I/O.
-    """
-    require_replaceable(path, disk.lstat(path))
-    for copy in numbered(path.with_name(conflict_name(path.name))):
-        try:
-            if rename_no_replace(path, copy):
-                return copy
-        except OSError as error:
-            raise FileUnusable(str(path), f"cannot be renamed to {copy.name}: {error.strerror or error}") from error
-    raise AssertionError("numbered() never ends")
-
-
-def conflict_name(name: str) -> str:
-    """Return the name for a conflict copy: "letter.txt" gives "letter.conflict-20261224-180000-laptop.txt"."""
-    machine = re.sub(r"[^A-Za-z0-9-]", "-", platform.node().partition(".")[0])[:_MACHINE_CHARACTERS_MAX]
-    mark = f"{CONFLICT_MARK}{time.strftime('%Y%m%d-%H%M%S')}{f'-{machine}' if machine else ''}"
-    stem, ending = Path(name).stem, Path(name).suffix
-    stem_bytes_max = _NAME_BYTES_MAX - len(mark) - len(os.fsencode(ending)) - len("-99")
-    return f"{os.fsdecode(os.fsencode(stem)[:stem_bytes_max])}{mark}{ending}"

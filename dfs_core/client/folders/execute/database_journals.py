@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import stat
-from pathlib import Path
 
 import msgspec
 
@@ -24,7 +23,8 @@ from dfs_core.client.folders.state_db import SyncBaseEntry
 from dfs_core.client.local_writer import FinalName, SupportedNames, set_metadata
 from dfs_core.client.operations.conditional_removal import Remover
 from dfs_core.client.sqlite_journals import apply_journals, install, set_journals_aside
-from dfs_core.client.sqlite_snapshot import hash_copy, private_path, recover, snapshot_hash
+from dfs_core.client.sqlite_snapshot import hash_copy, private_path, snapshot_hash
+from dfs_core.client.stored_database import retrieve_combined
 from dfs_core.encoding.control_messages import KeyEntry
 
 
@@ -92,7 +92,7 @@ async def _merge_stored_journals(run: Execution, unit: Database, step: Step, ent
     The journals can then be removed without a loss, even if the upload of the local file waits or fails.
     """
     with private_path() as copy:
-        await _retrieve_combined(run, unit, entry, copy)
+        await retrieve_combined(run.client, entry, unit.stored_journals, copy, str(unit.path))
         with disk.confined_to():
             mode = (entry.mode or stat.S_IFREG | stat.S_IWUSR) | stat.S_IRUSR
             await asyncio.to_thread(set_metadata, copy, mode=mode, mtime_ns=entry.mtime_ns)
@@ -102,14 +102,6 @@ async def _merge_stored_journals(run: Execution, unit: Database, step: Step, ent
         base = base._replace(version=new.version, size=new.size, ctime_ns=UNKNOWN_NS).with_stored(entry)
         await asyncio.to_thread(run.recorder.write_now, {unit.key: base})
     return step._replace(pair=step.pair._replace(entry=entry), base=base)
-
-
-async def _retrieve_combined(run: Execution, unit: Database, entry: KeyEntry, copy: Path) -> None:
-    """Download a stored database to the private path `copy`, and apply its stored journals."""
-    for suffix, one in {"": entry, **unit.stored_journals}.items():
-        target = sqlite.side_file(copy, suffix)
-        await run.client.retrieve_path(one.key, target, version=one.version, mode=stat.S_IFREG | 0o600)
-    await asyncio.to_thread(recover, copy, str(unit.path))
 
 
 async def _remove_stored_side_files(run: Execution, unit: Database) -> None:
@@ -125,7 +117,7 @@ async def _download_with_journals(run: Execution, unit: Database, step: Step, en
     """Download a stored database with its journals into one file. Return the step for a conflict copy, if any."""
     found, steps = step.pair.found, list[Step]()
     with private_path() as copy:
-        await _retrieve_combined(run, unit, entry, copy)
+        await retrieve_combined(run.client, entry, unit.stored_journals, copy, str(unit.path))
         content = await asyncio.to_thread(hash_copy, copy)
         if content != unit.content:
             if found is not None and (unit.is_edited or await local_hash(found) != unit.content):

@@ -17,14 +17,15 @@ from pathlib import Path
 from dfs_core.client import confined_disk as disk
 from dfs_core.client.atomic_file_swap import seems_unchanged
 from dfs_core.client.concurrent_work import PER_FILE_ERRORS, as_async, run_concurrently
+from dfs_core.client.conflict_names import conflict_name
 from dfs_core.client.filename_key_mapping import file_name, folder_key, folders_above, is_folder_key, key_part
-from dfs_core.client.folders.execute.conflict_copies import conflict_name
 from dfs_core.client.folders.execute.execution import Execution, report_holds
 from dfs_core.client.folders.observe.directory_modes import needs_step
 from dfs_core.client.folders.plan.safe_replace import with_precondition
 from dfs_core.client.folders.plan.steps import Step, SyncAction
 from dfs_core.client.folders.state_db import SyncBaseEntry
 from dfs_core.client.local_writer import BAD_NAME_ERRNOS, is_untouched, random_partial_name, rename_no_replace
+from dfs_core.client.open_files import require_no_writer
 from dfs_core.client.operations.conditional_removal import Remover
 from dfs_core.client.sqlite_files import require_replaceable
 from dfs_core.client.tree import Problem
@@ -231,6 +232,7 @@ def unlink_unchanged(path: Path, before: os.stat_result) -> bool:
     if not is_untouched(path, before):
         return False
     require_replaceable(path, before)
+    require_no_writer(path)
     taken = path.with_name(random_partial_name(path.name))
     disk.replace(path, taken)
     if seems_unchanged(taken, before):

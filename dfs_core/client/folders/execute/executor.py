@@ -1,7 +1,8 @@
 """Carry out the steps of a plan, in an order that loses nothing if the pass is interrupted at any point.
 
 The order is: prerequisites, conflict copies, renames, local deletions, downloads, uploads, and removals in the cluster.
-Only ignore files are removed before the uploads. A step whose precondition fails is left to the next pass.
+Only ignore files are removed before the uploads. A step whose precondition fails is left to the next pass. Steps
+of a later `Wave` follow in the same order.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ import asyncio
 import contextlib
 from collections.abc import Collection, Sequence
 from contextlib import AbstractContextManager
+from pathlib import Path
 from typing import Protocol
 
 from dfs_core.client.excludes import is_ignore_file
@@ -30,11 +32,21 @@ from dfs_core.client.folders.execute.readonly_dirs import ReadOnlyDirs
 from dfs_core.client.folders.execute.real_names import restore_real_names
 from dfs_core.client.folders.execute.rename import change_cases, rename_keys
 from dfs_core.client.folders.execute.renamed_folder_copies import RenamedFolderCopies
+from dfs_core.client.folders.execute.repositories import ready_steps, save_refs
 from dfs_core.client.folders.execute.transfers import Downloads, Uploads, touch_files
 from dfs_core.client.folders.execute.withheld_links import follow_directories
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.plan.renames import renamed_folders
-from dfs_core.client.folders.plan.steps import DOWNLOADS, HoldReason, Plan, Step, SyncAction, basic_steps, transfer_size
+from dfs_core.client.folders.plan.steps import (
+    DOWNLOADS,
+    HoldReason,
+    Plan,
+    Step,
+    SyncAction,
+    Wave,
+    basic_steps,
+    transfer_size,
+)
 from dfs_core.errors import InvalidInput
 
 
@@ -67,10 +79,14 @@ class Executor:
             steps = await ignore_files.prepare(plan)
             await remove_abandoned_downloads(run, planned)
             await asyncio.to_thread(self._leftovers.note_new_folders, run, planned)
-            downloads = await self._carry_out(await prepare_databases(run, steps), planned)
+            prepared = await save_refs(run, plan.saved_refs, await prepare_databases(run, steps))
+            substituted: dict[str, Path] = {}
+            for wave in Wave:
+                if (ready := ready_steps(run, prepared, wave)) or wave is Wave.FIRST:
+                    substituted |= (await self._carry_out(ready, planned)).substituted
             await ignore_files.finish()
             await self._leftovers.tidy(run, steps, ignore_files.kept)
-            await restore_real_names(run, planned, downloads.substituted)
+            await restore_real_names(run, planned, substituted)
             if await has_surviving_folders(run, planned):
                 run.report.retry()
         finally:
@@ -87,7 +103,8 @@ class Executor:
         downloads = Downloads(run, watcher.moved, await asyncio.to_thread(change_cases, run, steps))
         steps = await resolve_name_clashes(run, await delete_files(run, steps), planned)
         if schedule is not None:
-            steps, self._later = schedule.split(run.seen, steps, self._readonly_keys)
+            steps, later = schedule.split(run.seen, steps, self._readonly_keys)
+            self._later += later
         down = [step for step in steps if step.action in DOWNLOADS]
         up = [step for step in steps if step.action is SyncAction.STORE]
         watcher.begins(sum(map(transfer_size, down + up)), sum(not step.is_folder for step in down + up))

@@ -3,19 +3,16 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import os
 import stat
 from collections.abc import Sequence
 
-from blake3 import blake3
-
 from dfs_core.client import confined_disk as disk
-from dfs_core.client.excludes import KEPT_PREFIX
 from dfs_core.client.filename_key_mapping import folder_key
 from dfs_core.client.folders.execute.execution import Execution
 from dfs_core.client.folders.plan.ignore_file_changes import RECORD_PREFIXES
 from dfs_core.client.folders.plan.steps import Plan, Prerequisite, Step, SyncAction, basic_steps
+from dfs_core.client.kept_copies import write_kept_copy
 from dfs_core.client.symlink_following import open_followed
 from dfs_core.client.tree import FOLDER_MODE
 from dfs_core.errors import Refused
@@ -91,18 +88,6 @@ def _keep_copy(path: str) -> str:
     """Make a kept copy of the ignore file at `path`, and return the path of the copy. Does blocking I/O."""
     with os.fdopen(open_followed(path, within_root=True), "rb") as source:
         return write_kept_copy(path, source.read())
-
-
-def write_kept_copy(path: str, content: bytes) -> str:
-    """Write `content` as a kept copy of the ignore file at `path`, and return the copy's path. Does blocking I/O."""
-    copy = path.removesuffix(path.rpartition("/")[2]) + KEPT_PREFIX + blake3(content).hexdigest()[:8]
-    with contextlib.suppress(FileNotFoundError):
-        disk.unlink(copy)  # it may be incomplete after a crash
-    with os.fdopen(disk.open(copy, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o666), "wb") as file:
-        file.write(content)
-        file.flush()
-        os.fsync(file.fileno())
-    return copy
 
 
 def _state(path: str) -> object:

@@ -23,10 +23,10 @@ from dfs_core.client.excludes import IGNORE_BYTES_MAX, is_ignore_file, is_kept_c
 from dfs_core.client.filename_key_mapping import folders_above, is_below, is_folder_key
 from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.execute.execution import Execution
-from dfs_core.client.folders.execute.ignore_files import write_kept_copy
 from dfs_core.client.folders.observe.local_tree import LocalTree
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.plan.steps import Step, SyncAction
+from dfs_core.client.kept_copies import write_kept_copy
 from dfs_core.client.local_writer import numbered, partial_prefix, remove_unused_partial, rename_no_replace
 from dfs_core.client.sqlite_files import database_key, is_database
 from dfs_core.client.tree import is_partial
@@ -95,7 +95,7 @@ class LeftoverFiles:
                 del self._renamed[old]
             elif not await run.seen.cluster.has_prefix(f"{old}/"):
                 await asyncio.to_thread(_move_excluded, run.seen, old, self._renamed.pop(old))
-        for path in sorted({*new_copies, *filter(is_kept_copy, run.seen.excluded_ignore_files)}, reverse=True):
+        for path in sorted({*new_copies, *filter(is_kept_copy, run.seen.excluded_paths)}, reverse=True):
             with run.report.per_file_errors(path):
                 await _review_copy(run, path, is_new=path in new_copies)
 

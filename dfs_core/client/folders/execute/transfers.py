@@ -15,6 +15,7 @@ import msgspec
 from dfs_core.client import confined_disk as disk
 from dfs_core.client.atomic_file_swap import seems_unchanged
 from dfs_core.client.concurrent_work import as_async, run_concurrently
+from dfs_core.client.database_sources import open_whole_blocking
 from dfs_core.client.download import Retrieved
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.folders.attribute_merge import with_mode
@@ -29,6 +30,7 @@ from dfs_core.client.local_writer import SameContent, set_metadata, where_suppor
 from dfs_core.client.sqlite_snapshot import open_consistent
 from dfs_core.client.symlink_following import set_link_mtime
 from dfs_core.client.tree import Found, Problem
+from dfs_core.client.upload import FileSource
 from dfs_core.encoding.control_messages import FileStored, KeyEntry
 from dfs_core.errors import FileThere
 
@@ -59,6 +61,7 @@ class Downloads:
             may_rename=[entry.key for entry in entries],
             key_of=seen.key_on_disk,
             modes={key: step.modes.disk for key, step in self._special.items() if step.modes.disk},
+            similar={step.pair.key: Path(seen.disk_path(step.similar)) for step in steps if step.similar},
         )
         outside_links = seen.options.policy.outside_links
         await retrieve_entries(
@@ -179,9 +182,17 @@ def _candidate(step: Step) -> UploadCandidate:
     (key, found, entry), unit = step.pair, step.database
     assert found is not None
     opener = partial(open_consistent, replaces="" in unit.stored) if unit is not None else None
+    if step.similar:
+        opener = partial(_open_with_similar, step.similar)
     return UploadCandidate(
         found if found.key == key else found._replace(key=key), entry, mode=step.modes.stored, opener=opener
     )
+
+
+def _open_with_similar(key: str, found: Found) -> FileSource:
+    source = open_whole_blocking(found)
+    source.similar_key = key
+    return source
 
 
 def _with_merged_mode(step: Step) -> Step:

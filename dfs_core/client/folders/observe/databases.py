@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-import os
-import time
 from dataclasses import dataclass
 from pathlib import Path
-from typing import cast
 
 from dfs_core.client import sqlite_files as sqlite
 from dfs_core.client.folders.attribute_merge import with_usual_mode
@@ -16,8 +13,9 @@ from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.observe.readers import disk
 from dfs_core.client.folders.state_db import SyncBaseEntry
 from dfs_core.client.sqlite_journals import was_set_aside
-from dfs_core.client.sqlite_snapshot import stamps
-from dfs_core.client.tree import Found, PackedStat
+from dfs_core.client.sqlite_snapshot import with_journal_time
+from dfs_core.client.stored_database import fitting_journals
+from dfs_core.client.tree import Found
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import FileUnusable
 
@@ -39,7 +37,7 @@ class Database:
 
     @property
     def stored_journals(self) -> dict[str, KeyEntry]:
-        return {suffix: one for suffix, one in self.stored.items() if suffix in sqlite.JOURNALS and one.size}
+        return fitting_journals(self.stored.get(""), self.stored)
 
     @property
     def is_plain(self) -> bool:
@@ -61,10 +59,7 @@ def local_database(seen: Observation, key: str, path: Path, compared: Pair | Non
     if found is not None and has_foreign_journal(seen, key, path, journals):
         journals, foreign = [], journals
     if found is not None and journals:
-        # A commit changes only the WAL. The new ctime keeps the sync base from vouching for the file alone.
-        mtime_ns = max(stamp[3] for stamp in stamps(path)) if sqlite.WAL in journals else found.facts.st_mtime_ns
-        facts = PackedStat.of(found.facts).with_times(mtime_ns, time.time_ns())
-        found = found._replace(facts=cast("os.stat_result", facts))
+        found = with_journal_time(found)
     suffixes = sqlite.SIDE_FILES if compared is not None else ("", *sqlite.SIDE_FILES)
     rows = {suffix: seen.base.below(key + suffix).finish().get(key + suffix) for suffix in suffixes}
     bases = {suffix: row for suffix, row in rows.items() if row is not None}

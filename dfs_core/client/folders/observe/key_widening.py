@@ -15,6 +15,7 @@ from dfs_core.client.folders.name_mapping import looks_like_substitute
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.observe.readers import disk
 from dfs_core.client.folders.tree_diff import is_at_or_below
+from dfs_core.client.git_directories import is_git_directory, possible_git_folders
 from dfs_core.client.local_writer import substitute_name
 from dfs_core.client.sqlite_files import JOURNALS, database_key
 from dfs_core.model.ids import normal_forms
@@ -28,6 +29,7 @@ class KeyWidener:
     def __init__(self, seen: Observation, links: LinkedFiles) -> None:
         self._seen, self._root, self._sync_base, self._links = seen, seen.root, seen.base, links
         self._list = cache(_names_in)
+        self._is_git = cache(is_git_directory)
 
     async def widen(self, keys: Collection[str]) -> set[str]:
         """Return the keys to compare if `keys` have changed, in either spelling. An empty set is the whole folder."""
@@ -73,9 +75,17 @@ class KeyWidener:
                     break
             return at
 
-        found = set(map(widen, keys))
+        found = set(map(widen, map(self._with_repository, keys)))
         found |= set(map(widen, [other for key in found for other in self._database_files(key)]))
         return found | set(map(widen, self._links.other_names(self._root, partial(is_at_or_below, others=found))))
+
+    def _with_repository(self, key: str) -> str:
+        """Return the key of the git directory in which `key` lies, or else `key`."""
+        for folder in possible_git_folders(key):
+            is_inside = folder == self._root.key or is_below(folder, self._root.key)
+            if is_inside and (folder.endswith(".git") or self._is_git(self._seen.directory_path(folder))):
+                return folder
+        return key
 
     def _database_files(self, key: str) -> list[str]:
         """Return the key of the database whose side file `key` may be, or else those of its journals on disk."""

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import NamedTuple, cast
 
 from dfs_core.client.client import Client
-from dfs_core.client.excludes import Rules
+from dfs_core.client.excludes import Rules, is_kept_copy
 from dfs_core.client.filename_key_mapping import (
     CONFLICT_MARK,
     file_name,
@@ -100,7 +100,7 @@ class Observation:
         self.unreadable_keys: frozenset[str] = frozenset()  # keys whose content no node can read now
         self.without_modes: frozenset[int] = frozenset()  # the devices that store no permissions
         self.seen_links = SeenLinks()
-        self.excluded_ignore_files: list[str] = []  # their paths
+        self.excluded_paths: list[str] = []
         self.checkpoint = Checkpoint()
         # Corrections of the sync base, which need no step:
         self.obsolete_keys: list[str] = []  # keys that are gone on both sides
@@ -280,6 +280,7 @@ class Observation:
         if key != root.key:
             inside = await asyncio.to_thread(_part_of, key, ignored)
             if inside is None:
+                self.excluded_paths += await asyncio.to_thread(_excluded_at, key, ignored)
                 return
             root, rules = inside
         links = self._policy.links
@@ -296,13 +297,13 @@ class Observation:
         async for batch in scan:
             yield batch
         self.seen_links.update(scan.seen_links)
-        self.excluded_ignore_files += scan.excluded_ignore_files
+        self.excluded_paths += scan.excluded
         ignored.unreadable.update(problem.key for problem in scan.problems)
         self.problems += scan.problems
         self.summary = self.summary._replace(
             stale=self.summary.stale or scan.stale,
             left_out=self.summary.left_out + scan.left_out,
-            excluded=self.summary.excluded + scan.excluded,
+            excluded=self.summary.excluded + len(scan.excluded),
         )
 
     def _was_link(self, key: str) -> bool:
@@ -333,6 +334,15 @@ def _parts(keys: Collection[str], root: str) -> list[str]:
             found.append(key)
     folders = {above for key in found for above in folders_above(key) if above == root or is_below(above, root)}
     return sorted({*found, *map(folder_key, folders)})
+
+
+def _excluded_at(key: str, ignored: IgnoredKeys) -> list[str]:
+    """Return the path of `key` if a pattern excludes it, and not a directory above it. Does blocking I/O."""
+    above, _, part = key.rpartition("/")
+    folder, rules = ignored.folder(above)
+    path = os.path.join(folder, file_name(part))
+    is_excluded = rules is not None and disk.lexists(path) and rules.exclude(path, is_folder=disk.is_dir(path))
+    return [path] if is_excluded and not is_kept_copy(path) else []
 
 
 def _part_of(key: str, ignored: IgnoredKeys) -> tuple[Root, Rules] | None:

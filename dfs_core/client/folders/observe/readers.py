@@ -18,8 +18,9 @@ from dfs_core.client.connection import with_reconnect
 from dfs_core.client.folders.batch_listing_and_hashing import stored_hash, stored_link_text
 from dfs_core.client.folders.confirmed_deletions import confirmed_keys
 from dfs_core.client.folders.content_comparison import with_hashes
-from dfs_core.client.folders.state_db import GuardRecord, JournalOwner, SyncBaseCursor, SyncBaseEntry
+from dfs_core.client.folders.state_db import ExcludedPath, GuardRecord, JournalOwner, SyncBaseCursor, SyncBaseEntry
 from dfs_core.client.operations.restore import removed_below
+from dfs_core.client.paged_listing import pages
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import DfsError, KeyNotFound
 
@@ -54,6 +55,8 @@ class BaseReader(Protocol):
     def keys_with_hash(self, prefix: str, content: str) -> list[str]: ...
     def mounts(self) -> set[Path]: ...
     def file_count(self) -> int: ...
+    def with_sizes(self, smallest: int, largest: int) -> dict[str, SyncBaseEntry]: ...
+    def excluded_paths(self, key: str) -> dict[str, ExcludedPath]: ...
 
 
 class ClusterReader:
@@ -84,6 +87,22 @@ class ClusterReader:
     async def keys(self, prefix: str) -> list[KeyEntry]:
         """Return the first page of the files whose keys begin with `prefix`."""
         return (await with_reconnect(partial(self._client.page_keys, prefix))).entries
+
+    async def all_keys(self, prefix: str) -> list[KeyEntry]:
+        return [entry async for page in pages(self._client, prefix) for entry in page.entries]
+
+    async def had_prefix(self, prefix: str) -> bool:
+        """Return whether a key that begins with `prefix` was removed or renamed."""
+        page = await with_reconnect(partial(self._client.page_keys, prefix, limit=1, removed=True, folders=True))
+        return bool(page.entries)
+
+    async def uses_deltas(self) -> bool:
+        return await with_reconnect(self._client.uses_deltas)
+
+    async def part(self, key: str, version: int, start: int, length: int) -> bytes:
+        return await with_reconnect(
+            partial(self._client.retrieve, key, version=version, start=start, end=start + length)
+        )
 
     async def has_prefix(self, prefix: str) -> bool:
         """Return whether any key, including that of a folder entry, begins with `prefix`."""

@@ -5,7 +5,7 @@ An event only says where to look. The step for a key can also depend on other ke
 - the same name in another spelling, such as its substitute (`name_mapping`);
 - a parent that is no directory on one side, or was none at the last sync;
 - the ignore files above it, and everything below a changed ignore file;
-- the other files of its SQLite database (`database_units`);
+- the other files of its SQLite database (`database_units`) or git directory (`repository_units`);
 - its other names (`linked_files`), and the other end of a rename;
 - all other files, if so many are gone that the guard must count the remaining ones.
 

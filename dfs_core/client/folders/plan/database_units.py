@@ -1,8 +1,8 @@
 """Sync an SQLite database and its -wal, -journal and -shm files as one unit, so that no committed row is lost.
 
 The content of a unit is its snapshot (`sqlite_snapshot`), and only that is uploaded, under the key of the database. One
-version therefore has the whole database, and a sync never creates a journal. Journals that `store -r` or an older
-release has stored are applied during the download, and merged into the stored file before the next upload.
+version therefore has the whole database, and a sync never creates a journal. Journals that an older release has stored
+(`stored_database`) are applied during the download, and merged into the stored file before the next upload.
 
 A local database is replaced, deleted or set aside only while no program has it open. Its journals are first
 applied to it, so that the later stages of a sync handle one ordinary file. A journal that belongs to another
@@ -244,12 +244,18 @@ def _with_hash(entry: KeyEntry, content: str) -> KeyEntry:
     return msgspec.structs.replace(entry, hash=content)
 
 
+def _is_stored(unit: Database, suffix: str, version: int) -> bool:
+    return suffix in unit.stored and unit.stored[suffix].version == version
+
+
 def _is_changed_in_cluster(unit: Database) -> bool:
     """Return whether the stored database or its stored journals differ from those of the last sync."""
     base, entry, journals = unit.bases.get(""), unit.stored.get(""), unit.stored_journals
     if base is None or entry is None:
         return True
     before = {suffix: row.version for suffix, row in unit.bases.items() if suffix in sqlite.JOURNALS and row.size}
+    # A journal that was left over counts only for a machine that has applied it, whose version says so.
+    before = {one: version for one, version in before.items() if one in journals or not _is_stored(unit, one, version)}
     if before != {suffix: one.version for suffix, one in journals.items()}:
         return True
     return not base.has_content_of(entry) and not (journals and base.version == combined_version(entry))

@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
-from dfs_core.client.excludes import is_ignore_file, is_kept_copy
+from dfs_core.client.excludes import is_ignore_file
 from dfs_core.client.filename_key_mapping import folders_above
 from dfs_core.client.folders.observe.local_tree import file_stamp
 from dfs_core.client.folders.observe.observation import Observation
@@ -40,7 +40,7 @@ class IgnoreFileSaves:
     def __init__(self) -> None:
         self._began_s = 0.0
         self._states: dict[str, _State] = {}  # by key
-        # No step shows a change of an ignore file that is a symlink, or is excluded itself, as by the pattern `.*`.
+        # No step shows a change of an ignore file that is a symlink.
         self._stamps: dict[str, _Stamp] = {}
 
     def comparison_begins(self) -> None:
@@ -67,9 +67,8 @@ class IgnoreFileSaves:
         waits |= {key: REST_S for key in changed if key in open_keys}
         unsettled = {key: wait_s for key, wait_s in waits.items() if wait_s is not None}
         compared = set(seen.compared_keys)
-        now = {seen.disk_key(path): file_stamp(path) for path in seen.excluded_ignore_files if not is_kept_copy(path)}
         links = (key for key in seen.seen_links.symlinks if is_ignore_file(key))
-        now |= {key: file_stamp(seen.disk_path(key)) for key in links}
+        now = {key: file_stamp(seen.disk_path(key)) for key in links}
         self._stamps = now | {
             key: stamp for key, stamp in self._stamps.items() if key in unsettled or not is_at_or_below(key, compared)
         }

@@ -15,8 +15,11 @@ from dfs_core.client.folders.plan.ignore_file_changes import hold_exposed, prote
 from dfs_core.client.folders.plan.leftover_folders import hold_leftover_folders
 from dfs_core.client.folders.plan.losses import SpoiledFiles
 from dfs_core.client.folders.plan.missing_disks import MissingDisks
+from dfs_core.client.folders.plan.moved_exclusions import hold_moved_exclusions
 from dfs_core.client.folders.plan.renames import plan_renames
-from dfs_core.client.folders.plan.safe_replace import with_preconditions
+from dfs_core.client.folders.plan.repository_units import plan_repositories
+from dfs_core.client.folders.plan.safe_replace import hold_open_files, with_preconditions
+from dfs_core.client.folders.plan.similar_files import with_local_sources
 from dfs_core.client.folders.plan.steps import DOWNLOADS, HoldReason, Judgement, Plan, Step, SyncAction, holding
 from dfs_core.client.folders.plan.transfer_modes import with_upload_mode
 from dfs_core.client.folders.plan.withheld_links import withhold_links, without_replacements
@@ -37,6 +40,8 @@ class Planner:
         has no symlinks.
         """
         plan = Plan(draft)
+        await plan_repositories(seen, plan)
+        draft = plan.steps
         if seen.summary.stale:
             # The listing may lack keys or show replaced versions, so it must not change a file that exists.
             unsafe = {step.pair.key for step in draft if step.action is not SyncAction.RETRIEVE or step.pair.found}
@@ -60,6 +65,7 @@ async def _finish(
 ) -> Plan:
     """Return a copy of the plan `begun` in which `steps` have their final actions, for the guard to judge."""
     plan = replace(begun, steps=steps, problems=[*begun.problems], kept_copies=[], changing_rules=[])
+    await hold_moved_exclusions(seen, plan)
     await hold_exposed(seen, plan, restored)
     await protect_rules(seen, plan, restored, unsettled)
     plan.steps = await asyncio.to_thread(hold_leftover_folders, seen, plan.steps)
@@ -72,6 +78,7 @@ async def _finish(
 async def _add_preconditions(seen: Observation, plan: Plan) -> None:
     """Examine the local files that the steps change. This can only save files, so the guard need not see it."""
     steps = await with_preconditions(seen, plan.steps)
+    steps = await with_local_sources(seen, await hold_open_files(steps))
     steps = without_replacements(steps, plan.withheld_links) if plan.withheld_links else steps
     uploads = (SyncAction.STORE, SyncAction.RENAME_KEY)
     plan.steps = [with_upload_mode(seen, step) if step.action in uploads else step for step in steps]

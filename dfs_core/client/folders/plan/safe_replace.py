@@ -28,6 +28,8 @@ from dfs_core.client.folders.plan.steps import HoldReason, Step, SyncAction
 from dfs_core.client.folders.plan.transfer_modes import with_download_mode, with_upload_mode
 from dfs_core.client.folders.state_db import SyncBaseEntry
 from dfs_core.client.folders.sync_reports import per_file_errors
+from dfs_core.client.git_directories import Role, role_of
+from dfs_core.client.open_files import require_no_writer
 from dfs_core.client.symlink_following import stat_followed
 from dfs_core.client.tree import Problem
 from dfs_core.errors import FileUnusable
@@ -47,6 +49,22 @@ async def with_preconditions(seen: Observation, steps: list[Step]) -> list[Step]
     wanted = (one for one in steps if one.action in actions and one.pair.found and one.expects is None)
     await run_concurrently(as_async(one for one in wanted if one.database is None or one.database.is_plain), check)
     return [checked.get(step.pair.key, step) for step in steps] if checked else steps
+
+
+async def hold_open_files(steps: list[Step]) -> list[Step]:
+    """Hold the steps that would replace, delete or set aside a file to which a program is still writing."""
+
+    def is_endangered(step: Step) -> bool:
+        return step.expects is not None and step.action in (SyncAction.RETRIEVE, SyncAction.CONFLICT, SyncAction.DELETE)
+
+    def checked(step: Step) -> Step:
+        found, problems = step.pair.found, list[Problem]()
+        if found is not None and is_endangered(step):
+            with per_file_errors(found.path, problems.append):
+                require_no_writer(Path(found.path))
+        return step.held(HoldReason.IN_USE, problems[0]) if problems else step
+
+    return await asyncio.to_thread(list, map(checked, steps)) if any(map(is_endangered, steps)) else steps
 
 
 async def with_precondition(seen: Observation, step: Step) -> Step:
@@ -97,6 +115,8 @@ async def _deletion(seen: Observation, step: Step) -> Step:
         return step._replace(expects=file_stat)
     if seen.is_two_way and not unchanged:
         return with_upload_mode(seen, step._replace(pair=pair, action=SyncAction.STORE, expects=None))
+    if step.repository and role_of(pair.key[len(step.repository) + 1 :]) is Role.STATE:  # it must not stay
+        return step._replace(pair=pair, action=SyncAction.CONFLICT, expects=file_stat)
     assert pair.found is not None
     text = "was not deleted: its content is not in the cluster. Store it, or delete it yourself"
     raise FileUnusable(pair.found.path, text)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Container, Iterable, Iterator
 from dataclasses import dataclass, field
-from enum import Enum, StrEnum, auto
+from enum import Enum, IntEnum, StrEnum, auto
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -95,6 +95,14 @@ class Prerequisite(Enum):
     RECORD_RESTORE = auto()
 
 
+class Wave(IntEnum):
+    """The order of steps that depend on others. In a git directory, a wave waits until the earlier ones are done."""
+
+    FIRST = 0
+    STATE = 1
+    REMOVALS = 2
+
+
 class Step(NamedTuple):
     """The planned action for one file. `base` is the file's entry in the sync base (its state at the last sync).
 
@@ -111,6 +119,9 @@ class Step(NamedTuple):
     hold: Hold | None = None
     prerequisite: Prerequisite | None = None
     database: Database | None = None
+    repository: str = ""  # the key of the git directory in which the file lies
+    wave: Wave = Wave.FIRST
+    similar: str = ""  # the key of a synced file that has most of the content of this new one
 
     @property
     def is_folder(self) -> bool:
@@ -176,6 +187,15 @@ def basic_steps(steps: Iterable[Step]) -> Iterator[Step]:
             yield step.source.step
 
 
+class SavedRef(NamedTuple):
+    """A ref to write before the steps of its repository: under its `name`, or as a conflict copy."""
+
+    repository: str
+    name: str
+    content: bytes
+    is_conflict: bool
+
+
 class KeptCopy(NamedTuple):
     """Rules that must apply beside the ignore file `key`, at `path`, before its step. `notice` explains that."""
 
@@ -206,6 +226,7 @@ class Plan:
     problems: list[Problem] = field(default_factory=list)  # for the parts of the folder that are not synced
     notices: list[tuple[str, str]] = field(default_factory=list)  # paths and texts
     kept_copies: list[KeptCopy] = field(default_factory=list)
+    saved_refs: list[SavedRef] = field(default_factory=list)
     changing_rules: list[str] = field(default_factory=list)  # paths of ignore files whose change needs another pass
     withheld_links: Container[str] = ()  # keys of the stored symlinks that are not created here
     directory_entries: dict[str, SyncBaseEntry] = field(default_factory=dict)  # for the sync base

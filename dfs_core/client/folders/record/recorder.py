@@ -12,6 +12,7 @@ from dfs_core.client.folders.observe.directory_modes import created_directories
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.plan.steps import Plan, Step
 from dfs_core.client.folders.record.base_entries import downloaded_entry, read_entry
+from dfs_core.client.folders.record.excluded_records import record_excluded
 from dfs_core.client.folders.state_db import SyncBase, SyncBaseEntry
 from dfs_core.client.folders.tree_diff import is_at_or_below
 from dfs_core.client.tree import Found
@@ -45,6 +46,7 @@ class Recorder:
             sync_base.write_journal_owner(key, owner)
         if plan.judgement.records is not None:
             sync_base.write_guard_records(plan.judgement.records)
+        record_excluded(sync_base, seen.root, seen.compared_keys, seen.excluded_paths)
         self.directories = seen.directory_modes.adopted | plan.directory_entries
 
     def write_now(self, entries: Mapping[str, SyncBaseEntry]) -> None:
@@ -90,6 +92,10 @@ class Recorder:
     def downloads_ended(self, keys: Iterable[str]) -> None:
         """Record that the downloads of these new files have ended. The absence of those that failed is no deletion."""
         self._tried_downloads += keys
+
+    def transferred(self) -> set[str]:
+        """Return the keys whose transfer has succeeded so far."""
+        return {*self._synced, *(entry.key for entry, _, _ in self._downloaded)}
 
     def forget(self, *keys: str) -> None:
         self.forgotten += keys

@@ -1,0 +1,138 @@
+"""Recognise an excluded file or directory at a new path, where no pattern excludes it any more.
+
+A pattern such as `work/private` stops matching when `work` is renamed or copied. So the sync base remembers what was
+excluded. A file that gets a name of its own is a different matter: `film.part` becomes `film` in order to be synced.
+All functions do blocking I/O, and change nothing.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import stat
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Mapping
+from functools import lru_cache
+from itertools import islice
+
+from dfs_core.client import confined_disk as disk
+from dfs_core.client.excludes import is_kept_copy
+from dfs_core.client.filename_key_mapping import file_name, folders_above, is_folder_key, key_part, to_nfc
+from dfs_core.client.folders.state_db import ExcludedPath
+from dfs_core.client.tree import Found, Root, mtime_of
+
+MOVED_MARK = "# This was excluded before its path or the rules changed."
+_SEARCHED_ENTRIES = 8  # of each directory, for a file by which to recognise it
+_SEARCHED_DEPTH = 4
+_COMPARED_BYTES = 64 * 1024
+
+
+def describe(root: Root, paths: Iterable[str]) -> dict[str, ExcludedPath]:
+    """Return by key the records for these excluded paths below `root`."""
+    records, inode_of = {}, lru_cache(maxsize=1)(_inode_of)
+    start = len(root.path.rstrip("/")) + 1
+    with disk.batch():
+        for path in (path for path in paths if not is_kept_copy(path)):
+            with contextlib.suppress(OSError):
+                facts = disk.lstat(path)
+                sample = _sample_in(path, _SEARCHED_DEPTH) if stat.S_ISDIR(facts.st_mode) else ""
+                sampled = disk.lstat(path + sample) if sample else facts
+                key = "/".join((root.key, *map(key_part, path[start:].split("/"))))
+                parent = inode_of(path.rpartition("/")[0] + "/")
+                records[key] = ExcludedPath(
+                    _number(facts), parent, os.fsencode(sample), sampled.st_size, mtime_of(sampled)
+                )
+    return records
+
+
+def _number(facts: os.stat_result) -> int:
+    return facts.st_ino % 2**63  # SQLite's integers are signed
+
+
+def _inode_of(path: str) -> int:
+    return _number(disk.lstat(path))
+
+
+def _sample_in(folder: str, depth: int) -> str:
+    """Return the path of some file below `folder`, relative to it and with a leading slash, or "/" if there is none."""
+    with contextlib.suppress(OSError):
+        for name, is_folder in sorted(islice(disk.entries(folder), _SEARCHED_ENTRIES), key=lambda one: one[1]):
+            below = _sample_in(f"{folder}/{name}", depth - 1) if is_folder and depth else "/" * is_folder
+            if below != "/":
+                return f"/{name}{below}"
+    return "/"
+
+
+class MovedExclusions:
+    """Finds the new files below `root` that were excluded under another path."""
+
+    def __init__(self, root: Root, records: Mapping[str, ExcludedPath], was_synced: Callable[[str], bool]) -> None:
+        """`was_synced` returns whether a key, or any key below it, has been transferred."""
+        self._root, self._records, self._was_synced = root, records, was_synced
+        self._similar: defaultdict[str | int, list[str]] = defaultdict(list)  # keys by name and by inode
+        for key, record in records.items():
+            self._similar[key.rpartition("/")[2]].append(key)
+            self._similar[record.inode].append(key)
+        self._moved_folder = lru_cache(maxsize=256)(self._find_folder)
+        self.found: dict[str, str] = {}  # the old path by the new one
+
+    def covers(self, found: Found) -> bool:
+        """Return whether a file or folder entry is, or lies in, something that was excluded. That goes to `found`."""
+        folder = found.path if is_folder_key(found.key) else found.path.rpartition("/")[0]
+        if self._moved_folder(found.key.rpartition("/")[0], folder):
+            return True
+        return not is_folder_key(found.key) and self._matches(found.key, found.path, found.facts)
+
+    def _find_folder(self, key: str, path: str) -> bool:
+        if len(key) <= len(self._root.key):
+            return False
+        with contextlib.suppress(OSError):
+            above = self._moved_folder(next(folders_above(key)), path.rpartition("/")[0])
+            return above or self._matches(key, path, disk.lstat(path))
+        return False
+
+    def _matches(self, key: str, path: str, facts: os.stat_result) -> bool:
+        others = [*self._similar.get(_number(facts), ()), *self._similar.get(key.rpartition("/")[2], ())]
+        if not others or key in others or self._was_synced(key):  # at its own path, the user has lifted the exclusion
+            return False
+        for other in others:
+            with contextlib.suppress(OSError):
+                if self._is_same(other, key, path, facts):
+                    self.found[path] = self._path(other)
+                    return True
+        return False
+
+    def _path(self, key: str) -> str:
+        return "/".join((self._root.path.rstrip("/"), *map(file_name, key[len(self._root.key) + 1 :].split("/"))))
+
+    def _is_same(self, old_key: str, key: str, path: str, facts: os.stat_result) -> bool:
+        record, old_name, name = self._records[old_key], old_key.rpartition("/")[2], key.rpartition("/")[2]
+        is_folder, sample = stat.S_ISDIR(facts.st_mode), os.fsdecode(record.sample)
+        # A directory keeps its meaning under any name, unless it only loses an ending such as ".tmp".
+        if is_folder != bool(sample) or not (old_name in name or (is_folder and name not in old_name)):
+            return False
+        if old_name == name and record.parent == _inode_of(path.rpartition("/")[0] + "/"):
+            return True
+        if sample == "/":
+            return record.inode == _number(facts) and old_name in name
+        sampled = disk.lstat(path + sample)
+        is_untouched = (sampled.st_size, mtime_of(sampled)) == (record.size, record.mtime_ns)
+        if is_untouched or (record.inode == _number(facts) and (is_folder or old_name == name)):
+            return True
+        return old_name == name and _beginning(path + sample) == _beginning(self._path(old_key) + sample) != b""
+
+
+def _beginning(path: str) -> bytes:
+    with disk.reader(path) as file:
+        return file.read(_COMPARED_BYTES)
+
+
+def rules_for(path: str) -> bytes:
+    """Return the content of an ignore file beside `path` that excludes it. "?" stands for unusual characters."""
+    name = re.sub(r"[^\w.-]", "?", to_nfc(path.rpartition("/")[2]))
+    return f"{MOVED_MARK}\n/{name}\n".encode()
+
+
+def moved_text(path: str, old_path: str) -> str:
+    return f"{path} was excluded as {old_path}, so new rules exclude it here too"

@@ -1,0 +1,23 @@
+"""Write the local copies of exclude rules that keep files excluded although their ignore file no longer does."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+
+from blake3 import blake3
+
+from dfs_core.client import confined_disk as disk
+from dfs_core.client.excludes import KEPT_PREFIX
+
+
+def write_kept_copy(path: str, content: bytes) -> str:
+    """Write `content` as a kept copy of the ignore file at `path`, and return the copy's path. Does blocking I/O."""
+    copy = path.removesuffix(path.rpartition("/")[2]) + KEPT_PREFIX + blake3(content).hexdigest()[:8]
+    with contextlib.suppress(FileNotFoundError):
+        disk.unlink(copy)  # it may be incomplete after a crash
+    with os.fdopen(disk.open(copy, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o666), "wb") as file:
+        file.write(content)
+        file.flush()
+        os.fsync(file.fileno())
+    return copy
