@@ -6,15 +6,17 @@ import asyncio
 import sys
 import time
 import weakref
-from collections.abc import Coroutine
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
+from contextlib import asynccontextmanager, suppress
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 from dfs_core.cli.terminal import ProgressBarState, say
 from dfs_core.client.client import Client
+from dfs_core.client.jobs import JobProgress, RunningJob, amount_text, has_many_files
 from dfs_core.errors import DfsError
 from dfs_core.util.format import counted, format_duration, format_size, short_id
-from dfs_core.util.rate_estimator import Rate, format_file_rate, work, work_rate
+from dfs_core.util.rate_estimator import format_file_rate
 
 if TYPE_CHECKING:
     from rich.progress import Progress
@@ -30,16 +32,17 @@ _FRAMES_PER_S = 8
 _PRINT_EVERY_S = 10.0
 
 
-def format_progress(byte_rate: Rate, file_rate: Rate, total_work: int | None, now: float) -> str:
-    """Format a transfer's rates and remaining time. Unknown values are omitted or shown as a dash."""
-    done = work_rate(byte_rate, file_rate)
-    if total_work is not None and done.total >= total_work > 0:
+def format_progress(progress: JobProgress, now: float) -> str:
+    """Format a job's rates and remaining time. Unknown values are omitted or shown as a dash."""
+    if progress.is_confirming:
         return "confirming"
-    if (still_s := done.stalled_s(now)) is not None:
+    if (still_s := progress.done.stalled_s(now)) is not None:
         return f"stalled {format_duration(still_s)}"
-    parts = [f"{format_size(round(byte_rate.per_s))}/s" if byte_rate.per_s else "", format_file_rate(file_rate.per_s)]
-    if done.settled(now):
-        left_s = done.remaining_s(-1 if total_work is None else total_work, now)
+    parts = [f"{format_size(round(progress.byte_rate.per_s))}/s" if progress.byte_rate.per_s else ""]
+    if has_many_files(progress.job):
+        parts.append(format_file_rate(progress.file_rate.per_s))
+    if progress.done.settled(now):
+        left_s = progress.remaining_s(now)
         parts.append("—" if left_s is None else f"{format_duration(left_s)} left")
     return "  ".join(filter(None, parts))
 
@@ -59,29 +62,28 @@ class PeriodicProgress:
 
 
 class ProgressBar:
-    """A progress bar with rate and remaining time, shown only on a terminal.
+    """Displays a job as a progress bar with rate and remaining time, but only on a terminal.
 
-    It shows the same values as the dashboard. It appears after a short delay, so that quick transfers do not import
-    `rich`. Use it as a context manager inside a running event loop.
+    It appears after a short delay, so that quick transfers do not import `rich`. Use it as a context manager inside a
+    running event loop.
     """
 
-    def __init__(self, what: str, total: int | None = None, *, data_on_stdout: bool = False) -> None:
+    def __init__(self, what: str, job: RunningJob, *, data_on_stdout: bool = False) -> None:
         """Create a bar with the label `what`, which must already be escaped for the terminal.
 
         Set `data_on_stdout` if the file's content goes to standard output. The bar is then hidden if that is a
         terminal.
         """
         self._hidden = data_on_stdout and sys.stdout.isatty()
-        self._what, self._total = what, total
-        self._moved = self._files_done = 0
-        self._files = 0  # the total number of files, or 0 if only bytes are counted
+        self._what, self._job = what, job
         self._bar: Progress | None = None
         self._timer: asyncio.TimerHandle | None = None
-        self._byte_rate = self._file_rate = Rate.begin(time.monotonic())
+        self._progress = JobProgress.begin(job.snapshot(0), time.monotonic())
 
     def __enter__(self) -> Self:
         if sys.stderr.isatty() and not self._hidden:
             self._timer = asyncio.get_running_loop().call_later(APPEARS_AFTER_S, self._appear)
+            self._job.is_shown.set()
         return self
 
     def __exit__(
@@ -93,102 +95,91 @@ class ProgressBar:
             ProgressBarState.shown = False
             self._bar.stop()
 
-    @property
-    def visible(self) -> bool:
-        """Whether the bar will be displayed. If not, callers can skip computing the total."""
-        return self._timer is not None
-
-    def set_total(self, total: int, files: int = 0) -> None:
-        """Set the size of the transfer. If it has several `files`, the caller reports each one with `file_done`."""
-        self._total, self._files = total, files if files > 1 else 0
-        self._update()
-
-    def moved(self, count: int) -> None:
-        """Advance the bar by `count` bytes."""
-        self.set_position(self._moved + count)
-
-    def file_done(self) -> None:
-        """Advance the bar by one file, which was transferred, was skipped or has failed."""
-        self._files_done += 1
-        self._update()
-
-    def set_position(self, so_far: int) -> None:
-        """Set the bar's position to `so_far` bytes."""
-        self._moved = so_far
-        self._update()
-
-    def _total_work(self) -> int | None:
-        return None if self._total is None else work(self._total, self._files)
-
-    def _counted_files(self) -> int:
-        return self._files_done if self._total is None else min(self._files_done, self._files)
-
-    def _update(self) -> None:
-        if self._bar is not None:
-            done = work(self._moved, self._counted_files())
-            self._bar.update(self._bar.task_ids[0], completed=done, total=self._total_work())
-
-    def _status_text(self) -> str:
-        """Measure the rates, and return the text after the bar."""
-        now = time.monotonic()
-        self._byte_rate = self._byte_rate.observe(now, self._moved)
-        self._file_rate = self._file_rate.observe(now, self._counted_files())
-        amount = f"{format_size(self._moved)} / {'?' if self._total is None else format_size(self._total)}"
-        if self._files:
-            amount = f"{self._counted_files():,} of {self._files:,} files"
-        return f"{amount}  {format_progress(self._byte_rate, self._file_rate, self._total_work(), now)}"
-
     def _appear(self) -> None:
         from rich.console import Console
-        from rich.progress import BarColumn, Progress, ProgressColumn, Task, TextColumn
+        from rich.progress import BarColumn, Progress, TextColumn
         from rich.table import Column
-        from rich.text import Text
 
-        class RateColumn(ProgressColumn):
-            """The column of the progress bar that shows the amount done, the rates and the remaining time."""
-
-            def render(_, task: Task) -> Text:  # noqa: N805 - `self` is the enclosing ProgressBar
-                return Text(self._status_text())
-
-            def get_table_column(self) -> Column:
-                return Column(no_wrap=True)  # the bar must fit one line, so that printed text can replace it
-
+        # The bar must fit one line, so that printed text can replace it.
+        status = TextColumn("{task.fields[status]}", markup=False, table_column=Column(no_wrap=True))
         self._bar = Progress(
             TextColumn("{task.description}", markup=False),
             BarColumn(),
-            RateColumn(),
+            status,
             console=Console(stderr=True),
             transient=True,
             redirect_stdout=False,  # `terminal.out` handles lines that are printed while the bar is shown
             redirect_stderr=False,
             refresh_per_second=_FRAMES_PER_S,
         )
-        self._bar.add_task(self._what, total=None)
-        self._update()
+        self._bar.add_task(self._what, total=None, status="")
+        self._measure()
         self._bar.start()
         ProgressBarState.shown = self._bar.console.is_terminal and not self._bar.console.is_dumb_terminal
+
+    def _measure(self) -> None:
+        """Give the bar the job's current state, and repeat that for every frame."""
+        assert self._bar is not None
+        now = time.monotonic()
+        progress = self._progress = self._progress.observe(self._job.snapshot(0), now)
+        status = f"{amount_text(progress.job)}  {format_progress(progress, now)}"
+        total = progress.work if progress.work >= 0 else None
+        self._bar.update(self._bar.task_ids[0], completed=progress.done.total, total=total, status=status)
+        self._timer = asyncio.get_running_loop().call_later(1 / _FRAMES_PER_S, self._measure)
+
+
+@asynccontextmanager
+async def shown_job(
+    client: Client,
+    job: RunningJob,
+    what: str,
+    count: Callable[[], Awaitable[tuple[int, int]]] | None = None,
+    *,
+    data_on_stdout: bool = False,
+) -> AsyncIterator[None]:
+    """Run the block as `job`, which a `ProgressBar` and the dashboards show.
+
+    `count` returns the job's size and its number of files. It runs beside the block, and only if somebody sees the job.
+    """
+
+    async def set_total() -> None:
+        if count is not None:
+            await job.is_shown.wait()
+            with suppress(DfsError):  # the job itself reports any real problem
+                job.set_total(*await count())
+
+    async with client.jobs.running(job, "command line"):
+        counting = asyncio.create_task(set_total())
+        try:
+            with ProgressBar(what, job, data_on_stdout=data_on_stdout):
+                yield
+        finally:
+            counting.cancel()
 
 
 class Report:
     """Base class of the progress reporters of transfers.
 
-    It advances the progress bar, prints failures, and collects the errors that determine the exit code.
+    It counts in `job`, prints failures, and collects the errors that determine the exit code.
     """
 
-    def __init__(self, what: str) -> None:
-        self.bar = ProgressBar(what)
+    def __init__(self, job: RunningJob | None = None) -> None:
+        self.job = job or RunningJob()
         self.errors: list[DfsError] = []
 
     def failed(self, problem: Problem) -> None:
         self.errors.append(problem.error)
-        self.bar.file_done()
+        self.job.file_failed(problem.name, str(problem.error), problem.key)
         say(problem.text)
 
     def noted(self, _path: str, text: str) -> None:
         say(text)
 
     def moved(self, count: int) -> None:
-        self.bar.moved(count)
+        self.job.moved(count)
+
+    def started(self, key: str) -> None:
+        self.job.started(key)
 
 
 Result = TypeVar("Result")

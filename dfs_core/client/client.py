@@ -51,6 +51,7 @@ from dfs_core.client.connection import (
 from dfs_core.client.database_sources import open_whole
 from dfs_core.client.download_destination import IfExists, Place
 from dfs_core.client.filename_key_mapping import FOLDER_PART, is_folder_key
+from dfs_core.client.job_reporter import JobReporter
 from dfs_core.client.read_confirmation import Dials, OtherNodes, is_confirmed, unconfirmed_error
 from dfs_core.client.read_scope import Demand, confirmed_if, current_demand, is_tracked, record_stale_read
 from dfs_core.client.version_history import HistoryCalls, wall_ms
@@ -157,6 +158,7 @@ class Client(HistoryCalls, AdministrationCalls):
         self._others = OtherNodes()
         self._following: asyncio.Task[None] | None = None  # updates an operator's member list
         self._closed = False
+        self.jobs = JobReporter(lambda: self._link)  # for the programs of dfs, which show their transfers as jobs
 
     @classmethod
     def connect(
@@ -265,6 +267,8 @@ class Client(HistoryCalls, AdministrationCalls):
             if self._link.ended:
                 with label_dial_errors():
                     self._link = await self._dial()
+                self.jobs.report()
+                await asyncio.sleep(0)  # the report goes first
             return self._link
 
     async def node_version(self) -> str:
@@ -351,6 +355,7 @@ class Client(HistoryCalls, AdministrationCalls):
         if link is not self._link:
             self._others.retire(self._link)
             self._link = link
+            self.jobs.report()
         demand.link = link
         return link
 
@@ -425,7 +430,13 @@ class Client(HistoryCalls, AdministrationCalls):
         await self._call(CancelTransfer(transfer), Done, timeout_s=REQUEST_TIMEOUT_S)
 
     async def watch(
-        self, interval_s: float = 1.0, quiet_s: float = 0.0, since: int = 0, *, recorded: bool = False
+        self,
+        interval_s: float = 1.0,
+        quiet_s: float = 0.0,
+        since: int = 0,
+        *,
+        recorded: bool = False,
+        jobs: bool = False,
     ) -> AsyncGenerator[Message, None]:
         """Yield events as they happen, and a StatusReported at least every `interval_s` seconds.
 
@@ -435,12 +446,13 @@ class Client(HistoryCalls, AdministrationCalls):
 
         If `since` is a version number, the stream begins with the changes to keys that came after that version and that
         the cluster still stores. Raises Refused if the node's release does not support `since`. With `recorded`, the
-        stream begins with the recent events that the node has kept; older nodes send none.
+        stream begins with the recent events that the node has kept; older nodes send none. With `jobs`, it also
+        has the progress of commands, dashboards and synced folders (JobReported).
         """
         link = await self._open_link()
         with label_link_errors(link):
             exchange = await link.open(
-                Watch(interval_s, quiet_s, since=since, recorded=recorded), timeout_s=REQUEST_TIMEOUT_S
+                Watch(interval_s, quiet_s, since=since, recorded=recorded, jobs=jobs), timeout_s=REQUEST_TIMEOUT_S
             )
             try:
                 while (event := await exchange.interim()) is not None:
@@ -1093,6 +1105,7 @@ async def connect_again(client: Client) -> Client:
     with label_dial_errors():
         second = Client(await client._dial(), client._dial)
     second._others = OtherNodes(client._others.candidates)
+    second.jobs.introduce(client.jobs.source, has_jobs=client.jobs.has_jobs)
     try:
         await second._confirm_unmarked_read()
     except BaseException:

@@ -667,6 +667,9 @@ class Transfer(msgspec.Struct, frozen=True):
     copies: dict[str, int] = {}  # node id → confirmed chunks
     error: str = ""
     bytes_copied: int = 0  # for an upload: bytes that have the target number of copies
+    source: str = ""  # the program or machine that has requested it; empty from a node older than 0.11.0
+    job: str = ""  # the id of the job that it is part of, "-" for an unknown one, or empty
+    files: int = 1
 
 
 class WatchedFolder(msgspec.Struct, frozen=True):
@@ -913,6 +916,7 @@ class Watch(ClientRequest, frozen=True, tag="watch"):
     - `folder` registers a folder that the client syncs. NodeStatus lists it while the client watches.
     - `since` first replays a KeyChanged for each stored version with a higher number; 0 sends only new changes.
     - `recorded` first replays the EventRecorded messages that the node has kept since it started.
+    - `jobs` adds JobReported events, beginning with the jobs that are not done. Older nodes send none.
     """
 
     interval_s: float = 1.0
@@ -921,6 +925,7 @@ class Watch(ClientRequest, frozen=True, tag="watch"):
     folder: WatchedFolder = WatchedFolder()
     since: int = 0
     recorded: bool = False
+    jobs: bool = False
     reply = WatchStarted
     right = "read"
     field_protocols = {"since": 6}

@@ -18,6 +18,7 @@ from dfs_core.encoding import (
     control_messages,
     delta_messages,
     folder_move_messages,
+    job_messages,
     peer_messages,
     space_messages,
     sync_checkpoint_messages,
@@ -52,6 +53,7 @@ ALL_MESSAGES: tuple[type[msgspec.Struct], ...] = (
     *declared_in(trash_messages),
     *declared_in(sync_checkpoint_messages),
     *declared_in(delta_messages),
+    *declared_in(job_messages),
 )
 
 

@@ -126,6 +126,7 @@ async def serve(
     at = listening.sockets[0].getsockname()
     url = f"{'https' if tls else 'http'}://{f'[{at[0]}]' if ':' in at[0] else at[0]}:{at[1]}"
     announced = await asyncio.to_thread(url_for_clients, url, certificate)
+    client.jobs.introduce(f"S3 at {announced.partition('//')[2]}")
     announcing = asyncio.create_task(keep_announced(lambda: client.announce_gateway(announced)), name="announce")
     tasks = [announcing, asyncio.create_task(gateway.lifecycle.run(), name="lifecycle")]
     if tls is not None and certificate is not None:

@@ -75,6 +75,7 @@ class Connection:
     async def open(self) -> Client:
         """Connect for the first time. Raises DfsError if no node responds."""
         client = self._client = await self._connect()
+        client.jobs.introduce("mount")
         self._record(await client.status())
         return client
 

@@ -62,6 +62,7 @@ async def build_dispatcher(parts: NodeParts, forwarded: Callable[[], tuple[str, 
     for handler in (
         meter,
         parts.links,
+        parts.transfers.jobs,
         parts.peer_api,
         PointersApi(context, parts.pointers, arrivals=parts.hold is not None),
         StatusApi(

@@ -18,6 +18,7 @@ from dfs_core.encoding import (
     control_messages,
     delta_messages,
     folder_move_messages,
+    job_messages,
     peer_messages,
     space_messages,
     sync_checkpoint_messages,
@@ -43,6 +44,7 @@ SECTIONS: dict[str, tuple[type[msgspec.Struct], ...]] = {
     "Deleted files": declared_in(trash_messages),
     "Sync checkpoints": declared_in(sync_checkpoint_messages),
     "Delta uploads": declared_in(delta_messages),
+    "Jobs": declared_in(job_messages),
 }
 ROLES = ("full", "vault", "operator", "local", "joiner", "recovery")
 

@@ -46,7 +46,7 @@ def check(
         root = root_of(folder, key=key, recursive=True)
         if not root.folder:
             raise FileUnusable(root.path, "is not a directory")
-        with ProgressBar(f"comparing {escaped(root.path)}") as report.bar:
+        with ProgressBar(f"comparing {escaped(root.path)}", report.job):
             await check_folder(client, root, report, walk_options)
         different = counted(report.mismatch_count, "difference")
         say(f"{different}; {counted(report.same_count, 'file')} with the same content ({format_size(report.bytes)})")
@@ -59,14 +59,14 @@ class CheckReport(Report):
     """Progress reporter of `check`: prints each difference as it is found, and counts the matching files."""
 
     def __init__(self, *, as_json: bool) -> None:
-        super().__init__("comparing")
+        super().__init__()
         self.same_count = self.mismatch_count = self.bytes = 0
         self._as_json = as_json
 
     def same(self, found: Found) -> None:
         self.same_count += 1
         self.bytes += found.facts.st_size
-        self.bar.moved(found.facts.st_size)
+        self.job.moved(found.facts.st_size)
 
     def differs(self, difference: Mismatch) -> None:
         self.mismatch_count += 1

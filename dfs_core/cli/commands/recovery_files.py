@@ -384,8 +384,8 @@ async def _download_missing(client: Client, comparison: Comparison, target: Path
     """Download the files that the running cluster lacks to `target`, and report which files were skipped."""
     from dfs_core.client.folders.retrieve import LocalFiles, retrieve_entries
 
-    with ProgressBar("reading") as report.bar:
-        report.bar.set_total(sum(entry.size for entry in comparison.missing), len(comparison.missing))
+    with ProgressBar("reading", report.job):
+        report.job.set_total(sum(entry.size for entry in comparison.missing), len(comparison.missing))
         if comparison.missing:
             await retrieve_entries(client, "", target, comparison.missing, report, LocalFiles({}, {}))
     if comparison.same:
@@ -405,10 +405,10 @@ async def _download(client: Client, key: str, target: Path, report: RetrieveRepo
 
     key = key.strip("/")
     path = path_below(target, "", key) if key else target
-    with ProgressBar("reading") as report.bar:
-        if report.bar.visible:
+    with ProgressBar("reading", report.job):
+        if report.job.is_shown.is_set():
             totals = (await client.folder_totals(key)).totals
-            report.bar.set_total(sum(one.bytes for one in totals), sum(one.files for one in totals))
+            report.job.set_total(sum(one.bytes for one in totals), sum(one.files for one in totals))
         try:
             await retrieve_folder(client, key, path, report, if_exists=IfExists.FAIL, keep_same=True)
         except KeyNotFound:

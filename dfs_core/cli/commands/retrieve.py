@@ -7,6 +7,7 @@ import contextlib
 import functools
 import os
 import sys
+from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -27,15 +28,16 @@ from dfs_core.cli.options import (
     recursive_option,
     verbose_option,
 )
-from dfs_core.cli.progress import ProgressBar, Report
+from dfs_core.cli.progress import Report, shown_job
 from dfs_core.cli.run import OK, PARTIAL, NodeSelector, exit_code_of, exit_code_of_all, with_client
 from dfs_core.cli.terminal import out, printable, say
 from dfs_core.cli.transfer_arguments import Download, KeyOptions, plan_download
 from dfs_core.client import Client, IfExists, Place
 from dfs_core.client.connection import with_reconnect
 from dfs_core.client.filename_key_mapping import file_name
+from dfs_core.client.jobs import RunningJob, job_name
 from dfs_core.client.timespec import empty_at_time_error
-from dfs_core.errors import FileThere, InvalidInput, KeyNotFound, Refused
+from dfs_core.errors import FileThere, InvalidInput, KeyNotFound
 from dfs_core.util.format import counted, escaped, format_size
 
 if TYPE_CHECKING:
@@ -120,19 +122,21 @@ def retrieve(
     # Only -o names a file that may be replaced: a last argument may have been meant as a key.
     policy = if_exists or (IfExists.FAIL.value if output is None else None)
 
-    async def one(client: Client, download: Download) -> int:
+    async def one(client: Client, job: RunningJob, download: Download) -> int:
         key, path = download.key, download.output
         if download.is_folder:
-            return await _retrieve_folder(client, key, path, policy, at, outside_links, verbose=verbose)
+            return await _retrieve_folder(client, job, key, path, policy, at, outside_links, verbose=verbose)
         if path == STDOUT:
-            return await _to_stdout(client, key, version or 0, at, part)
+            return await _to_stdout(client, job, key, version or 0, at, part)
         if path and path.endswith("/") and path != output:  # a DEST directory is created, as in rclone
             await asyncio.to_thread(Path(path).mkdir, parents=True, exist_ok=True)
-        return await _retrieve_file(client, key, _destination(key, path, policy), version or 0, at, part)
+        return await _retrieve_file(client, job, key, _destination(key, path, policy), version or 0, at, part)
 
     async def run(client: Client) -> int:
         downloads = await plan_download(client, names, output, KeyOptions(recursive, version or 0, at))
-        codes = {await one(client, download) for download in downloads} - {OK}
+        job = _job_of(downloads)
+        async with _shown(client, job, downloads, version or 0, at, part):
+            codes = {await one(client, job, download) for download in downloads} - {OK}
         return codes.pop() if len(codes) == 1 else PARTIAL if codes else OK
 
     return with_client(where, run)
@@ -155,11 +159,47 @@ def cat(
     refuse_folders(*names)
 
     async def run(client: Client) -> int:
-        for download in await plan_download(client, names, STDOUT, KeyOptions(version=version or 0, at=at)):
-            await _to_stdout(client, download.key, version or 0, at, part)
+        downloads = await plan_download(client, names, STDOUT, KeyOptions(version=version or 0, at=at))
+        job = _job_of(downloads)
+        async with _shown(client, job, downloads, version or 0, at, part):
+            for download in downloads:
+                await _to_stdout(client, job, download.key, version or 0, at, part)
         return 0
 
     return with_client(where, run)
+
+
+def _job_of(downloads: Sequence[Download]) -> RunningJob:
+    names = [f"{one.key.rstrip('/')}/" if one.is_folder else one.key for one in downloads]
+    places = dict.fromkeys("standard output" if one.output == STDOUT else one.output or "." for one in downloads)
+    return RunningJob("retrieve", job_name(names), job_name([*places]))
+
+
+def _shown(
+    client: Client,
+    job: RunningJob,
+    downloads: Sequence[Download],
+    version: int,
+    at: datetime | None,
+    part: ByteRange | None,
+) -> contextlib.AbstractAsyncContextManager[None]:
+    async def count() -> tuple[int, int]:
+        size = files = 0
+        for download in downloads:
+            key = download.key
+            totals = (await client.folder_totals(key, at=at)).totals if download.is_folder else []
+            if any(one.files for one in totals):
+                size, files = size + sum(one.bytes for one in totals), files + sum(one.files for one in totals)
+                continue
+            async with client.retrieve_stream(key, version=version, at=at, start=0, end=0) as file:
+                whole = file.entry.size
+            start, end = await _bounds(client, key, file.entry.version, part)
+            size, files = size + max((whole if end < 0 else min(end, whole)) - start, 0), files + 1
+        return size, files
+
+    to_stdout = any(one.output == STDOUT for one in downloads)
+    what = f"retrieving {'everything' if job.name == '/' else escaped(job.name)}"
+    return shown_job(client, job, what, count, data_on_stdout=to_stdout)
 
 
 def _check_version_or_time(version: int | None, at: datetime | None) -> None:
@@ -198,36 +238,31 @@ async def _bounds(client: Client, name: str, version: int, part: ByteRange | Non
 
 
 async def _retrieve_file(
-    client: Client, name: str, target: Place, version: int, at: datetime | None, part: ByteRange | None
+    client: Client, job: RunningJob, name: str, target: Place, version: int, at: datetime | None, part: ByteRange | None
 ) -> int:
     exact = version  # `retrieve_path` looks up `at` itself, so that it replaces no file with a stale result
     if at:
         version = (await client.version_at(name, at)).version
-    with ProgressBar(f"retrieving {escaped(name)}") as bar:
+    progress = job.file_progress()
+    job.started(name)
 
-        async def retrieve() -> Retrieved:
-            start, end = await _bounds(client, name, version, part)
-            if bar.visible:
-                async with client.retrieve_stream(name, version=version, start=start, end=start) as file:
-                    bar.set_total((file.entry.size if end < 0 else min(end, file.entry.size)) - start)
-            return await client.retrieve_path(
-                name,
-                target.path,
-                version=exact,
-                at=at,
-                start=start,
-                end=end,
-                progress=bar.set_position,
-                if_exists=target.if_exists,
-            )
+    async def retrieve() -> Retrieved:
+        start, end = await _bounds(client, name, version, part)
+        return await client.retrieve_path(
+            name, target.path, version=exact, at=at, start=start, end=end, progress=progress, if_exists=target.if_exists
+        )
 
-        try:
-            done = await with_reconnect(retrieve)
-        except FileThere as error:
-            say(f"{error}; {IF_EXISTS_HINT}")
-            replacing = retyped(name, add=("-o", str(target.path)), drop=("--if-exists", "-r"))
-            say(f"to replace it: {replacing}")
-            return exit_code_of(error)
+    try:
+        done = await with_reconnect(retrieve)
+    except FileThere as error:
+        job.file_failed(name, str(error))
+        say(f"{error}; {IF_EXISTS_HINT}")
+        replacing = retyped(name, add=("-o", str(target.path)), drop=("--if-exists", "-r"))
+        say(f"to replace it: {replacing}")
+        return exit_code_of(error)
+    size = done.entry.size if done.skipped else done.length
+    progress(size)
+    job.file_done(name, size, unchanged=done.skipped)
     numbered = target.if_exists is IfExists.NUMBER  # otherwise print the given path, not a symlink's target
     path = printable(str(target.path.with_name(done.path.name) if numbered else target.path))
     key = printable(done.entry.key)
@@ -246,19 +281,23 @@ async def _retrieve_file(
     return 0
 
 
-async def _to_stdout(client: Client, name: str, version: int, at: datetime | None, part: ByteRange | None) -> int:
+async def _to_stdout(
+    client: Client, job: RunningJob, name: str, version: int, at: datetime | None, part: ByteRange | None
+) -> int:
     if at:
         version = (await client.version_at(name, at)).version
     sys.stdout.flush()
     write = functools.partial(os.write, sys.stdout.fileno())
     start, end = await _bounds(client, name, version, part)
-    with ProgressBar(f"retrieving {escaped(name)}", data_on_stdout=True) as bar:
-        await client.retrieve_into(name, write, version=version, start=start, end=end, progress=bar.set_position)
+    job.started(name)
+    done = await client.retrieve_into(name, write, version=version, start=start, end=end, progress=job.file_progress())
+    job.file_done(name, done.length)
     return 0
 
 
 async def _retrieve_folder(
     client: Client,
+    job: RunningJob,
     name: str,
     output: str | None,
     if_exists: str | None,
@@ -275,30 +314,25 @@ async def _retrieve_folder(
     await warn_if_expired(client, at)
     prefix = name.rstrip("/")
     target = Path(output if output is not None else file_name(prefix.rpartition("/")[2]))
-    report = RetrieveReport(verbose=verbose)
+    report = RetrieveReport(job, verbose=verbose)
     policy = IfExists(if_exists or IfExists.FAIL)
     try:
-        with ProgressBar(f"retrieving {escaped(prefix) or 'everything'}") as report.bar:
-            if report.bar.visible:
-                with contextlib.suppress(Refused):  # older nodes do not support this request
-                    totals = (await client.folder_totals(prefix, at=at)).totals
-                    report.bar.set_total(sum(one.bytes for one in totals), sum(one.files for one in totals))
-            await retrieve_folder(
-                client,
-                prefix,
-                target,
-                report,
-                if_exists=policy,
-                keep_same=True,
-                at=at,
-                outside_links=outside_links,
-                leave_base=True,
-            )
+        await retrieve_folder(
+            client,
+            prefix,
+            target,
+            report,
+            if_exists=policy,
+            keep_same=True,
+            at=at,
+            outside_links=outside_links,
+            leave_base=True,
+        )
     except KeyNotFound:
         try:
             if not prefix:
                 raise
-            return await _retrieve_file(client, name, _destination(name, output, if_exists), 0, at, None)
+            return await _retrieve_file(client, job, name, _destination(name, output, if_exists), 0, at, None)
         except KeyNotFound:
             if at:
                 raise empty_at_time_error(f"{prefix}/" if prefix else "") from None
@@ -322,18 +356,18 @@ async def _retrieve_folder(
 class RetrieveReport(Report):
     """Progress reporter of a folder download: counts the files that were written, skipped or renamed."""
 
-    def __init__(self, *, verbose: bool = False) -> None:
-        super().__init__("retrieving")
+    def __init__(self, job: RunningJob | None = None, *, verbose: bool = False) -> None:
+        super().__init__(job)
         self._verbose = verbose
         self.renamed: list[Retrieved] = []
         self.files = self.bytes = self.existing = self.differing = 0
 
     def retrieved(self, outcome: Retrieved) -> None:
-        self.bar.file_done()
+        self.job.file_done(outcome.entry.key, outcome.entry.size, unchanged=outcome.skipped)
         if outcome.renamed:
             self.renamed.append(outcome)
         if outcome.skipped:
-            self.bar.moved(outcome.entry.size)
+            self.job.moved(outcome.entry.size)
             self.existing += 1
             self.differing += outcome.differs
             return

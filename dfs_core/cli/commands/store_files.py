@@ -8,7 +8,9 @@ import os
 import select
 import stat
 import sys
+import threading
 from collections.abc import AsyncIterator, Mapping, Sequence
+from functools import partial
 from typing import NamedTuple
 
 import click
@@ -28,7 +30,7 @@ from dfs_core.cli.options import (
     verbose_option,
 )
 from dfs_core.cli.output import out_json
-from dfs_core.cli.progress import ProgressBar, Report
+from dfs_core.cli.progress import Report, shown_job
 from dfs_core.cli.run import QUEUED_FOR, NodeSelector, exit_code_of_all, with_client
 from dfs_core.cli.terminal import is_interactive, out, printable, say
 from dfs_core.cli.transfer_arguments import Upload, one_by_one, plan_upload, refuse_queued_destination
@@ -45,6 +47,7 @@ from dfs_core.client import (
     walk,
 )
 from dfs_core.client.excludes import Excluded
+from dfs_core.client.jobs import RunningJob, job_name
 from dfs_core.client.missing_space import SpaceForCopies
 from dfs_core.client.read_scope import confirmed_reads
 from dfs_core.client.tree import Walked
@@ -214,10 +217,12 @@ async def _store_stdin(client: Client, options: StoreOptions) -> int:
         out(f"would store standard input as {printable(options.key)}")
         return 0
     targets, space = await _targets_and_space(client)
-    with ProgressBar(f"storing {escaped(options.key)}") as bar:
+    job = RunningJob("store", options.key, "standard input")
+    async with shown_job(client, job, f"storing {escaped(options.key)}"):
         outcome = await client.store_stream(
-            _read_stdin(), options.key, min_copies=options.min_copies, progress=bar.set_position
+            _read_stdin(), options.key, min_copies=options.min_copies, progress=job.file_progress()
         )
+        job.file_done(outcome.key, outcome.size)
     _print_stored(outcome, STDIN, options, targets, space)
     space.add(outcome, copies_at(targets, outcome.key))
     if warning := space.warning():
@@ -256,29 +261,25 @@ async def _readable(descriptor: int) -> None:
 
 
 async def _store_roots(client: Client, roots: list[Root], problems: Sequence[Problem], options: StoreOptions) -> int:
-    report = StoreReport(options, *await _targets_and_space(client))
+    name = job_name([root.key + "/" * root.folder for root in roots] or [problem.name for problem in problems])
+    report = StoreReport(
+        RunningJob("store", name, job_name([root.path for root in roots])), options, *await _targets_and_space(client)
+    )
     for problem in problems:
         report.failed(problem)
     if options.dry_run:
         await _preview(client, roots, report, options)
         return exit_code_of_all(report.errors)
     use_one_heap()
-    with ProgressBar("storing") as report.bar:
-        counting = asyncio.create_task(_set_total(roots, report.bar, options.excluded)) if report.bar.visible else None
-        try:
-            await store_roots(
-                client,
-                roots,
-                report,
-                min_copies=options.min_copies,
-                keep_links=options.keep_links,
-                excluded=options.excluded,
-            )
-        finally:
-            if counting is not None:
-                counting.cancel()
-                with contextlib.suppress(asyncio.CancelledError):
-                    await counting
+    async with shown_job(client, report.job, "storing", partial(_count, roots, options, len(problems))):
+        await store_roots(
+            client,
+            roots,
+            report,
+            min_copies=options.min_copies,
+            keep_links=options.keep_links,
+            excluded=options.excluded,
+        )
     report.print_summary(roots)
     return exit_code_of_all(report.errors)
 
@@ -294,29 +295,34 @@ async def _preview(client: Client, roots: Sequence[Root], report: StoreReport, o
     say(f"{counted(files, 'file')} ({format_size(size)}) would be stored; nothing was changed")
 
 
-async def _set_total(roots: Sequence[Root], bar: ProgressBar, excluded: Excluded) -> None:
-    """Count all files and add up their sizes, and set the result as the total of the progress bar.
+async def _count(roots: Sequence[Root], options: StoreOptions, refused: int) -> tuple[int, int]:
+    """Return the size and the number of the files in `roots`, and of `refused` arguments that have failed already."""
+    is_over = threading.Event()
 
-    This runs in a thread during the upload, so that it does not delay the start.
-    """
-    bar.set_total(*await asyncio.to_thread(_bytes_and_files, roots, excluded))
-
-
-def _bytes_and_files(roots: Sequence[Root], excluded: Excluded) -> tuple[int, int]:
-    walk_options = Walked(excluded=excluded)
-    size_bytes = files = 0
-    for root in roots:
-        for item in walk(root, walk_options):
+    def count() -> tuple[int, int]:
+        size_bytes, files = 0, refused
+        for item in (
+            each for root in roots for each in walk(root, Walked(options.keep_links, excluded=options.excluded))
+        ):
+            if is_over.is_set():
+                break
             size_bytes += item.facts.st_size if isinstance(item, Found) else 0
             files += 1
-    return size_bytes, files
+        return size_bytes, files
+
+    try:
+        return await asyncio.to_thread(count)
+    finally:
+        is_over.set()  # the process would wait for the thread before it exits
 
 
 class StoreReport(Report):
     """Progress reporter of `store`: prints failures and single files immediately, and a summary for directories."""
 
-    def __init__(self, options: StoreOptions, targets: Mapping[str, int], space: SpaceForCopies) -> None:
-        super().__init__("storing")
+    def __init__(
+        self, job: RunningJob, options: StoreOptions, targets: Mapping[str, int], space: SpaceForCopies
+    ) -> None:
+        super().__init__(job)
         self._options, self._targets, self._space = options, targets, space
         self._files = self._bytes = self._sent = self._unchanged = 0
         self._left_out: list[str] = []
@@ -325,7 +331,7 @@ class StoreReport(Report):
         if self._options.as_json or self._options.verbose or not self._options.recursive:
             _print_stored(outcome, found.path, self._options, self._targets, self._space)
         self._space.add(outcome, copies_at(self._targets, outcome.key))
-        self.bar.file_done()
+        self.job.file_done(outcome.key, outcome.size)
         self._files += 1
         self._bytes += outcome.size
         self._sent += outcome.sent_bytes
@@ -334,11 +340,12 @@ class StoreReport(Report):
         if self._options.as_json:
             outcome = FileStored(entry.key, entry.version, entry.size, "", entry.chunks, 0, 0, entry.copies)
             out_json(outcome, path=found.path, unchanged=True)
-        self.bar.file_done()
+        self.job.file_done(entry.key, entry.size, unchanged=True)
         self._unchanged += 1
 
     def left_out(self, path: str) -> None:
         self._left_out.append(path)
+        self.job.file_skipped(path, "belongs to dfs itself")
 
     def print_summary(self, roots: Sequence[Root]) -> None:
         """Print the totals of a recursive upload, and mention skipped files and copies that do not fit."""

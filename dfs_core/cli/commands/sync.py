@@ -7,6 +7,7 @@ import sys
 import time
 from collections import Counter
 from collections.abc import Callable
+from contextlib import nullcontext
 from functools import partial
 from pathlib import Path
 from typing import NoReturn
@@ -26,7 +27,7 @@ from dfs_core.cli.options import (
     queue_option,
 )
 from dfs_core.cli.output import out_json
-from dfs_core.cli.progress import ProgressBar, Report
+from dfs_core.cli.progress import Report, shown_job
 from dfs_core.cli.run import NodeSelector, exit_code_of, exit_code_of_all, with_client
 from dfs_core.cli.terminal import confirmed, out, printable, say
 from dfs_core.client import Client, Problem, WatchedFolder
@@ -39,6 +40,7 @@ from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.folders.sync_reports import SyncOutcome
 from dfs_core.client.folders.watch import sync_continuously
 from dfs_core.client.gateway_sync_registration import FolderAnnouncement
+from dfs_core.client.jobs import RunningJob
 from dfs_core.errors import Unconfirmed
 from dfs_core.util.format import counted, escaped, format_size
 
@@ -131,8 +133,11 @@ def sync(
 
 
 async def _once(sync: Synchroniser, report: SyncReport) -> int:
+    direction = "retrieve" if sync.options.policy.direction is Direction.DOWN else "store"
+    report.job = RunningJob(direction, f"{report.key}/", sync.root.path, syncs=True)
+    shown = shown_job(sync.client, report.job, f"syncing {escaped(report.key)}")
     try:
-        with ProgressBar(f"syncing {escaped(report.key)}") as report.bar:
+        async with nullcontext() if sync.options.dry_run else shown:
             await sync.run()
     finally:
         report.done = sync.comparison
@@ -175,7 +180,7 @@ class SyncReport(Report):
 
     def __init__(self, key: str, options: SyncOptions, *, as_json: bool, watch: bool) -> None:
         self.key = key
-        super().__init__("syncing")
+        super().__init__()
         self.done: ComparisonSummary | None = None  # result of the last comparison; None if none has finished
         self._dry_run, self._as_json = options.dry_run, as_json
         self._print_each = (watch or options.dry_run) and not as_json
@@ -191,7 +196,7 @@ class SyncReport(Report):
             return
         self.publish(changed=done.key, changed_ms=_now_ms())
         if done.act in ("store", "retrieve"):
-            self.bar.file_done()
+            self.job.file_done(done.key, done.size)
         self._counts[done.act] += 1
         self._bytes[done.act] += done.size
         self._sent += sent
@@ -216,6 +221,8 @@ class SyncReport(Report):
     def failed(self, problem: Problem) -> None:
         self.errors.append(problem.error)
         self.publish(problem=problem.text)
+        if not self._watch:
+            self.job.file_failed(problem.name, str(problem.error), problem.key)
         now = time.monotonic()
         if not self._watch or now >= self._silent_until.get(problem.text, 0.0):
             self._silent_until[problem.text] = now + _REPEAT_PROBLEM_S
@@ -227,7 +234,7 @@ class SyncReport(Report):
         say(text)
 
     def begins(self, total: int, files: int) -> None:
-        self.bar.set_total(total, files)
+        self.job.add_to_total(total, files)
 
     def print_summary(self) -> None:
         """Print the totals of the sync run."""

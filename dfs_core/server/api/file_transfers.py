@@ -73,6 +73,7 @@ from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.api.delta_downloads import DeltaTarget
 from dfs_core.server.api.delta_uploads import DeltaSource, rebuild_batch
 from dfs_core.server.api.dispatch import answers
+from dfs_core.server.api.jobs import Jobs, Origin
 from dfs_core.server.api.key_operations import KeyDescriber, Lookup
 from dfs_core.server.api.upload_receipts import Receipts
 from dfs_core.server.api.version_admission import VersionAdmission, is_older_client
@@ -83,6 +84,7 @@ from dfs_core.util.rate_estimator import Rate
 REPORT_INTERVAL_S = 0.25  # between two progress reports of a transfer
 
 ENDED_KEPT = 50
+NO_ORIGIN = Origin()
 PREFETCH_TIMEOUT_S = 0.5  # a node that takes longer to deliver a small chunk counts as slow
 UNLISTED_RANGE_BYTES_MAX = MIB  # smaller range reads are not listed as transfers, because programs issue many of them
 
@@ -90,7 +92,10 @@ UNLISTED_RANGE_BYTES_MAX = MIB  # smaller range reads are not listed as transfer
 class RunningTransfer:
     """The progress and state of one transfer. The code that performs the transfer updates it."""
 
-    def __init__(self, transfers: Transfers, direction: str, key: str, total: int, *, listed: bool) -> None:
+    def __init__(
+        self, transfers: Transfers, direction: str, key: str, total: int, *, listed: bool, origin: Origin, files: int
+    ) -> None:
+        self._origin, self._files = origin, files
         self.id, self.listed = secrets.token_hex(8), listed
         self._transfers, self._direction, self._key, self._total = transfers, direction, key, total
         self._now = transfers.clock.now
@@ -143,6 +148,9 @@ class RunningTransfer:
             copies=dict(self._copies),
             error=self._error,
             bytes_copied=self._copied,
+            source=self._origin.source,
+            job=self._origin.job,
+            files=self._files,
         )
 
 
@@ -151,17 +159,20 @@ class Transfers:
 
     def __init__(self, clock: Clock, events: EventBus) -> None:
         self.clock, self._events = clock, events
+        self.jobs = Jobs(clock, events)
         self.passed_files = PassedFiles()  # files that clients have passed and that no transfer uses yet
         self._active: dict[str, RunningTransfer] = {}
         self._ended: deque[RunningTransfer] = deque(maxlen=ENDED_KEPT)
 
-    def begin(self, direction: str, key: str, total: int, *, listed: bool = True) -> RunningTransfer:
+    def begin(
+        self, direction: str, key: str, total: int, *, listed: bool = True, origin: Origin = NO_ORIGIN, files: int = 1
+    ) -> RunningTransfer:
         """Register a transfer that the current task performs. `Transfers.cancel` cancels that task.
 
         `direction` is "store", "retrieve" or "repair". `total` is the size in bytes, or -1 if it is unknown. Unless
         `listed` is true, the transfer appears in no listing or event.
         """
-        transfer = RunningTransfer(self, direction, key, total, listed=listed)
+        transfer = RunningTransfer(self, direction, key, total, listed=listed, origin=origin, files=files)
         transfer.task = asyncio.current_task()
         if listed:
             self._active[transfer.id] = transfer
@@ -170,13 +181,22 @@ class Transfers:
 
     @asynccontextmanager
     async def running(
-        self, direction: str, key: str, total: int, exchange: Exchange, cancelled: str, *, listed: bool = True
+        self,
+        direction: str,
+        key: str,
+        total: int,
+        exchange: Exchange,
+        cancelled: str,
+        *,
+        listed: bool = True,
+        files: int = 1,
     ) -> AsyncIterator[RunningTransfer]:
         """Track a transfer for the duration of the block, and record whether it succeeded, failed or was cancelled.
 
         `cancelled` is the error text that the client receives if someone else cancels its transfer.
         """
-        transfer = self.begin(direction, key, total, listed=listed)
+        origin = self.jobs.origin(exchange.link, key) if listed else NO_ORIGIN
+        transfer = self.begin(direction, key, total, listed=listed, origin=origin, files=files)
         try:
             yield transfer
         except DfsError as error:
@@ -394,7 +414,9 @@ class DownloadApi:
         files = [(file.key, file.version) for file in request.files]
         size_max = request.size_max or len(files) * INLINE_BYTES_MAX
         async with (
-            self._transfers.running("retrieve", key, -1, exchange, "the download was cancelled") as transfer,
+            self._transfers.running(
+                "retrieve", key, -1, exchange, "the download was cancelled", files=len(files)
+            ) as transfer,
             read_batch(self._reader, files, size_max) as found,
         ):
             size = sum(one.head.size for one in found if one is not None)
@@ -548,7 +570,9 @@ class FilesApi(DownloadApi):
             await self._levels.require(LEVEL_S3)
         size = sum(sizes)
         key = _folder_of([file.key for file in files])
-        async with self._transfers.running("store", key, size, exchange, "the upload was cancelled") as transfer:
+        async with self._transfers.running(
+            "store", key, size, exchange, "the upload was cancelled", files=len(files)
+        ) as transfer:
             valid = [
                 NewFile(one, content, transfer.moved)
                 for one, content in zip(results, contents, strict=True)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
-from contextlib import aclosing, suppress
+from contextlib import ExitStack, aclosing, suppress
 from dataclasses import dataclass, field, replace
 from typing import Any, TypeVar
 
@@ -20,6 +20,7 @@ from dfs_core.catalog.query import CatalogReader, Counts, RecordedMove
 from dfs_core.encoding.admin_messages import AllowPeer, BanPeer, DisconnectPeer, HealthFound
 from dfs_core.encoding.control_messages import (
     CancelTransfer,
+    EventsDropped,
     GetStatus,
     KeyChanged,
     ListPeers,
@@ -35,6 +36,7 @@ from dfs_core.encoding.control_messages import (
     WatchedFolder,
     WatchStarted,
 )
+from dfs_core.encoding.job_messages import JobReported
 from dfs_core.encoding.message_base import Message
 from dfs_core.encoding.peer_messages import CatalogDigest, Met, NodeReport, OperatorSeen, Silence
 from dfs_core.encoding.space_messages import DataSize, HeldHere, LeftOver, Reservation, Room
@@ -544,13 +546,19 @@ class StatusApi:
         interval = min(max(WATCH_INTERVAL_S_MIN, request.interval_s), WATCH_INTERVAL_S_MAX)
         quiet = min(max(0.0, request.quiet_s), WATCH_INTERVAL_S_MAX)
         past = [*self._events.recent] if request.recorded else []
-        subscription = self._events.subscribe()
-        try:
+        subscription, jobs = self._events.subscribe(), self._transfers.jobs
+        with ExitStack() as watching:
+            watching.callback(self._events.unsubscribe, subscription)
+            if request.jobs:
+                watching.enter_context(jobs.watching())
+            jobs_since = self._transfers.clock.now()
             await exchange.event(WatchStarted())
             last_sent = await self._status()
             await exchange.event(StatusReported(last_sent))
             for recorded in past:
                 await exchange.event(recorded)
+            for job in jobs.listing(jobs_since) if request.jobs else ():
+                await exchange.event(JobReported(job))
             since = request.since
             if since and self._missed is not None:
                 async with aclosing(self._missed(since)) as missed:
@@ -566,7 +574,10 @@ class StatusApi:
                     with suppress(TimeoutError):
                         async with asyncio.timeout_at(due):
                             event = await subscription.next()
+                if isinstance(event, JobReported) and not request.jobs:
+                    continue
                 if event is None:
+                    jobs.stop_abandoned()
                     status, now = await self._status(), loop.time()
                     due = now + interval
                     if now < sent_at + quiet and comparable(status) == comparable(last_sent):
@@ -574,8 +585,9 @@ class StatusApi:
                     last_sent, sent_at, event = status, now, StatusReported(status)
                 if not (isinstance(event, KeyChanged) and 0 < event.entry.version <= since):
                     await exchange.event(event)
-        finally:
-            self._events.unsubscribe(subscription)
+                if isinstance(event, EventsDropped) and request.jobs:  # the end of a job may be among them
+                    for job in jobs.listing(jobs_since):
+                        await exchange.event(JobReported(job))
 
 
 def comparable(status: NodeStatus) -> NodeStatus:

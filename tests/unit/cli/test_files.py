@@ -11,7 +11,6 @@ from unittest.mock import Mock
 
 import pytest
 
-from dfs_core.cli.progress import ProgressBar
 from tests.support.cli import Cli
 from tests.support.virtual_time import advance_until
 
@@ -48,18 +47,6 @@ async def test_names_in_results_are_escaped_on_a_terminal(at, tmp_path):
     ended = await at("store", str(tmp_path / "missing\x1b[2J"), str(tmp_path / "evil\x1b[2J"), terminal=True)
     assert "\x1b" not in ended.out + ended.err
     assert "evil\\x1b[2J" in ended.out and "missing\\x1b[2J" in ended.err
-
-
-async def test_the_bar_of_a_retrieved_folder_has_a_total_and_reaches_it(at, world, tmp_path, monkeypatch):
-    totals, moved = list[int](), list[int]()
-    monkeypatch.setattr(ProgressBar, "set_total", lambda _, total, files=0: totals.append(total))
-    monkeypatch.setattr(ProgressBar, "moved", lambda _, count: moved.append(count))
-    for key, size in (("d/a", 10), ("d/e/b", 9000), ("other", 5)):
-        await world.client.store(key, bytes(size))
-    for _ in ("all are new", "all are there"):
-        totals.clear(), moved.clear()
-        assert (await at("retrieve", "-r", "d", "-o", str(tmp_path / "d"), watched=True)).code == 0
-        assert (sum(moved), totals[-1]) == (9010, 9010)
 
 
 async def test_a_stored_symlink_is_written_as_a_link_or_as_text_into_a_pipe(at, world, tmp_path):

@@ -26,10 +26,12 @@ from dfs_core.cli.output import out_json
 from dfs_core.cli.progress import ProgressBar, format_progress
 from dfs_core.cli.run import INTERRUPTED, run_command
 from dfs_core.cli.terminal import StatusLine, confirm_with_yes, confirmed, out, say
+from dfs_core.client.jobs import JobProgress, RunningJob
 from dfs_core.encoding.admin_messages import ChangeLayout, PreviewLayout
 from dfs_core.encoding.control_messages import ChangeSetting, CollectNow, CopyKey, GetStatus, RemoveKeys
+from dfs_core.encoding.job_messages import Job
 from dfs_core.util.format import escaped
-from dfs_core.util.rate_estimator import Rate, work
+from dfs_core.util.rate_estimator import Rate
 from tests.support.virtual_time import advance
 
 
@@ -53,16 +55,15 @@ class Terminal(io.StringIO):
 async def test_no_progress_is_shown_in_a_pipe_or_while_data_goes_to_the_terminal(monkeypatch):
     said = io.StringIO()
     monkeypatch.setattr(sys, "stderr", said)
-    with ProgressBar("storing", 100) as bar:
-        assert not bar.visible
-        bar.moved(50)
+    job = RunningJob()
+    with ProgressBar("storing", job):
+        job.moved(50)
         await advance(2 * progress.APPEARS_AFTER_S)
-        bar.set_position(100)
     assert said.getvalue() == ""
     monkeypatch.setattr(sys, "stderr", Terminal())
     monkeypatch.setattr(sys, "stdout", Terminal())
-    with ProgressBar("retrieving", data_on_stdout=True) as bar:
-        assert not bar.visible
+    with ProgressBar("retrieving", job, data_on_stdout=True):
+        assert not job.is_shown.is_set()
 
 
 @pytest.mark.real_time
@@ -73,12 +74,12 @@ async def test_a_long_run_on_a_terminal_shows_its_progress(monkeypatch):
     monkeypatch.setenv("COLUMNS", "100")
     monkeypatch.setattr(progress, "APPEARS_AFTER_S", 0.0)
     monkeypatch.setattr("dfs_core.util.rate_estimator.SETTLED_S", 3600.0)  # the bar imports `rich`, which may be slow
-    with ProgressBar("storing [red]a[/red]") as bar:
-        assert bar.visible
-        bar.moved(40 * 2**20)
+    job = RunningJob()
+    job.set_total(80 * 2**20, 1)
+    with ProgressBar("storing [red]a[/red]", job):
+        assert job.is_shown.is_set()
+        job.moved(60 * 2**20)
         await asyncio.sleep(0.01)
-        bar.set_total(80 * 2**20)
-        bar.moved(20 * 2**20)
     shown = said.getvalue()
     assert "storing [red]a[/red]" in shown, "a name is no markup"
     assert "60.0 MiB / 80.0 MiB" in shown
@@ -101,13 +102,21 @@ async def test_a_long_run_on_a_terminal_shows_its_progress(monkeypatch):
 )
 def test_progress_shows_rate_and_remaining_time_when_known(moved, total, rate, elapsed_s, still_s, said):
     measured = Rate(begun_at=0.0, at=elapsed_s, total=moved, moved_at=elapsed_s - still_s, per_s=rate or 0.0)
-    assert format_progress(measured, Rate(), total, elapsed_s) == said
+    assert (
+        format_progress(
+            JobProgress(Job("", "store", "", size=-1 if total is None else total), measured, Rate()), elapsed_s
+        )
+        == said
+    )
 
 
 def test_the_remaining_time_counts_files_as_well_as_bytes():
     """2,000 of 6,000 tiny files took 4 s, and a film of 100 MiB follows them. By its bytes, that would take hours."""
     size, files = Rate.begin(0.0).observe(4.0, 10_000), Rate.begin(0.0).observe(4.0, 2000)
-    assert format_progress(size, files, work(100 << 20, 6001), 4.0) == "2.44 KiB/s  500 files/s  11 s left"
+    assert (
+        format_progress(JobProgress(Job("", "store", "", files=6001, size=100 << 20), size, files), 4.0)
+        == "2.44 KiB/s  500 files/s  11 s left"
+    )
 
 
 @pytest.mark.real_time
@@ -119,16 +128,18 @@ async def test_a_printed_line_replaces_the_progress_bar(monkeypatch):
     reading = threading.Thread(target=lambda: received.extend(iter_bytes(master)))
     reading.start()
     monkeypatch.setattr(progress, "APPEARS_AFTER_S", 0.0)
+    monkeypatch.setattr(progress, "_FRAMES_PER_S", 10_000)
     monkeypatch.setattr(Progress, "update", partialmethod(Progress.update, refresh=True))
     monkeypatch.setenv("TERM", "xterm-256color")
     monkeypatch.setenv("COLUMNS", "60")
     with os.fdopen(slave, "w", encoding="utf-8") as terminal:
         monkeypatch.setattr(sys, "stdout", terminal)
         monkeypatch.setattr(sys, "stderr", terminal)
-        with ProgressBar("storing " + "a long name " * 9, 1000) as bar:
+        with ProgressBar("storing " + "a long name " * 9, job := RunningJob()):
             await asyncio.sleep(0.01)
             for number in range(20):
-                bar.moved(10)
+                job.moved(10)
+                await asyncio.sleep(0)
                 out(f"stored {number}")
                 say(f"warning {number}")
         out("all done")

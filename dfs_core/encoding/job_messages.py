@@ -1,0 +1,77 @@
+"""Jobs, which a client reports to its node so that dashboards can show them (`client/jobs.py`)."""
+
+from __future__ import annotations
+
+import msgspec
+
+from dfs_core.encoding.message_base import ClientRequest, Message
+
+JOBS_MAX = 64  # in one report
+PROBLEMS_MAX = 20  # of one job in a report
+RUNNING = frozenset({"queued", "active", "paused"})
+UNLISTED_JOB = "-"  # `Transfer.job` if the job was reported to another node, or not yet
+
+
+class JobProblem(msgspec.Struct, frozen=True):
+    """A path or key that has failed or, with `skipped`, was left out from the start."""
+
+    name: str
+    why: str
+    skipped: bool = False
+
+
+class Job(msgspec.Struct, frozen=True):
+    """The transfers that a user has asked for at once: one drop, one command, or one pass of a synced folder.
+
+    Each of its `files` is done, has failed, or has not been reached. A job is "done" only if all of them are. It is
+    "stopped" if its client has gone without reporting an outcome.
+    """
+
+    id: str
+    direction: str  # store | retrieve
+    name: str  # the key or folder in the cluster
+    place: str = ""  # the local path
+    source: str = ""  # the program, and its machine if that is not the node's; set by the node
+    syncs: bool = False  # files may also travel in the other direction
+    state: str = "active"  # queued | active | paused | done | failed | cancelled | stopped
+    files: int = -1  # -1 until they have been counted
+    size: int = -1
+    files_done: int = 0
+    files_unchanged: int = 0  # those of `files_done` that needed no transfer
+    files_failed: int = 0
+    files_skipped: int = 0  # not among `files`
+    bytes_done: int = 0
+    bytes_complete: int = 0  # the size of the files that are done
+    current: str = ""  # the key of a file that is being transferred
+    error: str = ""  # why the whole job has failed
+    problems: list[JobProblem] = msgspec.field(default_factory=list)  # a report has only the first ones
+    elapsed_s: float = 0.0
+    serial: int = 0  # higher in later reports, which may go to another node
+
+
+class JobsNoted(Message, frozen=True, tag="jobs_noted"):
+    """The response to ReportJobs. `watched` says whether any client of the node shows jobs."""
+
+    watched: bool
+    protocol = 14
+
+
+class ReportJobs(ClientRequest, frozen=True, tag="report_jobs"):
+    """A request to note the state of the client's jobs. A job that is running when the connection ends is stopped.
+
+    `source` names the program. With `has_jobs`, all later transfers on this connection belong to jobs.
+    """
+
+    source: str
+    has_jobs: bool
+    jobs: list[Job]
+    reply = JobsNoted
+    right = "read"
+    protocol = 14
+
+
+class JobReported(Message, frozen=True, tag="job_reported"):
+    """An event: a job has started, made progress or ended."""
+
+    job: Job
+    protocol = 14

@@ -1,0 +1,123 @@
+"""Keep the jobs that this node's clients report, pass them on to watchers, and attribute transfers to them."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import NamedTuple
+from weakref import WeakKeyDictionary
+
+from msgspec.structs import asdict, replace
+
+from dfs_core.clock import Clock
+from dfs_core.encoding.job_messages import (
+    JOBS_MAX,
+    PROBLEMS_MAX,
+    RUNNING,
+    UNLISTED_JOB,
+    Job,
+    JobProblem,
+    JobReported,
+    JobsNoted,
+    ReportJobs,
+)
+from dfs_core.errors import InvalidInput
+from dfs_core.replication.event_bus import EventBus
+from dfs_core.server.api.dispatch import answers
+from dfs_core.transport.exchange import Exchange
+from dfs_core.transport.link import Link
+
+RUNNING_MAX, ENDED_KEPT = 256, 50
+TEXT_LENGTH_MAX = 1000
+
+
+class Origin(NamedTuple):
+    """The program that has requested a transfer, and the id of the job, as in `Transfer`."""
+
+    source: str = ""
+    job: str = ""
+
+
+class Jobs:
+    """The running jobs of this node's clients, and those that ended most recently."""
+
+    def __init__(self, clock: Clock, events: EventBus) -> None:
+        self._clock, self._events = clock, events
+        self._programs: WeakKeyDictionary[Link, tuple[str, bool]] = WeakKeyDictionary()  # `source` and `has_jobs`
+        self._running: dict[str, tuple[Job, Link]] = {}
+        self._ended: dict[tuple[str, ...], tuple[Job, float]] = {}  # with the time; a repetition replaces its entry
+        self._watchers = 0
+
+    @answers(ReportJobs)
+    async def _report_jobs(self, exchange: Exchange, request: ReportJobs) -> None:
+        if len(request.jobs) > JOBS_MAX:
+            raise InvalidInput(f"malformed request: a report can have at most {JOBS_MAX} jobs")
+        link = exchange.link
+        self._programs[link] = request.source[:TEXT_LENGTH_MAX], request.has_jobs
+        self.stop_abandoned()
+        for job in request.jobs:
+            self._note(_bounded(replace(job, source=self._source_of(link))), link)
+        await exchange.respond(JobsNoted(self._watchers > 0))
+
+    def _note(self, job: Job, link: Link) -> None:
+        work = job.source, job.direction, job.name, job.place
+        self._ended.pop(work, None)
+        if job.state not in RUNNING:
+            self._running.pop(job.id, None)
+            self._ended[work] = job, self._clock.now()
+            if len(self._ended) > ENDED_KEPT:
+                del self._ended[next(iter(self._ended))]
+        elif job.id in self._running or len(self._running) < RUNNING_MAX:
+            self._running[job.id] = job, link
+        else:
+            return
+        if self._watchers:
+            self._events.publish(JobReported(job))
+
+    def stop_abandoned(self) -> None:
+        """Mark the jobs as stopped whose client has gone."""
+        for job, link in [each for each in self._running.values() if each[1].ended]:
+            self._note(replace(job, state="stopped"), link)
+
+    def _source_of(self, link: Link) -> str:
+        program = self._programs.get(link, ("", False))[0]
+        if link.peer is None:
+            return program or "local programs"
+        machine = self._events.name_nodes(link.peer.short)
+        return f"{program} on {machine}" if program else machine
+
+    def origin(self, link: Link, key: str) -> Origin:
+        """Return the origin of a transfer of `key`. If several jobs share the connection, their names decide."""
+        if not self._programs.get(link, ("", False))[1]:
+            return Origin(self._source_of(link))
+        jobs = [job for job, own in self._running.values() if own is link]
+        jobs = jobs if len(jobs) == 1 else [job for job in jobs if key.startswith(job.name)]
+        return Origin(self._source_of(link), jobs[0].id if jobs else UNLISTED_JOB)
+
+    @contextmanager
+    def watching(self) -> Iterator[None]:
+        """Publish the reports during the block."""
+        self._watchers += 1
+        try:
+            yield
+        finally:
+            self._watchers -= 1
+
+    def listing(self, since: float) -> list[Job]:
+        """Return the jobs that are not done, and those that were done after the time `since`."""
+        self.stop_abandoned()
+        ended = [job for job, at in self._ended.values() if at >= since or job.state != "done"]
+        return [*ended, *(job for job, _ in self._running.values())]
+
+
+def _bounded(job: Job) -> Job:
+    """Return `job` with limited texts and possible numbers, since it is kept in memory and shown to other clients."""
+    texts = {name: value[:TEXT_LENGTH_MAX] for name, value in asdict(job).items() if isinstance(value, str)}
+    counts = {name: max(value, -1) for name, value in asdict(job).items() if type(value) is int}
+    problems = [
+        JobProblem(one.name[:TEXT_LENGTH_MAX], one.why[:TEXT_LENGTH_MAX], one.skipped)
+        for one in job.problems[:PROBLEMS_MAX]
+    ]
+    elapsed_s = max(job.elapsed_s, 0.0) if math.isfinite(job.elapsed_s) else 0.0
+    return replace(job, **texts, **counts, problems=problems, elapsed_s=elapsed_s)

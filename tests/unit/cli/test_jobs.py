@@ -1,0 +1,112 @@
+"""Each command that transfers files is one job, which a watcher of the node sees with its totals and its outcome."""
+
+import asyncio
+from contextlib import aclosing
+
+import pytest
+import pytest_asyncio
+
+from dfs_core.client import Client, TransferReported
+from dfs_core.client.jobs import RunningJob
+from dfs_core.encoding.control_messages import StoreFiles
+from dfs_core.encoding.job_messages import JobReported, ReportJobs
+from dfs_core.transport.link import Link
+from tests.support.virtual_time import advance, advance_until
+
+
+class Seen:
+    """The latest report of each job and each transfer."""
+
+    def __init__(self):
+        self.jobs, self.transfers = {}, {}
+
+    async def watch(self, client, **options):
+        async with aclosing(client.watch(0.5, **options)) as events:
+            async for event in events:
+                if isinstance(event, JobReported):
+                    self.jobs[event.job.id] = event.job
+                elif isinstance(event, TransferReported):
+                    self.transfers[event.transfer.id] = event.transfer
+
+    def of(self, name):
+        return [job for job in self.jobs.values() if job.name == name]
+
+
+@pytest_asyncio.fixture(loop_scope="module")
+async def seen(world):
+    found = Seen()
+    watching = asyncio.create_task(found.watch(world.client, jobs=True))
+    await advance(0.1)
+    found.jobs.clear()
+    yield found
+    watching.cancel()
+
+
+@pytest.fixture
+def photos(tmp_path):
+    (tmp_path / "photos").mkdir()
+    for name in "abc":
+        (tmp_path / "photos" / name).write_bytes(name.encode() * 5000)
+    return tmp_path / "photos"
+
+
+async def test_a_command_is_one_job_that_accounts_for_every_file(at, seen, photos, tmp_path):
+    async def job_of(*words):
+        seen.jobs.clear(), seen.transfers.clear()
+        await at(*map(str, words))
+        await advance(0.1)
+        (job,) = seen.jobs.values()
+        assert {transfer.job for transfer in seen.transfers.values()} <= {job.id}
+        return job.name, job.state, job.files, job.files_done, job.files_unchanged, job.files_failed, job.size
+
+    assert await job_of("put", "-r", photos) == ("photos/", "done", 3, 3, 0, 0, 15_000)
+    assert await job_of("put", "-r", photos) == ("photos/", "done", 3, 3, 3, 0, 15_000)
+    (photos / "a").write_bytes(b"other")
+    assert (await job_of("get", "-r", "photos", "-o", photos))[:6] == ("photos/", "failed", 3, 2, 2, 1)
+    assert [problem.name for problem in seen.of("photos/")[0].problems] == ["photos/a"]
+    both = ("photos/a, photos/b", "done", 2, 2, 0, 0, 10_000)
+    assert await job_of("get", "photos/a", "photos/b", f"{tmp_path}/") == both
+    assert await job_of("sync", photos, "photos") == ("photos/", "done", 1, 1, 0, 0, 5)
+
+
+async def test_a_running_upload_has_its_totals(at, world, seen, photos):
+    held = world.hold(StoreFiles)
+    storing = asyncio.create_task(at("put", "-r", str(photos)))
+    await advance_until(lambda: any(job.files > 0 for job in seen.jobs.values()))
+    (job,) = seen.jobs.values()
+    assert (job.state, job.files, job.size, job.files_done, job.source) == ("active", 3, 15_000, 0, "command line")
+    held.set()
+    await storing
+
+
+async def test_a_job_whose_client_has_gone_is_stopped_also_for_later_watchers(world, seen):
+    job = RunningJob("store", "left \udcff")
+    async with Client.connect(world.control) as client:
+        client.jobs.add(job, "command line")
+        await advance(0.1)
+    later, plain = Seen(), Seen()
+    tasks = [asyncio.create_task(later.watch(world.client, jobs=True)), asyncio.create_task(plain.watch(world.client))]
+    await advance(1)
+    assert seen.jobs[job.id].state == later.jobs[job.id].state == "stopped"
+    assert not plain.jobs
+    for task in tasks:
+        task.cancel()
+
+
+async def test_a_request_without_a_job_names_its_source(world, seen):
+    async with Client.connect(world.control) as client:
+        await client.store("a", b"a")
+        client.jobs.introduce("mount")
+        await advance(0.1)
+        await client.store("b", b"b")
+    await advance(0.1)
+    assert [(one.source, one.job) for one in seen.transfers.values()] == [("local programs", ""), ("mount", "")]
+
+
+async def test_an_older_node_gets_no_reports(at, world, photos, monkeypatch):
+    supports = Link.supports
+    monkeypatch.setattr(
+        Link, "supports", lambda link, kind, *field: kind is not ReportJobs and supports(link, kind, *field)
+    )
+    assert (await at("put", "-r", str(photos))).code == 0
+    assert not world.asked(ReportJobs)
