@@ -183,6 +183,7 @@ def _run(options: argparse.Namespace) -> int:
         from dfs_core.local import DfsError
         from dfs_tui.app.dashboard import DfsApp
         from dfs_tui.app.event_bridge import Bridge
+        from dfs_tui.app.preference_files import state_path
         from dfs_tui.cluster.source import SystemClock
         from dfs_tui.startup import run
         from dfs_tui.startup.terminal_background import Background
@@ -207,6 +208,7 @@ def _run(options: argparse.Namespace) -> int:
                 app.clusters.known[each.label] = partial(each.make, clock)
                 app.clusters.locations[each.label] = each.label if each.location is None else each.location
         app.preferences.load()
+        app.unfinished_jobs.directory = state.with_name(f"{state.stem}-jobs") if (state := state_path()) else None
         app.takes_mouse = app.settings.mouse and not options.no_mouse
         capabilities = Capabilities(app.settings.pictures, os.environ)
         if not plain and not app.no_color:
@@ -233,8 +235,8 @@ def _run(options: argparse.Namespace) -> int:
 def last_message(app: DfsApp, *, list_nodes: bool) -> str:
     """Return the text to print when the dashboard exits.
 
-    It names the files that the user opened and changed but did not upload and, if `list_nodes` is true, the nodes that
-    are still running.
+    It names the unfinished jobs, the files that the user opened and changed but did not upload and, if `list_nodes` is
+    true, the nodes that are still running.
     """
     from dfs_core.util.format import escaped
     from dfs_tui.startup.shutdown import still_running
@@ -243,7 +245,9 @@ def last_message(app: DfsApp, *, list_nodes: bool) -> str:
         f"dfs-tui: your edits were not uploaded; copy this file before the machine restarts: {escaped(str(path))}"
         for path in app.transfers.unstored
     ]
-    return "\n".join([*unstored, *filter(None, [still_running() if list_nodes else ""])])
+    return "\n".join(
+        [*app.unfinished_jobs.last_lines(), *unstored, *filter(None, [still_running() if list_nodes else ""])]
+    )
 
 
 def _recorder(path: str) -> Recorder | None:

@@ -44,7 +44,7 @@ class RunningJob:
 
     @property
     def current(self) -> str:
-        """The file that has been in progress longest, or else the last one: those of a batch are known only when done."""
+        """The file that has been in progress longest, or else the last: those of a batch are known when done."""
         return next(iter(self._in_progress), self._last)
 
     def set_total(self, size: int, files: int) -> None:
@@ -56,6 +56,10 @@ class RunningJob:
     def started(self, key: str) -> None:
         self._in_progress[key] = None
 
+    def stopped(self, key: str) -> None:
+        """End the attempt to transfer `key`, without counting it."""
+        self._in_progress.pop(key, None)
+
     def moved(self, count: int) -> None:
         """Count `count` more bytes that were transferred, or did not have to be."""
         self._moved += count
@@ -63,9 +67,15 @@ class RunningJob:
         self.on_progress()
 
     def file_progress(self) -> Callable[[int], None]:
-        """Return the progress callback for the next file of a job that transfers one file at a time."""
-        before = self._moved
-        return lambda so_far: self.moved(before + so_far - self._moved)
+        """Return a callback that takes the position in one file."""
+        before = 0
+
+        def advance(position: int) -> None:
+            nonlocal before
+            count, before = position - before, position
+            self.moved(count)
+
+        return advance
 
     def file_done(self, key: str, size: int, *, unchanged: bool = False) -> None:
         self.files_done += 1
@@ -84,17 +94,9 @@ class RunningJob:
         self.problems.append(JobProblem(name, why, skipped=True))
 
     def _finish(self, key: str) -> None:
-        self._in_progress.pop(key, None)
+        self.stopped(key)
         self._last = key
         self.on_progress()
-
-    def rewind(self, to: Job) -> None:
-        """Begin another attempt with the counts of `to`, and forget the problems that came after those that it counts."""
-        self.state, self.error, self._in_progress = "active", "", {}
-        self.files_done, self.files_unchanged, self.files_failed = to.files_done, to.files_unchanged, to.files_failed
-        self._moved = self.bytes_complete = to.bytes_complete
-        self.files_skipped = to.files_skipped
-        del self.problems[to.files_failed + to.files_skipped :]
 
     def end(self, error: BaseException | str | None = None) -> None:
         """Decide the outcome. Without an `error`, the job must have reached all its files."""

@@ -7,15 +7,16 @@ asks about those nodes too. If the user cannot be asked (signal, closed terminal
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 
 from dfs_core.client import NodeStatus
+from dfs_core.client.jobs import job_name
 from dfs_tui.app.clusters_dialog import ClustersDialog
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster import local_fs
 from dfs_tui.cluster.connect import DEMO, check_reachable, poll_status, source_at
-from dfs_tui.cluster.controller_base import Answer, Controller
+from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import Source, SourceError
 from dfs_tui.cluster.state import Connection, KnownCluster
@@ -42,6 +43,7 @@ class Clusters(Controller):
         self._statuses: dict[str, NodeStatus | str] = {}  # latest status or error message, by label
         self._shown = ""
         self._closed = False
+        self._exit_code = 0
 
     @property
     def shown(self) -> str:
@@ -133,7 +135,7 @@ class Clusters(Controller):
 
     def _must_stay(self) -> bool:
         """Return True, and show the reason, if running transfers or key changes prevent leaving the current cluster."""
-        if self.bridge.own_transfers.unfinished:
+        if self.bridge.own_transfers.running:
             self.show_message("Transfers to this cluster are still running: wait, or cancel them first.", Level.WARNING)
         elif self.bridge.steps.busy_message:
             self.show_message(
@@ -227,39 +229,57 @@ class Clusters(Controller):
 
     def do_quit(self) -> None:
         if self.quit_message:
-            self.app.exit()  # on the second request, quit without waiting
+            self.app.exit(return_code=self._exit_code)  # on the second request, quit without waiting
             return
         if isinstance(self.app.screen, ConfirmDialog):
             return
-        running_transfers = self.bridge.own_transfers.unfinished
-        nodes = self._nodes_to_stop()
-        text: list[str] = []  # paragraphs, each preceded by a blank line
+        self._ask_about_losses((), self._ask_about_transfers)
+
+    def _losses(self) -> list[str]:
+        """Return a paragraph for each thing that quitting would end for good."""
+        losses = []
         if unstored := self.app.transfers.unstored:
             whose = fmt.join_names([path.name for path in unstored])
             kept = "The edited files are kept until this machine restarts; their paths are printed on exit."
-            text += ["", f"Your changes to {whose} were not uploaded. {kept}"]
-        if running_transfers:
-            again = "" if self.location == DEMO else " Repeating an upload sends only what is missing."
-            text += ["", f"{fmt.plural(running_transfers, 'transfer')} will be cancelled.{again}"]
+            losses.append(f"Your changes to {whose} were not uploaded. {kept}")
         if self.app.shares.gateways.listed():
-            text += ["", "The links that this dashboard serves will stop working."]
+            losses.append("The links that this dashboard serves will stop working.")
         if self.bridge.steps.busy_message:
             half = "the change may stay half done. To undo it later, you will need each file's history (H)."
-            text += ["", f"Files are still being changed. If you quit now, {half}"]
-        stop = partial(self._leave, stop_nodes=True)
-        answers: list[Answer] = [("q", "Quit", stop if nodes and self.nodes_on_exit == "stop" else self._leave)]
-        if nodes and not self.nodes_on_exit:
-            verb = "was" if len(nodes) == 1 else "were"
-            if self.bridge.view.connection is Connection.OPENING:
-                verb = "is being" if len(nodes) == 1 else "are being"
-            text += ["", f"{', '.join(nodes)} {verb} started by this dashboard."]
-            answers = [("k", "Keep running", self._leave), ("s", "Stop them", stop)]
-        if running_transfers:
-            answers.append(("f", "Finish, then quit", self._finish_first))
-        if text:
-            self.confirm("Quit?", text[1:], *answers)
+            losses.append(f"Files are still being changed. If you quit now, {half}")
+        return losses
+
+    def _ask_about_losses(self, accepted: Sequence[str], then: Callable[[], None]) -> None:
+        if losses := [loss for loss in self._losses() if loss not in accepted]:
+            text = [line for loss in losses for line in ("", loss)][1:]
+            self.confirm("Quit?", text, ("q", "Quit", then), safe="escape")
         else:
-            answers[0][2]()
+            then()
+
+    def _ask_about_transfers(self) -> None:
+        if not (running := self.bridge.own_transfers.running):
+            self._ask_about_nodes(self._leave)
+            return
+        names = fmt.printable(job_name([own.job.name for own in running]))
+        text = [f"{fmt.plural(len(running), 'transfer')} {'is' if len(running) == 1 else 'are'} running: {names}"]
+        if self.location != DEMO:
+            text += ["", "If you quit now, the next start offers to continue, and sends only what is missing."]
+        finish = partial(self._ask_about_nodes, self._finish_first)
+        stop = partial(self._ask_about_nodes, self._leave)
+        self.confirm("Quit?", text, ("f", "Finish, then quit", finish), ("q", "Quit now", stop), safe="f")
+
+    def _ask_about_nodes(self, then: Callable[[bool], None]) -> None:
+        """Call `then` with whether the nodes that this dashboard has started are to be stopped."""
+        nodes = self._nodes_to_stop()
+        if not nodes or self.nodes_on_exit:
+            then(bool(nodes) and self.nodes_on_exit == "stop")
+            return
+        verb = "was" if len(nodes) == 1 else "were"
+        if self.bridge.view.connection is Connection.OPENING:
+            verb = "is being" if len(nodes) == 1 else "are being"
+        text = [f"{', '.join(nodes)} {verb} started by this dashboard."]
+        answers = ("k", "Keep running", partial(then, False)), ("s", "Stop them", partial(then, True))
+        self.confirm("Quit?", text, *answers, safe="k")
 
     def _nodes_to_stop(self) -> list[str]:
         """Return the names of the running nodes that this dashboard started, in the current cluster and earlier
@@ -269,18 +289,19 @@ class Clusters(Controller):
         before = [name for source in self.earlier_sources if source is not here for name in source.started_here]
         return [*here.started_here, *(f"{name} of another cluster" for name in before)]
 
-    def _finish_first(self) -> None:
+    def _finish_first(self, stop_nodes: bool) -> None:
         self.quit_message = "Quitting when the transfers are done; q quits now and cancels them ..."
         self.app.draw()
-        self.run(self._finish(), "finish", "leave")
+        self.run(self._finish(self._losses(), stop_nodes=stop_nodes), "finish", "leave")
 
-    async def _finish(self) -> None:
-        """Wait for the transfers to finish, then run the quit action again."""
-        await self.bridge.own_transfers.finished()
+    async def _finish(self, accepted: Sequence[str], *, stop_nodes: bool) -> None:
+        """Wait for the transfers to finish, then quit. The user may have begun something else meanwhile."""
+        exit_code = 0 if await self.bridge.own_transfers.finish() else 1
         self.quit_message = ""
-        self.do_quit()
+        self._ask_about_losses(accepted, partial(self._leave, stop_nodes, exit_code))
 
-    def _leave(self, *, stop_nodes: bool = False) -> None:
+    def _leave(self, stop_nodes: bool, exit_code: int = 0) -> None:
+        self._exit_code = exit_code
         self.quit_message = "Stopping the nodes ..." if stop_nodes else "Quitting ..."
         if not stop_nodes and self.bridge.view.connection is Connection.OPENING and self._nodes_to_stop():
             self.quit_message = "Quitting when the nodes have started; q quits now and stops them ..."
@@ -290,7 +311,7 @@ class Clusters(Controller):
     async def _close(self, *, stop_nodes: bool) -> None:
         await self._close_sources(stop_nodes=stop_nodes)
         self._closed = True
-        self.app.exit()
+        self.app.exit(return_code=self._exit_code)
 
     async def _close_sources(self, *, stop_nodes: bool) -> None:
         """Close the sources of all clusters."""

@@ -76,6 +76,7 @@ from dfs_tui.textual_internals.base_app import BaseApp
 from dfs_tui.textual_internals.main_screen import MainScreen
 from dfs_tui.transfers.actions import TransferActions
 from dfs_tui.transfers.drop_handler import DropHandler
+from dfs_tui.transfers.unfinished import UnfinishedJobs
 from dfs_tui.transfers.view import TransfersPane
 from dfs_tui.widgets.cells import Glyphs
 from dfs_tui.widgets.color_quantization import NearestColours
@@ -139,6 +140,7 @@ class DfsApp(BaseApp):
         self.organize = OrganizeActions(self)
         self.file_menu = FileMenu(self)
         self.transfers = TransferActions(self)
+        self.unfinished_jobs = UnfinishedJobs(self)
         self.drops = DropHandler(self)
         self.local_pane = LocalPaneActions(self)
         self.pane_copy = PaneCopy(self)
@@ -218,6 +220,7 @@ class DfsApp(BaseApp):
     def watch_source(self) -> None:
         """Start a worker that receives the events of the cluster on screen."""
         self.run_worker(self.bridge.watch(), name="watch", group="watch", exit_on_error=False)
+        self.call_after_refresh(self.unfinished_jobs.attach)
 
     def on_resize(self, event: events.Resize) -> None:
         width, height = event.size

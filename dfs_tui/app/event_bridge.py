@@ -311,6 +311,7 @@ class Bridge(ClusterData):
 
     async def close(self, *, stop_nodes: bool) -> None:
         """Close the source. A failure to stop a node is reported, not raised."""
+        await self.own_transfers.close()
         try:
             await self.source.close(stop_nodes=stop_nodes)
         except SourceError as error:

@@ -109,12 +109,13 @@ class Controller:
         *answers: Answer,
         danger: bool = False,
         accepts_yes: bool = True,
+        safe: str = "",
         missed: str = "",
     ) -> None:
         """Show a confirmation dialog and run the callback of the answer that the user chooses."""
         callbacks = {key: callback for key, _, callback in answers}
         choices = [answer[:2] for answer in answers]
-        dialog = ConfirmDialog(title, text, choices, self.glyphs, danger=danger, accepts_yes=accepts_yes)
+        dialog = ConfirmDialog(title, text, choices, self.glyphs, danger=danger, accepts_yes=accepts_yes, safe=safe)
         self.ask(dialog, lambda key: callbacks[key](), missed=missed)
 
     def show_dialog(

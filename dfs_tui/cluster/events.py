@@ -11,6 +11,7 @@ import msgspec
 
 from dfs_core.client import AccessEntry, FreeableFound, KeyEntry, NodeStatus, OperatorStatus, WorkerStatus
 from dfs_core.client import Transfer as NodeTransfer
+from dfs_core.encoding.job_messages import Job
 from dfs_tui.cluster.shared_value_types import Direction, DrainReport, Level, LocalNode, TransferState
 
 
@@ -124,6 +125,13 @@ class TransferReported(msgspec.Struct, frozen=True):
     transfer: NodeTransfer
 
 
+class JobReported(msgspec.Struct, frozen=True):
+    """A node reported the job of one of its clients."""
+
+    link: str
+    job: Job
+
+
 class TransferQueued(msgspec.Struct, frozen=True):
     """The user started a transfer, which is now queued."""
 
@@ -134,6 +142,7 @@ class TransferQueued(msgspec.Struct, frozen=True):
     files: int
     keys: frozenset[str] = frozenset()  # node reports about these keys belong to this transfer
     place: str = ""  # the local source or destination path
+    job: Job | None = None  # missing from older recordings
 
 
 class TransferAdvanced(msgspec.Struct, frozen=True):
@@ -156,6 +165,7 @@ class TransferEnded(msgspec.Struct, frozen=True):
     text: str = ""
     place: str = ""
     path: str = ""  # the written path in full, for programs
+    job: Job | None = None  # with all its problems
 
 
 class TransferHeld(msgspec.Struct, frozen=True):
@@ -173,7 +183,9 @@ class TransferPrioritised(msgspec.Struct, frozen=True):
 
 
 class FinishedCleared(msgspec.Struct, frozen=True):
-    """The user cleared the finished transfers from the list."""
+    """The user cleared finished transfers from the list: those in `rows`, or by default all."""
+
+    rows: tuple[str, ...] = ()
 
 
 ClusterEvent = (
@@ -194,6 +206,7 @@ ClusterEvent = (
 )
 TransferEvent = (
     TransferReported
+    | JobReported
     | TransferQueued
     | TransferAdvanced
     | TransferEnded

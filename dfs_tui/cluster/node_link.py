@@ -35,7 +35,9 @@ from dfs_core.client import (
 )
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.clock import awake_timeout
+from dfs_core.encoding.job_messages import JobReported
 from dfs_core.util.format import short_id
+from dfs_tui.cluster.events import JobReported as ReportedJob
 from dfs_tui.cluster.events import (
     KeyRemoved,
     KeyStored,
@@ -186,7 +188,7 @@ class NodeLink:
                     self._emit(Noted(Level.INFO, self._resolve_names(message.line), self.name, message.at_ms / 1000))
 
     async def _watch(self, client: Client) -> None:
-        events = client.watch(WATCH_S, QUIET_S, recorded=not self._has_history)
+        events = client.watch(WATCH_S, QUIET_S, recorded=not self._has_history, jobs=True)
         self._has_history, self._running = True, {}
         missed = True  # worker changes may have been missed before the first event, or when events were dropped
         try:
@@ -238,6 +240,8 @@ class NodeLink:
                 pass  # a folder entry, which is not shown as a file
             case TransferReported(transfer=transfer):
                 self._report_transfer(transfer)
+            case JobReported(job=job):
+                self._emit(ReportedJob(self.name, replace(job, error=self._resolve_names(job.error))))
             case KeyChanged(entry=entry) if entry.removed:
                 self._emit(KeyRemoved(entry.key, entry.version))
             case KeyChanged(entry=entry):

@@ -118,10 +118,11 @@ class TransferState(StrEnum):
     DONE = "done"
     FAILED = "failed"
     CANCELLED = "cancelled"
+    STOPPED = "stopped"  # its program has ended without an outcome
     SKIPPED = "skipped"  # the destination file already existed and was kept
 
 
-ENDED = frozenset((TransferState.DONE, TransferState.FAILED, TransferState.CANCELLED, TransferState.SKIPPED))
+ENDED = frozenset(TransferState) - {TransferState.QUEUED, TransferState.ACTIVE, TransferState.PAUSED}
 
 
 class Level(StrEnum):

@@ -299,6 +299,11 @@ async def _revert_key(client: Client, key: str, before: KeyEntry | None, now: in
     return made(stored.version, now)
 
 
+def upload_step(names: str, made: Mapping[str, int], over: Mapping[str, int]) -> Step:
+    """Return the step for an upload. The arguments are those of `UndoStack.record_upload`."""
+    return Step(f"upload of {names}", [{key: Change(now, now, over.get(key, 0))} for key, now in made.items()])
+
+
 class UndoStack:
     """The undo and redo stacks for the changes that this dashboard has made to the keys of one cluster.
 
@@ -382,7 +387,7 @@ class UndoStack:
         `names` describes the files in messages. `made` maps the keys to their new versions, and `over` to the versions
         that they replaced.
         """
-        self.push(Step(f"upload of {names}", [{key: Change(now, now, over.get(key, 0))} for key, now in made.items()]))
+        self.push(upload_step(names, made, over))
         self.bridge.note(Level.INFO, f"{names} {'is' if len(made) == 1 else 'are'} stored; z undoes it")
 
     async def undo(self) -> None:

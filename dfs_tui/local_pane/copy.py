@@ -166,8 +166,8 @@ class PaneCopy(Controller):
         def retrieve(choice: str) -> None:
             # Overwrite only if the user chose to. A file that appears after the check is skipped.
             how = {"replace": IfExists.REPLACE, "both": IfExists.NUMBER}.get(choice, IfExists.SKIP)
-            workers = self.app.transfers.retrieve([replace(request, if_exists=how) for request in requests])
-            self.run(self._refresh_after(workers), "copied", "machine-copied")
+            worker = self.app.transfers.retrieve([replace(request, if_exists=how) for request in requests])
+            self.run(self._refresh_after(worker), "copied", "machine-copied")
 
         if taken and set(taken).issubset(agreed):
             retrieve("replace")
@@ -175,10 +175,9 @@ class PaneCopy(Controller):
         about = "Only files that differ are replaced. Their old content is lost unless the cluster has it."
         self._confirm_overwrite([fmt.tilde(path) for path in taken], about, answered, is_local=True)
 
-    async def _refresh_after(self, workers: Sequence[Worker[None]]) -> None:
-        for task in workers:
-            with contextlib.suppress(WorkerFailed, WorkerCancelled):
-                await task.wait()
+    async def _refresh_after(self, worker: Worker[None]) -> None:
+        with contextlib.suppress(WorkerFailed, WorkerCancelled):
+            await worker.wait()
         self.app.local_pane.reload()
         self.app.local_pane.compare_again()
 

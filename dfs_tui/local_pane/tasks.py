@@ -13,15 +13,16 @@ from typing import TYPE_CHECKING, NamedTuple
 from dfs_core.client import KeyEntry
 from dfs_core.client.change_preview_text import SYNC_ACTION_WORDS
 from dfs_core.client.filename_key_mapping import is_folder_key, key_part
+from dfs_core.client.jobs import RunningJob
 from dfs_tui.cluster import local_fs
-from dfs_tui.cluster.events import KeysListed, TransferAdvanced, TransferEnded, TransferQueued
-from dfs_tui.cluster.shared_value_types import Direction as Way
-from dfs_tui.cluster.shared_value_types import Level, TransferState
+from dfs_tui.cluster.events import KeysListed
+from dfs_tui.cluster.shared_value_types import Level
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.files.state import KeyIndex, Order
 from dfs_tui.files.tasks import load_preview
 from dfs_tui.local_pane.state import CompareResult, Comparison
-from dfs_tui.transfers.progress import ReportProgress
+from dfs_tui.transfers.own_job import OwnJob
+from dfs_tui.transfers.progress import SOURCE
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.shell_commands import path_and_key
 
@@ -212,32 +213,35 @@ class SyncPreview(NamedTuple):
 class _SyncWatcher:
     """Collects the steps, notes and errors that a `Synchroniser` reports.
 
-    `report` is called with the number of bytes transferred so far.
+    The transfers are counted in `job`.
     """
 
-    def __init__(self, report: ReportProgress) -> None:
+    def __init__(self, job: RunningJob) -> None:
         self.steps: list[SyncOutcome] = []
         self.counts: Counter[str] = Counter()
         self.notes: list[str] = []
-        self.problems: list[str] = []
-        self._report, self._moved, self._shown = report, 0, 0
-        self._files, self._current = 0, ""
+        self.failures: list[Problem] = []
+        self._job, self._moved = job, 0  # the bytes of this attempt that belong to no finished file
+
+    @property
+    def problems(self) -> list[str]:
+        return [problem.text for problem in self.failures]
 
     def begin(self) -> None:
         """Reset for a new attempt, as after a pause. Completed steps are kept, because they are not reported again."""
-        self._moved = 0
+        self.moved(-self._moved)
+        self.failures.clear()
         self.notes.clear()
-        self.problems.clear()
 
     def synced(self, done: SyncOutcome, sent: int) -> None:
         self.counts[done.act] += 1
         self.steps.append(done)
         if done.act in ("store", "retrieve") and not is_folder_key(done.key):
-            self._files, self._current = self._files + 1, done.key
-            self.moved(0)
+            self._moved -= done.size
+            self._job.file_done(done.key, done.size)
 
     def failed(self, problem: Problem) -> None:
-        self.problems.append(problem.text)
+        self.failures.append(problem)
 
     def noted(self, path: str, text: str) -> None:
         self.notes.append(text)
@@ -247,8 +251,7 @@ class _SyncWatcher:
 
     def moved(self, count: int) -> None:
         self._moved += count
-        self._shown = max(self._shown, self._moved)
-        self._report(self._shown, self._files, 0, self._current)
+        self._job.moved(count)
 
 
 def _synchroniser(
@@ -277,7 +280,7 @@ async def preview_sync(bridge: Bridge, pair: FolderPair, request: SyncRequest) -
     """Do a dry run of the sync and return what it would change, or an error message."""
     from dfs_core.client.folders.change_detection import newer_side
 
-    watcher = _SyncWatcher(lambda *_: None)
+    watcher = _SyncWatcher(RunningJob())
     planned: list[Step] = []
 
     async def run(client: Client) -> None:
@@ -311,15 +314,15 @@ async def synchronise(
     """
     from dfs_core.client.folders.sync import Unconfirmed
 
-    name, way = bridge.own_transfers.new_id(), Way.RETRIEVE if request.direction == "down" else Way.STORE
-    shown = fmt.tilde(pair.path)
-    size_bytes, files = sum(sizes.values()), max(len(sizes), 1)
-    bridge.receive(TransferQueued(name, way, pair.key, size_bytes, files, frozenset(sizes), shown))
-    watcher = _SyncWatcher(lambda *progress: bridge.receive(TransferAdvanced(name, *progress)))
+    job = RunningJob("retrieve" if request.direction == "down" else "store", pair.key, fmt.tilde(pair.path), syncs=True)
+    job.set_total(sum(sizes.values()), max(len(sizes), 1))
+    own = OwnJob("", job, frozenset(sizes), advice="To resume the sync, press ctrl+s in Files (4).")
+    watcher = _SyncWatcher(job)
     questions: list[Unconfirmed] = []
     began = time.monotonic()
 
     async def run(client: Client) -> None:
+        client.jobs.add(job, SOURCE)
         watcher.begin()
         synchroniser = await asyncio.to_thread(_synchroniser, client, pair, request, watcher, confirmed=confirmed)
         try:
@@ -327,23 +330,17 @@ async def synchronise(
         except Unconfirmed as question:
             questions.append(question)
 
-    with bridge.track_action(
-        request.line(pair), f"{pair.shown} are not in sync yet", "To resume the sync, press ctrl+s in Files (4)."
-    ) as action:
-        try:
-            with bridge.own_transfers.track_running(name) as gate:
-                bridge.receive(TransferAdvanced(name, 0, 0))
-                await gate.run_unpaused(lambda: bridge.source.call(run, wait_s=SYNC_TIMEOUT_S))
-        except asyncio.CancelledError:
-            bridge.receive(
-                TransferEnded(
-                    name, TransferState.CANCELLED, f"{describe_steps(watcher.counts)} before the cancellation"
-                )
-            )
-            raise
-        except SourceError as error:
-            bridge.receive(TransferEnded(name, TransferState.FAILED, f"{error}. ctrl+s in Files resumes the sync"))
-            raise
+    with bridge.track_action(request.line(pair), f"{pair.shown} are not in sync yet", own.advice) as action:
+        async with bridge.own_transfers.track(own):
+            job.moved(0)
+            try:
+                await own.gate.run_unpaused(lambda: bridge.source.call(run, wait_s=SYNC_TIMEOUT_S))
+            except SourceError as error:
+                own.text = f"{error}. ctrl+s in Files resumes the sync"
+                raise
+            for problem in watcher.failures:
+                job.file_failed(problem.name, problem.text)
+            own.text = "" if watcher.failures else describe_steps(watcher.counts)
         for text in (*watcher.notes, *watcher.problems)[:PROBLEMS_LOGGED_MAX]:
             bridge.note(Level.WARNING, text)
         if (more := len(watcher.notes) + len(watcher.problems) - PROBLEMS_LOGGED_MAX) > 0:
@@ -353,8 +350,6 @@ async def synchronise(
         if watcher.problems:
             action.failed, action.level = True, Level.ERROR
             action.outcome = f"{fmt.plural(len(watcher.problems), 'file')} not synced: {watcher.problems[0]}"
-        state = TransferState.FAILED if action.failed else TransferState.DONE
-        bridge.receive(TransferEnded(name, state, action.outcome, shown))
     return questions[0] if questions else None
 
 

@@ -198,22 +198,27 @@ class TransferActions(Controller):
 
         `name` is the file name to propose for a single entry, if it should differ from the last part of the key.
         """
-        dialog = RetrieveDialog(entries, place, local_fs.list_directory, self.glyphs, name=name, if_exists=if_exists)
+        dialog = RetrieveDialog(
+            entries,
+            place,
+            local_fs.list_directory,
+            self.glyphs,
+            name=name,
+            if_exists=if_exists,
+            continued=self.bridge.own_transfers.continued_path,
+        )
         self.ask(dialog, self.retrieve)
 
-    def retrieve(self, requests: Sequence[DownloadRequest]) -> list[Worker[None]]:
-        """Start a download for each request, and return the workers that run them."""
+    def retrieve(self, requests: Sequence[DownloadRequest]) -> Worker[None]:
+        """Start one job that downloads all requests, and return the worker that runs it."""
         requests = [*map(self._as_listed, requests)]
-        if self.app.is_web:
-            workers = [self.run(self._deliver(request), "retrieve", "transfers") for request in requests]
-        else:
-            self._download_serial += 1
-            if requests[0].place.endswith("/"):
-                self.download_dir = requests[0].base or requests[0].place
-            serial = self._download_serial
-            workers = [self.run(self._retrieve(request, serial), "retrieve", "transfers") for request in requests]
         self.app.lists.unmark()
-        return workers
+        if self.app.is_web:
+            return self.run(self._deliver(requests), "retrieve", "transfers")
+        self._download_serial += 1
+        if requests[0].place.endswith("/"):
+            self.download_dir = requests[0].base or requests[0].place
+        return self.run(self._retrieve(requests, self._download_serial), "retrieve", "transfers")
 
     def _as_listed(self, request: DownloadRequest) -> DownloadRequest:
         """Return `request` adjusted to download the version on screen. In the Files view, that may be a past one."""
@@ -225,31 +230,40 @@ class TransferActions(Controller):
             return request
         return replace(request, version=listed.entries[request.key].version)
 
-    async def _retrieve(self, request: DownloadRequest, serial: int) -> None:
-        """Download a file or folder, and save its directory as the default for later downloads and sessions.
+    async def _retrieve(self, requests: Sequence[DownloadRequest], serial: int) -> None:
+        """Download files or folders, and save their directory as the default for later downloads and sessions.
 
-        `serial` is the number of the request. Only the most recent request changes the default.
+        `serial` is the number of the job. Only the most recent one changes the default.
         """
-        path = await self.bridge.own_transfers.retrieve(request)
+        path = next(filter(None, await self.bridge.own_transfers.retrieve_all(requests)), "")
         if path and serial == self._download_serial:
-            self.download_dir = folder_of(path, request.base)
+            self.download_dir = folder_of(path, requests[0].base)
             self.app.preferences.change(place=self.download_dir)
 
     # -- downloads in a browser
 
-    async def _deliver(self, request: DownloadRequest) -> None:
-        """Download a file to a temporary directory, then send it to the browser. Send nothing if the download fails."""
-        directory = Path(await asyncio.to_thread(lambda: tempfile.mkdtemp(dir=self._temp_dir())))
-        self.bridge.own_transfers.in_browser = True
+    async def _deliver(self, requests: Sequence[DownloadRequest], row: str = "") -> None:
+        """Download each file to a temporary directory, then send it to the browser. Send nothing of a failed file."""
+        own, parent = self.bridge.own_transfers, self._temp_dir()
+        directories = await asyncio.to_thread(lambda: [Path(tempfile.mkdtemp(dir=parent)) for _ in requests])
+        unsent = set(directories)
+        own.in_browser = True
+
+        async def send(path: str) -> None:
+            file = Path(path)
+            key = self.app.deliver_binary(file, save_filename=file.name, mime_type="application/octet-stream")
+            if key is not None:
+                self._delivering[key] = directory = next(each for each in unsent if each.name == file.parent.name)
+                unsent.remove(directory)
+
         try:
-            await self.bridge.own_transfers.retrieve(replace(request, place=f"{directory}/", base=""))
-            files = await asyncio.to_thread(lambda: list(directory.iterdir()))
-            for file in files:
-                key = self.app.deliver_binary(file, save_filename=file.name, mime_type="application/octet-stream")
-                if key is not None:
-                    self._delivering[key] = directory
+            placed = [
+                replace(request, place=f"{directory}/", base="", path="")
+                for request, directory in zip(requests, directories, strict=True)
+            ]
+            await own.retrieve_all(placed, row, is_temporary=True, on_written=send)
         finally:
-            if directory not in self._delivering.values():
+            for directory in unsent:
                 await asyncio.to_thread(shutil.rmtree, directory, ignore_errors=True)
 
     def _temp_dir(self) -> Path:
@@ -327,7 +341,7 @@ class TransferActions(Controller):
         directory = await asyncio.to_thread(lambda: tempfile.mkdtemp(dir=self._temp_dir()))
         cluster = self.app.clusters.shown
         path = await self.bridge.own_transfers.retrieve(
-            DownloadRequest(entry.key, entry.size, f"{directory}/", entry.version)
+            DownloadRequest(entry.key, entry.size, f"{directory}/", entry.version), is_temporary=True
         )
         if not path:
             return
@@ -452,20 +466,25 @@ class TransferActions(Controller):
         self.app.pump()
 
     def do_retry(self) -> None:
-        requests = [
-            request
-            for transfer in self._selected()
-            if (request := self.bridge.own_transfers.take_retry(transfer.id)) is not None
-        ]
-        if not requests:
+        self.continue_jobs([transfer.id for transfer in self._selected()])
+
+    def continue_jobs(self, rows: Sequence[str]) -> None:
+        """Continue this dashboard's unfinished jobs in `rows`."""
+        own = self.bridge.own_transfers
+        ended = [job for row in rows if (job := own.jobs.get(row)) is not None and job.task is None]
+        if not ended:
             self.show_message("Only this dashboard's failed or cancelled transfers can be retried.", Level.WARNING)
             return
         self.app.lists.unmark()
-        for request in requests:
-            if isinstance(request, UploadRequest):
-                self.run(self._store_all(request, self.bridge.own_transfers), "store", "transfers")
+        for job in ended:
+            if isinstance(job.work, UploadRequest):
+                self.run(self._store_all(job.work, own, job.row), "store", "transfers")
+            elif job.work is None:
+                self.show_message(f"{job.state.name}: {job.advice}", Level.WARNING)
+            elif job.is_temporary and self.app.is_web:
+                self.run(self._deliver(job.work, job.row), "retrieve", "transfers")
             else:
-                self.run(self.bridge.own_transfers.retrieve(request), "retrieve", "transfers")
+                self.run(own.retrieve_all(job.work, job.row, is_temporary=job.is_temporary), "retrieve", "transfers")
 
     def do_tab_before(self) -> None:
         self._cycle_tab(-1)
@@ -477,6 +496,7 @@ class TransferActions(Controller):
         self.show_tab(next_tab(self.app.main_widget(TransfersPane, "#transfers").tab, step))
 
     def do_clear(self) -> None:
+        self.bridge.own_transfers.forget([*self.bridge.own_transfers.jobs])
         self.bridge.receive(FinishedCleared())
         self.app.pump()
 

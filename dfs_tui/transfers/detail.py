@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from dfs_core.encoding.job_messages import PROBLEMS_MAX
 from dfs_tui.cluster.shared_value_types import Direction, TransferState
 from dfs_tui.cluster.state import node_names
 from dfs_tui.transfers.render import DONE_WORDS, transfer_lines
@@ -23,7 +24,9 @@ def selected_section(view_model: ViewModel, row: str, width: int) -> Section:
     if (transfer := view_model.transfers.get(row)) is None:
         return Section("Selected transfer", paragraph("No transfer is selected.", width))
     names = node_names(view_model.view)
-    return Section("Selected transfer", transfer_lines(transfer, view_model.now, view_model.glyphs, names, width))
+    return Section(
+        "Selected transfer", transfer_lines(transfer, view_model.now, view_model.glyphs, names, width, PROBLEMS_MAX)
+    )
 
 
 def totals_section(view_model: ViewModel, width: int) -> Section:

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+import asyncio
+import os
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
@@ -10,6 +13,7 @@ from dfs_core.client import (
     ChunkCorrupt,
     ChunkNotFound,
     DfsError,
+    FileThere,
     FileUnusable,
     IfExists,
     IntegrityError,
@@ -26,11 +30,11 @@ from dfs_tui.cluster.source import with_names
 if TYPE_CHECKING:
     from dfs_core.client import Client, FileStored, Found, KeyEntry, Problem, Retrieved
     from dfs_core.client.folders.store import Turn
+    from dfs_core.client.jobs import RunningJob
     from dfs_tui.transfers.state import DownloadRequest
     from dfs_tui.transfers.upload_plan import PlannedFile
 
-# Called with the bytes transferred, the files completed, the bytes of the stored files, and the current key.
-ReportProgress = Callable[[int, int, int, str], None]
+SOURCE = "dashboard"  # as other dashboards name this one
 Advice = Sequence[tuple[type[DfsError] | tuple[type[DfsError], ...], str]]
 ELECTIONS_MAX = 3  # how often an upload continues after an election has interrupted it
 _RETRY_HINT = "R retries and sends only what is missing"
@@ -59,29 +63,6 @@ def with_advice(error: object, text: str, advice: Advice) -> str:
     return f"{text.rstrip('.')}. {hint}" if hint else text.rstrip(".")
 
 
-class CurrentFile:
-    """Chooses the file that a transfer of many files shows as its current one.
-
-    That is the file that has been in progress longest. Small files travel in batches and are reported only when they
-    are done, so the last of those is shown if no other file is in progress.
-    """
-
-    def __init__(self) -> None:
-        self._in_progress: dict[str, None] = {}
-        self._last = ""
-
-    @property
-    def key(self) -> str:
-        return next(iter(self._in_progress), self._last)
-
-    def start(self, key: str) -> None:
-        self._in_progress[key] = None
-
-    def finish(self, key: str) -> None:
-        self._in_progress.pop(key, None)
-        self._last = key
-
-
 class UploadTracker:
     """Runs one upload of a set of files and tracks its progress across pauses and reconnects.
 
@@ -92,7 +73,7 @@ class UploadTracker:
         self,
         files: Sequence[PlannedFile],
         folders: Sequence[PlannedFile],
-        report: ReportProgress,
+        job: RunningJob,
         turn: Turn,
         names: Mapping[str, str],
         *,
@@ -111,16 +92,10 @@ class UploadTracker:
         self.same: set[str] = set()  # keys that were skipped because they already had the same content
         self.made: dict[str, int] = {}  # the versions that this upload has created, by key
         self._folders = folders
-        self._report = report
+        self._job = job
         self._stored: set[str] = set()
-        self._stored_bytes = 0
         self._outcome_unknown = False  # of a file in the current attempt
-        self._current = CurrentFile()
-        self._moved = self._shown = 0  # bytes resent after a pause are counted again, but `_shown` never decreases
-
-    @property
-    def files_done(self) -> int:
-        return len(self._stored)
+        self._moved = 0  # bytes of the current attempt that belong to no finished file
 
     def remaining(self) -> list[PlannedFile]:
         """Return the files that have not been stored yet."""
@@ -129,7 +104,7 @@ class UploadTracker:
     def begin(self) -> list[tuple[str, str]]:
         """Reset the counters for a new attempt, and return the (path, key) pairs that remain to be uploaded."""
         self.failures.clear()
-        self._moved, self._current = self._stored_bytes, CurrentFile()
+        self.moved(-self._moved)
         return [(file.path, file.key) for file in (*self.remaining(), *self._folders)]
 
     async def run(self, client: Client) -> None:
@@ -142,6 +117,7 @@ class UploadTracker:
         """
         from dfs_core.client.folders.file_list_upload import store_named  # imported here for a faster start
 
+        client.jobs.add(self._job, SOURCE)
         compare = self.compare
         for retries_left in reversed(range(ELECTIONS_MAX + 1)):
             self._outcome_unknown = False
@@ -156,13 +132,12 @@ class UploadTracker:
             compare = True  # a file whose outcome was unknown may have been stored
 
     def started(self, key: str) -> None:
-        self._current.start(key)
+        self._job.started(key)
 
     def moved(self, count: int) -> None:
         """Record that `count` more bytes were sent or did not need to be sent, and report the progress."""
         self._moved += count
-        self._shown = max(self._shown, self._moved)
-        self._report(self._shown, self.files_done, self._stored_bytes, self._current.key)
+        self._job.moved(count)
 
     def stored(self, found: Found, outcome: FileStored) -> None:
         """Record that a file was stored as a new version of its key."""
@@ -171,9 +146,9 @@ class UploadTracker:
 
     def _count(self, found: Found) -> None:
         self._stored.add(found.key)
-        self._current.finish(found.key)
-        self._stored_bytes += self.files[found.key].size_bytes
-        self.moved(0)
+        size = self.files[found.key].size_bytes
+        self._moved -= size
+        self._job.file_done(found.key, size, unchanged=found.key in self.same)
 
     def unchanged(self, found: Found, _: KeyEntry) -> None:
         """Count a file as done because its key already had the same content."""
@@ -182,69 +157,93 @@ class UploadTracker:
 
     def failed(self, problem: Problem) -> None:
         """Record the error of a file that could not be stored. The upload of the other files continues."""
-        self._current.finish(problem.key)
+        self._job.stopped(problem.key)
         self._outcome_unknown |= isinstance(problem.error, OutcomeUnknown)
-        self.failures[problem.key] = with_advice(
+        self.failures[problem.key or problem.name] = with_advice(
             problem.error, with_names(str(problem.error), self._names), UPLOAD_ADVICE
         )
 
-    def end(self) -> None:
-        """Report the final progress, counting only the bytes of files that were stored completely."""
-        self._moved = self._shown = self._stored_bytes
-        self.moved(0)
+    def end(self, *, is_complete: bool) -> None:
+        """Count the failures of the last attempt. If it `is_complete`, a file that was not reported has vanished."""
+        for file in self.remaining() if is_complete else ():
+            if file.key not in self.failures and file.path not in self.failures:
+                self.failures[file.key] = f"{file.path} no longer exists"
+        for key, why in self.failures.items():
+            self._job.file_failed(key, why)
 
 
 class FolderDownloadTracker:
-    """Runs the download of one folder and tracks its progress."""
+    """Runs the download of one folder and tracks its progress across pauses and reconnects."""
 
-    def __init__(self, request: DownloadRequest, path: str, report: ReportProgress, names: Mapping[str, str]) -> None:
-        self.request, self.path = request, path
-        self.files = 0
-        self.failures: list[tuple[str, str]] = []  # pairs of key and error message
-        self._report, self._names = report, names
-        self._bytes = 0
-        self._current = CurrentFile()
+    def __init__(self, request: DownloadRequest, job: RunningJob, names: Mapping[str, str]) -> None:
+        self.request = request
+        self.written: set[str] = set()
+        self.failures: dict[str, DfsError] = {}  # of the last attempt, by key
+        self._job, self._names = job, names
+        self._moved = 0  # as in UploadTracker
 
     async def run(self, client: Client) -> None:
-        """Download everything below the folder, including permissions and empty directories.
-
-        Existing files with different content are replaced, unless the user chose to skip them.
-        """
+        """Download everything below the folder, including permissions and empty directories."""
         from dfs_core.client import retrieve_folder
 
         request = self.request
-        self.files = self._bytes = 0
-        self._current = CurrentFile()
+        client.jobs.add(self._job, SOURCE)
+        self.moved(-self._moved)
         self.failures.clear()
-        if_exists = IfExists.SKIP if request.if_exists is IfExists.SKIP else IfExists.REPLACE
+        # A numbered directory was empty at first, but the user may have changed its files before the job continues.
+        if_exists = IfExists.FAIL if request.if_exists is IfExists.NUMBER else request.if_exists
         at = datetime.fromtimestamp(request.at_s, UTC) if request.at_s else None
         await retrieve_folder(
             client,
             request.key.rstrip("/"),
-            self.path,
+            request.path,
             self,
             if_exists=if_exists,
             keep_same=True,
             at=at,
             leave_base=True,
         )
+        for key, error in [*self.failures.items()] if request.if_exists is IfExists.NUMBER and at is None else ():
+            if isinstance(error, FileThere):
+                with suppress(DfsError, OSError):  # the first error stays
+                    await self._replace_older_version(client, key, error.path)
+
+    async def _replace_older_version(self, client: Client, key: str, path: str) -> None:
+        """Download `key` again if `path` has one of its older versions, which an earlier attempt has written."""
+        from dfs_core.client.upload import hash_file
+
+        facts = await asyncio.to_thread(os.lstat, path)
+        versions = (await client.page_history(key, hashes=True)).entries
+        if await hash_file(path) in {version.hash for version in versions}:
+            self.retrieved(await client.retrieve_path(key, path, follow=False, replaces=facts))
+            del self.failures[key]
 
     def started(self, key: str) -> None:
-        self._current.start(key)
+        self._job.started(key)
 
     def retrieved(self, outcome: Retrieved) -> None:
         """Count a file that has been downloaded, or skipped because it already exists."""
-        self.files += 1
-        self._current.finish(outcome.entry.key)
-        self.moved(outcome.entry.size if outcome.skipped else 0)
+        entry = outcome.entry
+        if entry.key not in self.written:
+            self.written.add(entry.key)
+            self.moved(entry.size if outcome.skipped else 0)
+            self._moved -= entry.size
+            self._job.file_done(entry.key, entry.size, unchanged=outcome.skipped)
 
     def failed(self, problem: Problem) -> None:
-        """Record the error of a file that could not be downloaded."""
-        why = with_advice(problem.error, with_names(str(problem.error), self._names), DOWNLOAD_ADVICE)
-        self._current.finish(problem.name)
-        self.failures.append((problem.name, why))
+        self._job.stopped(problem.name)
+        self.failures[problem.name] = problem.error
 
     def moved(self, count: int) -> None:
-        """Record that `count` more bytes have arrived, and report the progress."""
-        self._bytes += count
-        self._report(self._bytes, self.files, 0, self._current.key)
+        self._moved += count
+        self._job.moved(count)
+
+    def end(self) -> dict[str, str]:
+        """Count the failures of the last attempt, and return their messages by key."""
+        texts = {
+            key: with_advice(error, with_names(str(error), self._names), DOWNLOAD_ADVICE)
+            for key, error in self.failures.items()
+        }
+        for key, why in texts.items():
+            self._job.file_failed(key, why)
+        return texts

@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
+from dfs_core.client.jobs import amount_text, has_many_files
 from dfs_core.util.rate_estimator import format_file_rate
 from dfs_tui.cluster.empty_view_placeholders import why_empty
 from dfs_tui.cluster.shared_value_types import Direction, TransferState
 from dfs_tui.files.render import keys_empty
-from dfs_tui.transfers.state import TAB_NAMES, Summary, Transfer, in_order, in_tab, summarise
+from dfs_tui.transfers.state import TAB_NAMES, Summary, Transfer, done_word, in_order, in_tab, summarise
 from dfs_tui.widgets import charts
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import (
@@ -51,7 +52,6 @@ def transfer_cells(
     glyphs: Glyphs,
     *,
     name_width: int = 0,
-    outcome_width: int = 0,
     names: Mapping[str, str] | None = None,
 ) -> Row:
     """Return the cells of one row of the transfer list.
@@ -73,20 +73,25 @@ def transfer_cells(
             *(((first, "accent"),) if first else ()),
             (name, ""),
         ),
-        "what": cell(transfer.direction, "dim"),
+        "what": cell("sync" if transfer.job.syncs else transfer.direction, "dim"),
         "=name": cell(whole),
         "=size": cell(fmt.size(max(transfer.size_bytes, 0))),
     }
     if transfer.ended:
-        return {**head, ">progress": _outcome(transfer, glyphs, outcome_width)}
+        return {**head, **_outcome(transfer, glyphs)}
     return {
         **head,
         "progress": _progress(transfer, glyphs),
         "size": cell(_amount(transfer), "dim"),
         "rate": cell(_rate(transfer, now)),
         "left": time_left(transfer, now, glyphs),
-        "place": cell(_acknowledged(transfer, names or {}) or fmt.printable(transfer.place), "dim"),
+        "place": cell(_acknowledged(transfer, names or {}) or _place(transfer), "dim"),
     }
+
+
+def _place(transfer: Transfer) -> str:
+    """Return the local path of an own job, and the program of any other."""
+    return fmt.printable(transfer.place if transfer.own else transfer.job.source)
 
 
 def priority_message(name: str, priority: int, *, many: bool = False) -> str:
@@ -136,7 +141,7 @@ def _acknowledged(transfer: Transfer, names: Mapping[str, str]) -> str:
     Returns "" if that is unknown, or if the transfer is not the upload of a single file.
     """
     chunks = transfer.node_progress.chunks
-    if transfer.direction is not Direction.STORE or transfer.files > 1 or not chunks:
+    if transfer.direction is not Direction.STORE or has_many_files(transfer.job) or not chunks:
         return ""
     holders: dict[int, list[str]] = {}
     for name, count in sorted((names.get(node, fmt.short_id(node)), count) for node, count in chunks.items()):
@@ -145,14 +150,12 @@ def _acknowledged(transfer: Transfer, names: Mapping[str, str]) -> str:
 
 
 def _amount(transfer: Transfer) -> str:
-    if transfer.files > 1:
-        amount = f"{fmt.count(transfer.files_done)} of {fmt.count(transfer.files)}"
-        return f"{amount} files" if transfer.files < 100_000 else amount  # a longer text would not fit the column
+    if has_many_files(transfer.job):
+        amount = amount_text(transfer.job)
+        return amount if transfer.files < 100_000 else amount.removesuffix(" files")  # it would not fit the column
     if transfer.size_bytes < 0:
         return "?"
-    if transfer.state is TransferState.QUEUED:
-        return fmt.size(transfer.size_bytes)
-    return f"{fmt.size(transfer.done_bytes)} / {fmt.size(transfer.size_bytes)}"
+    return fmt.size(transfer.size_bytes) if transfer.state is TransferState.QUEUED else amount_text(transfer.job)
 
 
 def _rate(transfer: Transfer, now: float) -> str:
@@ -165,18 +168,19 @@ def _is_moving(transfer: Transfer, now: float) -> bool:
 
 def file_rate(transfer: Transfer, now: float) -> str:
     """Return a text such as "190 files/s", or "" if the transfer does not finish at least one file per second."""
-    return format_file_rate(transfer.file_rate.per_s) if transfer.files > 1 and _is_moving(transfer, now) else ""
+    is_shown = has_many_files(transfer.job) and _is_moving(transfer, now)
+    return format_file_rate(transfer.measured.file_rate.per_s) if is_shown else ""
 
 
 def activity_line(transfer: Transfer, now: float, glyphs: Glyphs, width: int) -> Cell:
     """Return the files per second and the current file of a running transfer of several files, or else ()."""
-    if transfer.state is not TransferState.ACTIVE or transfer.files < 2 or not transfer.current:
+    if transfer.state is not TransferState.ACTIVE or not has_many_files(transfer.job) or not transfer.job.current:
         return ()
     rate = file_rate(transfer, now)
     before = f"{rate} {glyphs.dot} now " if rate else "now "
     return (
         (before, "dim"),
-        (fmt.clip_middle(fmt.printable(transfer.current), width - len(before), glyphs.ellipsis), ""),
+        (fmt.clip_middle(fmt.printable(transfer.job.current), width - len(before), glyphs.ellipsis), ""),
     )
 
 
@@ -190,46 +194,50 @@ def time_left(transfer: Transfer, now: float, glyphs: Glyphs) -> Cell:
     if transfer.state is TransferState.QUEUED:
         return ()
     progress = transfer.progress
-    if progress.total >= transfer.work > 0:
+    if transfer.measured.is_confirming and transfer.size_bytes >= 0:
         return cell("confirming" if transfer.direction is Direction.STORE else "checking", "accent")
     stalled = progress.stalled_s(now)
     if stalled is not None:
         return cell(f"stalled {fmt.age(stalled)}", "warn")
-    left = progress.remaining_s(transfer.work, now)
+    left = transfer.measured.remaining_s(now) if transfer.size_bytes >= 0 else None
     if left is not None:
         return cell(fmt.duration(left))
     return cell(glyphs.dash, "dim") if progress.settled(now) else ()
 
 
-def _outcome(transfer: Transfer, glyphs: Glyphs, width: int) -> Cell:
-    """Return the cell that summarises a finished transfer: its error, or its size, rate and destination.
-
-    If `width` is too small, the duration and then the number of files are omitted to keep the rate.
-    """
-    if transfer.state is TransferState.CANCELLED:
-        return ((f"{glyphs.stopped} cancelled", "warn"), (f"  {fmt.printable(transfer.text)}".rstrip(), "dim"))
+def _outcome(transfer: Transfer, glyphs: Glyphs) -> Row:
+    """Return the cells of a finished transfer. Only the text of an error runs across the columns."""
+    job, took = transfer.job, transfer.ended_at - transfer.begun_at
+    place = cell(_place(transfer), "dim")
     if transfer.state is TransferState.FAILED:
-        took = transfer.ended_at - transfer.begun_at
-        after = f" after {fmt.duration(took)}" if took >= DURATION_SHOWN_MIN_S else ""
-        return ((f"{glyphs.down} failed{after}: ", "bad"), (fmt.printable(transfer.text), "bad"))
+        after = f" after {fmt.duration(took)}" if took >= DURATION_SHOWN_MIN_S and transfer.requests is None else ""
+        return {">progress": ((f"{glyphs.down} failed{after}: ", "bad"), (fmt.printable(transfer.text), "bad"))}
     if transfer.state is TransferState.SKIPPED:
-        return ((f"{glyphs.done} skipped", "good"), (f"  {fmt.printable(transfer.text)}", "dim"))
-    took = transfer.ended_at - transfer.begun_at
-    many = f"{fmt.plural(transfer.files, 'file')}, " if transfer.files > 1 else ""
-    size, mean = fmt.size(max(transfer.size_bytes, 0)), transfer.mean_per_s
-    rate = f", {fmt.rate(mean)}" if mean else ""
-    done = f"{glyphs.done} {DONE_WORDS[transfer.direction]}"
-    variants = [f"{many}{size} in {fmt.duration(took)}{rate}", f"{many}{size}{rate}", f"{size}{rate}", size, ""]
-    fitting = (variant for variant in variants if not width or len(done) + 2 + len(variant) <= width)
-    spans: list[Span] = [(done, "good"), (f"  {next(fitting, variants[-1])}", "")]
-    if transfer.text:
-        spans.append((f"  {fmt.printable(transfer.text)}", "warn"))
-    if transfer.place and transfer.direction is Direction.RETRIEVE:
-        spans.append((f"  {glyphs.into} {fmt.printable(transfer.place)}", ""))
-    return tuple(spans)
+        return {"progress": cell(f"{glyphs.done} skipped", "good"), "size": cell("it exists", "dim"), "place": place}
+    if transfer.state is not TransferState.DONE:
+        is_known = transfer.done_bytes > 0 or transfer.state is TransferState.CANCELLED
+        return {
+            "progress": cell(f"{glyphs.stopped} {transfer.state} {percent_done(transfer) if is_known else ''}", "warn"),
+            "size": cell(_amount(transfer) if is_known else _total(transfer), "dim"),
+            "left": cell("R continues" if transfer.own else "", "dim"),
+            "place": place,
+        }
+    skipped = cell(f"{glyphs.attention} {fmt.count(job.files_skipped)} skipped", "warn")
+    return {
+        "progress": skipped if job.files_skipped else cell(f"{glyphs.done} {done_word(job)}", "good"),
+        "size": cell(_total(transfer)),
+        "rate": cell(fmt.rate(transfer.mean_per_s) if transfer.mean_per_s else ""),
+        "left": cell(f"in {fmt.duration(took)}" if transfer.requests is None or job.files == 1 else "", "dim"),
+        "place": place,
+    }
 
 
-DONE_WORDS = {Direction.STORE: "stored", Direction.RETRIEVE: "retrieved", Direction.REPAIR: "repaired"}
+def _total(transfer: Transfer) -> str:
+    size = fmt.size(max(transfer.size_bytes, 0))
+    return f"{fmt.plural(transfer.files, 'file')}, {size}" if transfer.files > 1 else size
+
+
+DONE_WORDS = {Direction.STORE: "stored", Direction.RETRIEVE: "retrieved"}
 
 
 def counts(summary: Summary) -> list[str]:
@@ -259,13 +267,23 @@ def summary_line(summary: Summary, glyphs: Glyphs, width: int, *, pointer: str =
     return (*spans, (pointer, "dim")) if pointer and len(text_of(spans)) + len(pointer) < width else spans
 
 
-def transfer_lines(transfer: Transfer, now: float, glyphs: Glyphs, names: Mapping[str, str], width: int) -> list[Cell]:
+def transfer_lines(
+    transfer: Transfer,
+    now: float,
+    glyphs: Glyphs,
+    names: Mapping[str, str],
+    width: int,
+    problems_max: int | None = None,
+) -> list[Cell]:
     """Return the lines of the details dialog for a transfer. `now` is monotonic time."""
-    lines = [_field("what", f"{transfer.direction} {fmt.printable(transfer.name)}")]
-    if transfer.files > 1:
-        lines.append(_field("files", f"{fmt.count(transfer.files_done)} of {fmt.count(transfer.files)}"))
-        if transfer.current and transfer.state is TransferState.ACTIVE:
-            lines.append(_field("now", fmt.printable(transfer.current)))
+    job = transfer.job
+    lines = [_field("what", f"{'sync' if job.syncs else transfer.direction} {fmt.printable(transfer.name)}")]
+    if job.source:
+        lines.append(_field("by", fmt.printable(job.source)))
+    if has_many_files(job) or job.files_skipped:
+        lines.append(_field("files", _account(transfer)))
+        if job.current and transfer.state is TransferState.ACTIVE:
+            lines.append(_field("now", fmt.printable(job.current)))
     if transfer.place:
         lines.append(
             _field("to" if transfer.direction is Direction.RETRIEVE else "from", fmt.printable(transfer.place))
@@ -282,7 +300,25 @@ def transfer_lines(transfer: Transfer, now: float, glyphs: Glyphs, names: Mappin
     if transfer.text:
         tone: Tone = "bad" if transfer.state is TransferState.FAILED else ""
         lines += [(), *(cell(text, tone) for text in fmt.wrap(fmt.printable(transfer.text), max(width, 20)))]
+    if has_many_files(job) or job.files_skipped:
+        listed = job.problems[:problems_max]
+        lines += [()] * bool(listed)
+        for one in listed:
+            text = fmt.printable(f"{'skipped' if one.skipped else 'failed'} {one.name}: {one.why}")
+            lines += (cell(line, "warn") for line in fmt.wrap(text, max(width, 20)))
+        if listed and (more := job.files_failed + job.files_skipped - len(listed)) > 0:
+            lines.append(cell(f"and {fmt.count(more)} more", "dim"))
     return lines
+
+
+def _account(transfer: Transfer) -> str:
+    """Return what has become of each file of a job, as in "8 of 12 (3 unchanged), 1 failed, 3 not reached"."""
+    job = transfer.job
+    done = fmt.count(job.files_done) + (f" of {fmt.count(job.files)}" if job.files >= 0 else "")
+    same = f" ({fmt.count(job.files_unchanged)} unchanged)" if job.files_unchanged else ""
+    left = job.files - job.files_done - job.files_failed if transfer.ended else 0
+    others = ((job.files_failed, "failed"), (left, "not reached"), (job.files_skipped, "skipped"))
+    return done + same + "".join(f", {fmt.count(count)} {word}" for count, word in others if count > 0)
 
 
 def _amounts(transfer: Transfer) -> list[Cell]:

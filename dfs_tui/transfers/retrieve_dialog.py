@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import posixpath
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import ClassVar
 
 from textual import work
@@ -49,11 +49,14 @@ class RetrieveDialog(PathDialog[tuple[DownloadRequest, ...]]):
         *,
         name: str = "",
         if_exists: IfExists = IfExists.NUMBER,
+        continued: Callable[[DownloadRequest], Awaitable[str]] | None = None,
     ) -> None:
         """Create the dialog for `entries`, with `place` as the proposed destination.
 
         `name` is the local file name if it should differ from the last part of the key, as for an older version.
+        `continued` returns the directory of an unfinished download that a request would continue, or "".
         """
+        self._continued = continued
         self._entries = tuple(entries)
         self._file_name = name
         self._shared = shared_folder([entry.key for entry in entries])
@@ -138,11 +141,14 @@ class RetrieveDialog(PathDialog[tuple[DownloadRequest, ...]]):
         place, leaf = local_fs.local_names(request.place, request.base, request.leaf)
         try:
             path, exists = await local_fs.find_target(place, leaf, request.if_exists, folder=request.is_folder)
+            half = await self._continued(request) if self._continued else ""
         except SourceError as error:
             self._destination = [cell(fmt.printable(str(error)), "warn")]
         else:
             shown = fmt.tilde(path)
-            if request.is_folder:
+            if half:
+                shown = f"what is missing in {fmt.tilde(half)}/"
+            elif request.is_folder:
                 shown = f"into {shown}/, which exists" if exists else f"{shown}/ with everything in it"
             elif exists:
                 shown = f"nothing: {shown} exists" if request.if_exists is IfExists.SKIP else f"over {shown}"

@@ -1,8 +1,8 @@
-"""The state of all transfers: their progress, rate, remaining time and result.
+"""The rows of the list of transfers: their progress, rate, remaining time and result.
 
-*Own* transfers were started by this dashboard, which counts their bytes itself. *Reported* transfers are those of any
-client, known only from the reports of nodes. Nodes report our own transfers too. Such a report is merged into the own
-transfer, adding the acknowledged chunks, and gets no separate row.
+Each row displays a `Job`. An *own* job was started by this dashboard, which counts its bytes itself. The jobs of other
+programs are known from the reports of nodes. Nodes also report each request. A request of a job only adds its
+acknowledged chunks to the job's row, and all other requests are added up in one row for each source and direction.
 """
 
 from __future__ import annotations
@@ -19,7 +19,9 @@ from msgspec.structs import replace
 from dfs_core.client import IfExists
 from dfs_core.client import Transfer as NodeTransfer
 from dfs_core.client.excludes import Excluded
-from dfs_core.util.rate_estimator import Rate, work, work_rate
+from dfs_core.client.jobs import JobProgress
+from dfs_core.encoding.job_messages import PROBLEMS_MAX, Job, JobProblem
+from dfs_core.util.rate_estimator import Rate
 from dfs_tui.cluster import events
 from dfs_tui.cluster.shared_value_types import ENDED, Direction, TransferState
 from dfs_tui.files.state import leaf_of
@@ -71,52 +73,71 @@ ENDED_MAX = 500  # finished transfers to keep; the oldest are removed first
 
 
 class Transfer(msgspec.Struct, frozen=True):
-    """The state of one upload, download or repair. `begun_at` and `ended_at` are monotonic times.
-
-    `size_bytes` is -1 if the size is unknown.
-    """
+    """One row: a job, or the requests of one source. `begun_at` and `ended_at` are monotonic times."""
 
     id: str
-    direction: Direction
-    name: str
+    measured: JobProgress
     state: TransferState
-    size_bytes: int
-    rate: Rate
     begun_at: float
     own: bool
-    files: int = 1
-    files_done: int = 0
-    file_rate: Rate = Rate()  # of `files_done`, if the transfer has several files
-    current: str = ""  # the key of a file that is being transferred
+    link: str = ""  # the connection over which it was last reported, unless it is `own`
     ended_at: float = 0.0
     text: str = ""
-    place: str = ""
     path: str = ""  # the full local path of a finished download
     keys: frozenset[str] = frozenset()
     priority: int = 0
-    node_progress: UploadProgress = (
-        UploadProgress()
-    )  # for an upload: the replication progress that the node has reported
-    stored_bytes: int = 0  # for an own upload: the total size of the files that are stored completely
+    node_progress: UploadProgress = UploadProgress()  # for an upload
+    requests: Mapping[str, NodeTransfer] | None = None  # in the row of a source: those that are running, by id
+
+    @property
+    def job(self) -> Job:
+        return self.measured.job
+
+    @property
+    def direction(self) -> Direction:
+        return _parse_enum(Direction, self.job.direction, Direction.REPAIR)
+
+    @property
+    def name(self) -> str:
+        return self.job.name
+
+    @property
+    def place(self) -> str:
+        return self.job.place
+
+    @property
+    def size_bytes(self) -> int:
+        """The total size, or -1 if it is unknown."""
+        return -1 if any(each.bytes_total < 0 for each in (self.requests or {}).values()) else self.job.size
+
+    @property
+    def files(self) -> int:
+        return self.job.files
+
+    @property
+    def files_done(self) -> int:
+        return self.job.files_done
 
     @property
     def done_bytes(self) -> int:
-        return self.rate.total
+        return self.job.bytes_done
+
+    @property
+    def rate(self) -> Rate:
+        return self.measured.byte_rate
 
     @property
     def work(self) -> int:
-        """The work of the whole transfer, which counts files as well as bytes, or -1 if the size is unknown."""
-        return work(self.size_bytes, self.files) if self.files > 1 and self.size_bytes >= 0 else self.size_bytes
+        return self.measured.work if self.size_bytes >= 0 else -1
 
     @property
     def progress(self) -> Rate:
-        """The work that is done, and its rate. The percentage and the remaining time follow from it."""
-        return work_rate(self.rate, self.file_rate, many=True) if self.files > 1 else self.rate
+        return self.measured.done
 
     @property
     def durable_bytes(self) -> int:
         """The number of bytes of an upload that are known to be durable, that is, on a write quorum of nodes."""
-        return min(max(self.stored_bytes, self.node_progress.durable_bytes), self.done_bytes)
+        return min(max(self.job.bytes_complete, self.node_progress.durable_bytes), self.done_bytes)
 
     @property
     def copied_bytes(self) -> int:
@@ -155,10 +176,20 @@ def apply_event(transfers: Transfers, event: events.TransferEvent, now: float) -
     match event:
         case events.TransferReported():
             return apply_report(transfers, event.link, event.transfer, now)
+        case events.JobReported():
+            return _apply_job(transfers, event.link, event.job, now)
         case events.TransferQueued():
-            return {**transfers, event.id: _queued(event, now)}
+            reported = _job_row(event.job.id) if event.job else ""  # by the node, for an earlier dashboard
+            return {
+                **{name: each for name, each in transfers.items() if name != reported},
+                event.id: _queued(event, now),
+            }
         case events.FinishedCleared():
-            return {name: transfer for name, transfer in transfers.items() if not transfer.ended}
+            return {
+                name: transfer
+                for name, transfer in transfers.items()
+                if not (transfer.ended and name in (event.rows or transfers))
+            }
     transfer = transfers.get(event.id)
     if transfer is None or transfer.ended:
         return transfers
@@ -176,19 +207,8 @@ def apply_event(transfers: Transfers, event: events.TransferEvent, now: float) -
 
 
 def _queued(event: events.TransferQueued, now: float) -> Transfer:
-    return Transfer(
-        id=event.id,
-        direction=event.direction,
-        name=event.name,
-        state=TransferState.QUEUED,
-        size_bytes=event.size_bytes,
-        rate=Rate.begin(now),
-        begun_at=now,
-        own=True,
-        files=event.files,
-        place=event.place,
-        keys=event.keys,
-    )
+    job = event.job or Job(event.id, event.direction, event.name, event.place, files=event.files, size=event.size_bytes)
+    return Transfer(event.id, JobProgress.begin(job, now), TransferState.QUEUED, now, own=True, keys=event.keys)
 
 
 def _advanced(transfer: Transfer, event: events.TransferAdvanced, now: float) -> Transfer:
@@ -197,68 +217,126 @@ def _advanced(transfer: Transfer, event: events.TransferAdvanced, now: float) ->
         return transfer
     if transfer.state is TransferState.QUEUED:
         transfer = replace(_restarted(transfer, TransferState.ACTIVE, now), begun_at=now)
-    return replace(
-        transfer,
-        rate=transfer.rate.observe(now, event.done_bytes),
-        file_rate=transfer.file_rate.observe(now, event.files_done),
+    job = replace(
+        transfer.job,
+        bytes_done=event.done_bytes,
         files_done=event.files_done,
-        stored_bytes=event.stored_bytes,
+        bytes_complete=event.stored_bytes,
         current=event.current,
     )
+    return replace(transfer, measured=transfer.measured.observe(job, now))
 
 
 def _restarted(transfer: Transfer, state: TransferState, now: float) -> Transfer:
     """Return `transfer` in the new `state`, with rates that are measured from `now`."""
-    rate, file_rate = Rate.begin(now, transfer.done_bytes), Rate.begin(now, transfer.files_done)
-    return replace(transfer, state=state, rate=rate, file_rate=file_rate)
+    return replace(transfer, state=state, measured=JobProgress.begin(transfer.job, now))
 
 
 def _ended(transfer: Transfer, event: events.TransferEnded, now: float) -> Transfer:
     """Return `transfer` marked as ended. A successful one is shown as complete; any other keeps its last progress."""
-    if event.state is TransferState.DONE:
-        whole = max(transfer.size_bytes, transfer.done_bytes)
-        rate = transfer.rate.observe(now, whole)
-        transfer = replace(transfer, rate=rate, files_done=transfer.files, size_bytes=whole)
-    place = event.place or transfer.place
-    return replace(transfer, state=event.state, ended_at=now, text=event.text, place=place, path=event.path)
+    job = event.job or transfer.job
+    if event.job is None and event.state is TransferState.DONE:
+        whole = max(job.size, job.bytes_done)
+        job = replace(job, size=whole, bytes_done=whole, files_done=job.files)
+    measured = transfer.measured.observe(replace(job, place=event.place or job.place), now)
+    return replace(transfer, measured=measured, state=event.state, ended_at=now, text=event.text, path=event.path)
+
+
+def _job_row(job_id: str) -> str:
+    return f"job/{job_id}"
+
+
+def _apply_job(transfers: Transfers, link: str, job: Job, now: float) -> Transfers:
+    """Return `transfers` updated with a node's report of a job. A job that had stopped may go on, through any node."""
+    known = transfers.get(_job_row(job.id))
+    state = _parse_enum(TransferState, job.state, TransferState.ACTIVE)
+    if known is None:
+        if any(each.own and each.job.id == job.id for each in transfers.values()):
+            return transfers
+        measured = JobProgress.begin(job, now)
+        if state in ENDED:  # its mean rate is known
+            measured = JobProgress.begin(replace(job, bytes_done=0), now - job.elapsed_s).observe(job, now)
+        known = Transfer(_job_row(job.id), measured, state, now - (job.elapsed_s if state in ENDED else 0), own=False)
+    elif job.serial < known.job.serial or (job == known.job and state is known.state):
+        return transfers
+    elif state is TransferState.ACTIVE and known.state is not state:
+        known = replace(known, measured=JobProgress.begin(job, now), begun_at=now)
+    measured, ended_at = known.measured.observe(job, now), now if state in ENDED else 0.0
+    changed = replace(known, measured=measured, state=state, link=link, ended_at=ended_at, text=failure_text(job))
+    return _updated(transfers, changed)
+
+
+def failure_text(job: Job) -> str:
+    """Return why a job has failed and, if it has several files, how many are missing. Returns "" for any other job."""
+    first = job.error or next((problem.why for problem in job.problems if not problem.skipped), "")
+    if job.state != TransferState.FAILED or job.files < 2:
+        return first if job.state == TransferState.FAILED else ""
+    return f"{job.files - job.files_done:,} of {job.files:,} files were not {done_word(job)}: {first}"
+
+
+def done_word(job: Job) -> str:
+    return "synced" if job.syncs else {"store": "stored", "retrieve": "retrieved"}.get(job.direction, "repaired")
 
 
 def apply_report(transfers: Transfers, link: str, report: NodeTransfer, now: float) -> Transfers:
-    """Return `transfers` updated with a report from the node on connection `link`.
-
-    If the report is about a transfer that this dashboard started, it only adds the replication progress. Any other
-    report creates or updates a separate entry.
-    """
-    name = f"{link}/{report.id}"
+    """Return `transfers` updated with the report of one request from the node on connection `link`."""
+    # An older node names no source, so only its batches of small files can be added up.
+    source = report.source or ("small files" if report.key.endswith("/") else "")
+    name = f"{link}/{source}/{report.direction}" if source else f"{link}/{report.id}"
     known = transfers.get(name)
-    mine = _match_own_transfer(transfers.values(), report, now) if known is None else None
-    if mine is not None:
-        return {**transfers, mine.id: replace(mine, node_progress=mine.node_progress.with_report(report))}
-    if known is not None and known.ended:
-        return transfers
-    state = _parse_enum(TransferState, report.state, TransferState.ACTIVE)
-    base = known or Transfer(
-        id=name,
-        direction=_parse_enum(Direction, report.direction, Direction.REPAIR),
-        name="small files in several folders" if report.key == "/" else report.key,
-        state=state,
-        size_bytes=report.bytes_total,
-        rate=Rate.begin(now - report.elapsed_s),
-        begun_at=now - report.elapsed_s,
-        own=False,
+    is_counted = known is not None and report.id in (known.requests or ())
+    owner = transfers.get(_job_row(report.job)) if report.job else None
+    if owner is None and not is_counted and (report.job or not report.source):
+        owner = _match_own_transfer(transfers.values(), report, now)
+    if owner is not None:
+        return {**transfers, owner.id: replace(owner, node_progress=owner.node_progress.with_report(report))}
+    if report.job or (known is not None and not is_counted and (report.state in ENDED or not source)):
+        return transfers  # a late report of more copies, or a job that this node does not know
+    if known is None:
+        job = Job(name, report.direction, report.key, source=report.source, files=0, size=0)
+        began = now - report.elapsed_s
+        known = Transfer(name, JobProgress.begin(job, began), TransferState.ACTIVE, began, own=False, link=link)
+    elif known.ended and now - known.ended_at > REPORTED_S:
+        known = replace(known, measured=JobProgress.begin(known.job, now), begun_at=now)
+    return _updated(transfers, _with_request(known, report, source, now))
+
+
+def _with_request(row: Transfer, report: NodeTransfer, source: str, now: float) -> Transfer:
+    """Return the `row` of a source with the latest `report` of one of its requests."""
+    requests, job = dict(row.requests or {}), row.job
+    before = requests.pop(report.id, None)
+    job = replace(
+        job,
+        files=job.files + (0 if before else report.files),
+        size=job.size + _size_of(report) - (_size_of(before) if before else 0),
+        bytes_done=job.bytes_done + report.bytes_done - (before.bytes_done if before else 0),
+        current=report.key,
     )
-    over = state in ENDED
-    moved = replace(
-        base,
+    if report.state not in ENDED:
+        requests[report.id] = report
+    elif report.state == TransferState.DONE:
+        complete = job.bytes_complete + report.bytes_done
+        job = replace(job, files_done=job.files_done + report.files, bytes_complete=complete)
+    else:
+        problems = [*job.problems[1 - PROBLEMS_MAX :], JobProblem(report.key, report.error or report.state)]
+        job = replace(job, files_failed=job.files_failed + report.files, problems=problems)
+    state = TransferState.ACTIVE if requests else TransferState.FAILED if job.files_failed else TransferState.DONE
+    if job.files == 1 and not requests:
+        state = _parse_enum(TransferState, report.state, state)
+    job = replace(job, state=state, name=source if job.files > 1 or report.key.endswith("/") else job.name)
+    return replace(
+        row,
+        measured=row.measured.observe(job, now),
         state=state,
-        size_bytes=report.bytes_total,
-        rate=base.rate.observe(now, report.bytes_done),
-        node_progress=base.node_progress.with_report(report),
-        text=report.error,
-        ended_at=now if over else 0.0,
-        files_done=1 if state is TransferState.DONE else 0,
+        requests=requests,
+        node_progress=row.node_progress.with_report(report),
+        text=failure_text(job),
+        ended_at=0.0 if requests else now,
     )
-    return _updated(transfers, moved)
+
+
+def _size_of(report: NodeTransfer) -> int:
+    return report.bytes_done if report.bytes_total < 0 else report.bytes_total
 
 
 def _parse_enum(kind: type[E], word: str, otherwise: E) -> E:
@@ -274,10 +352,14 @@ def fail_lost_transfers(transfers: Transfers, link: str, now: float) -> Transfer
     """
     lost = {
         transfer.id: replace(
-            transfer, state=TransferState.FAILED, ended_at=now, text="lost the connection to the node that reported it"
+            transfer,
+            state=TransferState.FAILED,
+            ended_at=now,
+            text="lost the connection to the node that reported it",
+            requests=transfer.requests and {},
         )
         for transfer in transfers.values()
-        if not transfer.own and not transfer.ended and transfer.id.startswith(f"{link}/")
+        if not transfer.own and not transfer.ended and transfer.link == link
     }
     return {**transfers, **lost} if lost else transfers
 
@@ -292,7 +374,7 @@ def _match_own_transfer(transfers: Iterable[Transfer], report: NodeTransfer, now
     for transfer in transfers:
         if (
             transfer.own
-            and transfer.direction == report.direction
+            and (transfer.direction == report.direction or transfer.job.syncs)
             and (report.state in ENDED or _recently_active(transfer, now))
             and (report.key in transfer.keys or _matches_batch(transfer.keys, report.key))
         ):
@@ -385,6 +467,8 @@ def summarise(transfers: Iterable[Transfer], now: float) -> Summary:
     rates = {way: sum(t.rate.per_s for t in moving if t.direction is way) for way in Direction}
     rate = sum(transfer.progress.per_s for transfer in moving)
     settled = any(transfer.rate.settled(now) for transfer in moving)
+    # Rates are not shared evenly, so all transfers together take at least as long as the slowest.
+    slowest = max((transfer.measured.remaining_s(now) or 0.0 for transfer in moving), default=0.0)
     return Summary(
         active=states[TransferState.ACTIVE],
         queued=states[TransferState.QUEUED],
@@ -394,7 +478,7 @@ def summarise(transfers: Iterable[Transfer], now: float) -> Summary:
         store_rate=rates[Direction.STORE],
         retrieve_rate=rates[Direction.RETRIEVE],
         share=done / total if total else 0.0,
-        remaining_s=(total - done) / rate if settled and rate > 0 and done < total else None,
+        remaining_s=max((total - done) / rate, slowest) if settled and rate > 0 and done < total else None,
     )
 
 
@@ -403,7 +487,7 @@ TABS: dict[str, frozenset[TransferState]] = {
     "active": frozenset((TransferState.ACTIVE, TransferState.PAUSED)),
     "queued": frozenset((TransferState.QUEUED,)),
     "done": frozenset((TransferState.DONE, TransferState.SKIPPED)),
-    "failed": frozenset((TransferState.FAILED, TransferState.CANCELLED)),
+    "failed": frozenset((TransferState.FAILED, TransferState.CANCELLED, TransferState.STOPPED)),
 }
 TAB_NAMES = tuple(TABS)
 
@@ -451,6 +535,7 @@ class DownloadRequest(msgspec.Struct, frozen=True):
     - `name` is the file name to use inside `place`, or "" for the last part of the key.
     - `base` is the directory that the user chose, if several keys are written below it.
     - `if_exists` says what to do if the local file already exists.
+    - `path` is the absolute local path, once it has been chosen, and `is_done` says that all has been written there.
     """
 
     key: str
@@ -462,6 +547,8 @@ class DownloadRequest(msgspec.Struct, frozen=True):
     if_exists: IfExists = IfExists.NUMBER
     keys: frozenset[str] = frozenset()
     at_s: float = 0.0  # for a folder: download it as it was at this Unix time; 0 means its current state
+    path: str = ""
+    is_done: bool = False
 
     @property
     def is_folder(self) -> bool:

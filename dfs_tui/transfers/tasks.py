@@ -1,139 +1,64 @@
-"""Run the dashboard's uploads and downloads. Every transfer ends with an event, whatever its outcome.
+"""Run the dashboard's jobs. Every job ends with an event, and is remembered unless it is done.
 
-The number of files in flight is limited across all transfers, and the transfers' priorities decide which file starts
-next. A failed file does not stop the others, but an error that affects all of them (no majority, no free space) does. A
-retry sends only the missing files.
+The number of files in flight is limited across all jobs, and their priorities decide which file starts next. A failed
+file does not stop the others, but an error that affects all of them (no majority, no free space) does. A job that
+continues compares all its files again, and transfers what is missing.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Sequence
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager
-from typing import TYPE_CHECKING, Any, TypeVar
+import posixpath
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, asynccontextmanager
+from itertools import islice
+from pathlib import Path
+from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
-from dfs_core.client import IfExists
+from dfs_core.client import Client, IfExists, Retrieved
+from dfs_core.client.jobs import RunningJob, job_name
+from dfs_core.encoding.job_messages import RUNNING, Job
 from dfs_core.util.format import shell_line, shell_word
 from dfs_core.util.shield import shield
 from dfs_tui.cluster import events, local_fs
 from dfs_tui.cluster.shared_value_types import Direction, Level, TransferState
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.cluster.state import node_names
+from dfs_tui.files.undo import upload_step
 from dfs_tui.transfers import open_with, scan
+from dfs_tui.transfers.job_records import JobRecord, JobRecords, Work
+from dfs_tui.transfers.own_job import OwnJob
 from dfs_tui.transfers.progress import (
     DOWNLOAD_ADVICE,
+    SOURCE,
     UPLOAD_ADVICE,
     FolderDownloadTracker,
-    ReportProgress,
     UploadTracker,
     with_advice,
 )
-from dfs_tui.transfers.state import PRIORITY_MAX, DownloadRequest, PendingUpload, UploadRequest
+from dfs_tui.transfers.scheduling import PrioritySlots
+from dfs_tui.transfers.state import PRIORITY_MAX, DownloadRequest, PendingUpload, UploadRequest, failure_text
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.shell_commands import operands
 
 if TYPE_CHECKING:
-    from dfs_tui.app.event_bridge import Bridge
+    from dfs_tui.app.event_bridge import Bridge, RunningAction
 
 R = TypeVar("R")
-
-
-class PauseGate:
-    """Pauses a transfer by cancelling its running task, and restarts the task on `resume`.
-
-    The upload or download of a file cannot be suspended halfway, only cancelled. Cancelling is cheap: chunks that have
-    arrived are not sent again, and a partial download is resumed.
-    """
-
-    def __init__(self) -> None:
-        self._open = asyncio.Event()
-        self._open.set()
-        self._tasks: set[asyncio.Task[Any]] = set()
-        self._interrupted: set[asyncio.Task[Any]] = set()  # cancelled by `pause`, and not ended yet
-
-    @property
-    def paused(self) -> bool:
-        return not self._open.is_set()
-
-    def pause(self) -> None:
-        """Cancel the running tasks, and start no new ones until `resume` is called."""
-        self._open.clear()
-        for task in self._tasks:
-            task.cancel()
-            self._interrupted.add(task)
-
-    def resume(self) -> None:
-        """Let the tasks that `pause` cancelled start again."""
-        self._open.set()
-
-    async def run_unpaused(self, operation: Callable[[], Coroutine[Any, Any, R]]) -> R:
-        """Run `operation` and return its result. If a pause interrupts it, run it again after the resume.
-
-        Exceptions from `operation` propagate, and so does cancellation of the calling task.
-        """
-        own = asyncio.current_task()
-        assert own is not None
-        while True:
-            await self._open.wait()
-            task = asyncio.create_task(operation())
-            self._tasks.add(task)
-            try:
-                return await task
-            except asyncio.CancelledError:
-                if own.cancelling() or task not in self._interrupted:  # not cancelled by `pause`
-                    raise
-            finally:
-                self._tasks.discard(task)
-                self._interrupted.discard(task)
-
-
-Rank = Callable[[], int]
-
-
-class PrioritySlots:
-    """A semaphore that gives each free slot to the waiter with the highest priority. Ties go to the oldest waiter.
-
-    Priorities are compared when a slot becomes free, so raising the priority of a waiting transfer takes effect for the
-    next slot. Running files keep their slots.
-    """
-
-    def __init__(self, concurrency: int) -> None:
-        self._free = concurrency
-        self._waiting: dict[asyncio.Event, Rank] = {}  # in order of arrival
-
-    @asynccontextmanager
-    async def slot(self, rank: Rank) -> AsyncIterator[None]:
-        """Wait for a slot and hold it for the duration of the block. A cancelled waiter consumes no slot.
-
-        `rank` returns the caller's current priority.
-        """
-        mine = asyncio.Event()
-        self._waiting[mine] = rank
-        self._grant_next()
-        try:
-            await mine.wait()
-            yield
-        finally:
-            if self._waiting.pop(mine, None) is None:  # no longer waiting, so it was granted a slot
-                self._free += 1
-                self._grant_next()
-
-    def _grant_next(self) -> None:
-        if self._free and self._waiting:
-            # `max` picks the oldest among equals
-            first = max(self._waiting, key=lambda waiting: self._waiting[waiting]())
-            del self._waiting[first]
-            self._free -= 1
-            first.set()
-
-
 SAMPLE_DELAY_S = 0.6  # delay before each sample image, so that the user has time to kill a node during the upload
 LARGE_CONCURRENCY = 4  # concurrent large files across all transfers; more would only slow each one down
 SMALL_CONCURRENCY = 32  # small files are limited by disk and consensus latency, not bandwidth, and overlap well
 SMALL_BYTES = 1 << 20
 FAILURES_LOGGED_MAX = 20  # the most failed files to log per transfer
+STOP_S = 2.0  # for cancelled jobs to record their outcome
+
+
+class _Written(NamedTuple):
+    path: str
+    is_skipped: bool = False
+    replaces: bool = False
 
 
 class OwnTransfers:
@@ -142,23 +67,40 @@ class OwnTransfers:
     def __init__(self, bridge: Bridge) -> None:
         self.bridge = bridge
         self._serial = 0
+        self._ended = asyncio.Event()
         self.in_browser = False  # downloads are sent on to a browser, so their local paths are not shown
         self._large = PrioritySlots(LARGE_CONCURRENCY)
         self._small = PrioritySlots(SMALL_CONCURRENCY)
-        self._running: dict[str, asyncio.Task[None]] = {}
-        self._gates: dict[str, PauseGate] = {}
-        self._priorities: dict[str, int] = {}  # of unfinished transfers; the default is 0
-        self._retries: dict[str, UploadRequest | DownloadRequest] = {}
+        self.jobs: dict[str, OwnJob] = {}  # those that are not done, by row
+        self.records: JobRecords | None = None
 
     @property
-    def unfinished(self) -> int:
-        """The number of this dashboard's unfinished transfers, including those not yet in the view model."""
-        return len(self._running)
+    def running(self) -> list[OwnJob]:
+        """The jobs that have not ended, including those not yet in the view model."""
+        return [own for own in self.jobs.values() if own.task is not None]
 
-    async def finished(self) -> None:
-        """Wait until all transfers of this dashboard have ended."""
-        while self._running:
-            await asyncio.wait(self._running.values())
+    async def finish(self) -> bool:
+        """Resume the paused jobs, wait until all have ended, and return whether none of them has failed."""
+        awaited: dict[str, OwnJob] = {}
+        for own in self.running:
+            if own.gate.paused:
+                self.toggle_pause(own.row)
+        while running := self.running:
+            awaited |= {own.row: own for own in running}
+            self._ended.clear()
+            await self._ended.wait()
+        return not any(own.job.state == TransferState.FAILED for own in awaited.values())
+
+    async def close(self) -> None:
+        """Cancel the running jobs, and leave all records to the next dashboard."""
+        tasks = [own.task for own in self.running if own.task is not None]
+        for task in tasks:
+            task.cancel()
+        if tasks:
+            await asyncio.wait(tasks, timeout=STOP_S)
+        for own in self.jobs.values():
+            if own.record is not None:
+                own.record.close()
 
     # -- local files
 
@@ -180,28 +122,32 @@ class OwnTransfers:
 
     # -- controlling running transfers
 
-    def _slot(self, name: str, size_bytes: int) -> AbstractAsyncContextManager[None]:
-        """Return a context manager that holds a slot for a file of this size, at the priority of transfer `name`."""
-        slots = self._small if size_bytes < SMALL_BYTES else self._large
-        return slots.slot(lambda: self._priorities.get(name, 0))
+    def _slot(self, own: OwnJob, size_bytes: int) -> AbstractAsyncContextManager[None]:
+        """Return a context manager that holds a slot for a file of this size, at the priority of the job."""
+        return (self._small if size_bytes < SMALL_BYTES else self._large).slot(lambda: own.priority)
+
+    def _running_in(self, row: str) -> OwnJob | None:
+        own = self.jobs.get(row)
+        return own if own is not None and own.task is not None else None
 
     def cancel(self, name: str) -> bool:
         """Cancel the transfer `name`. Returns False if it has ended or was not started by this dashboard."""
-        task = self._running.get(name)
-        return task is not None and task.cancel()
+        own = self.jobs.get(name)
+        return own is not None and own.task is not None and own.task.cancel()
 
     def toggle_pause(self, name: str) -> bool | None:
         """Pause the transfer `name`, or resume it if it is paused. Return whether it is now paused.
 
         Returns None if it has ended or was not started by this dashboard.
         """
-        gate = self._gates.get(name)
-        if gate is None:
+        if (own := self._running_in(name)) is None:
             return None
+        gate = own.gate
         if gate.paused:
             gate.resume()
         else:
             gate.pause()
+        own.job.state = TransferState.PAUSED if gate.paused else TransferState.ACTIVE
         self.bridge.receive(events.TransferHeld(name, gate.paused))
         return gate.paused
 
@@ -211,38 +157,115 @@ class OwnTransfers:
         The priority decides which file starts next; running files continue. Returns None if the transfer has ended or
         was not started by this dashboard.
         """
-        if name not in self._running:
+        if (own := self._running_in(name)) is None:
             return None
-        before = self._priorities.get(name, 0)
-        priority = self._priorities[name] = min(max(before + step, -PRIORITY_MAX), PRIORITY_MAX)
-        self.bridge.receive(events.TransferPrioritised(name, priority))
-        return priority
+        own.priority = min(max(own.priority + step, -PRIORITY_MAX), PRIORITY_MAX)
+        self.bridge.receive(events.TransferPrioritised(name, own.priority))
+        return own.priority
 
-    def take_retry(self, name: str) -> UploadRequest | DownloadRequest | None:
-        """Remove and return the request that retries the failed or cancelled transfer `name`, or None if there is
-        none.
+    # -- the life of a job
+
+    @asynccontextmanager
+    async def track(self, own: OwnJob) -> AsyncIterator[None]:
+        """Show and record `own` while the block runs it. Its outcome is that of the block, unless the block ends it.
+
+        The job takes the place of an unfinished one that has its row, or whose work it does.
         """
-        return self._retries.pop(name, None)
+        job, task = own.job, asyncio.current_task()
+        covered = (each for each in self.jobs.values() if each.task is None and each.is_covered_by(own))
+        if (before := self.jobs.get(own.row) or next(covered, None)) is not None:
+            if before.task is not None:  # R was pressed twice
+                raise asyncio.CancelledError
+            own.row, own.priority, job.id = before.row, before.priority, before.state.id
+            if before.record is not None:
+                before.record.delete()
+        own.row, own.task = own.row or self.new_id(), task
+        self.jobs[own.row] = own
+        self._show(own)
+        job.on_progress = lambda: self.bridge.receive(
+            events.TransferAdvanced(own.row, job.bytes_done, job.files_done, job.bytes_complete, job.current)
+        )
+        try:
+            if self.records is not None and not own.is_temporary:
+                own.record = self.records.create(job.id)
+                own.save(job=own.state, advice=own.advice)
+                await asyncio.to_thread(own.save, **{"downloads" if isinstance(own.work, list) else "upload": own.work})
+            yield
+        except BaseException as error:
+            job.end(error)
+            raise
+        else:
+            if not job.has_ended:
+                job.end()
+        finally:
+            self._end(own)
 
-    # -- uploads and downloads
+    def _show(self, own: OwnJob) -> None:
+        job = own.state
+        way = Direction(job.direction)
+        self.bridge.receive(
+            events.TransferQueued(own.row, way, job.name, job.size, job.files, own.keys, job.place, job)
+        )
+
+    def _end(self, own: OwnJob) -> None:
+        own.task, job = None, own.earlier or own.job.snapshot(None)
+        self._ended.set()
+        state = TransferState.STOPPED if job.state in RUNNING else TransferState(job.state)
+        if state is TransferState.DONE:
+            self._drop(own)
+            if job.files == job.files_unchanged == 1 and job.direction == Direction.RETRIEVE and job.name in own.keys:
+                state = TransferState.SKIPPED
+        else:
+            own.save(job=own.state)
+        text = own.text or failure_text(job)
+        self.bridge.receive(events.TransferEnded(own.row, state, text, path=own.path, job=job))
+
+    def _drop(self, own: OwnJob) -> None:
+        del self.jobs[own.row]
+        if own.record is not None:
+            own.record.delete()
+
+    def adopt(self, found: Iterable[tuple[JobRecord, Job, Work, str]]) -> list[OwnJob]:
+        """List the unfinished jobs of earlier dashboards, and return them."""
+        adopted = []
+        for record, job, work, advice in found:
+            own = OwnJob(self.new_id(), RunningJob(), work=work, advice=advice, earlier=job, record=record)
+            self.jobs[own.row] = own
+            self._show(own)
+            self._end(own)
+            adopted.append(own)
+        return adopted
+
+    def forget(self, rows: Iterable[str]) -> None:
+        """Give up those of the jobs in `rows` that have ended, and remove their rows."""
+        ended = [own for row in rows if (own := self.jobs.get(row)) is not None and own.task is None]
+        for own in ended:
+            self._drop(own)
+        if ended:
+            self.bridge.receive(events.FinishedCleared(tuple(own.row for own in ended)))
+
+    def new_id(self) -> str:
+        self._serial += 1
+        return f"own/{self._serial:06}"
+
+    # -- uploads
 
     async def wait_for_scan(self, pending: PendingUpload, name: str) -> UploadRequest | None:
         """Show `pending` as the queued transfer `name` until its directories are read, and return its request.
 
         Returns None, after reporting the reason, if the upload cannot start.
         """
-        self.bridge.receive(events.TransferQueued(name, Direction.STORE, pending.name, -1, 1))
+        own = OwnJob(name, RunningJob("store", pending.name), advice="It had not begun: drop it again, or press s.")
         self.bridge.note(Level.INFO, f"{pending.name} will be stored as soon as it has been read")
         reading = asyncio.ensure_future(pending.request)
         try:
-            with self.track_running(name) as gate:
-                request = await gate.run_unpaused(lambda: asyncio.wait_for(shield(reading), None))
-        except asyncio.CancelledError:
+            async with self.track(own):
+                request = await own.gate.run_unpaused(lambda: asyncio.wait_for(shield(reading), None))
+                if isinstance(request, str):
+                    own.job.end(request)
+        finally:
             reading.cancel()
-            self.bridge.receive(events.TransferEnded(name, TransferState.CANCELLED, "nothing was stored"))
-            raise
         if isinstance(request, str):
-            self.bridge.receive(events.TransferEnded(name, TransferState.FAILED, request))
             self.bridge.note(Level.ERROR, f"{pending.name} was not stored: {request}")
             return None
         plan = request.plan  # the dialog would have shown its totals and the skipped files
@@ -257,155 +280,218 @@ class OwnTransfers:
     async def store(self, request: UploadRequest, made: dict[str, int] | None = None, name: str = "") -> bool:
         """Upload all files of the request's plan, and return whether all of them were stored.
 
-        If `made` is given, it is filled with the new version number of each key. `name` is the id of the transfer, if
-        it already has one.
+        If `made` is given, it is filled with the new version number of each key, and the caller makes them undoable.
+        `name` is the row of the job, if it already has one.
         """
-        plan, name, alone = request.plan, name or self.new_id(), asyncio.Lock()
-        keys = frozenset(file.key for file in plan.files)
-        origin, many = fmt.tilde(request.origin), len(plan.files)
-        self.bridge.receive(
-            events.TransferQueued(name, Direction.STORE, plan.name, plan.size_bytes, many, keys, origin)
-        )
+        plan, alone, many = request.plan, asyncio.Lock(), len(request.plan.files)
+        job = RunningJob("store", plan.name, fmt.tilde(request.origin))
+        job.set_total(plan.size_bytes, many)
+        for skipped in plan.skipped:
+            job.file_skipped(fmt.tilde(skipped.path), skipped.why)
+        keys, again = frozenset(file.key for file in plan.files), replace(request, plan=replace(plan, compare=True))
+        own = OwnJob(name, job, keys, again, is_temporary=request.slowly)
 
         @asynccontextmanager
         async def turn(size_bytes: int) -> AsyncIterator[None]:
-            async with self._slot(name, size_bytes):
+            async with self._slot(own, size_bytes):
                 tracker.moved(0)  # marks the transfer as active instead of queued
                 if request.slowly:
                     async with alone:
                         await self.bridge.clock.sleep(SAMPLE_DELAY_S)
                 yield
 
-        names = node_names(self.bridge.view)
-        tracker = UploadTracker(
-            plan.files, plan.folders, self._progress_callback(name), turn, names, compare=plan.compare, roots=plan.roots
-        )
+        names, listed = node_names(self.bridge.view), self.bridge.keys
+        tracker = UploadTracker(plan.files, plan.folders, job, turn, names, compare=plan.compare, roots=plan.roots)
         if made is not None:
             tracker.made = made
+        # Without the complete list, an undo could remove a file instead of bringing back its earlier version.
+        undoes = made is None and not listed.loading
+        over = {key: listed.entries[key].version for key in keys if key in listed.entries}
         with self.bridge.track_action(store_line(request), plan.name, store_again(request)) as action:
-            fatal_error = ""  # an error that stopped all remaining files
-            try:
-                with self.track_running(name) as gate:
-                    await gate.run_unpaused(lambda: self.bridge.source.call(tracker.run, wait_s=None))
-            except SourceError as error:
-                fatal_error = with_advice(error.__cause__, str(error), UPLOAD_ADVICE)
-            except asyncio.CancelledError:
-                stored = f"{tracker.files_done:,} of {many:,} files were stored" if many > 1 else "nothing was stored"
-                self.bridge.receive(events.TransferEnded(name, TransferState.CANCELLED, stored))
-                raise
-            finally:
-                if left := tracker.remaining():
-                    self._retries[name] = replace(request, plan=plan.only(left))
-            tracker.end()
-            for key, why in list(tracker.failures.items())[:FAILURES_LOGGED_MAX]:
+            async with self.track(own):
+                is_complete, fatal_error = False, None
+                try:
+                    await own.gate.run_unpaused(lambda: self.bridge.source.call(tracker.run, wait_s=None))
+                    is_complete = True
+                except SourceError as error:
+                    fatal_error = with_advice(error.__cause__, str(error), UPLOAD_ADVICE)
+                finally:
+                    tracker.end(is_complete=is_complete)
+                    if undoes and tracker.made:
+                        self.bridge.steps.push(upload_step(plan.name, tracker.made, over))
+                job.end(fatal_error)
+            for key, why in islice(tracker.failures.items(), FAILURES_LOGGED_MAX):
                 self.bridge.note(Level.ERROR, f"{key} was not stored: {why}")
-            if left:
-                first = fatal_error or next(iter(tracker.failures.values()))
-                action.outcome = first if many == 1 else f"{len(left):,} of {many:,} files were not stored: {first}"
-                action.failed = True
-                if fatal_error or len(left) > 1:
+            if job.state == TransferState.FAILED:
+                action.outcome, action.failed = failure_text(job.snapshot(None)), True
+                if fatal_error or job.files_failed > 1:
                     self.bridge.note(Level.ERROR, f"{plan.name}: {action.outcome}")
-                self.bridge.receive(events.TransferEnded(name, TransferState.FAILED, action.outcome))
             else:
-                self.bridge.receive(events.TransferEnded(name, TransferState.DONE))
                 files = f" ({fmt.plural(many, 'file')})" if many > 1 else ""
                 same = f"; {fmt.count(len(tracker.same))} already had the same content" if tracker.same else ""
-                action.message, action.outcome = f"Stored {plan.name}{files}{same}", fmt.plural(many, "file")
-        return not left
+                undo = "; z undoes it" if undoes and tracker.made else ""
+                action.message, action.outcome = f"Stored {plan.name}{files}{same}{undo}", fmt.plural(many, "file")
+        return job.state == TransferState.DONE
 
-    def _progress_callback(self, name: str) -> ReportProgress:
-        return lambda *through: self.bridge.receive(events.TransferAdvanced(name, *through))
+    # -- downloads
 
-    async def retrieve(self, request: DownloadRequest) -> str:
-        """Download a version of a key, or a folder, and return its local path.
+    async def retrieve(self, request: DownloadRequest, *, is_temporary: bool = False) -> str:
+        """Download a version of a key, or a folder, like `retrieve_all`."""
+        return (await self.retrieve_all([request], is_temporary=is_temporary))[0]
 
-        If the download is skipped because the file exists, return that file's path. If it fails, report the error and
-        return "".
+    async def retrieve_all(
+        self,
+        requests: Sequence[DownloadRequest],
+        name: str = "",
+        *,
+        is_temporary: bool = False,
+        on_written: Callable[[str], Awaitable[None]] | None = None,
+    ) -> list[str]:
+        """Download `requests` as one job, and return the local path of each. `name` is its row, if it has one.
+
+        If a download is skipped because the file exists, its path is that file's. If it fails, the error is reported
+        and its path is "".
         """
-        error_prefix = f"{request.key} {'was not fully retrieved' if request.is_folder else 'was not retrieved'}"
-        with self.bridge.track_action(retrieve_line(request), error_prefix, retrieve_again(request)) as action:
+        job = RunningJob("retrieve", job_name([request.key for request in requests]))
+        work = [await self._with_path(request, job) for request in requests]
+        if job.files_failed == len(work):
+            return [""] * len(work)
+        paths = [request.path for request in work if request.path]
+        job.place = self._shown(paths[0] if len(work) == 1 else posixpath.commonpath(paths))
+        job.set_total(sum(request.size_bytes for request in work), sum(len(each.keys) or 1 for each in work))
+        keys = frozenset(key for request in work for key in request.keys or (request.key,))
+        own = OwnJob(name, job, keys, work, is_temporary=is_temporary)
+        refused = {problem.name for problem in job.problems}
+
+        async def one(index: int, request: DownloadRequest) -> str:
+            if request.is_done:
+                job.moved(request.size_bytes)
+                job.files_done += max(len(request.keys) - 1, 0)
+                job.file_done(request.key, request.size_bytes)
+                return request.path
+            if request.key in refused or not (path := await self._retrieve(own, request)):
+                return ""
+            work[index] = replace(request, is_done=True)
+            own.save(download=work[index], index=index)
+            if on_written is not None:
+                await on_written(path)
+            return path
+
+        async with self.track(own):
+            async with asyncio.TaskGroup() as group:
+                tasks = [group.create_task(one(*each)) for each in enumerate(work)]
+            if len(work) == 1 and (written := tasks[0].result()):
+                own.path, job.place = written, self._shown(written)
+            job.end(job.error or None)
+        return [task.result() for task in tasks]
+
+    async def continued_path(self, request: DownloadRequest) -> str:
+        """Return the directory of an unfinished download of the same folder to the same place, or ""."""
+        earlier = [
+            each.path
+            for own in self.jobs.values()
+            if own.task is None and isinstance(own.work, list)
+            for each in own.work
+            if (each.key, each.at_s, each.if_exists, each.is_done)
+            == (request.key, request.at_s, IfExists.NUMBER, False)
+        ]
+        if not earlier or not request.is_folder or request.if_exists is not IfExists.NUMBER:
+            return ""
+        place, leaf = local_fs.local_names(request.place, request.base, request.leaf)
+        # With a number, `free` is in the directory where the user wants the folder, even if a file has its name.
+        free = Path((await local_fs.find_target(place, leaf, IfExists.NUMBER, folder=True))[0])
+        for path in earlier:
+            if Path(path).parent == free.parent and free.name.startswith(leaf) and await local_fs.is_directory(path):
+                return path
+        return ""
+
+    async def _with_path(self, request: DownloadRequest, job: RunningJob) -> DownloadRequest:
+        """Return `request` with its local path, whose directory then exists. A failure is reported and counted."""
+        try:
+            if request.path:
+                await local_fs.prepare_subdirectories(request.base, posixpath.dirname(request.path))
+                return request
             place, leaf = local_fs.local_names(request.place, request.base, request.leaf)
             await local_fs.prepare_subdirectories(request.base, place)
-            path = await local_fs.prepare_target(place, leaf, request.if_exists, folder=request.is_folder)
-            may_replace = request.if_exists is IfExists.REPLACE and not request.is_folder
-            replaces = may_replace and await local_fs.existing_paths([path])
-            name, shown = self.new_id(), self._shown(path)
-            keys = request.keys or frozenset((request.key,))
-            self.bridge.receive(
-                events.TransferQueued(name, Direction.RETRIEVE, request.key, request.size_bytes, len(keys), keys, shown)
-            )
-            try:
-                with self.track_running(name) as gate:
-                    written = await gate.run_unpaused(lambda: self._write(name, request, path))
-            except asyncio.CancelledError:
-                self._retries[name] = _resume_request(request, path)
-                kept = "downloaded files are kept" if request.is_folder else "nothing was written"
-                self.bridge.receive(events.TransferEnded(name, TransferState.CANCELLED, kept))
+            path = await self.continued_path(request)
+            path = path or await local_fs.prepare_target(place, leaf, request.if_exists, folder=request.is_folder)
+        except SourceError as error:
+            job.file_failed(request.key, str(error))
+            with self._download_action(request):
                 raise
-            except SourceError as error:
-                self._retries[name] = _resume_request(request, path)
-                why = with_advice(error.__cause__, str(error), DOWNLOAD_ADVICE)
-                self.bridge.receive(events.TransferEnded(name, TransferState.FAILED, why))
-                raise SourceError(why) from error
-            if not written:
-                self.bridge.receive(events.TransferEnded(name, TransferState.SKIPPED, f"{shown} exists", shown, path))
+            return request
+        # The job may continue in another working directory.
+        base = f"{Path(path).parents[place[len(request.base) :].count('/')]}/" if request.base else ""
+        return replace(request, path=path, base=base)
+
+    def _download_action(self, request: DownloadRequest) -> AbstractContextManager[RunningAction]:
+        error_prefix = f"{request.key} {'was not fully retrieved' if request.is_folder else 'was not retrieved'}"
+        return self.bridge.track_action(retrieve_line(request), error_prefix, retrieve_again(request))
+
+    async def _retrieve(self, own: OwnJob, request: DownloadRequest) -> str:
+        with self._download_action(request) as action:
+            written = await (self._write_folder(own, request) if request.is_folder else self._write_file(own, request))
+            path = written.path
+            action.outcome = shown = self._shown(path)
+            action.message = f"Retrieved {request.key} to {shown}{', replacing the existing file' * written.replaces}"
+            if written.is_skipped:
                 action.message, action.outcome = f"Skipped {request.key}: {shown} exists", "skipped"
-                return path
-            action.outcome = shown = self._shown(written)
-            self.bridge.receive(events.TransferEnded(name, TransferState.DONE, place=shown, path=written))
-            action.message = f"Retrieved {request.key} to {shown}" + (
-                ", replacing the existing file" if replaces else ""
-            )
-            if self.in_browser:
+            elif self.in_browser:
                 action.message = f"Your browser is downloading {request.key}"
-            return written
+            return path
         return ""
 
     def _shown(self, path: str) -> str:
         return "your browser" if self.in_browser else fmt.tilde(path)
 
-    async def _write(self, name: str, request: DownloadRequest, path: str) -> str:
-        report = self._progress_callback(name)
-        async with self._slot(name, request.size_bytes):
-            report(0, 0, 0, "")
-            if request.is_folder:
-                return await self._write_folder(request, path, report)
-            if_exists, progress = request.if_exists, lambda moved: report(moved, 0, 0, "")
-            done = await self.bridge.source.call(
-                lambda client: client.retrieve_path(
-                    request.key, path, version=request.version, progress=progress, if_exists=if_exists, follow=False
-                ),
-                wait_s=None,
-            )
-            written = str(done.path) if if_exists is IfExists.NUMBER else path  # `done.path` has symlinks resolved
-            return "" if done.skipped else written
+    async def _in_turn(self, own: OwnJob, size_bytes: int, use: Callable[[Client], Awaitable[R]]) -> R:
+        async def attempt() -> R:
+            async with self._slot(own, size_bytes):
+                own.job.moved(0)  # marks the transfer as active instead of queued
+                return await self.bridge.source.call(use, wait_s=None)
 
-    async def _write_folder(self, request: DownloadRequest, path: str, report: ReportProgress) -> str:
-        tracker = FolderDownloadTracker(request, path, report, node_names(self.bridge.view))
-        await self.bridge.source.call(tracker.run, wait_s=None)
-        failed = tracker.failures
-        for key, why in failed[:FAILURES_LOGGED_MAX]:
-            self.bridge.note(Level.ERROR, f"{key} was not retrieved: {why}")
-        if failed:
-            every = fmt.plural(tracker.files + len(failed), "file")
-            raise SourceError(f"{tracker.files:,} of {every} were retrieved. {failed[0][0]}: {failed[0][1]}")
-        return path
-
-    @contextmanager
-    def track_running(self, name: str) -> Iterator[PauseGate]:
-        task = asyncio.current_task()
-        assert task is not None
-        self._running[name] = task
-        gate = self._gates[name] = PauseGate()
         try:
-            yield gate
-        finally:
-            del self._running[name], self._gates[name]
-            self._priorities.pop(name, None)
+            return await own.gate.run_unpaused(attempt)
+        except SourceError as error:
+            raise SourceError(with_advice(error.__cause__, str(error), DOWNLOAD_ADVICE)) from error
 
-    def new_id(self) -> str:
-        self._serial += 1
-        return f"own/{self._serial:06}"
+    async def _write_file(self, own: OwnJob, request: DownloadRequest) -> _Written:
+        job, key, path, if_exists = own.job, request.key, request.path, request.if_exists
+        progress = job.file_progress()
+
+        def download(client: Client) -> Awaitable[Retrieved]:
+            client.jobs.add(job, SOURCE)
+            job.started(key)
+            return client.retrieve_path(
+                key, path, version=request.version, progress=progress, if_exists=if_exists, follow=False
+            )
+
+        try:
+            replaces = if_exists is IfExists.REPLACE and bool(await local_fs.existing_paths([path]))
+            done = await self._in_turn(own, request.size_bytes, download)
+        except SourceError as error:
+            job.file_failed(key, str(error))
+            raise
+        progress(request.size_bytes)
+        job.file_done(key, request.size_bytes, unchanged=done.skipped)
+        # `done.path` has symlinks resolved
+        return _Written(str(done.path) if if_exists is IfExists.NUMBER else path, done.skipped, replaces)
+
+    async def _write_folder(self, own: OwnJob, request: DownloadRequest) -> _Written:
+        tracker = FolderDownloadTracker(request, own.job, node_names(self.bridge.view))
+        try:
+            await self._in_turn(own, request.size_bytes, tracker.run)
+        except SourceError as error:
+            own.job.error = str(error)
+            raise
+        finally:
+            failed = tracker.end()
+        for key, why in islice(failed.items(), FAILURES_LOGGED_MAX):
+            self.bridge.note(Level.ERROR, f"{key} was not retrieved: {why}")
+        for key, why in failed.items():
+            every = fmt.plural(len(tracker.written) + len(failed), "file")
+            raise SourceError(f"{len(tracker.written):,} of {every} were retrieved. {key}: {why}")
+        return _Written(request.path)
 
 
 def store_line(request: UploadRequest) -> str:
@@ -446,18 +532,6 @@ def retrieve_again(request: DownloadRequest) -> str:
     place = f" --if-exists {request.if_exists} to {shell_word(request.place)}"
     asks = request.is_folder or request.if_exists is IfExists.REPLACE
     return f":retrieve {shell_word(request.key)}{'' if asks else place}"
-
-
-def _resume_request(request: DownloadRequest, path: str) -> DownloadRequest:
-    """Return the request that resumes an interrupted download to `path`.
-
-    A folder continues in the same directory, instead of in a new one with a number appended to its name.
-    """
-    if not request.is_folder:
-        return request
-    folder, _, name = path.rpartition("/")
-    choice = IfExists.SKIP if request.if_exists is IfExists.SKIP else IfExists.REPLACE
-    return replace(request, place=f"{folder}/", name=name, base="", if_exists=choice)
 
 
 def retrieve_line(request: DownloadRequest) -> str:

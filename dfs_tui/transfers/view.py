@@ -51,7 +51,6 @@ def list_transfers(
     """
     by_id = {transfer.id: transfer for transfer in shown}
     width, names = table.column_width("name"), node_names(view_model.view)
-    wide = table.width_to_end("progress")
     watched = watched_folders(view_model.view) if folders else {}
 
     details: dict[str, Cell] = {}
@@ -67,9 +66,7 @@ def list_transfers(
             return {">name": details[row]}
         if row in watched:
             return watched_cells(watched[row], view_model.wall_s, view_model.glyphs, name_width=width)
-        return transfer_cells(
-            by_id[row], view_model.now, view_model.glyphs, name_width=width, outcome_width=wide, names=names
-        )
+        return transfer_cells(by_id[row], view_model.now, view_model.glyphs, name_width=width, names=names)
 
     table.set_rows([*watched, *ids], draw, empty=empty)
 
@@ -93,11 +90,13 @@ class TransfersPane(Pane):
         super().__init__(
             VirtualTable("transfers", TRANSFER_COLUMNS, sorts="rows", noun="transfer"), SectionsBox("transfer-detail")
         )
+        self.table.stays_on_top = True  # new transfers appear at the top
         self.tabs = Lines("transfer-tabs")
         self.total = Lines("transfer-total")
         self.traffic = Lines("transfer-traffic", classes="panel")
         self.tab = "all"
         self._unfinished: list[str] = []
+        self._followed = ""  # the running transfer on which `select_node` has put the cursor
 
     def compose(self) -> ComposeResult:
         yield self.tabs
@@ -115,7 +114,8 @@ class TransfersPane(Pane):
         Users usually open this view to watch, pause or cancel a running transfer.
         """
         if self._unfinished and self.table.cursor_id not in self._unfinished:
-            self.table.select(self._unfinished[0])
+            self._followed = self._unfinished[0]
+            self.table.select(self._followed)
 
     def show(self, view_model: ViewModel) -> None:
         every = in_order(view_model.transfers.values())
@@ -135,6 +135,8 @@ class TransfersPane(Pane):
         self.total.set_lines([*self._activity(view_model, every), ((" all  ", "dim"), *total)] if total else [])
         shown, folders = in_tab(every, self.tab), self.tab in ("all", "active")
         self._unfinished = [transfer.id for transfer in shown if not transfer.ended]
+        if self._followed and self._followed not in self._unfinished:
+            self.table.stays_on_top, self._followed = self.table.cursor_id == self._followed, ""
         list_transfers(self.table, view_model, shown, self._empty(view_model), folders=folders)
         self.detail.set_title("Details")
         self.detail.show(

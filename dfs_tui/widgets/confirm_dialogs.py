@@ -23,6 +23,8 @@ class ConfirmDialog(Dialog[str]):
     `answers` holds (shortcut, label) pairs. Enter never selects an answer, because the user may have pressed it before
     the dialog opened. `y` selects the first answer, and `n` cancels. Set `accepts_yes` to False if the title is not a
     question that "yes" answers, or if the first answer destroys data.
+
+    Only if the answer with the shortcut `safe` loses nothing, enter selects it. With "escape", enter cancels.
     """
 
     def __init__(
@@ -34,8 +36,10 @@ class ConfirmDialog(Dialog[str]):
         *,
         danger: bool = False,
         accepts_yes: bool = True,
+        safe: str = "",
     ) -> None:
         super().__init__(glyphs)
+        self._safe = safe
         self.heading = title
         self._answers = tuple(answers)
         self._yes = self._answers[0][0] if accepts_yes and self._answers else ""  # the shortcut that `y` stands for
@@ -48,14 +52,20 @@ class ConfirmDialog(Dialog[str]):
 
     def _show_hint(self, hint: Cell) -> None:
         answers = [(f"y/{key}" if key == self._yes != "y" else key, label) for key, label in self._answers]
-        self._below.set_lines([hint, self.buttons([*answers, ("n/esc" if self._yes else "esc", "Cancel")])])
+        answers.append(("n/esc" if self._yes else "esc", "Stay" if self._safe else "Cancel"))
+        if self._safe:
+            at = [*(key for key, _ in self._answers), "escape"].index(self._safe)
+            answers[at] = f"enter/{answers[at][0]}", answers[at][1]
+        self._below.set_lines([hint, self.buttons(answers)])
 
     def on_key(self, event: events.Key) -> None:
-        if event.key == "enter":
+        if event.key == "enter" and not self._safe:
             keys = " or ".join(f"{key} ({label})" for key, label in self._answers)
             self._show_hint(cell(f"Enter does not confirm: press {keys}.", "warn"))
         results: dict[str, str | None] = {"y": self._yes, "n": None} if self._yes else {}
         results |= {key: key for key, _ in self._answers}
+        if self._safe:
+            results["enter"] = results.get(self._safe)
         for key, result in results.items():
             if key in (event.key, event.character):
                 event.stop()

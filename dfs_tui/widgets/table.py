@@ -191,12 +191,6 @@ class VirtualTable(LazyStyles, CachedScrollView, BoxTitles):  # type: ignore[mis
         """Return the current width of the column `name`, or 0 if it is hidden."""
         return next((placed.width for placed in self._layout() if placed.column.name == name), 0)
 
-    def width_to_end(self, name: str) -> int:
-        """Return the width from the start of the column `name` to the end of the row, or 0 if the column is hidden."""
-        widths = {placed.column.name: placed.width for placed in self._layout()}
-        after = list(widths)[list(widths).index(name) :] if name in widths else []
-        return sum(widths[each] + GAP for each in after) - GAP if after else 0
-
     def set_columns(self, columns: Sequence[Column]) -> None:
         """Replace the columns, applying the user's settings for which of them to show."""
         if (settings := getattr(self.app, "settings", None)) is not None:

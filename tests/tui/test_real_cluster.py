@@ -14,6 +14,7 @@ from contextlib import aclosing, asynccontextmanager
 import pytest
 
 from dfs_core.client import Client, EventsDropped, KeyChanged
+from dfs_core.client.jobs import RunningJob
 from dfs_core.encoding.control_messages import SmallFile
 from dfs_core.limits import EVENTS_PENDING_MAX, INLINE_BYTES_MAX, SMALL_FILES_MAX
 from dfs_core.local import LocalCluster
@@ -265,7 +266,7 @@ async def test_transfers_survive_the_death_of_the_leader_that_they_go_through(tm
             async with hearing(source.watch) as heard:
                 await advance_until(lambda: len({one.link for one in heard.of(NodeReported) if one.report.leader}) == 3)
                 assert (await source.call(lambda client: client.status(), wait_s=None)).name == "n1"
-                tracker = UploadTracker(files, (), lambda *_: None, kill_first, {})
+                tracker = UploadTracker(files, (), RunningJob(), kill_first, {})
                 await source.call(tracker.run, wait_s=None)
                 assert tracker.remaining() == []
                 assert await source.call(lambda client: client.retrieve("practice/3"), wait_s=None) == content

@@ -316,6 +316,9 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "copies": "for each node id, the number of chunks that the node has acknowledged",
         "error": "why the transfer failed",
         "bytes_copied": "for an upload, the number of the file's bytes that already have all their copies",
+        "source": "the program or machine that has requested the transfer",
+        "job": "the id of the command, drop or sync pass that it is part of; `-` if that is unknown, empty if none",
+        "files": "the number of files, which is higher than 1 for a batch of small files",
     },
     PeerStatus: {
         "node": "id of the member",

@@ -136,11 +136,11 @@ class GeneratedSource(Source):
         wanted, client = tracker.request, self.client("")
         if_exists = api.IfExists.SKIP if wanted.if_exists is api.IfExists.SKIP else api.IfExists.REPLACE
         for entry in [each for each in client.at(wanted.at_s or self._clock.wall()) if each.key.startswith(wanted.key)]:
-            target = Path(tracker.path, entry.key.removeprefix(wanted.key))
+            target = Path(wanted.path, entry.key.removeprefix(wanted.key))
             await asyncio.to_thread(target.parent.mkdir, parents=True, exist_ok=True)
-            await client.retrieve_path(entry.key, str(target), version=entry.version, if_exists=if_exists)
-            tracker.files += 1
-            tracker.moved(entry.size)
+            done = await client.retrieve_path(entry.key, str(target), version=entry.version, if_exists=if_exists)
+            tracker.moved(0 if done.skipped else entry.size)
+            tracker.retrieved(done)
 
     async def transfer(self, begin):
         over: asyncio.Future[str] = asyncio.get_running_loop().create_future()
@@ -218,6 +218,7 @@ class GeneratedClient:
     def __init__(self, source, clock, node):
         self._source, self._cluster, self._clock = source, source.cluster, clock
         cluster = source.cluster
+        self.jobs = SimpleNamespace(add=lambda job, source: None)  # no other dashboard watches
         self._node = cluster.nodes.get(node) or next(iter(cluster.nodes.values()))
 
     def __getattr__(self, name):

@@ -3,7 +3,6 @@
 import pytest
 
 from dfs_core.client import Transfer as NodeTransfer
-from dfs_core.util.rate_estimator import Rate
 from dfs_tui.cluster.events import TransferAdvanced, TransferEnded, TransferHeld, TransferPrioritised, TransferQueued
 from dfs_tui.cluster.shared_value_types import Direction, TransferState
 from dfs_tui.transfers import state
@@ -173,7 +172,7 @@ def test_a_priority_is_described_by_its_effect():
 
 
 def test_every_transfer_is_in_one_tab_besides_all_and_tabs_can_be_cycled():
-    every = [Transfer(each, Direction.STORE, "x", each, 1, Rate.begin(0.0), 0.0, own=True) for each in TransferState]
+    every = [replace(one(own()), state=each) for each in TransferState]
     assert sorted(found.state for tab in TAB_NAMES for found in in_tab(every, tab)) == sorted([*TransferState] * 2)
     assert {found.state for found in in_tab(every, "active")} == {TransferState.ACTIVE, TransferState.PAUSED}
     assert (next_tab("all", -1), next_tab(TAB_NAMES[-1], 1)) == (TAB_NAMES[-1], "all")

@@ -26,12 +26,14 @@ from dfs_core.client import (
 from dfs_core.client import Found as FoundFile
 from dfs_core.client.excludes import Excluded
 from dfs_core.client.folders.store import no_turn
+from dfs_core.client.jobs import RunningJob
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster.shared_value_types import TransferState
 from dfs_tui.cluster.source import SystemClock, with_names
 from dfs_tui.transfers.progress import DOWNLOAD_ADVICE, UPLOAD_ADVICE, UploadTracker, with_advice
+from dfs_tui.transfers.scheduling import PauseGate, PrioritySlots
 from dfs_tui.transfers.state import DownloadRequest, UploadRequest
-from dfs_tui.transfers.tasks import PauseGate, PrioritySlots, retrieve_line, store_line
+from dfs_tui.transfers.tasks import retrieve_line, store_line
 from dfs_tui.transfers.upload_plan import PlannedFile, Scan, ScannedFile, plan
 from tests.support.virtual_time import advance_until, settle
 from tests.tui.values import entry_of
@@ -128,8 +130,9 @@ FILES = [PlannedFile(f"/d/{name}", name, 10) for name in "abcd"]
 
 
 def test_upload_progress_counts_files_and_never_decreases():
-    told: list[tuple[int, int, int, str]] = []
-    tally = UploadTracker(FILES, [PlannedFile("/d", "folder", 0)], lambda *through: told.append(through), no_turn, {})
+    told, job = [], RunningJob()
+    job.on_progress = lambda: told.append((job.bytes_done, job.files_done, job.bytes_complete, job.current))
+    tally = UploadTracker(FILES, [PlannedFile("/d", "folder", 0)], job, no_turn, {})
     assert len(tally.begin()) == 5
     tally.moved(10)
     tally.stored(FoundFile("/d/a", "a", Path("/").stat()), entry_of("a", 1, 10, 0.0))

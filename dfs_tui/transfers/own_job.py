@@ -1,0 +1,44 @@
+"""One job of this dashboard, from its start until it is done or the user forgets it."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass, field
+
+from dfs_core.client.jobs import RunningJob
+from dfs_core.encoding.job_messages import Job
+from dfs_tui.transfers.job_records import JobRecord, Work
+from dfs_tui.transfers.scheduling import PauseGate
+
+
+@dataclass
+class OwnJob:
+    """A job with its row, and all that is needed to continue it. `task` is None unless it is running."""
+
+    row: str
+    job: RunningJob
+    keys: frozenset[str] = frozenset()
+    work: Work = None
+    advice: str = ""  # how to start it again, if it has no `work`
+    is_temporary: bool = False  # its local files are deleted when the dashboard exits
+    earlier: Job | None = None  # its state according to the record of an earlier dashboard
+    record: JobRecord | None = None
+    task: asyncio.Task[object] | None = None
+    gate: PauseGate = field(default_factory=PauseGate)
+    priority: int = 0
+    text: str = ""  # the outcome as its row shows it
+    path: str = ""  # what a download of one file or folder has written
+
+    @property
+    def state(self) -> Job:
+        return self.earlier or self.job.snapshot()
+
+    def save(self, **fields: object) -> None:
+        if self.record is not None:
+            self.record.write(**fields)
+
+    def is_covered_by(self, other: OwnJob) -> bool:
+        """Return whether `other` does all of this job's work, because the user has started the same again."""
+        mine, new = self.state, other.state
+        is_same = (mine.direction, mine.name, mine.place) == (new.direction, new.name, new.place)
+        return is_same and (mine.direction == "retrieve" or mine.syncs or self.keys <= other.keys)

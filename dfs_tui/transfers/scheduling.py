@@ -1,0 +1,99 @@
+"""Pause the dashboard's transfers, and decide by their priorities which file starts next."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Coroutine
+from contextlib import asynccontextmanager
+from typing import Any, TypeVar
+
+R = TypeVar("R")
+
+
+class PauseGate:
+    """Pauses a transfer by cancelling its running task, and restarts the task on `resume`.
+
+    The upload or download of a file cannot be suspended halfway, only cancelled. Cancelling is cheap: chunks that have
+    arrived are not sent again, and a partial download is resumed.
+    """
+
+    def __init__(self) -> None:
+        self._open = asyncio.Event()
+        self._open.set()
+        self._tasks: set[asyncio.Task[Any]] = set()
+        self._interrupted: set[asyncio.Task[Any]] = set()  # cancelled by `pause`, and not ended yet
+
+    @property
+    def paused(self) -> bool:
+        return not self._open.is_set()
+
+    def pause(self) -> None:
+        """Cancel the running tasks, and start no new ones until `resume` is called."""
+        self._open.clear()
+        for task in self._tasks:
+            task.cancel()
+            self._interrupted.add(task)
+
+    def resume(self) -> None:
+        """Let the tasks that `pause` cancelled start again."""
+        self._open.set()
+
+    async def run_unpaused(self, operation: Callable[[], Coroutine[Any, Any, R]]) -> R:
+        """Run `operation` and return its result. If a pause interrupts it, run it again after the resume.
+
+        Exceptions from `operation` propagate, and so does cancellation of the calling task.
+        """
+        own = asyncio.current_task()
+        assert own is not None
+        while True:
+            await self._open.wait()
+            task = asyncio.create_task(operation())
+            self._tasks.add(task)
+            try:
+                return await task
+            except asyncio.CancelledError:
+                if own.cancelling() or task not in self._interrupted:  # not cancelled by `pause`
+                    raise
+            finally:
+                self._tasks.discard(task)
+                self._interrupted.discard(task)
+
+
+Rank = Callable[[], int]
+
+
+class PrioritySlots:
+    """A semaphore that gives each free slot to the waiter with the highest priority. Ties go to the oldest waiter.
+
+    Priorities are compared when a slot becomes free, so raising the priority of a waiting transfer takes effect for the
+    next slot. Running files keep their slots.
+    """
+
+    def __init__(self, concurrency: int) -> None:
+        self._free = concurrency
+        self._waiting: dict[asyncio.Event, Rank] = {}  # in order of arrival
+
+    @asynccontextmanager
+    async def slot(self, rank: Rank) -> AsyncIterator[None]:
+        """Wait for a slot and hold it for the duration of the block. A cancelled waiter consumes no slot.
+
+        `rank` returns the caller's current priority.
+        """
+        mine = asyncio.Event()
+        self._waiting[mine] = rank
+        self._grant_next()
+        try:
+            await mine.wait()
+            yield
+        finally:
+            if self._waiting.pop(mine, None) is None:  # no longer waiting, so it was granted a slot
+                self._free += 1
+                self._grant_next()
+
+    def _grant_next(self) -> None:
+        if self._free and self._waiting:
+            # `max` picks the oldest among equals
+            first = max(self._waiting, key=lambda waiting: self._waiting[waiting]())
+            del self._waiting[first]
+            self._free -= 1
+            first.set()

@@ -1,0 +1,74 @@
+"""Name the dashboard's unfinished jobs when it exits, and offer to continue them when it starts again."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+from dfs_core.client.jobs import amount_text
+from dfs_core.encoding.job_messages import Job
+from dfs_core.util.format import escaped
+from dfs_tui.cluster.connect import DEMO
+from dfs_tui.cluster.controller_base import Controller
+from dfs_tui.transfers.job_records import JobRecords
+from dfs_tui.transfers.tasks import OwnTransfers
+from dfs_tui.widgets import format as fmt
+
+CONNECTED_POLL_S = 0.25
+LISTED_MAX = 5
+
+
+class UnfinishedJobs(Controller):
+    """The controller for the jobs that outlast a dashboard."""
+
+    def prepare(self) -> None:
+        self.directory: Path | None = None  # of the records; without it, none are kept
+        self._by_cluster: dict[str, OwnTransfers] = {}
+
+    def attach(self) -> None:
+        """Take care of the jobs of the cluster on screen."""
+        self._by_cluster[self.app.clusters.shown] = self.bridge.own_transfers
+        if self.directory is not None and self.app.clusters.location != DEMO:
+            self.run(self._offer(self.directory), "unfinished", "watch")
+
+    async def _offer(self, directory: Path) -> None:
+        bridge, own = self.bridge, self.bridge.own_transfers
+        while (report := bridge.view.reference) is None or not report.cluster.isalnum():
+            await bridge.clock.sleep(CONNECTED_POLL_S)
+        if not bridge.source.counts_on_request:  # a recording
+            return
+        own.records = JobRecords(directory / report.cluster)
+        found = own.adopt(await asyncio.to_thread(own.records.take_all))
+        if not found:
+            return
+        what = fmt.plural(len(found), "unfinished transfer")
+        lines = [fmt.printable(describe(each.state)) for each in found[:LISTED_MAX]]
+        lines += [f"and {fmt.count(len(found) - LISTED_MAX)} more"] * (len(found) > LISTED_MAX)
+        rows = [each.row for each in found]
+        self.confirm(
+            f"Continue {what}?",
+            [*lines, "", "Only what is missing is transferred."],
+            ("c", "Continue", lambda: self.app.transfers.continue_jobs(rows)),
+            ("f", "Forget", lambda: own.forget(rows)),
+            missed=f"{what}: {found[0].state.name}. R in Transfers (5) continues.",
+        )
+
+    def last_lines(self) -> list[str]:
+        """Return a line for each unfinished job, to print at the exit."""
+        jobs = [job for own in self._by_cluster.values() for job in own.jobs.values() if not job.is_temporary]
+        lines = [f"dfs-tui: {escaped(describe(job.state))}" for job in jobs]
+        if any(job.record is not None and job.work is not None for job in jobs):
+            lines.append(f"dfs-tui: the next start offers to continue {'it' if len(jobs) == 1 else 'them'}")
+        return lines
+
+
+def describe(job: Job) -> str:
+    """Return one sentence about an unfinished job."""
+    what = "sync" if job.syncs else "upload" if job.direction == "store" else "download"
+    # The record of a dashboard that was killed has only the state at the start.
+    amount = f" at {amount_text(job)}" if job.state in ("failed", "cancelled") and job.size >= 0 else ""
+    first = next((f"{one.name}: {one.why}" for one in job.problems if not one.skipped), "")
+    if job.files_failed > 1:
+        first = f"{fmt.plural(job.files_failed, 'file')} failed, such as {first}"
+    outcome = f"the {what} of {job.name} {'failed' if job.state == 'failed' else 'stopped'}{amount}"
+    return ": ".join(filter(None, (outcome, job.error or first)))
