@@ -40,6 +40,36 @@ async def test_the_dashboard_quits_when_the_transfers_are_done(tmp_path, drive):
     assert "big.raw" in drive.cluster.keys
 
 
+async def test_quitting_asks_one_question_at_a_time_and_enter_loses_nothing(tmp_path, drive):
+    close = started(drive)
+    await begin(drive, tmp_path)
+    drive.app.bridge.own_transfers.toggle_pause("own/000001")
+    await drive.press("q")
+    assert "Keep running" not in drive.text
+    await drive.press("enter")
+    assert "enter/y/k Keep running" in drive.text and "Finish" not in drive.text
+    await drive.press("enter")
+    await left(drive)
+    close.assert_awaited_once_with(stop_nodes=False)
+    assert ("big.raw" in drive.cluster.keys, drive.app.return_code, drive.app.unfinished_jobs.last_lines()) == (
+        True,
+        0,
+        [],
+    )
+
+
+async def test_work_that_was_to_be_finished_and_has_failed_is_printed_and_sets_the_exit_code(tmp_path, drive):
+    await begin(drive, tmp_path)
+    await drive.press("q")
+    for transfer in drive.cluster.transfers.values():
+        transfer.fails = "the disk is full"
+    await drive.press("f")
+    await left(drive)
+    (line,) = drive.app.unfinished_jobs.last_lines()
+    assert (drive.app.return_code, line.startswith("dfs-tui: the upload of big.raw failed")) == (1, True)
+    assert line.endswith("the disk is full")
+
+
 async def begin(drive, folder, *, held=False):
     """A transfer that takes a while. `held`: the picture does not show it."""
     with (folder / "big.raw").open("wb") as file:
@@ -69,7 +99,7 @@ async def test_quitting_warns_about_a_running_change_of_keys(monkeypatch):
         assert "nodes 5/5" in drive.text
         await drive.press("q")
         assert "Files are still being changed." in drive.text
-        await drive.press("escape")
+        await drive.press("enter")
         go_on.set()
         await drive.until(lambda: not drive.app.bridge.steps.busy_message)
         await drive.press("w", "enter")
@@ -303,11 +333,11 @@ async def test_a_running_transfer_is_not_cancelled_without_a_warning(held, tmp_p
     assert "Transfers to this cluster are still running" in drive.message
     assert "nodes 5/5" in drive.text
     await drive.press("q")
-    assert "1 transfer will be cancelled. Repeating an upload sends only" in drive.text
+    assert "1 transfer is running: big.raw" in drive.text and "the next start offers" in drive.text
     await drive.press("escape")
     drive.app.clusters.known = {"demo": lambda: drive.app.bridge.source}
     await drive.press("q")
-    assert "1 transfer will be cancelled." in drive.text
-    assert "repeated" not in drive.text, "nothing is left of the demo"
+    assert "1 transfer is running" in drive.text
+    assert "the next start" not in drive.text, "nothing is left of the demo"
     await drive.press("q")
     await left(drive)

@@ -3,7 +3,15 @@
 import pytest
 
 from dfs_core.client import Transfer as NodeTransfer
-from dfs_tui.cluster.events import TransferAdvanced, TransferEnded, TransferHeld, TransferPrioritised, TransferQueued
+from dfs_core.encoding.job_messages import Job
+from dfs_tui.cluster.events import (
+    JobReported,
+    TransferAdvanced,
+    TransferEnded,
+    TransferHeld,
+    TransferPrioritised,
+    TransferQueued,
+)
 from dfs_tui.cluster.shared_value_types import Direction, TransferState
 from dfs_tui.transfers import state
 from dfs_tui.transfers.render import priority_message
@@ -73,10 +81,40 @@ def test_what_others_store_later_under_the_same_name_has_its_own_row(key):
     book = state.apply_report(mine, "n1", told(key=key), 60.0)
     book = state.apply_report(book, "n1", told(TransferState.DONE, key, 100), 61.0)
     assert book["own/1"] == mine["own/1"]
-    assert (book["n1/t1"].name, book["n1/t1"].state) == (
-        "small files in several folders" if key == "/" else key,
-        TransferState.DONE,
-    )
+    del book["own/1"]
+    assert (one(book).name, one(book).state) == ("small files" if key.endswith("/") else key, TransferState.DONE)
+
+
+def test_requests_without_a_job_are_added_up_by_their_source():
+    book: Transfers = {}
+    for number, (source, files, end) in enumerate([("S3", 1, "done"), ("S3", 30, "done"), ("mount", 1, "done")]):
+        request = replace(told(done=0), id=str(number), source=source, files=files)
+        for report in (request, *[replace(request, state=end, bytes_done=100)] * 2):  # copies are reported late
+            book = state.apply_report(book, "n1", report, 1.0)
+    rows = [(row.name, row.state, row.files_done, row.size_bytes) for row in book.values()]
+    assert rows == [("S3", TransferState.DONE, 31, 200), ("x", TransferState.DONE, 1, 100)]
+
+
+def test_the_job_of_another_program_has_one_row_through_any_node():
+    job = Job("j", "store", "photos/", files=8000, size=8000, files_done=1248, bytes_done=1248, serial=1)
+    book = transfers_of(JobReported("n1", job))
+    for key in ("photos/", "photos/a"):
+        book = state.apply_report(book, "n1", replace(told(TransferState.DONE, key), job="j", source="a"), 1.0)
+    stopped = JobReported("n1", replace(job, state="stopped"))
+    book = transfers_of(stopped, before=book)
+    assert (one(book).state, one(book).files_done, one(book).files) == (TransferState.STOPPED, 1248, 8000)
+    book = transfers_of(JobReported("n2", replace(job, serial=2)), stopped, before=book)
+    assert one(state.fail_lost_transfers(book, "n1", 2.0)).state is TransferState.ACTIVE
+
+
+def test_all_transfers_together_take_at_least_as_long_as_the_slowest():
+    book: Transfers = {}
+    for name, done in (("own/1", 900), ("own/2", 100)):
+        book = transfers_of(
+            TransferQueued(name, Direction.STORE, "a", 1000, 1), TransferAdvanced(name, 0, 0), before=book
+        )
+        book = transfers_of(TransferAdvanced(name, done, 0), before=book, now=4.0)
+    assert summarise(book.values(), 4.0).remaining_s == book["own/2"].measured.remaining_s(4.0) == 36
 
 
 def test_a_report_about_another_clients_transfer_or_the_other_direction_adds_a_row():

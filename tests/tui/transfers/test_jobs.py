@@ -1,0 +1,124 @@
+"""The dashboard's jobs on a real node: their outcome, and how they continue, also in the next dashboard."""
+
+import asyncio
+import shutil
+
+from dfs_core.client import IfExists
+from dfs_core.encoding.control_messages import RetrieveFile, StoreFiles
+from dfs_tui.app.event_bridge import Bridge
+from dfs_tui.cluster.shared_value_types import TransferState
+from dfs_tui.cluster.source import SystemClock
+from dfs_tui.transfers.job_records import JobRecords
+from dfs_tui.transfers.render import transfer_lines
+from dfs_tui.transfers.scan import scan
+from dfs_tui.transfers.state import DownloadRequest, UploadRequest
+from dfs_tui.transfers.upload_plan import plan
+from dfs_tui.widgets.cells import ASCII, text_of
+from tests.support.virtual_time import advance_until
+from tests.tui.worlds import RealSource
+
+
+def started(world, tmp_path):
+    """Return the bridge of a new dashboard, which has taken over the unfinished jobs."""
+    bridge = Bridge(RealSource(world.client), SystemClock())
+    bridge.keys.loading = False
+    own = bridge.own_transfers
+    own.records = JobRecords(tmp_path / "jobs")
+    own.adopt(own.records.take_all())
+    return bridge
+
+
+def row_of(bridge):
+    bridge.pump()
+    (row,) = bridge.transfers.values()
+    return row
+
+
+async def upload_of(world, folder, *names):
+    for name in names:
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).write_text(name)
+    return UploadRequest(plan(await scan([str(folder)]), world.key(), ()), str(folder))
+
+
+async def test_a_failed_upload_accounts_for_every_file_and_continues_in_the_next_dashboard(world, tmp_path):
+    request = await upload_of(world, tmp_path / "card", "a/1", "a/2", "z/3")
+    shutil.move(tmp_path / "card/z", tmp_path / "elsewhere")
+    first = started(world, tmp_path)
+    assert not await first.own_transfers.store(request)
+    details = [text_of(line) for line in transfer_lines(row_of(first), 0.0, ASCII, {}, 500)]
+    assert "files       2 of 3, 1 failed" in details
+    assert details[-1].startswith(f"failed {world.key('card/z/3')}: ")
+    assert not started(world, tmp_path).own_transfers.jobs, "the first dashboard still has the job"
+    await first.own_transfers.close()
+
+    shutil.move(tmp_path / "elsewhere", tmp_path / "card/z")
+    (tmp_path / "card/a/1").write_text("changed")
+    second = started(world, tmp_path)
+    ((row, own),) = second.own_transfers.jobs.items()
+    assert (row_of(second).state, row_of(second).files_done) == (TransferState.FAILED, 2)
+    assert await second.own_transfers.store(own.work, name=row)
+    assert (row_of(second).state, row_of(second).files_done, row_of(second).job.files_unchanged) == ("done", 3, 1)
+    assert await world.client.retrieve(world.key("card/a/1")) == b"changed"
+    assert not list((tmp_path / "jobs").iterdir())
+
+
+async def test_the_job_of_a_killed_dashboard_is_offered_and_can_be_forgotten(world, tmp_path):
+    request = await upload_of(world, tmp_path / "card", "1", "2")
+    world.hold(StoreFiles)
+    storing = asyncio.create_task(started(world, tmp_path).own_transfers.store(request))
+    await advance_until(lambda: world.asked(StoreFiles))
+    shutil.copytree(tmp_path / "jobs", tmp_path / "killed/jobs")
+    storing.cancel()
+    await asyncio.wait([storing])
+    again = started(world, tmp_path / "killed")
+    assert (row_of(again).state, again.own_transfers.jobs[row_of(again).id].work) == (TransferState.STOPPED, request)
+    again.own_transfers.forget([row_of(again).id])
+    again.pump()
+    assert not again.transfers and not list((tmp_path / "killed/jobs").iterdir())
+
+
+async def test_a_dropped_folder_can_be_undone(world, tmp_path):
+    bridge = started(world, tmp_path)
+    await bridge.own_transfers.store(await upload_of(world, tmp_path / "card", "1", "2"))
+    await bridge.steps.undo()
+    assert await world.names() == []
+
+
+async def interrupted(world, download):
+    """Run `download` until it requests a file on its own, and cancel it then."""
+    world.hold(RetrieveFile)
+    task = asyncio.create_task(download)
+    await advance_until(lambda: world.asked(RetrieveFile))
+    task.cancel()
+    await asyncio.wait([task])
+    world.calm()
+
+
+async def test_retrieving_a_half_downloaded_folder_again_continues_and_keeps_local_edits(world, tmp_path):
+    await world.put("many/edited", "many/newer", "many/same")
+    await world.put("many/z", data=bytes(9 << 20))
+    bridge, here = started(world, tmp_path), tmp_path / "many"
+    request = DownloadRequest(world.key("many/"), 3 + (9 << 20), f"{tmp_path}/")
+    await interrupted(world, bridge.own_transfers.retrieve(request))
+    (here / "edited").write_text("mine")
+    await world.put("many/newer", data=b"newer")
+    await bridge.own_transfers.retrieve(request)
+    assert [(here / name).read_text() for name in ("edited", "newer", "same")] == ["mine", "newer", "x"]
+    assert ((here / "z").stat().st_size, (tmp_path / "many-2").exists()) == (9 << 20, False)
+    assert [problem.name for problem in row_of(bridge).job.problems] == [world.key("many/edited")]
+
+
+async def test_several_files_are_one_job_that_writes_none_of_them_twice(world, tmp_path):
+    await world.put("a")
+    requests = [DownloadRequest(world.key(name), 1, f"{tmp_path}/to/", if_exists=IfExists.NUMBER) for name in "ab"]
+    first = started(world, tmp_path)
+    await first.own_transfers.retrieve_all(requests)
+    assert (row_of(first).state, row_of(first).files_done, row_of(first).files) == (TransferState.FAILED, 1, 2)
+    await first.own_transfers.close()
+    await world.put("b")
+    second = started(world, tmp_path)
+    ((row, own),) = second.own_transfers.jobs.items()
+    await second.own_transfers.retrieve_all(own.work, row)
+    assert (row_of(second).state, row_of(second).files_done) == (TransferState.DONE, 2)
+    assert sorted(path.name for path in (tmp_path / "to").iterdir()) == ["a", "b"]
