@@ -150,7 +150,7 @@ def job_name(names: Sequence[str]) -> str:
 
 
 def has_many_files(job: Job) -> bool:
-    return max(job.files, job.files_done + job.files_failed) > 1
+    return (job.files_done + job.files_failed if job.files < 0 else job.files) > 1
 
 
 def amount_text(job: Job) -> str:

@@ -1,4 +1,4 @@
-"""The dashboard agrees with `ls -l` and `status` on real nodes, through a seeded series of changes and failures.
+"""The dashboard agrees with `ls -l` and `status` on real nodes, through a seeded series of jobs, changes and failures.
 
 `make dashboards SEEDS=20` runs more seeds, and `DFS_DASHBOARD_SEEDS=7-7` selects seed 7 for pytest.
 """
@@ -7,9 +7,12 @@ import asyncio
 import json
 import os
 import random
+import signal
+import subprocess
+import sys
 import time
 from collections import defaultdict
-from contextlib import aclosing, asynccontextmanager
+from contextlib import aclosing, asynccontextmanager, suppress
 
 import pytest
 
@@ -21,6 +24,7 @@ from dfs_core.local import LocalCluster
 from dfs_tui.cluster import key_feed
 from dfs_tui.cluster.events import NodeReported
 from dfs_tui.cluster.live_source import LiveSource
+from dfs_tui.cluster.shared_value_types import TransferState
 from dfs_tui.cluster.source import SystemClock
 from dfs_tui.files import copy_counter, key_backlog, state
 from dfs_tui.files.folder_listing import PARENT
@@ -41,6 +45,7 @@ LIMITS = (state.TOMBSTONES_MAX, state.LOCATIONS_MAX, key_backlog.KEYS_MIN, key_f
 FILES = max(LIMITS) + 100
 PATIENCE_S = 120.0
 COPIES = 3
+COMMAND = (sys.executable, "-m", "dfs_core")
 
 pytestmark = pytest.mark.real_time
 
@@ -56,6 +61,7 @@ class Scenario:
     def __init__(self, seed, home):
         self.random, self.cli, self.cluster = random.Random(seed), Cli(home), LocalCluster(home / "local")
         self.folders = []  # those that may be renamed or removed
+        self.home, self.drive = home, None
         self.dead = ""
         self.done = []
         self.loses_events = False
@@ -123,6 +129,83 @@ class Scenario:
             "rm", "-r", *(f"many/{n}" for n in self.random.sample(range(9), EVENTS_PENDING_MAX // 1000 + 1))
         )
 
+    async def job_of_dashboard(self):
+        folder, app = self.local_folder(), self.drive.app
+        await self.drive.press("5")
+        await self.drive.paste(str(folder))
+        await self.drive.sees("enter Store")
+        await self.drive.press("enter")
+        row = await self.half_done(folder)
+        app.bridge.own_transfers.cancel(row)
+        await self.check_job(folder, row)
+        app.transfers.continue_jobs([row])
+        await self.until(lambda: app.bridge.transfers[row].state is TransferState.DONE)
+        await self.check_job(folder, row)
+
+    async def job_of_command(self, *options):
+        folder = self.local_folder()
+        for is_interrupted in (True, False):
+            before = set(self.drive.app.bridge.transfers)
+            command = [*COMMAND, "put", "-r", str(folder), *options]
+            process = await asyncio.create_subprocess_exec(*command, stdout=subprocess.DEVNULL)
+            row = await self.half_done(folder, before)
+            if is_interrupted:
+                with suppress(ProcessLookupError):
+                    process.send_signal(self.random.choice((signal.SIGKILL, signal.SIGINT)))
+            assert await process.wait() == 0 or is_interrupted
+            await self.check_job(folder, row)
+            assert set(self.drive.app.bridge.transfers) - before == {row}
+        assert self.drive.app.bridge.transfers[row].state is TransferState.DONE
+
+    async def job_of_remote_client(self):
+        operator, node = str(self.home / "operator"), self.random.choice(self.running())
+        async with await Client.connect(node.control) as client:
+            invitation = (await client.invite("operator", can="store")).line
+        await self.command("join", invitation, "--data-dir", operator)
+        await self.job_of_command("--operator-dir", operator)
+
+    def local_folder(self):
+        """Return a new directory with enough files that its upload can be interrupted, and one large file."""
+        folder = self.home / f"job{len(self.done)}"
+        folder.mkdir()
+        for number in range(self.random.randrange(1500, 2500)):
+            (folder / f"{number:04}").write_bytes(self.random.randbytes(20))
+        (folder / "large").write_bytes(self.random.randbytes(40 << 20))
+        return folder
+
+    async def until(self, find):
+        async with asyncio.timeout(PATIENCE_S):
+            while not (found := find()):
+                await asyncio.sleep(0.02)
+                self.drive.app.pump()
+        return found
+
+    async def half_done(self, folder, before=()):
+        """Return the new row of the job that uploads `folder`, as soon as it has a finished file."""
+        bridge, name = self.drive.app.bridge, f"{folder.name}/"
+        (row,) = await self.until(
+            lambda: [
+                row
+                for row, one in bridge.transfers.items()
+                if one.name == name and one.files_done and row not in before
+            ]
+        )
+        return row
+
+    async def check_job(self, folder, row):
+        """Wait for the end of the job. It counts only stored files, and is done only if all files are stored."""
+        bridge = self.drive.app.bridge
+        await self.until(lambda: bridge.transfers[row].ended)
+        job, local = bridge.transfers[row], {f"{folder.name}/{path.name}": path for path in folder.iterdir()}
+        stored = (await self.command("ls", f"{folder.name}/")).splitlines()
+        assert job.files_done <= len(stored)
+        if job.state is TransferState.DONE:
+            assert (job.files, job.files_done, set(stored)) == (len(local), len(local), set(local))
+            assert job.size_bytes == sum(path.stat().st_size for path in local.values())
+            await self.command("check", str(folder), folder.name)
+        else:
+            assert job.state in (TransferState.CANCELLED, TransferState.STOPPED)
+
     async def kill(self):
         self.dead = self.random.choice(self.running()).name
         await self.cluster.kill(self.dead)
@@ -137,6 +220,7 @@ class Scenario:
     def steps(self):
         """Return all steps in a random order. The killed node starts again after it was killed, or never."""
         steps = [self.store, self.rename, self.remove_many, self.kill, self.join, self.rename_unseen]
+        steps += [self.job_of_dashboard, self.job_of_command, self.job_of_remote_client]
         self.random.shuffle(steps)
         if self.random.random() < 0.5:
             steps.insert(self.random.randint(steps.index(self.kill) + 1, len(steps)), self.start)
@@ -233,6 +317,7 @@ async def test_rows_and_totals_agree_with_the_command_line_after_every_step(seed
             await scenario.store()
             source = LiveSource(clock, "local", cluster=scenario.cluster, start=False)
             async with dashboard(source=source, clock=clock, folders=True) as drive:
+                scenario.drive = drive
                 await scenario.compare(drive)
                 for step in scenario.steps():
                     scenario.done.append(step.__name__)

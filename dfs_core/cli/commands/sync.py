@@ -37,10 +37,10 @@ from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.folders.comparison_policy import Direction, sync_policy
 from dfs_core.client.folders.plan import ComparisonSummary, SyncOptions
 from dfs_core.client.folders.sync import Synchroniser
+from dfs_core.client.folders.sync_jobs import job_of_sync
 from dfs_core.client.folders.sync_reports import SyncOutcome
 from dfs_core.client.folders.watch import sync_continuously
 from dfs_core.client.gateway_sync_registration import FolderAnnouncement
-from dfs_core.client.jobs import RunningJob
 from dfs_core.errors import Unconfirmed
 from dfs_core.util.format import counted, escaped, format_size
 
@@ -133,8 +133,7 @@ def sync(
 
 
 async def _once(sync: Synchroniser, report: SyncReport) -> int:
-    direction = "retrieve" if sync.options.policy.direction is Direction.DOWN else "store"
-    report.job = RunningJob(direction, f"{report.key}/", sync.root.path, syncs=True)
+    report.job = job_of_sync(sync)
     shown = shown_job(sync.client, report.job, f"syncing {escaped(report.key)}")
     try:
         async with nullcontext() if sync.options.dry_run else shown:

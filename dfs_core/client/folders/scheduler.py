@@ -59,6 +59,7 @@ class Scheduler:
         self._changing = ChangingFiles(rest_unit_s)
         self._queue = TransferQueue(client, self._transfer_batch, self._batch_ended)
         self.on_progress: Callable[[], None] = lambda: None  # called when a transfer has moved data or has ended
+        self.error: Exception | None = None  # of a batch; it affects all files
         self.may_delay = True  # false while a run carries out an answer of the user, which no later run would know
         self._began_s, self._began_ns = 0.0, 0  # the start of the current comparison, by the loop's and the wall clock
         self._waiting: dict[str, Step] = {}  # files that are still changing
@@ -81,6 +82,13 @@ class Scheduler:
     def pending(self) -> Iterator[Step]:
         """Yield the steps that are in flight, queued or waiting."""
         return chain(self._queue.steps(), self._waiting.values(), self._removals.values())
+
+    def transfers(self) -> Iterator[Step]:
+        """Yield the steps that are in flight or queued."""
+        return self._queue.steps()
+
+    def batches(self) -> list[Batch]:
+        return [*self._queue.in_flight]
 
     @property
     def moved_bytes(self) -> int:
@@ -266,6 +274,7 @@ class Scheduler:
         self._release_removals()
         self._schedule_checkpoint(batch)
         if isinstance(error, Exception):
+            self.error = error
             self._changes.add_all(error)
         self.on_progress()
 

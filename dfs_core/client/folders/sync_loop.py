@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, NoReturn, Protocol
 from dfs_core.client.filename_key_mapping import key_part
 from dfs_core.client.folders.scheduler import Scheduler
 from dfs_core.client.folders.sync import Synchroniser
+from dfs_core.client.folders.sync_jobs import SyncJobs
 from dfs_core.client.folders.tree_diff import is_at_or_below
 from dfs_core.client.tree import Problem
 from dfs_core.errors import Unconfirmed
@@ -49,7 +50,8 @@ class SyncLoop:
     def __init__(self, sync: Synchroniser, changes: PendingChanges, owner: LoopOwner) -> None:
         self._sync, self._changes, self._owner = sync, changes, owner
         self.scheduler = Scheduler(sync.client, changes, sync.transfer, changes.debounce_s)
-        self.scheduler.on_progress = changes.on_skip = owner.transfers_changed
+        self._jobs = SyncJobs(sync, self.scheduler)
+        self.scheduler.on_progress, changes.on_skip = self._transfers_changed, owner.transfers_changed
         self.failed: dict[str, Problem] = {}  # the files that could not be synced, by key
         self._retries = 0
         self._retry_timer: asyncio.TimerHandle | None = None
@@ -63,7 +65,7 @@ class SyncLoop:
     async def run(self) -> NoReturn:
         """Sync until cancelled, or until an error affects the whole folder."""
         try:
-            with self._attached():
+            with self._attached(), self._jobs.attached():
                 await self._run()
         finally:
             await self.scheduler.close()
@@ -100,15 +102,21 @@ class SyncLoop:
         self.failed = {key: one for key, one in self.failed.items() if keys and not is_at_or_below(key, keys)}
         self._changes.has_skipped &= bool(keys)
         self.is_running, self._sync.comparison, question = True, None, None
+        self._jobs.pass_begins()
         try:
             await self._sync.run(keys, self._changes.changed_keys)
         except Unconfirmed as error:
             question = error
+        self._jobs.pass_ended()
         if not self.failed and self.scheduler.is_idle:
             self._retries = 0
         has_question = await self._owner.run_ended(question, whole=not keys)
         self.is_running = False
         return has_question
+
+    def _transfers_changed(self) -> None:
+        self._jobs.transfers_changed()
+        self._owner.transfers_changed()
 
     def _record_failure(self, problem: Problem) -> None:
         """Schedule a retry of a file that failed, since causes such as a full disk or a lock are often temporary."""

@@ -1,6 +1,7 @@
 """Each command that transfers files is one job, which a watcher of the node sees with its totals and its outcome."""
 
 import asyncio
+import os
 from contextlib import aclosing
 
 import pytest
@@ -77,6 +78,19 @@ async def test_a_running_upload_has_its_totals(at, world, seen, photos):
     assert (job.state, job.files, job.size, job.files_done, job.source) == ("active", 3, 15_000, 0, "command line")
     held.set()
     await storing
+
+
+async def test_each_pass_of_a_synced_folder_is_a_job_with_its_background_transfers(at, seen, photos):
+    (photos / "film").write_bytes(bytes(17 << 20))
+    for path in photos.iterdir():
+        os.utime(path, (1, 1))
+    syncing = asyncio.create_task(at("sync", "--watch", str(photos), "photos"))
+    await advance_until(lambda: any(job.state == "done" for job in seen.jobs.values()))
+    (job,) = seen.jobs.values()
+    assert (job.source, job.files, job.files_done, job.size) == ("synced folder", 4, 4, 15_000 + (17 << 20))
+    assert all(transfer.job for transfer in seen.transfers.values())
+    syncing.cancel()
+    await asyncio.wait([syncing])
 
 
 async def test_a_job_whose_client_has_gone_is_stopped_also_for_later_watchers(world, seen):
