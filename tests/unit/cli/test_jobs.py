@@ -7,7 +7,12 @@ from contextlib import aclosing
 import pytest
 import pytest_asyncio
 
+from dfs_core.cli.commands.sync import SyncReport
 from dfs_core.client import Client, TransferReported
+from dfs_core.client.folders.comparison_policy import Direction, sync_policy
+from dfs_core.client.folders.sync import Synchroniser
+from dfs_core.client.folders.sync_options import SyncOptions
+from dfs_core.client.folders.watch import sync_continuously
 from dfs_core.client.jobs import RunningJob
 from dfs_core.encoding.control_messages import StoreFiles
 from dfs_core.encoding.job_messages import JobReported, ReportJobs
@@ -80,11 +85,13 @@ async def test_a_running_upload_has_its_totals(at, world, seen, photos):
     await storing
 
 
-async def test_each_pass_of_a_synced_folder_is_a_job_with_its_background_transfers(at, seen, photos):
+async def test_each_pass_of_a_synced_folder_is_a_job_with_its_background_transfers(world, seen, photos):
     (photos / "film").write_bytes(bytes(17 << 20))
     for path in photos.iterdir():
         os.utime(path, (1, 1))
-    syncing = asyncio.create_task(at("sync", "--watch", str(photos), "photos"))
+    client, options = await world.client_of(world.node), SyncOptions(sync_policy(Direction.UP))
+    sync = Synchroniser(client, photos, "photos", options, SyncReport("photos", options, as_json=False, watch=True))
+    syncing = asyncio.create_task(sync_continuously(sync, lambda: None))
     await advance_until(lambda: any(job.state == "done" for job in seen.jobs.values()))
     (job,) = seen.jobs.values()
     assert (job.source, job.files, job.files_done, job.size) == ("synced folder", 4, 4, 15_000 + (17 << 20))
