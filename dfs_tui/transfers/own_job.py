@@ -27,6 +27,7 @@ class OwnJob:
     gate: PauseGate = field(default_factory=PauseGate)
     priority: int = 0
     text: str = ""  # the outcome as its row shows it
+    hint: str = ""  # what the user can do here about its failure; other dashboards and the exit do not show it
     path: str = ""  # what a download of one file or folder has written
 
     @property

@@ -57,10 +57,12 @@ DOWNLOAD_ADVICE: Advice = (
 )
 
 
-def with_advice(error: object, text: str, advice: Advice) -> str:
-    """Return the error message `text`, followed by the first entry of `advice` that matches the type of `error`."""
-    hint = next((text for kinds, text in advice if isinstance(error, kinds)), "")
-    return f"{text.rstrip('.')}. {hint}" if hint else text.rstrip(".")
+def hint_for(error: object, advice: Advice) -> str:
+    return next((text for kinds, text in advice if isinstance(error, kinds)), "")
+
+
+def with_hint(text: str, hint: str) -> str:
+    return f"{text.rstrip('.')}. {hint}" if text and hint else text.rstrip(".")
 
 
 class UploadTracker:
@@ -89,6 +91,7 @@ class UploadTracker:
         self.turn, self.compare, self._names = turn, compare, names
         self.files = {file.key: file for file in files}
         self.failures: dict[str, str] = {}  # error messages by key
+        self.hint = ""  # what the user can do about the first of them
         self.same: set[str] = set()  # keys that were skipped because they already had the same content
         self.made: dict[str, int] = {}  # the versions that this upload has created, by key
         self._folders = folders
@@ -159,9 +162,8 @@ class UploadTracker:
         """Record the error of a file that could not be stored. The upload of the other files continues."""
         self._job.stopped(problem.key)
         self._outcome_unknown |= isinstance(problem.error, OutcomeUnknown)
-        self.failures[problem.key or problem.name] = with_advice(
-            problem.error, with_names(str(problem.error), self._names), UPLOAD_ADVICE
-        )
+        self.hint = self.hint if self.failures else hint_for(problem.error, UPLOAD_ADVICE)
+        self.failures[problem.key or problem.name] = with_names(str(problem.error), self._names)
 
     def end(self, *, is_complete: bool) -> None:
         """Count the failures of the last attempt. If it `is_complete`, a file that was not reported has vanished."""
@@ -240,10 +242,7 @@ class FolderDownloadTracker:
 
     def end(self) -> dict[str, str]:
         """Count the failures of the last attempt, and return their messages by key."""
-        texts = {
-            key: with_advice(error, with_names(str(error), self._names), DOWNLOAD_ADVICE)
-            for key, error in self.failures.items()
-        }
+        texts = {key: with_names(str(error), self._names) for key, error in self.failures.items()}
         for key, why in texts.items():
             self._job.file_failed(key, why)
         return texts

@@ -253,6 +253,7 @@ def _apply_job(transfers: Transfers, link: str, job: Job, now: float) -> Transfe
     if known is None:
         if any(each.own and each.job.id == job.id for each in transfers.values()):
             return transfers
+        transfers = {name: each for name, each in transfers.items() if not _is_continued_by(each, job)}
         measured = JobProgress.begin(job, now)
         if state in ENDED:  # its mean rate is known
             measured = JobProgress.begin(replace(job, bytes_done=0), now - job.elapsed_s).observe(job, now)
@@ -264,6 +265,13 @@ def _apply_job(transfers: Transfers, link: str, job: Job, now: float) -> Transfe
     measured, ended_at = known.measured.observe(job, now), now if state in ENDED else 0.0
     changed = replace(known, measured=measured, state=state, link=link, ended_at=ended_at, text=failure_text(job))
     return _updated(transfers, changed)
+
+
+def _is_continued_by(row: Transfer, job: Job) -> bool:
+    """Return whether `job` repeats the unfinished command in `row`, and so takes its place."""
+    same = attrgetter("source", "direction", "name", "place")
+    is_unfinished = row.ended and row.state is not TransferState.DONE and not row.own
+    return is_unfinished and not job.syncs and job.serial > row.job.serial and same(row.job) == same(job)
 
 
 def failure_text(job: Job) -> str:

@@ -36,7 +36,8 @@ from dfs_tui.transfers.progress import (
     UPLOAD_ADVICE,
     FolderDownloadTracker,
     UploadTracker,
-    with_advice,
+    hint_for,
+    with_hint,
 )
 from dfs_tui.transfers.scheduling import PrioritySlots
 from dfs_tui.transfers.state import PRIORITY_MAX, DownloadRequest, PendingUpload, UploadRequest, failure_text
@@ -217,7 +218,7 @@ class OwnTransfers:
                 state = TransferState.SKIPPED
         else:
             own.save(job=own.state)
-        text = own.text or failure_text(job)
+        text = own.text or with_hint(failure_text(job), own.hint)
         self.bridge.receive(events.TransferEnded(own.row, state, text, path=own.path, job=job))
 
     def _drop(self, own: OwnJob) -> None:
@@ -314,16 +315,17 @@ class OwnTransfers:
                     await own.gate.run_unpaused(lambda: self.bridge.source.call(tracker.run, wait_s=None))
                     is_complete = True
                 except SourceError as error:
-                    fatal_error = with_advice(error.__cause__, str(error), UPLOAD_ADVICE)
+                    fatal_error, own.hint = str(error), hint_for(error.__cause__, UPLOAD_ADVICE)
                 finally:
                     tracker.end(is_complete=is_complete)
                     if undoes and tracker.made:
                         self.bridge.steps.push(upload_step(plan.name, tracker.made, over))
+                own.hint = own.hint or tracker.hint
                 job.end(fatal_error)
             for key, why in islice(tracker.failures.items(), FAILURES_LOGGED_MAX):
-                self.bridge.note(Level.ERROR, f"{key} was not stored: {why}")
+                self.bridge.note(Level.ERROR, f"{key} was not stored: {with_hint(why, tracker.hint)}")
             if job.state == TransferState.FAILED:
-                action.outcome, action.failed = failure_text(job.snapshot(None)), True
+                action.outcome, action.failed = with_hint(failure_text(job.snapshot(None)), own.hint), True
                 if fatal_error or job.files_failed > 1:
                     self.bridge.note(Level.ERROR, f"{plan.name}: {action.outcome}")
             else:
@@ -430,7 +432,12 @@ class OwnTransfers:
 
     async def _retrieve(self, own: OwnJob, request: DownloadRequest) -> str:
         with self._download_action(request) as action:
-            written = await (self._write_folder(own, request) if request.is_folder else self._write_file(own, request))
+            try:
+                written = await (self._write_folder if request.is_folder else self._write_file)(own, request)
+            except SourceError as error:
+                hint = hint_for(error.__cause__, DOWNLOAD_ADVICE)
+                own.hint = own.hint or hint
+                raise SourceError(with_hint(str(error), hint)) from error
             path = written.path
             action.outcome = shown = self._shown(path)
             action.message = f"Retrieved {request.key} to {shown}{', replacing the existing file' * written.replaces}"
@@ -450,10 +457,7 @@ class OwnTransfers:
                 own.job.moved(0)  # marks the transfer as active instead of queued
                 return await self.bridge.source.call(use, wait_s=None)
 
-        try:
-            return await own.gate.run_unpaused(attempt)
-        except SourceError as error:
-            raise SourceError(with_advice(error.__cause__, str(error), DOWNLOAD_ADVICE)) from error
+        return await own.gate.run_unpaused(attempt)
 
     async def _write_file(self, own: OwnJob, request: DownloadRequest) -> _Written:
         job, key, path, if_exists = own.job, request.key, request.path, request.if_exists
@@ -490,7 +494,9 @@ class OwnTransfers:
             self.bridge.note(Level.ERROR, f"{key} was not retrieved: {why}")
         for key, why in failed.items():
             every = fmt.plural(len(tracker.written) + len(failed), "file")
-            raise SourceError(f"{len(tracker.written):,} of {every} were retrieved. {key}: {why}")
+            raise SourceError(
+                f"{len(tracker.written):,} of {every} were retrieved. {key}: {why}"
+            ) from tracker.failures[key]
         return _Written(request.path)
 
 

@@ -42,7 +42,7 @@ class UnfinishedJobs(Controller):
         if not found:
             return
         what = fmt.plural(len(found), "unfinished transfer")
-        lines = [fmt.printable(describe(each.state)) for each in found[:LISTED_MAX]]
+        lines = [f"T{fmt.printable(describe(each.state))[1:]}" for each in found[:LISTED_MAX]]
         lines += [f"and {fmt.count(len(found) - LISTED_MAX)} more"] * (len(found) > LISTED_MAX)
         rows = [each.row for each in found]
         self.confirm(

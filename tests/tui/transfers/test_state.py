@@ -103,6 +103,7 @@ def test_the_job_of_another_program_has_one_row_through_any_node():
     stopped = JobReported("n1", replace(job, state="stopped"))
     book = transfers_of(stopped, before=book)
     assert (one(book).state, one(book).files_done, one(book).files) == (TransferState.STOPPED, 1248, 8000)
+    assert one(transfers_of(JobReported("n1", replace(job, id="repeated", serial=2)), before=book)).job.id == "repeated"
     book = transfers_of(JobReported("n2", replace(job, serial=2)), stopped, before=book)
     assert one(state.fail_lost_transfers(book, "n1", 2.0)).state is TransferState.ACTIVE
 

@@ -30,7 +30,7 @@ from dfs_core.client.jobs import RunningJob
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster.shared_value_types import TransferState
 from dfs_tui.cluster.source import SystemClock, with_names
-from dfs_tui.transfers.progress import DOWNLOAD_ADVICE, UPLOAD_ADVICE, UploadTracker, with_advice
+from dfs_tui.transfers.progress import DOWNLOAD_ADVICE, UPLOAD_ADVICE, UploadTracker, hint_for, with_hint
 from dfs_tui.transfers.scheduling import PauseGate, PrioritySlots
 from dfs_tui.transfers.state import DownloadRequest, UploadRequest
 from dfs_tui.transfers.tasks import retrieve_line, store_line
@@ -297,6 +297,6 @@ ID, CHUNK = "ab" * 32, "cd" * 32
     ],
 )
 def test_a_failure_names_node_and_chunk_briefly_and_says_what_to_do(advice, error, said):
-    text = with_advice(error, with_names(str(error), {ID: "n2"}), advice)
+    text = with_hint(with_names(str(error), {ID: "n2"}), hint_for(error, advice))
     assert all(words in text for words in said), text
     assert CHUNK not in text
