@@ -13,7 +13,8 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 from dfs_core.cli.terminal import ProgressBarState, say
 from dfs_core.client.client import Client
-from dfs_core.client.jobs import JobProgress, RunningJob, amount_text, has_many_files
+from dfs_core.client.job_progress import JobProgress, amount_text, has_many_files
+from dfs_core.client.jobs import RunningJob
 from dfs_core.errors import DfsError
 from dfs_core.util.format import counted, format_duration, format_size, short_id
 from dfs_core.util.rate_estimator import format_file_rate
@@ -26,7 +27,7 @@ if TYPE_CHECKING:
 
 APPEARS_AFTER_S = 0.4
 
-_FRAMES_PER_S = 8
+FRAMES_PER_S = 8
 
 
 _PRINT_EVERY_S = 10.0
@@ -110,7 +111,7 @@ class ProgressBar:
             transient=True,
             redirect_stdout=False,  # `terminal.out` handles lines that are printed while the bar is shown
             redirect_stderr=False,
-            refresh_per_second=_FRAMES_PER_S,
+            refresh_per_second=FRAMES_PER_S,
         )
         self._bar.add_task(self._what, total=None, status="")
         self._measure()
@@ -125,7 +126,7 @@ class ProgressBar:
         status = f"{amount_text(progress.job)}  {format_progress(progress, now)}"
         total = progress.work if progress.work >= 0 else None
         self._bar.update(self._bar.task_ids[0], completed=progress.done.total, total=total, status=status)
-        self._timer = asyncio.get_running_loop().call_later(1 / _FRAMES_PER_S, self._measure)
+        self._timer = asyncio.get_running_loop().call_later(1 / FRAMES_PER_S, self._measure)
 
 
 @asynccontextmanager

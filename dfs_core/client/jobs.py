@@ -1,7 +1,7 @@
-"""Count the files and bytes of a job, decide its outcome, and estimate its remaining time.
+"""Count the files and bytes of a job, and decide its outcome.
 
 The program that runs a job counts in a `RunningJob`. Its snapshots (`Job`) go to the progress bar, and through the node
-to dashboards (`job_reporter.py`). Both display them with `JobProgress`, so they show the same figures.
+to dashboards (`job_reporter.py`). Both display them with `job_progress.py`, so their figures agree.
 """
 
 from __future__ import annotations
@@ -9,14 +9,9 @@ from __future__ import annotations
 import asyncio
 import os
 import time
-from collections.abc import Callable, Sequence
-
-import msgspec
-from msgspec.structs import replace
+from collections.abc import Callable
 
 from dfs_core.encoding.job_messages import PROBLEMS_MAX, RUNNING, Job, JobProblem
-from dfs_core.util.format import format_size
-from dfs_core.util.rate_estimator import Rate, work, work_rate
 
 
 class RunningJob:
@@ -142,60 +137,3 @@ class RunningJob:
 def _encodable(text: str) -> str:
     """Return `text` with escapes for the bytes of a file name that are not UTF-8."""
     return text.encode(errors="backslashreplace").decode()
-
-
-def job_name(names: Sequence[str]) -> str:
-    """Return one name for several keys or paths, as in "a/, b and 3 more"."""
-    return ", ".join(names[:2]) + (f" and {len(names) - 2:,} more" if len(names) > 2 else "")
-
-
-def has_many_files(job: Job) -> bool:
-    return (job.files_done + job.files_failed if job.files < 0 else job.files) > 1
-
-
-def amount_text(job: Job) -> str:
-    """Return how much of a job is done, as in "12 of 80 files", or for one file "1.00 MiB / 4.00 MiB"."""
-    if has_many_files(job):
-        return f"{job.files_done:,} files" if job.files < 0 else f"{job.files_done:,} of {job.files:,} files"
-    return f"{format_size(job.bytes_done)} / {'?' if job.size < 0 else format_size(job.size)}"
-
-
-class JobProgress(msgspec.Struct, frozen=True):
-    """The latest snapshot of a job, with the rates that follow from the earlier ones. Times are monotonic."""
-
-    job: Job
-    byte_rate: Rate
-    file_rate: Rate
-
-    @classmethod
-    def begin(cls, job: Job, now: float) -> JobProgress:
-        """Start measuring at `now`."""
-        return cls(job, Rate.begin(now, job.bytes_done), Rate.begin(now, job.files_done + job.files_failed))
-
-    def observe(self, job: Job, now: float) -> JobProgress:
-        files = job.files_done + job.files_failed
-        return JobProgress(job, self.byte_rate.observe(now, job.bytes_done), self.file_rate.observe(now, files))
-
-    def changed(self, **fields: object) -> JobProgress:
-        """Return the progress with other values for fields of the job that are not measured."""
-        return replace(self, job=replace(self.job, **fields))
-
-    @property
-    def work(self) -> int:
-        """The work of the whole job, which counts files as well as bytes, or -1 if the size is unknown."""
-        job = self.job
-        return work(job.size, job.files) if job.files > 1 and job.size >= 0 else job.size
-
-    @property
-    def done(self) -> Rate:
-        """The work that is done, and its rate."""
-        return work_rate(self.byte_rate, self.file_rate, many=True) if has_many_files(self.job) else self.byte_rate
-
-    @property
-    def is_confirming(self) -> bool:
-        """Whether everything has been transferred, and only the outcome is missing."""
-        return self.done.total >= self.work > 0
-
-    def remaining_s(self, now: float) -> float | None:
-        """Return the estimated seconds until the job ends, or None if there is no estimate."""
-        return self.done.remaining_s(self.work, now)

@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 
 from dfs_core.client import NodeStatus
-from dfs_core.client.jobs import job_name
+from dfs_core.client.job_progress import job_name
 from dfs_tui.app.clusters_dialog import ClustersDialog
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster import local_fs
@@ -236,7 +236,7 @@ class Clusters(Controller):
         self._ask_about_losses((), self._ask_about_transfers)
 
     def _losses(self) -> list[str]:
-        """Return a paragraph for each thing that quitting would end for good."""
+        """Return a paragraph for each thing that quitting would end permanently."""
         losses = []
         if unstored := self.app.transfers.unstored:
             whose = fmt.join_names([path.name for path in unstored])

@@ -76,7 +76,7 @@ from dfs_tui.textual_internals.base_app import BaseApp
 from dfs_tui.textual_internals.main_screen import MainScreen
 from dfs_tui.transfers.actions import TransferActions
 from dfs_tui.transfers.drop_handler import DropHandler
-from dfs_tui.transfers.unfinished import UnfinishedJobs
+from dfs_tui.transfers.unfinished_jobs import UnfinishedJobs
 from dfs_tui.transfers.view import TransfersPane
 from dfs_tui.widgets.cells import Glyphs
 from dfs_tui.widgets.color_quantization import NearestColours

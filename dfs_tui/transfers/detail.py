@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from dfs_core.encoding.job_messages import PROBLEMS_MAX
+from dfs_core.client.job_progress import PROBLEMS_MAX
 from dfs_tui.cluster.shared_value_types import Direction, TransferState
 from dfs_tui.cluster.state import node_names
 from dfs_tui.transfers.render import DONE_WORDS, transfer_lines

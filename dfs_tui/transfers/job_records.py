@@ -16,7 +16,7 @@ from typing import Any, BinaryIO
 
 import msgspec
 
-from dfs_core.encoding.job_messages import Job
+from dfs_core.client.job_progress import Job
 from dfs_tui.transfers.state import DownloadRequest, UploadRequest
 
 Work = UploadRequest | list[DownloadRequest] | None  # None if the user must start the job again

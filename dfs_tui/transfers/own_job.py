@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 from dataclasses import dataclass, field
 
+from dfs_core.client.job_progress import Job
 from dfs_core.client.jobs import RunningJob
-from dfs_core.encoding.job_messages import Job
 from dfs_tui.transfers.job_records import JobRecord, Work
-from dfs_tui.transfers.scheduling import PauseGate
+from dfs_tui.transfers.pause_and_priority import PauseGate
 
 
 @dataclass

@@ -19,8 +19,7 @@ from msgspec.structs import replace
 from dfs_core.client import IfExists
 from dfs_core.client import Transfer as NodeTransfer
 from dfs_core.client.excludes import Excluded
-from dfs_core.client.jobs import JobProgress
-from dfs_core.encoding.job_messages import PROBLEMS_MAX, Job, JobProblem
+from dfs_core.client.job_progress import PROBLEMS_MAX, Job, JobProblem, JobProgress
 from dfs_core.util.rate_estimator import Rate
 from dfs_tui.cluster import events
 from dfs_tui.cluster.shared_value_types import ENDED, Direction, TransferState

@@ -18,8 +18,8 @@ from typing import TYPE_CHECKING, NamedTuple, TypeVar
 from msgspec.structs import replace
 
 from dfs_core.client import Client, IfExists, Retrieved
-from dfs_core.client.jobs import RunningJob, job_name
-from dfs_core.encoding.job_messages import RUNNING, Job
+from dfs_core.client.job_progress import RUNNING, Job, job_name
+from dfs_core.client.jobs import RunningJob
 from dfs_core.util.format import shell_line, shell_word
 from dfs_core.util.shield import shield
 from dfs_tui.cluster import events, local_fs
@@ -30,6 +30,7 @@ from dfs_tui.files.undo import upload_step
 from dfs_tui.transfers import open_with, scan
 from dfs_tui.transfers.job_records import JobRecord, JobRecords, Work
 from dfs_tui.transfers.own_job import OwnJob
+from dfs_tui.transfers.pause_and_priority import PrioritySlots
 from dfs_tui.transfers.progress import (
     DOWNLOAD_ADVICE,
     SOURCE,
@@ -39,7 +40,6 @@ from dfs_tui.transfers.progress import (
     hint_for,
     with_hint,
 )
-from dfs_tui.transfers.scheduling import PrioritySlots
 from dfs_tui.transfers.state import PRIORITY_MAX, DownloadRequest, PendingUpload, UploadRequest, failure_text
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.shell_commands import operands

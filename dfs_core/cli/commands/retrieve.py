@@ -35,7 +35,8 @@ from dfs_core.cli.transfer_arguments import Download, KeyOptions, plan_download
 from dfs_core.client import Client, IfExists, Place
 from dfs_core.client.connection import with_reconnect
 from dfs_core.client.filename_key_mapping import file_name
-from dfs_core.client.jobs import RunningJob, job_name
+from dfs_core.client.job_progress import job_name
+from dfs_core.client.jobs import RunningJob
 from dfs_core.client.timespec import empty_at_time_error
 from dfs_core.errors import FileThere, InvalidInput, KeyNotFound
 from dfs_core.util.format import counted, escaped, format_size

@@ -47,7 +47,8 @@ from dfs_core.client import (
     walk,
 )
 from dfs_core.client.excludes import Excluded
-from dfs_core.client.jobs import RunningJob, job_name
+from dfs_core.client.job_progress import job_name
+from dfs_core.client.jobs import RunningJob
 from dfs_core.client.missing_space import SpaceForCopies
 from dfs_core.client.read_scope import confirmed_reads
 from dfs_core.client.tree import Walked

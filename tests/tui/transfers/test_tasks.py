@@ -30,8 +30,8 @@ from dfs_core.client.jobs import RunningJob
 from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster.shared_value_types import TransferState
 from dfs_tui.cluster.source import SystemClock, with_names
+from dfs_tui.transfers.pause_and_priority import PauseGate, PrioritySlots
 from dfs_tui.transfers.progress import DOWNLOAD_ADVICE, UPLOAD_ADVICE, UploadTracker, hint_for, with_hint
-from dfs_tui.transfers.scheduling import PauseGate, PrioritySlots
 from dfs_tui.transfers.state import DownloadRequest, UploadRequest
 from dfs_tui.transfers.tasks import retrieve_line, store_line
 from dfs_tui.transfers.upload_plan import PlannedFile, Scan, ScannedFile, plan

@@ -26,7 +26,8 @@ from dfs_core.cli.output import out_json
 from dfs_core.cli.progress import ProgressBar, format_progress
 from dfs_core.cli.run import INTERRUPTED, run_command
 from dfs_core.cli.terminal import StatusLine, confirm_with_yes, confirmed, out, say
-from dfs_core.client.jobs import JobProgress, RunningJob
+from dfs_core.client.job_progress import JobProgress
+from dfs_core.client.jobs import RunningJob
 from dfs_core.encoding.admin_messages import ChangeLayout, PreviewLayout
 from dfs_core.encoding.control_messages import ChangeSetting, CollectNow, CopyKey, GetStatus, RemoveKeys
 from dfs_core.encoding.job_messages import Job
@@ -128,7 +129,7 @@ async def test_a_printed_line_replaces_the_progress_bar(monkeypatch):
     reading = threading.Thread(target=lambda: received.extend(iter_bytes(master)))
     reading.start()
     monkeypatch.setattr(progress, "APPEARS_AFTER_S", 0.0)
-    monkeypatch.setattr(progress, "_FRAMES_PER_S", 10_000)
+    monkeypatch.setattr(progress, "FRAMES_PER_S", 10_000)
     monkeypatch.setattr(Progress, "update", partialmethod(Progress.update, refresh=True))
     monkeypatch.setenv("TERM", "xterm-256color")
     monkeypatch.setenv("COLUMNS", "60")

@@ -5,8 +5,7 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
-from dfs_core.client.jobs import amount_text
-from dfs_core.encoding.job_messages import Job
+from dfs_core.client.job_progress import Job, amount_text
 from dfs_core.util.format import escaped
 from dfs_tui.cluster.connect import DEMO
 from dfs_tui.cluster.controller_base import Controller
