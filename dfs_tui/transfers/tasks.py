@@ -363,7 +363,7 @@ class OwnTransfers:
         job.set_total(sum(request.size_bytes for request in work), sum(len(each.keys) or 1 for each in work))
         keys = frozenset(key for request in work for key in request.keys or (request.key,))
         own = OwnJob(name, job, keys, work, is_temporary=is_temporary)
-        refused = {problem.name for problem in job.problems}
+        pathless = {problem.name for problem in job.problems}
 
         async def one(index: int, request: DownloadRequest) -> str:
             if request.is_done:
@@ -371,7 +371,7 @@ class OwnTransfers:
                 job.files_done += max(len(request.keys) - 1, 0)
                 job.file_done(request.key, request.size_bytes)
                 return request.path
-            if request.key in refused or not (path := await self._retrieve(own, request)):
+            if request.key in pathless or not (path := await self._retrieve(own, request)):
                 return ""
             work[index] = replace(request, is_done=True)
             own.save(download=work[index], index=index)

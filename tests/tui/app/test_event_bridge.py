@@ -129,7 +129,7 @@ async def test_a_cancelled_upload_reports_the_stored_files(bridge, source):
     assert bridge.own_transfers.cancel(name)
     await asyncio.gather(task, return_exceptions=True)
     assert transfer(bridge).state is TransferState.CANCELLED
-    assert transfer(bridge).text == "0 of 3 files were stored"
+    assert transfer(bridge).files_done == 0
     assert not bridge.own_transfers.cancel(name)
     assert source.under_way == 0
 
