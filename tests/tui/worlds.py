@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from typing import TypeVar
 
 from dfs_core.client import DfsError
+from dfs_core.client.jobs import RunningJob
 from dfs_tui.app.view_model import ViewModel
 from dfs_tui.cluster import events
 from dfs_tui.cluster.shared_value_types import LocalNode, ProcessState
@@ -190,6 +191,6 @@ def hang_until(answers):
 
 async def store(source, *files, folders=(), compare=True):
     """Upload `files` through `source` without a limit on concurrency, and return the `UploadTracker`."""
-    tracker = UploadTracker(files, folders, lambda *_: None, lambda _: contextlib.nullcontext(), {}, compare=compare)
+    tracker = UploadTracker(files, folders, RunningJob(), lambda _: contextlib.nullcontext(), {}, compare=compare)
     await source.call(tracker.run, wait_s=None)
     return tracker

@@ -11,10 +11,11 @@ from contextlib import contextmanager
 
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.folders.comparison_policy import Direction
+from dfs_core.client.folders.plan.steps import transfer_size
 from dfs_core.client.folders.scheduler import Scheduler
 from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.folders.sync_reports import SyncOutcome
-from dfs_core.client.folders.transfer_queue import Batch, transfer_size
+from dfs_core.client.folders.transfer_queue import Batch
 from dfs_core.client.jobs import RunningJob
 from dfs_core.client.tree import Problem
 from dfs_core.errors import Unconfirmed
