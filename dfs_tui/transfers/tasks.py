@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
-from dfs_core.client import Client, IfExists, Retrieved
+from dfs_core.client import IfExists
 from dfs_core.client.job_progress import RUNNING, Job, job_name
 from dfs_core.client.jobs import RunningJob
 from dfs_core.util.format import shell_line, shell_word
@@ -45,6 +45,7 @@ from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.shell_commands import operands
 
 if TYPE_CHECKING:
+    from dfs_core.client import Client, Retrieved
     from dfs_tui.app.event_bridge import Bridge, RunningAction
 
 R = TypeVar("R")
