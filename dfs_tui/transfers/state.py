@@ -312,9 +312,10 @@ def _with_request(row: Transfer, report: NodeTransfer, source: str, now: float) 
     """Return the `row` of a source with the latest `report` of one of its requests."""
     requests, job = dict(row.requests or {}), row.job
     before = requests.pop(report.id, None)
+    files = report.files if report.source or not source else 0  # an older node does not count the files of a batch
     job = replace(
         job,
-        files=job.files + (0 if before else report.files),
+        files=job.files + (0 if before else files),
         size=job.size + _size_of(report) - (_size_of(before) if before else 0),
         bytes_done=job.bytes_done + report.bytes_done - (before.bytes_done if before else 0),
         current=report.key,
@@ -323,11 +324,11 @@ def _with_request(row: Transfer, report: NodeTransfer, source: str, now: float) 
         requests[report.id] = report
     elif report.state == TransferState.DONE:
         complete = job.bytes_complete + report.bytes_done
-        job = replace(job, files_done=job.files_done + report.files, bytes_complete=complete)
+        job = replace(job, files_done=job.files_done + files, bytes_complete=complete)
     else:
         problems = [*job.problems[1 - PROBLEMS_MAX :], JobProblem(report.key, report.error or report.state)]
-        job = replace(job, files_failed=job.files_failed + report.files, problems=problems)
-    state = TransferState.ACTIVE if requests else TransferState.FAILED if job.files_failed else TransferState.DONE
+        job = replace(job, files_failed=job.files_failed + files, problems=problems)
+    state = TransferState.ACTIVE if requests else TransferState.FAILED if job.problems else TransferState.DONE
     if job.files == 1 and not requests:
         state = _parse_enum(TransferState, report.state, state)
     job = replace(job, state=state, name=source if job.files > 1 or report.key.endswith("/") else job.name)

@@ -8,7 +8,7 @@ import os
 import shutil
 import unicodedata
 from types import SimpleNamespace
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
 import psutil
 import pytest
@@ -133,7 +133,8 @@ async def test_comparisons_that_take_long_leave_the_machine_half_of_its_time(mon
     class SlowFolder:
         options = SyncOptions()
         took_s = 20.0
-        client = transfer = None
+        watcher = transfer = None
+        client = Mock()
         root = Root("/", "k", folder=True)
 
         async def run(self, only: set[str], changed: set[str] | None) -> None:
