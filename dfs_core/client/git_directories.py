@@ -20,7 +20,8 @@ from dfs_core.client.tree import Found, is_partial
 HEAD, PACKED_REFS = "HEAD", "packed-refs"
 # A bare repository may have any name, so a directory is examined if it has one of these entries.
 _ENTRY = re.compile(
-    r"(?<=\.git)/|/(?=(?:[A-Z_]*HEAD|config|index|logs|objects|packed-refs|refs|reftable|shallow|worktrees)(?:/|$))"
+    r"/(?:(?<=\.git/)|(?=(?:[A-Z_]*HEAD|config|index|logs|objects|packed-refs|refs"
+    r"|reftable|shallow|worktrees)(?:/|$)))"
 )
 _NESTED = r"(?:(?:modules|worktrees)/.+?/)?"  # the git directory of a submodule or of another work tree
 _TRANSIENT = re.compile(rf".*\.lock|{_NESTED}(?:gc\.pid|fsmonitor--.*|objects/(?:.+/)?(?:tmp_|\.tmp-).*)", re.DOTALL)

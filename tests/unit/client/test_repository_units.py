@@ -1,11 +1,13 @@
 """A git directory is one unit in every command. `tests/sync_model/programs.py` checks the same with real git."""
 
+import asyncio
 import shutil
 
 import pytest
 
 from dfs_core.client import IfExists
 from dfs_core.client.folders import retrieve
+from dfs_core.client.folders.store import FolderUploader
 from dfs_core.encoding.control_messages import FileFollows
 from dfs_core.errors import FileThere
 from tests.sync_model.commands import run_command
@@ -133,3 +135,19 @@ async def test_the_state_waits_for_its_objects(world, run, a, b, command, monkey
     world.changes[FileFollows] = lambda reply: spoil(reply) if reply.entry.key.endswith(".pack") else reply
     assert (await run(command, b)).problems
     assert on_disk(b) == before
+
+
+@pytest.mark.parametrize("command", ["store", "sync up"])
+async def test_a_commit_during_the_upload_is_stored_with_its_objects(run, a, b, command, monkeypatch):
+    upload, commits = FolderUploader.run, [NEW]
+
+    async def then_git_commits(self, files):
+        await upload(self, files)
+        await asyncio.sleep(0.02)  # file times are coarse
+        while commits:
+            commit(a, commits.pop())
+
+    monkeypatch.setattr(FolderUploader, "run", then_git_commits)
+    await run(command, a)
+    await run("retrieve", b)
+    assert on_disk(b) == on_disk(a)

@@ -8,11 +8,13 @@ import subprocess
 import sys
 import time
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from dfs_core.client import IfExists, Root, store_roots
 from dfs_core.client.excludes import Excluded
+from dfs_core.client.folders.check import check_folder
 from dfs_core.client.folders.comparison_policy import Direction, sync_policy
 from dfs_core.client.folders.plan import SyncOptions
 from dfs_core.client.folders.sync import Synchroniser
@@ -495,6 +497,8 @@ async def test_store_uploads_a_snapshot_and_removes_stored_journals(world, start
     await store_all(world, a)
     assert [one.key async for one in world.client.keys(world.key("k/db"))] == [world.key("k/db")]
     assert (await store_all(world, a)).done == []
+    await check_folder(world.client, Root(str(a), world.key("k"), folder=True), checked := Mock())
+    assert [call[0] for call in checked.method_calls] == ["same", "same"]
     await retrieve_all(world, b)
     assert databases(b) == ["1"]
     program.run("ROLLBACK").add(2)

@@ -32,7 +32,7 @@ from dfs_core.client.folders.execute.readonly_dirs import ReadOnlyDirs
 from dfs_core.client.folders.execute.real_names import restore_real_names
 from dfs_core.client.folders.execute.rename import change_cases, rename_keys
 from dfs_core.client.folders.execute.renamed_folder_copies import RenamedFolderCopies
-from dfs_core.client.folders.execute.repositories import ready_steps, save_refs
+from dfs_core.client.folders.execute.repositories import has_moved_ref, ready_steps, save_refs
 from dfs_core.client.folders.execute.transfers import Downloads, Uploads, touch_files
 from dfs_core.client.folders.execute.withheld_links import follow_directories
 from dfs_core.client.folders.observe.observation import Observation
@@ -87,7 +87,7 @@ class Executor:
             await ignore_files.finish()
             await self._leftovers.tidy(run, steps, ignore_files.kept)
             await restore_real_names(run, planned, substituted)
-            if await has_surviving_folders(run, planned):
+            if await has_surviving_folders(run, planned) or await has_moved_ref(run, planned):
                 run.report.retry()
         finally:
             await asyncio.to_thread(self._readonly_dirs.restore)

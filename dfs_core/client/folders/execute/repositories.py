@@ -13,8 +13,9 @@ from dfs_core.client.conflict_names import conflict_name
 from dfs_core.client.download_destination import IfExists, Place
 from dfs_core.client.folders.execute.execution import Execution
 from dfs_core.client.folders.plan.steps import REMOVALS, HoldReason, SavedRef, Step, SyncAction, Wave
-from dfs_core.client.git_directories import Role, role_of
+from dfs_core.client.git_directories import Role, is_ref, role_of
 from dfs_core.client.local_writer import FinalName, PartialFile
+from dfs_core.client.tree import Found
 
 _TRANSFERS = (SyncAction.STORE, SyncAction.RETRIEVE, SyncAction.CONFLICT)
 _DELAYS = (HoldReason.CHANGING, HoldReason.IN_FLIGHT, HoldReason.IN_USE, HoldReason.OUTDATED, HoldReason.ERROR)
@@ -71,3 +72,18 @@ def ready_steps(run: Execution, steps: Sequence[Step], wave: Wave) -> list[Step]
 
     waiting = {step.repository for step in steps if step.repository and is_missing(step)}
     return [step for step in wanted if step.repository not in waiting]
+
+
+async def has_moved_ref(run: Execution, steps: Sequence[Step]) -> bool:
+    """Return whether git has written an uploaded ref during the pass. The comparison may have missed its objects."""
+    uploads = (step for step in steps if step.repository and step.action is SyncAction.STORE)
+    refs = [one.pair.found for one in uploads if one.pair.found and is_ref(one.pair.key[len(one.repository) + 1 :])]
+
+    def is_moved(ref: Found) -> bool:
+        with contextlib.suppress(OSError):
+            return (
+                ref.facts.st_ctime_ns > run.seen.began_ns or disk.lstat(ref.path).st_ctime_ns != ref.facts.st_ctime_ns
+            )
+        return True
+
+    return bool(refs) and await asyncio.to_thread(any, map(is_moved, refs))
