@@ -117,14 +117,18 @@ class VersionAdmission:
         key, source = request.key, request.source
         if is_hidden(key):  # such as a part of a multipart upload, which is not a file
             return request
+        predecessor, is_folder = self._predecessor(key, newest), key.endswith(f"/{FOLDER_PART}")
+        if not (predecessor or source or is_folder or request.attributes()):  # most files: nothing to inherit
+            lock = self._lock_for(request, (), buckets)
+            return request if lock == request.lock else replace(request, lock=lock)
         current = newest[0] if newest and not newest[0].removed else None
         given = {name: text for name, text in request.attributes() if name != STANDS_FOR}
-        last = self._attributes_of(self._predecessor(key, newest))
+        last = self._attributes_of(predecessor)
         if source is None:
             found = attributes_of_upload(given, last)
         else:
             found = attributes_of_copy(given, last, same_file=bool(current) and source.key == key)
-        if is_folder := key.endswith(f"/{FOLDER_PART}"):
+        if is_folder:
             found = self._settings.entry_attributes(key, found, source)
         if original := _original_of(request, buckets):
             found[STANDS_FOR] = str(original)
