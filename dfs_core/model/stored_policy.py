@@ -5,7 +5,6 @@ A policy is stored as "BUCKET/JSON", with the bucket for which it was written. T
 
 from __future__ import annotations
 
-import json
 from typing import Any
 
 ARN = "arn:aws:s3:::"
@@ -62,10 +61,14 @@ def _renamed(resource: str, bucket: str) -> str:
 
 
 def _statements(document: str) -> list[dict[str, Any]]:
+    import json  # every command imports this module, and few read a policy
+
     return as_list(json.loads(document.encode())["Statement"]) if document else []
 
 
 def _with_statements(document: str, statements: list[dict[str, Any]]) -> str:
+    import json
+
     if statements == _statements(document):
         return document  # programs compare the text
     if not statements:

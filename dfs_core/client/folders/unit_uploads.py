@@ -10,8 +10,9 @@ import asyncio
 import contextlib
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
-from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
+
+import msgspec
 
 from dfs_core.client import confined_disk as disk
 from dfs_core.client import sqlite_files as sqlite
@@ -42,11 +43,10 @@ if TYPE_CHECKING:
     Candidates = AsyncIterator[UploadCandidate]
 
 
-@dataclass
-class _Repository:
+class _Repository(msgspec.Struct):
     path: str
     key: str
-    state: list[UploadCandidate] = field(default_factory=list)
+    state: list[UploadCandidate] = msgspec.field(default_factory=list)
     is_repacked: bool = False
 
 
