@@ -374,13 +374,14 @@ class _TreeDownloader:
                 return
             if self._has_failed_below(stored.key) and await asyncio.to_thread(disk.lexists, path / HEAD):
                 raise FileUnusable(str(path), "this git repository was not changed, because some of its files failed")
-            copies = await download.drop_surplus(only_obstacles=True)
+            copies = await download.save_refs() if replaces else []
+            copies += await download.drop_surplus(only_obstacles=True)
             await self._download_files(as_async(download.wanted.values()))
             if not self._has_failed_below(stored.key):
                 copies += await download.drop_surplus(only_obstacles=False)
-            for found, copy in copies:
-                text = f"{found.path} does not belong to the retrieved repository, and was renamed to {copy}"
-                getattr(self._watcher, "noted", lambda *_: None)(found.path, text)
+            for old, copy in copies:
+                text = f"{old} does not belong to the retrieved repository, and was renamed to {copy}"
+                getattr(self._watcher, "noted", lambda *_: None)(old, text)
 
     def _has_failed_below(self, repository: str) -> bool:
         names = (key[len(repository) + 1 :] for key in self._failed if is_below(key, repository))

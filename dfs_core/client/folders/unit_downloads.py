@@ -14,6 +14,7 @@ from functools import partial
 from pathlib import Path
 
 import msgspec
+from blake3 import blake3
 
 from dfs_core.client import confined_disk as disk
 from dfs_core.client import sqlite_files as sqlite
@@ -24,8 +25,19 @@ from dfs_core.client.download import Retrieved, existing_file_result
 from dfs_core.client.download_destination import IfExists, Place
 from dfs_core.client.filename_key_mapping import folders_above, to_nfc
 from dfs_core.client.folders.batch_listing_and_hashing import local_hash, stored_hash
-from dfs_core.client.git_directories import HEAD, Role, possible_git_folders, role_of, state_files
+from dfs_core.client.git_directories import (
+    HEAD,
+    PACKED_REFS,
+    Role,
+    is_ref,
+    possible_git_folders,
+    role_of,
+    state_files,
+    tip_of,
+)
 from dfs_core.client.local_writer import Afterwards, FinalName
+from dfs_core.client.ref_writer import write_ref
+from dfs_core.client.repository_refs import RepositoryRefs, ref_file
 from dfs_core.client.stored_database import retrieve_combined
 from dfs_core.client.stored_repository import leftover_names
 from dfs_core.client.tree import Found
@@ -112,19 +124,34 @@ async def retrieve_database(client: Client, main: KeyEntry, journals: dict[str, 
     return Retrieved(entry, name.path, size, 0, False, replaced=name.replaced)
 
 
-class RepositoryDownload:
+class RepositoryDownload(RepositoryRefs):
     """Compares the stored state of a git directory with that at the local `path`."""
 
     def __init__(self, client: Client, stored: StoredRepository, path: Path) -> None:
         self._client, self._stored, self._path = client, stored, path
         self.wanted: dict[str, KeyEntry] = {}  # by name
         self._local: dict[str, Found] = {}
+        self._contents: dict[str, bytes] = {}  # by key
+
+    def path(self, name: str) -> str:
+        return self._local[name].path if name in self._local else f"{self._path}/{name}"
+
+    async def _read(self, entry: KeyEntry) -> bytes:
+        if entry.key not in self._contents:
+            read = partial(self._client.retrieve, entry.key, version=entry.version)
+            self._contents[entry.key] = await with_reconnect(read)
+        return self._contents[entry.key]
+
+    async def stored_content(self, name: str) -> bytes | None:
+        return await self._read(self.wanted[name]) if name in self.wanted else None
+
+    async def was_stored_at(self, name: str, tip: str) -> bool:
+        if name not in self._local and await self._is_in_history(self._local[PACKED_REFS]):
+            return True
+        return blake3(ref_file(tip)).hexdigest() in await self._hashes_in_history(name)
 
     async def examine(self) -> None:
-        async def read(entry: KeyEntry) -> bytes:
-            return await with_reconnect(partial(self._client.retrieve, entry.key, version=entry.version))
-
-        leftovers = await leftover_names(self._stored.files, read)
+        leftovers = await leftover_names(self._stored.files, self._read)
         self.wanted = {to_nfc(name): entry for name, entry in self._stored.files.items() if name not in leftovers}
         self._local = {to_nfc(one.key): one for one in await asyncio.to_thread(list, state_files(str(self._path)))}
 
@@ -136,7 +163,26 @@ class RepositoryDownload:
                 return True
         return False
 
-    async def drop_surplus(self, *, only_obstacles: bool) -> list[tuple[Found, Path]]:
+    async def save_refs(self) -> list[tuple[str, Path]]:
+        """Make conflict copies of the local refs that the stored state overwrites, and return them with their paths.
+
+        The loose refs that the stored state lacks are left to `drop_surplus`.
+        """
+        packed = await self.packed(is_local=True) if PACKED_REFS in self._local else {}
+        names = {name for name in self._local if is_ref(name) and name != PACKED_REFS and name in self.wanted}
+        names.update(name for name in packed if to_nfc(name) not in self._local and ".." not in name)
+        stored, copies = await self.packed(is_local=False) if names else {}, []
+        for name in sorted(names):
+            tip = tip_of(name, await self.content(name, is_local=True), packed)
+            new_tip = tip_of(name, await self.stored_content(to_nfc(name)), stored)
+            if await self.needs_copy(name, tip, new_tip, is_local=True):
+                # A directory for the copy must not take the name of a stored ref.
+                beside = Path(self.path(next((one for one in folders_above(name) if one in self.wanted), name)))
+                copy = await asyncio.to_thread(write_ref, self._path, beside, ref_file(tip), is_conflict=True)
+                copies.append((self.path(name), copy))
+        return copies
+
+    async def drop_surplus(self, *, only_obstacles: bool) -> list[tuple[str, Path]]:
         """Take away the local state that the stored one lacks, and return the files that have become conflict copies.
 
         A file is deleted if the history of its key has its content. An obstacle has the name of a stored directory,
@@ -149,14 +195,18 @@ class RepositoryDownload:
             found = self._local.pop(name)
             is_stored = await self._is_in_history(found)
             if copy := await asyncio.to_thread(self._drop, found, folders, is_stored=is_stored):
-                copies.append((found, copy))
+                copies.append((found.path, copy))
         return copies
 
     async def _is_in_history(self, found: Found) -> bool:
+        hashes = await self._hashes_in_history(found.key)
+        return bool(hashes) and await local_hash(found) in hashes
+
+    async def _hashes_in_history(self, name: str) -> set[str]:
         with contextlib.suppress(KeyNotFound):
-            versions = (await self._client.page_history(f"{self._stored.key}/{found.key}", hashes=True)).entries
-            return await local_hash(found) in {one.hash for one in versions if not one.removed and one.copies}
-        return False
+            versions = (await self._client.page_history(f"{self._stored.key}/{name}", hashes=True)).entries
+            return {one.hash for one in versions if not one.removed and one.copies}
+        return set()
 
     def _drop(self, found: Found, folders: Collection[str], *, is_stored: bool) -> Path | None:
         path = Path(found.path)

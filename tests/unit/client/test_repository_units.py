@@ -107,7 +107,21 @@ async def test_retrieve_replaces_the_whole_state_or_nothing(world, a):
     assert (type(problem.error), tips(a)) == (FileThere, [NEW])
     await retrieve_all(world, a, IfExists.REPLACE)
     (copy,) = (a / ".git").glob("packed-refs*")
-    assert (tips(a), ".conflict-" in copy.name) == ([OLD], True)
+    assert (tips(a), ".conflict-" in copy.name) == ([OLD, NEW], True)
+
+
+@pytest.mark.parametrize("command", ["retrieve --replace", "sync down"])
+@pytest.mark.parametrize("kind", ["packed", "loose"])
+async def test_a_download_leaves_a_branch_for_the_commits_that_only_the_disk_has(run, a, command, kind):
+    collect(a)
+    commit(a, NEW)
+    await run("store", a)
+    if kind == "packed":
+        write(a / ".git/packed-refs", f"{OLD} {MAIN}\n{OTHER} refs/heads/mine\n")
+    else:
+        commit(a, OTHER)
+    await run(command, a, a)
+    assert tips(a) == [NEW, OTHER]
 
 
 @pytest.mark.parametrize("packing", ["a", "b", "ab"])

@@ -4,17 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import time
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 from dfs_core.client import confined_disk as disk
-from dfs_core.client.conflict_names import conflict_name
-from dfs_core.client.download_destination import IfExists, Place
 from dfs_core.client.folders.execute.execution import Execution
 from dfs_core.client.folders.plan.steps import REMOVALS, HoldReason, SavedRef, Step, SyncAction, Wave
 from dfs_core.client.git_directories import Role, is_ref, role_of
-from dfs_core.client.local_writer import FinalName, PartialFile
+from dfs_core.client.ref_writer import write_ref
 from dfs_core.client.tree import Found
 
 _TRANSFERS = (SyncAction.STORE, SyncAction.RETRIEVE, SyncAction.CONFLICT)
@@ -28,27 +25,13 @@ async def save_refs(run: Execution, refs: Iterable[SavedRef], steps: list[Step])
         key = f"{ref.repository}/{ref.name}"
         path, written = Path(run.seen.disk_path(key)), None
         with run.report.per_file_errors(path):
-            written = await asyncio.to_thread(_write_ref, Path(run.seen.directory_path(ref.repository)), path, ref)
+            repository = Path(run.seen.directory_path(ref.repository))
+            written = await asyncio.to_thread(write_ref, repository, path, ref.content, is_conflict=ref.is_conflict)
             if ref.is_conflict:
                 run.report.done("conflict", key, path, len(ref.content), written)
             run.report.retry()  # the next pass uploads it
         failed.update([ref.repository] * (written is None))
     return [step for step in steps if step.repository not in failed] if failed else steps
-
-
-def _write_ref(repository: Path, path: Path, ref: SavedRef) -> Path:
-    for folder in reversed([folder for folder in path.parents if folder.is_relative_to(repository)]):
-        with contextlib.suppress(FileExistsError):
-            disk.mkdir(folder)
-    path = path.with_name(conflict_name(path.name)) if ref.is_conflict else path
-    name = FinalName.choose(path, Place(path, IfExists.NUMBER if ref.is_conflict else IfExists.FAIL))
-    file = PartialFile.create(path)
-    try:
-        file.append(memoryview(ref.content))
-        file.finish(mode=0, mtime_ns=time.time_ns(), put=name.put)
-    finally:
-        file.discard()
-    return file.target
 
 
 def wave_of(step: Step) -> Wave:

@@ -19,7 +19,7 @@ from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.merge_join import Pair
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.observe.readers import disk
-from dfs_core.client.folders.observe.repositories import Repository, ref_file
+from dfs_core.client.folders.observe.repositories import Repository
 from dfs_core.client.folders.plan.steps import REMOVALS, HoldReason, Plan, SavedRef, Step, SyncAction, Wave
 from dfs_core.client.folders.state_db import SyncBaseEntry
 from dfs_core.client.git_directories import (
@@ -33,6 +33,7 @@ from dfs_core.client.git_directories import (
     role_of,
     tip_of,
 )
+from dfs_core.client.repository_refs import ref_file
 from dfs_core.client.tree import Found
 
 _IDLE = (SyncAction.AGREE, SyncAction.NONE, SyncAction.KEEP)
@@ -193,10 +194,7 @@ class _Unit:
             merged = tip_of(name, merged_file, packed[self._stays_local(PACKED_REFS)])
             for side in (True, False) if self._direction is Direction.BOTH else (True,):
                 tip = packed[side].get(name, "") if loose[side] is None else ""
-                if tip in ("", merged) or await repository.was_synced_at(name, tip, before):
-                    continue
-                is_known = tip in await repository.logged(name, is_local=not side)
-                if is_known or await asyncio.to_thread(repository.has_conflict_copy, name, tip):
+                if not await repository.needs_copy(name, tip, merged, is_local=side):
                     continue
                 is_free = loose[True] is None and loose[False] is None and self._direction is Direction.BOTH
                 keeps_name = is_free and merged == before.get(name, "")
