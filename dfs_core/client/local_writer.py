@@ -28,7 +28,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from blake3 import blake3
 
 from dfs_core.client import confined_disk as disk
-from dfs_core.client.atomic_file_swap import exchange, seems_unchanged
+from dfs_core.client.atomic_file_swap import exchange, rename_if_free, seems_unchanged
 from dfs_core.client.download_destination import IfExists, Place
 from dfs_core.client.filename_key_mapping import to_nfc
 from dfs_core.client.local_attributes import keep_local_attributes
@@ -600,6 +600,14 @@ def rename_no_replace(source: StrPath, target: StrPath) -> bool:
     return True
 
 
+def move_users_file(source: StrPath, target: StrPath) -> bool:
+    """Like `rename_no_replace`, for a file that another program may have open.
+
+    After a link and an unlink, that program would write through the deleted name, and no watcher would see its writes.
+    """
+    return rename_if_free(Path(source), Path(target)) or rename_no_replace(source, target)
+
+
 def _same_file(one: StrPath, other: StrPath) -> bool:
     with contextlib.suppress(OSError):
         return os.path.samestat(disk.lstat(one), disk.lstat(other))
@@ -746,7 +754,7 @@ def reuse_local_file(same: SameContent, target: Path, entry: KeyEntry, afterward
     with contextlib.suppress(OSError, FileUnusable, IntegrityError):
         if same.moves:
             require_replaceable(same.path, same.file_stat)
-            if not rename_no_replace(same.path, target):
+            if not move_users_file(same.path, target):
                 return False
             set_metadata(target, mode=entry.mode, mtime_ns=entry.mtime_ns)
             afterwards.named(target)

@@ -13,7 +13,7 @@ from typing import Literal
 from dfs_core.client import confined_disk as disk
 from dfs_core.client import sqlite_files as sqlite
 from dfs_core.client.filename_key_mapping import original_name
-from dfs_core.client.local_writer import numbered, rename_no_replace
+from dfs_core.client.local_writer import move_users_file, numbered
 from dfs_core.client.sqlite_journals import apply_journals, set_journals_aside
 from dfs_core.errors import FileUnusable
 
@@ -64,7 +64,7 @@ def resolve_conflict(copy: Path, kept: ConflictChoice) -> Path:
             disk.replace(copy, current)
         else:
             names = (name for name in numbered(current) if not (is_database and sqlite.side_files(name)))
-            current = next(free for free in names if rename_no_replace(copy, free))
+            current = next(free for free in names if move_users_file(copy, free))
     except OSError as error:
         raise FileUnusable(error.filename or str(copy), error.strerror or str(error)) from error
     return current

@@ -725,6 +725,7 @@ async def test_a_locked_file_in_the_way_of_a_folder_does_not_stop_the_others(wor
 
     for name in ("link", "replace", "unlink"):
         monkeypatch.setattr(disk, name, refuses(getattr(disk, name)))
+    monkeypatch.setattr("dfs_core.client.local_writer.rename_if_free", lambda *_: False)
     write(folder / "c", "c")
     watcher = await synchronise(world, folder, BOTH, delete=True)
     assert {"retrieve b", "store c"} <= set(watcher.acts)

@@ -6,6 +6,7 @@ import os
 import shutil
 import sqlite3
 import subprocess
+import sys
 from unittest.mock import patch
 
 import pytest
@@ -269,6 +270,21 @@ async def test_a_restored_folder_waits_for_an_answer(world, folder, other, copy,
     expected = (on_disk(other) if is_confirmed else newer) | {"unrelated": b"u"}
     assert await in_store(world) == on_disk(folder) == expected
     assert await both(world, folder) == []
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="inotify")
+async def test_a_write_to_an_open_file_that_the_sync_has_renamed_is_noticed(world, folder, other):
+    from dfs_core.client.folders.inotify import FolderEvents
+
+    fill(folder, "old")
+    await both(world, folder, other)
+    with contextlib.closing(FolderEvents(other, lambda path: iter([path]))) as events:
+        with (other / "old").open("a") as file:
+            (folder / "old").rename(folder / "new")
+            assert await both(world, folder, other) == ["rename new"] * 2
+            events.read(everywhere=False)
+            file.write("late")
+        assert events.read(everywhere=False).paths == {other / "new"}
 
 
 async def test_renaming_files_that_look_alike_takes_one_request_for_each_hash(world, folder, other):

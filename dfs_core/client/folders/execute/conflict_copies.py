@@ -20,7 +20,7 @@ from dfs_core.client.folders.merge_join import Pair
 from dfs_core.client.folders.plan.steps import DOWNLOADS, HoldReason, Step, SyncAction
 from dfs_core.client.folders.plan.transfer_modes import with_upload_mode
 from dfs_core.client.folders.state_db import SyncBaseEntry
-from dfs_core.client.local_writer import rename_no_replace, substitute_name
+from dfs_core.client.local_writer import move_users_file, substitute_name
 from dfs_core.client.tree import Found, Problem, Walked, is_folder, stat_path
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.limits import METADATA_OPS_IN_FLIGHT
@@ -82,7 +82,7 @@ async def resolve_name_clashes(run: Execution, steps: list[Step], planned: Seque
             if (
                 local_step is None or local_step.pair.found is None
             ):  # the cluster has both: use the name `retrieve -r` would
-                await asyncio.to_thread(rename_no_replace, path, path.with_name(substitute_name(path.name)))
+                await asyncio.to_thread(move_users_file, path, path.with_name(substitute_name(path.name)))
             elif (
                 copy := await make_conflict_copy(run, local_step.pair, local_step.pair.found)
             ) is not None and run.seen.is_two_way:

@@ -24,7 +24,7 @@ from dfs_core.client.folders.observe.directory_modes import needs_step
 from dfs_core.client.folders.plan.safe_replace import with_precondition
 from dfs_core.client.folders.plan.steps import Step, SyncAction
 from dfs_core.client.folders.state_db import SyncBaseEntry
-from dfs_core.client.local_writer import BAD_NAME_ERRNOS, is_untouched, random_partial_name, rename_no_replace
+from dfs_core.client.local_writer import BAD_NAME_ERRNOS, is_untouched, move_users_file, random_partial_name
 from dfs_core.client.open_files import require_no_writer
 from dfs_core.client.operations.conditional_removal import Remover
 from dfs_core.client.sqlite_files import require_replaceable
@@ -238,6 +238,6 @@ def unlink_unchanged(path: Path, before: os.stat_result) -> bool:
     if seems_unchanged(taken, before):
         disk.unlink(taken)
         return True
-    while not rename_no_replace(taken, path):  # it was saved just before the rename; if saved again since, keep both
+    while not move_users_file(taken, path):  # it was saved just before the rename; if saved again since, keep both
         path = path.with_name(conflict_name(path.name))
     return False

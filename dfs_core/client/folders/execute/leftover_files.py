@@ -27,7 +27,7 @@ from dfs_core.client.folders.observe.local_tree import LocalTree
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.plan.steps import Step, SyncAction
 from dfs_core.client.kept_copies import write_kept_copy
-from dfs_core.client.local_writer import numbered, partial_prefix, remove_unused_partial, rename_no_replace
+from dfs_core.client.local_writer import move_users_file, numbered, partial_prefix, remove_unused_partial
 from dfs_core.client.sqlite_files import database_key, is_database
 from dfs_core.client.tree import is_partial
 
@@ -196,7 +196,7 @@ def _move(path: str, moved: str, top: str) -> None:
     for folder, mode in reversed(missing):
         disk.mkdir(folder, mode)
     if not disk.is_dir(path):
-        rename_no_replace(path, moved)
+        move_users_file(path, moved)
     elif not disk.lexists(moved):
         disk.replace(path, moved)  # a directory can replace only an empty one
     while path != top:

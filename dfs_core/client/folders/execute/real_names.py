@@ -17,7 +17,7 @@ from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.execute.execution import Execution
 from dfs_core.client.folders.execute.leftover_files import move_leftover_aside
 from dfs_core.client.folders.plan.steps import Step, SyncAction
-from dfs_core.client.local_writer import SupportedNames, rename_no_replace, substitute_name
+from dfs_core.client.local_writer import SupportedNames, move_users_file, substitute_name
 from dfs_core.client.sqlite_files import require_replaceable
 from dfs_core.errors import FileUnusable
 
@@ -71,4 +71,4 @@ def _rename(path: Path, real: Path) -> int | None:
     """Rename a file and return its size. Returns None if the name is taken. Does blocking I/O."""
     file_stat = disk.lstat(path)
     require_replaceable(path, file_stat)
-    return file_stat.st_size if rename_no_replace(path, real) else None
+    return file_stat.st_size if move_users_file(path, real) else None
