@@ -51,6 +51,7 @@ STDOUT = "-"
 RENAMED_SHOWN = 10
 
 IF_EXISTS_HINT = "to handle existing files, use --if-exists replace, number or skip"
+OTHER_PLACE_HINT = "to keep both, name another directory with -o; to replace it, use --if-exists replace"
 
 
 @click.command()
@@ -350,7 +351,7 @@ async def _retrieve_folder(
     if len(report.renamed) > RENAMED_SHOWN:
         say(f"and {len(report.renamed) - RENAMED_SHOWN:,} more were renamed for the same reason")
     if any(isinstance(error, FileThere) for error in report.errors):
-        say(IF_EXISTS_HINT)
+        say(OTHER_PLACE_HINT if policy is IfExists.NUMBER else IF_EXISTS_HINT)
     return exit_code_of_all(report.errors)
 
 

@@ -59,7 +59,7 @@ from dfs_core.client.folders.unit_downloads import (
     is_stored_database,
     retrieve_database,
 )
-from dfs_core.client.git_directories import HEAD, Role, role_of
+from dfs_core.client.git_directories import HEAD, Role, is_git_directory, role_of
 from dfs_core.client.local_writer import (
     Afterwards,
     DownloadedFile,
@@ -228,6 +228,10 @@ async def retrieve_entries(
         )
 
 
+def _key_of(entry: KeyEntry) -> str:
+    return entry.key
+
+
 def _is_folder(entry: KeyEntry) -> bool:
     """Return whether `entry` represents a directory, judging by its key and size.
 
@@ -299,6 +303,7 @@ class _TreeDownloader:
         self._if_exists, self._outside_links = if_exists, outside_links
         self._compares = if_exists is IfExists.FAIL or (if_exists is IfExists.REPLACE and keep_same)
         self._is_sync = local_files is not None  # it has planned the units, and leaves a reserve on the disk
+        self._unit_keys: set[str] = set()  # of files that get no numbered copy with the same content
         self._batched_bytes_max = -1
         self._failed: list[str] = []
         self._names = SupportedNames()
@@ -326,7 +331,7 @@ class _TreeDownloader:
         await asyncio.to_thread(self._folders.make, self._folder)
         self._batched_bytes_max = await self._client.grouped_bytes_max() if use_batches else -1
         try:
-            units = UnitEntries(self._prefix)
+            units = UnitEntries(self._prefix, self._is_protected)
             await self._download_files(entries if self._is_sync else units.others(entries))
             await run_concurrently(as_async(units.databases.values()), self._download_database)
             await run_concurrently(as_async(units.repositories.values()), self._download_repository)
@@ -360,9 +365,18 @@ class _TreeDownloader:
             else:
                 await self._download_file(main)
 
+    async def _is_protected(self, key: str) -> bool:
+        """Return whether the folder `key` is a git directory on the disk, and its files must not be replaced."""
+        if self._if_exists is not IfExists.REPLACE:
+            with contextlib.suppress(InvalidInput, FileUnusable, OSError):  # reported later
+                return await asyncio.to_thread(
+                    lambda: is_git_directory(str(folder_of(self._folder, self._prefix, key)))
+                )
+        return False
+
     async def _download_repository(self, stored: StoredRepository) -> None:
         if not stored.has_objects:
-            await self._download_files(as_async(stored.files.values()))
+            await self._download_files(as_async(sorted((*stored.files.values(), *stored.rest), key=_key_of)))
             return
         with self._per_file_errors(msgspec.structs.replace(stored.files[HEAD], key=stored.key)):
             path = folder_of(self._folder, self._prefix, stored.key)
@@ -372,6 +386,9 @@ class _TreeDownloader:
                 if self._if_exists is not IfExists.SKIP:
                     raise FileThere(str(path), "this git repository differs from the stored one, and was not changed")
                 return
+            if self._if_exists is IfExists.NUMBER:
+                self._unit_keys.update(entry.key for entry in (*stored.rest, *download.wanted.values()))
+            await self._download_files(as_async(sorted(stored.rest, key=_key_of)))
             if self._has_failed_below(stored.key) and await asyncio.to_thread(disk.lexists, path / HEAD):
                 raise FileUnusable(str(path), "this git repository was not changed, because some of its files failed")
             copies = await download.save_refs() if replaces else []
@@ -530,11 +547,12 @@ class _TreeDownloader:
         path = destination.path
         replaces = self._local_files.replaced.get(entry.key)
         same, mode = self._local_files.same.get(entry.key), self._local_files.modes.get(entry.key, 0)
+        compares = self._compares or entry.key in self._unit_keys
         if destination.existing is _ExistingKind.NOTHING and same is not None:
             wanted = msgspec.structs.replace(entry, mode=mode or entry.mode)
             if await asyncio.to_thread(reuse_local_file, same, path, wanted, self._afterwards):
                 return Retrieved(entry, path, 0, 0, False)
-        elif destination.existing is not _ExistingKind.NOTHING and self._compares and replaces is None:
+        elif destination.existing is not _ExistingKind.NOTHING and compares and replaces is None:
             found = await self._compare(entry, path, destination.existing)
             if found is not None:
                 return found

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Collection
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -52,24 +52,41 @@ class StoredRepository:
     key: str
     files: dict[str, KeyEntry] = field(default_factory=dict)
     has_objects: bool = False
+    rest: list[KeyEntry] = field(default_factory=list)  # its objects and hooks, if they wait for the state's comparison
 
 
 class UnitEntries:
     """Sets aside the keys of a listing that may belong to units, until the other keys have been downloaded."""
 
-    def __init__(self, prefix: str) -> None:
+    def __init__(self, prefix: str, is_protected: Callable[[str], Awaitable[bool]]) -> None:
+        """`is_protected` says whether a folder is a local repository that gets no file if its state differs."""
         self.databases: dict[str, dict[str, KeyEntry]] = {}  # by key and suffix, with "" for the database itself
         self.repositories: dict[str, StoredRepository] = {}
-        self._prefix = prefix
+        self._prefix, self._is_protected = prefix, is_protected
+        self._protected: dict[str, StoredRepository] = {}
 
     async def others(self, entries: AsyncIterator[KeyEntry]) -> AsyncIterator[KeyEntry]:
-        """Yield the other `entries`. A file that may be a database waits until no side file of it can follow."""
+        """Yield the other `entries`."""
+        async for entry in self._outside_units(entries):
+            above = folders_above(entry.key) if self._protected else ()
+            if key := next(filter(self._protected.__contains__, above), None):
+                self._protected[key].rest.append(entry)
+            else:
+                yield entry
+
+    async def _outside_units(self, entries: AsyncIterator[KeyEntry]) -> AsyncIterator[KeyEntry]:
+        """Yield the entries that no unit takes. A file that may be a database waits until no side file can follow."""
         waiting: list[KeyEntry] = []
         async for entry in entries:
             while waiting and entry.key > waiting[-1].key + sqlite.WAL:
                 if (main := waiting.pop()).key not in self.databases:
                     yield main
-            if self._takes_for_repository(entry) or (waiting and self._takes_for_database(entry, waiting)):
+            if self._takes_for_repository(entry):
+                key, _, name = entry.key.rpartition("/")
+                if name == HEAD and key in self.repositories and await self._is_protected(key):
+                    self._protected[key] = self.repositories[key]
+                continue
+            if waiting and self._takes_for_database(entry, waiting):
                 continue
             if sqlite.has_database_size(entry.size):
                 waiting.append(entry)

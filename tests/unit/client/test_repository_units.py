@@ -110,6 +110,20 @@ async def test_retrieve_replaces_the_whole_state_or_nothing(world, a):
     assert (tips(a), ".conflict-" in copy.name) == ([OLD, NEW], True)
 
 
+@pytest.mark.parametrize("if_exists", [IfExists.FAIL, IfExists.NUMBER, IfExists.SKIP])
+@pytest.mark.parametrize("differs", [False, True])
+async def test_a_repository_that_is_not_replaced_gets_no_surplus_files(world, a, if_exists, differs):
+    fill(a, ".git/hooks/pre-commit")
+    await store_all(world, a)
+    before = on_disk(a / ".git")
+    (a / ".git/hooks/pre-commit").unlink()
+    if differs:
+        commit(a, NEW)
+        before = on_disk(a / ".git")
+    problems = (await retrieve_all(world, a, if_exists)).problems
+    assert (on_disk(a / ".git"), len(problems)) == (before, differs and if_exists is not IfExists.SKIP)
+
+
 @pytest.mark.parametrize("command", ["retrieve --replace", "sync down"])
 @pytest.mark.parametrize("kind", ["packed", "loose"])
 async def test_a_download_leaves_a_branch_for_the_commits_that_only_the_disk_has(run, a, command, kind):
