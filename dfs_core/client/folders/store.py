@@ -253,6 +253,7 @@ class UploadCandidate(NamedTuple):
     same: ContentMatch = ContentMatch.NO
     mode: int | None = None
     opener: Callable[[Found], FileSource] | None = None
+    attributes: dict[str, str] | None = None
 
 
 class SentFile(NamedTuple):
@@ -470,10 +471,11 @@ class FolderUploader:
 
         It must be a small regular file. If it may be unchanged, the hash of its stored version must already be known.
         """
-        found, entry, same, _, opener = candidate
+        found, entry, same, _, opener, attributes = candidate
         return (
             stat.S_ISREG(found.facts.st_mode)
             and opener is None
+            and attributes is None
             and found.facts.st_size <= self._batched_file_bytes_max
             and (same is ContentMatch.NO or (entry is not None and bool(entry.hash)))
         )
@@ -488,7 +490,7 @@ class FolderUploader:
 
     async def _store(self, candidate: UploadCandidate) -> None:
         """Upload one file, unless reading it shows that it is unchanged."""
-        found, entry, same, mode, opener = candidate
+        found, entry, same, mode, opener, attributes = candidate
         large = found.facts.st_size > LARGE_BYTES
         try:
             async with self._turn(found.facts.st_size), self._large_file_slots if large else contextlib.nullcontext():
@@ -497,7 +499,9 @@ class FolderUploader:
                 elif same is ContentMatch.LIKELY and entry is not None and await self._has_stored_content(found, entry):
                     self._skip_unchanged(found, entry)
                 else:
-                    await self._store_file(found, self._expected(entry), mode, opener or open_whole_blocking)
+                    await self._store_file(
+                        found, self._expected(entry), mode, opener or open_whole_blocking, attributes
+                    )
         except PER_FILE_ERRORS as error:
             ignores = self._policy.vanished is VanishedPolicy.IGNORE and isinstance(error, FileUnusable)
             if ignores and await asyncio.to_thread(_was_deleted, found):
@@ -607,7 +611,12 @@ class FolderUploader:
             return False
 
     async def _store_file(
-        self, found: Found, expects: int, mode: int | None, opener: Callable[[Found], FileSource]
+        self,
+        found: Found,
+        expects: int,
+        mode: int | None,
+        opener: Callable[[Found], FileSource],
+        attributes: dict[str, str] | None,
     ) -> None:
         """Upload one file. Retry if it changes while being read, or if the connection to the node is lost."""
         changes, waits = 1, self._node_waits_for_peers
@@ -619,7 +628,12 @@ class FolderUploader:
                 source = await asyncio.to_thread(self._open, found, opener)
                 source.mode = source.mode if mode is None else mode
                 outcome = await self._client.store_source(
-                    source, found.key, min_copies=self._min_copies, progress=moved, expects=expects
+                    source,
+                    found.key,
+                    min_copies=self._min_copies,
+                    progress=moved,
+                    expects=expects,
+                    attributes=attributes,
                 )
                 break
             except FileChanged:

@@ -31,6 +31,7 @@ from dfs_core.encoding.control_messages import (
 from dfs_core.encoding.sync_checkpoint_messages import GetSyncCheckpoint
 from dfs_core.errors import OutcomeUnknown, Unconfirmed
 from dfs_core.limits import CLIENT_BLOCK_BYTES
+from dfs_core.model.object_acl import ACL
 from dfs_core.replication.log.number_skip import NumberSkip
 from tests.support.programs import found
 from tests.support.sync_machines import Machine
@@ -285,6 +286,21 @@ async def test_a_write_to_an_open_file_that_the_sync_has_renamed_is_noticed(worl
             events.read(everywhere=False)
             file.write("late")
         assert events.read(everywhere=False).paths == {other / "new"}
+
+
+@pytest.mark.parametrize("name", ["index", "new"])
+async def test_a_renamed_private_file_stays_private_if_its_key_cannot_be_moved(world, folder, name):
+    await put(world, "index", b"public", mtime_ns=10**18)
+    await put(world, "secret", b"private", mtime_ns=10**18, attributes={ACL: "private"})
+    await both(world, folder)
+    (folder / "secret").rename(folder / name)
+    write(folder / "other", "another", when_ns=10**18)
+    if name == "new":
+        await put(world, "secret", b"overwritten")
+    await both(world, folder)
+    entries = (await world.client.page_keys(world.key("k/"), hashes=True)).entries
+    acls = {entry.key.rpartition("/")[2]: entry.attributes.get(ACL) for entry in entries}
+    assert (acls[name], acls["other"]) == ("private", None)
 
 
 async def test_renaming_files_that_look_alike_takes_one_request_for_each_hash(world, folder, other):

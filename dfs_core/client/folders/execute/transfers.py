@@ -184,9 +184,8 @@ def _candidate(step: Step) -> UploadCandidate:
     opener = partial(open_consistent, replaces="" in unit.stored) if unit is not None else None
     if step.similar:
         opener = partial(_open_with_similar, step.similar)
-    return UploadCandidate(
-        found if found.key == key else found._replace(key=key), entry, mode=step.modes.stored, opener=opener
-    )
+    found = found if found.key == key else found._replace(key=key)
+    return UploadCandidate(found, entry, mode=step.modes.stored, opener=opener, attributes=step.attributes)
 
 
 def _open_with_similar(key: str, found: Found) -> FileSource:

@@ -16,6 +16,7 @@ from dfs_core.client.folders.plan.leftover_folders import hold_leftover_folders
 from dfs_core.client.folders.plan.losses import SpoiledFiles
 from dfs_core.client.folders.plan.missing_disks import MissingDisks
 from dfs_core.client.folders.plan.moved_exclusions import hold_moved_exclusions
+from dfs_core.client.folders.plan.private_files import with_inherited_acls
 from dfs_core.client.folders.plan.renames import plan_renames
 from dfs_core.client.folders.plan.repository_units import plan_repositories
 from dfs_core.client.folders.plan.safe_replace import hold_open_files, with_preconditions
@@ -79,6 +80,7 @@ async def _add_preconditions(seen: Observation, plan: Plan) -> None:
     """Examine the local files that the steps change. This can only save files, so the guard need not see it."""
     steps = await with_preconditions(seen, plan.steps)
     steps = await with_local_sources(seen, await hold_open_files(steps))
+    steps = await with_inherited_acls(seen, steps)
     steps = without_replacements(steps, plan.withheld_links) if plan.withheld_links else steps
     uploads = (SyncAction.STORE, SyncAction.RENAME_KEY)
     plan.steps = [with_upload_mode(seen, step) if step.action in uploads else step for step in steps]

@@ -122,6 +122,7 @@ class Step(NamedTuple):
     repository: str = ""  # the key of the git directory in which the file lies
     wave: Wave = Wave.FIRST
     similar: str = ""  # the key of a synced file that has most of the content of this new one
+    attributes: dict[str, str] | None = None  # of the version that an upload creates
 
     @property
     def is_folder(self) -> bool:
