@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from dfs_core.client.excludes import Excluded
-from dfs_core.client.folders.comparison_policy import SYNC, Direction, FolderPolicy
+from dfs_core.client.folders.comparison_policy import SYNC, Direction, FolderPolicy, ReadPolicy, SymlinkPolicy
 from dfs_core.client.folders.delete_confirmation import DeleteConfirmation
 
 
@@ -28,3 +28,12 @@ class SyncOptions(NamedTuple):
     node_arguments: tuple[str, ...] = ()
     brings_back: bool = False
     suggests_options: bool = True  # whether the warning of a dry run advises options of the command line
+
+    def arguments(self) -> tuple[str, ...]:
+        """Return the options that a suggested `sync` needs to see the same files, apart from `node_arguments`."""
+        return (
+            *(("--links", "keep") if self.policy.links is SymlinkPolicy.KEEP else ()),
+            *(("--outside-links",) if self.policy.outside_links else ()),
+            *(("--checksum",) if self.policy.reads is ReadPolicy.ALL else ()),
+            *self.excluded.arguments(),
+        )

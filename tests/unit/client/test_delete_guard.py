@@ -5,12 +5,14 @@ from pathlib import Path
 
 import pytest
 
-from dfs_core.client.folders.comparison_policy import Direction
+from dfs_core.client.folders.comparison_policy import Direction, sync_policy
 from dfs_core.client.folders.delete_confirmation import DeleteConfirmation
 from dfs_core.client.folders.plan import missing_disks
 from dfs_core.client.folders.sync import Synchroniser
+from dfs_core.client.folders.sync_options import SyncOptions
 from dfs_core.disk.mounts import Mount
 from dfs_core.errors import Unconfirmed
+from tests.sync_model.commands import run_command
 
 from .conftest import Watcher, fill, on_disk, write
 from .test_folder_sync import BOTH, DOWN, UP, in_store, put, sync_options, synchronise
@@ -71,6 +73,19 @@ async def test_files_come_back_with_the_options_that_the_question_names(world, f
     assert (await synchronise(world, folder, direction, delete=True)).acts == []
     (folder / FILES[0]).unlink()
     assert (await synchronise(world, folder, direction, delete=True)).acts == [f"remove {FILES[0]}"]
+
+
+async def test_the_advice_keeps_the_treatment_of_symlinks(world, folder, tmp_path):
+    fill(folder, *(f"docs/{number}" for number in range(12)))
+    await run_command(world.client, "sync up --delete", folder, world.key("k"))
+    before = on_disk(folder)
+    (folder / "docs").rename(tmp_path / "docs")
+    (folder / "docs").symlink_to(tmp_path / "docs")
+    with pytest.raises(Unconfirmed, match=r"--down --yes --links keep$"):
+        await run_command(world.client, "sync up --delete", folder, world.key("k"))
+    options, watcher = SyncOptions(sync_policy(DOWN, keep_links=True), confirmed=99), Watcher()
+    await Synchroniser(world.client, folder, world.key("k"), options, watcher).run()
+    assert (watcher.problems, on_disk(folder)) == ([], before)
 
 
 @pytest.mark.parametrize("direction", [UP, BOTH])

@@ -63,9 +63,7 @@ def _spoiled_question(seen: Observation, by_loss: Mapping[Loss, list[str]]) -> U
     if there := by_loss.get(Loss.MISSING_THERE):
         effects.append(f"delete {file_count(len(there))} that the cluster no longer has")
     effect, keys = " and ".join(effects), [key for some in by_loss.values() for key in some]
-    undo = shell_line(
-        ("dfs-core", "sync", folder, root, "--down", *options.excluded.arguments(), *options.node_arguments)
-    )
+    undo = shell_line(("dfs-core", "sync", folder, root, "--down", *options.arguments(), *options.node_arguments))
     text = Explanation(fact, f"To {effect}, add --yes. To get the cluster's versions back, run: {undo}", ". ")
     question = Unconfirmed(folder, text, len(keys), effect, fact, keys_digest(keys))
     question.went_back = True
@@ -91,7 +89,7 @@ def deletion_question(
     does, instead, effect, root = [], [], [], seen.root.key
     if lost := [key for key, action in gone.items() if action is SyncAction.REMOVE]:
         does.append(f"removes {_named(seen, lost)} from {root}/ in the cluster, too")
-        words = ("sync", str(seen.real_folder), root, "--down", "--yes", *seen.options.excluded.arguments())
+        words = ("sync", str(seen.real_folder), root, "--down", "--yes", *seen.options.arguments())
         instead.append(f". To bring them back onto the disk instead, {_run(seen, *words)}")
         effect.append(f"remove {file_count(len(lost))} from {root}/ in the cluster, too")
     if lost := [key for key, action in gone.items() if action is SyncAction.DELETE]:
