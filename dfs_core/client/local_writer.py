@@ -33,7 +33,14 @@ from dfs_core.client.download_destination import IfExists, Place
 from dfs_core.client.filename_key_mapping import to_nfc
 from dfs_core.client.local_attributes import keep_local_attributes
 from dfs_core.client.open_files import require_no_writer
-from dfs_core.client.sqlite_files import HEADER, has_database_size, is_database, live_journals, require_replaceable
+from dfs_core.client.sqlite_files import (
+    HEADER,
+    has_database_size,
+    is_database,
+    live_journals,
+    require_replaceable,
+    side_file,
+)
 from dfs_core.client.symlink_following import open_followed, stat_followed, target_of
 from dfs_core.client.tree import Found, has_mtime
 from dfs_core.disk.fsync import fsync_file, fsync_files, fsync_path, split_path, start_writeback
@@ -529,6 +536,21 @@ def is_untouched(path: Path, before: os.stat_result) -> bool:
         times = (now.st_mtime_ns, now.st_ctime_ns) == (before.st_mtime_ns, before.st_ctime_ns)
         return os.path.samestat(now, before) and now.st_size == before.st_size and times
     return False
+
+
+def replacing_unless(protects: Callable[[os.stat_result], bool], path: Path) -> Place:
+    """Return the place of a download that replaces the file at `path`, unless `protects` is true of that file."""
+    try:
+        facts = disk.lstat(path)
+        has_journals = has_database_size(facts.st_size) and is_database(path)  # they may have its latest changes
+        journals = [disk.lstat(side_file(path, suffix)) for suffix in live_journals(path)] if has_journals else []
+    except OSError:
+        return Place(path, IfExists.FAIL)
+    if any(map(protects, (facts, *journals))):
+        return Place(path, IfExists.FAIL)
+    # With `replaces`, the download would inherit the attributes of another user's file.
+    is_own = stat.S_ISREG(facts.st_mode) and facts.st_uid == os.geteuid()
+    return Place(path, IfExists.REPLACE, facts if is_own else None)
 
 
 def numbered(path: Path) -> Iterator[Path]:

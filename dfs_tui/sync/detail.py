@@ -64,7 +64,7 @@ def deletions_section(width: int) -> Section:
     """Return an explanation of the protection against deletions."""
     text = (
         "If many files vanish at once, as when a disk is not mounted, the folder waits for your confirmation. "
-        "In Files (4), d lists deleted files and h the earlier versions of a file."
+        "In Files (4), d lists deleted files and H the earlier versions of a file."
     )
     return Section("Deletions", paragraph(text, width))
 

@@ -25,6 +25,7 @@ class OwnJob:
     record: JobRecord | None = None
     task: asyncio.Task[object] | None = None
     gate: PauseGate = field(default_factory=PauseGate)
+    is_continued: bool = False  # it has taken the place of an unfinished attempt
     priority: int = 0
     text: str = ""  # the outcome as its row shows it
     hint: str = ""  # what the user can do here about its failure; other dashboards and the exit do not show it

@@ -52,6 +52,7 @@ DOWNLOAD_ADVICE: Advice = (
         "Nothing was written; start the missing nodes and retry (R), or get an older version (H)",
     ),
     (IntegrityError, "The download was discarded; press R to retry"),
+    (FileThere, "Your file is kept; to replace it, retrieve it again (r) with overwrite"),
     (FileUnusable, "Nothing was written; fix the cause and retry (R), or choose another destination (r)"),
     ((PeerError, NoMajority), "Downloaded data is kept; start the missing nodes, then press R to resume"),
 )
@@ -177,8 +178,9 @@ class UploadTracker:
 class FolderDownloadTracker:
     """Runs the download of one folder and tracks its progress across pauses and reconnects."""
 
-    def __init__(self, request: DownloadRequest, job: RunningJob, names: Mapping[str, str]) -> None:
-        self.request = request
+    def __init__(self, request: DownloadRequest, job: RunningJob, names: Mapping[str, str], *, is_new: bool) -> None:
+        """`is_new` says that the job is not being continued."""
+        self.request, self._is_new = request, is_new
         self.written: set[str] = set()
         self.failures: dict[str, DfsError] = {}  # of the last attempt, by key
         self._job, self._names = job, names
@@ -195,6 +197,12 @@ class FolderDownloadTracker:
         # A numbered directory was empty at first, but the user may have changed its files before the job continues.
         if_exists = IfExists.FAIL if request.if_exists is IfExists.NUMBER else request.if_exists
         at = datetime.fromtimestamp(request.at_s, UTC) if request.at_s else None
+        is_first, self._is_new = self._is_new, False
+
+        def protects(facts: os.stat_result) -> bool:
+            # Replacing a file changes the ctime of its other hard links, which must not fail an undisturbed download.
+            return request.has_changed(facts) and (not is_first or facts.st_mtime_ns > request.begun_ns)
+
         await retrieve_folder(
             client,
             request.key.rstrip("/"),
@@ -204,9 +212,10 @@ class FolderDownloadTracker:
             keep_same=True,
             at=at,
             leave_base=True,
+            protects=protects,
         )
-        for key, error in [*self.failures.items()] if request.if_exists is IfExists.NUMBER and at is None else ():
-            if isinstance(error, FileThere):
+        for key, error in [*self.failures.items()] if request.if_exists in (IfExists.NUMBER, IfExists.REPLACE) else ():
+            if isinstance(error, FileThere) and at is None:
                 with suppress(DfsError, OSError):  # the first error stays
                     await self._replace_older_version(client, key, error.path)
 

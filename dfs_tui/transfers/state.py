@@ -7,6 +7,7 @@ acknowledged chunks to the job's row, and all other requests are added up in one
 
 from __future__ import annotations
 
+import os
 from collections import Counter
 from collections.abc import Awaitable, Iterable, Mapping
 from enum import StrEnum
@@ -544,6 +545,7 @@ class DownloadRequest(msgspec.Struct, frozen=True):
     - `base` is the directory that the user chose, if several keys are written below it.
     - `if_exists` says what to do if the local file already exists.
     - `path` is the absolute local path, once it has been chosen, and `is_done` says that all has been written there.
+    - `begun_ns` is the Unix time of the job's first start. Files that have changed since then are not overwritten.
     """
 
     key: str
@@ -557,6 +559,11 @@ class DownloadRequest(msgspec.Struct, frozen=True):
     at_s: float = 0.0  # for a folder: download it as it was at this Unix time; 0 means its current state
     path: str = ""
     is_done: bool = False
+    begun_ns: int = 0
+
+    def has_changed(self, facts: os.stat_result) -> bool:
+        """Return whether a local file has changed since the user agreed to overwrite it."""
+        return facts.st_ctime_ns > self.begun_ns
 
     @property
     def is_folder(self) -> bool:

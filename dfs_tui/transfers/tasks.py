@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import posixpath
+import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, asynccontextmanager
 from itertools import islice
@@ -17,7 +18,7 @@ from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
-from dfs_core.client import IfExists
+from dfs_core.client import IfExists, Place
 from dfs_core.client.job_progress import RUNNING, Job, job_name
 from dfs_core.client.jobs import RunningJob
 from dfs_core.util.format import shell_line, shell_word
@@ -179,6 +180,7 @@ class OwnTransfers:
             if before.task is not None:  # R was pressed twice
                 raise asyncio.CancelledError
             own.row, own.priority, job.id = before.row, before.priority, before.state.id
+            own.is_continued = True
             if before.record is not None:
                 before.record.delete()
         own.row, own.task = own.row or self.new_id(), task
@@ -356,7 +358,8 @@ class OwnTransfers:
         and its path is "".
         """
         job = RunningJob("retrieve", job_name([request.key for request in requests]))
-        work = [await self._with_path(request, job) for request in requests]
+        now_ns = time.time_ns()
+        work = [await self._with_path(replace(each, begun_ns=each.begun_ns or now_ns), job) for each in requests]
         if job.files_failed == len(work):
             return [""] * len(work)
         paths = [request.path for request in work if request.path]
@@ -464,11 +467,22 @@ class OwnTransfers:
         job, key, path, if_exists = own.job, request.key, request.path, request.if_exists
         progress = job.file_progress()
 
-        def download(client: Client) -> Awaitable[Retrieved]:
+        async def download(client: Client) -> Retrieved:
+            from dfs_core.client.local_writer import replacing_unless  # imported here for a faster start
+
             client.jobs.add(job, SOURCE)
             job.started(key)
-            return client.retrieve_path(
-                key, path, version=request.version, progress=progress, if_exists=if_exists, follow=False
+            place = Place(Path(path), if_exists)
+            if if_exists is IfExists.REPLACE:
+                place = await asyncio.to_thread(replacing_unless, request.has_changed, place.path)
+            return await client.retrieve_path(
+                key,
+                path,
+                version=request.version,
+                progress=progress,
+                if_exists=place.if_exists,
+                follow=False,
+                replaces=place.replaces,
             )
 
         try:
@@ -483,7 +497,7 @@ class OwnTransfers:
         return _Written(str(done.path) if if_exists is IfExists.NUMBER else path, done.skipped, replaces)
 
     async def _write_folder(self, own: OwnJob, request: DownloadRequest) -> _Written:
-        tracker = FolderDownloadTracker(request, own.job, node_names(self.bridge.view))
+        tracker = FolderDownloadTracker(request, own.job, node_names(self.bridge.view), is_new=not own.is_continued)
         try:
             await self._in_turn(own, request.size_bytes, tracker.run)
         except SourceError as error:

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import stat
 import threading
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 
 from dfs_core.client import confined_disk as disk
@@ -31,13 +32,21 @@ class DirectoryMaker:
     """
 
     def __init__(
-        self, root: Path, modes: Mapping[Path, int], names: SupportedNames, *, replace: bool, set_modes: bool = False
+        self,
+        root: Path,
+        modes: Mapping[Path, int],
+        names: SupportedNames,
+        *,
+        replace: bool,
+        set_modes: bool = False,
+        protects: Callable[[os.stat_result], bool] | None = None,
     ) -> None:
         """`modes` maps the path of a directory to its mode as stored in the cluster, if one is stored.
 
         With `set_modes`, existing directories get their stored mode too. An existing `root` only loses the permissions
-        of other users that the stored mode lacks.
+        of other users that the stored mode lacks. A file for which `protects` is true is never deleted.
         """
+        self._protects = protects or (lambda _: False)
         self._root, self._modes, self._names, self._replace = root, modes, names, replace
         self._set_modes, self._restricts_root = replace or set_modes, set_modes
         self._ready: dict[Path, Path] = {}  # requested path -> actual path of each directory made so far
@@ -85,7 +94,12 @@ class DirectoryMaker:
                     _restrict(path, permissions)
                 if stored_mode is None or path == self._root or not self._may_change(path, permissions):
                     return
-            elif self._replace and path != self._root and disk.file_type(path) == stat.S_IFREG:
+            elif (
+                self._replace
+                and path != self._root
+                and disk.file_type(path) == stat.S_IFREG
+                and not self._protects(disk.lstat(path))
+            ):
                 disk.unlink(path)
                 disk.mkdir(path, _temporary_permissions(permissions))
             else:

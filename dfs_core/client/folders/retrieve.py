@@ -67,6 +67,7 @@ from dfs_core.client.local_writer import (
     SupportedNames,
     has_metadata,
     is_portable_name,
+    replacing_unless,
     reuse_local_file,
     set_metadata,
     substitute_name,
@@ -109,6 +110,7 @@ async def retrieve_folder(
     at: datetime | None = None,
     outside_links: bool = False,
     leave_base: bool = False,
+    protects: Callable[[os.stat_result], bool] | None = None,
 ) -> bool:
     """Download every key below the folder `prefix` ("" for all keys) into the local directory `folder`.
 
@@ -119,7 +121,8 @@ async def retrieve_folder(
     replace it; it only gets the stored mtime and permissions. With `at`, the folder is downloaded as it was at that
     point in time (see `Client.page_keys`). With `outside_links`, stored symlinks are created even if they lead out of
     `folder`. With `leave_base`, the download records the state of each file, so that a later sync of `folder` and
-    `prefix` can tell which side has changed the file.
+    `prefix` can tell which side has changed the file. A local file for whose `os.lstat` result `protects` is true is
+    treated as with `IfExists.FAIL` instead of being replaced.
 
     Returns whether the key listing may be stale. Raises KeyNotFound if there is no key below `prefix`, and NoMajority
     if a stale listing could replace files.
@@ -165,6 +168,7 @@ async def retrieve_folder(
                 keep_same=keep_same,
                 modes=modes,
                 outside_links=outside_links,
+                protects=protects if if_exists is IfExists.REPLACE else None,
             )
             await downloader.download(_entries(functools.partial(page, below), first), use_batches=use_batches)
     return first.stale or reads.stale
@@ -297,7 +301,9 @@ class _TreeDownloader:
         modes: dict[Path, int],
         outside_links: bool,
         local_files: LocalFiles | None = None,
+        protects: Callable[[os.stat_result], bool] | None = None,
     ) -> None:
+        self._protects = protects
         self._client, self._watcher = client, watcher
         self._prefix, self._folder = prefix, folder
         self._if_exists, self._outside_links = if_exists, outside_links
@@ -312,7 +318,9 @@ class _TreeDownloader:
             LocalNameFinder(folder, prefix, functools.partial(fetch_listing, client)) if local_files is None else None
         )
         replace = if_exists is IfExists.REPLACE
-        self._folders = DirectoryMaker(folder, modes, self._names, replace=replace, set_modes=local_files is not None)
+        self._folders = DirectoryMaker(
+            folder, modes, self._names, replace=replace, set_modes=local_files is not None, protects=protects
+        )
         self._afterwards = Afterwards(together=True)
         self._batch_slots = asyncio.Semaphore(BATCHES_IN_FLIGHT)
         self._writing = asyncio.Semaphore(2)  # one batch is written while another is fsynced
@@ -358,7 +366,7 @@ class _TreeDownloader:
                 await self._download_files(as_async(files.values()))
             elif journals := fitting_journals(main, files):
                 destination = await asyncio.to_thread(self._destination_of, main)
-                place = Place(destination.path, self._if_exists)
+                place = await self._place(destination.path)
                 outcome = await retrieve_database(self._client, main, journals, place)
                 self._watcher.moved(main.size)
                 self._watcher.retrieved(outcome._replace(renamed=destination.renamed))
@@ -386,6 +394,8 @@ class _TreeDownloader:
                 if self._if_exists is not IfExists.SKIP:
                     raise FileThere(str(path), "this git repository differs from the stored one, and was not changed")
                 return
+            if self._protects is not None and await download.has_other_state(self._protects):
+                raise FileThere(str(path), "this git repository has changed since the download began")
             if self._if_exists is IfExists.NUMBER:
                 self._unit_keys.update(entry.key for entry in (*stored.rest, *download.wanted.values()))
             await self._download_files(as_async(sorted(stored.rest, key=_key_of)))
@@ -543,8 +553,14 @@ class _TreeDownloader:
         async with room_for(destination.path, size):
             return await self._write(entry, destination)
 
+    async def _place(self, path: Path) -> Place:
+        if self._protects is None:
+            return Place(path, self._if_exists)
+        return await asyncio.to_thread(replacing_unless, self._protects, path)
+
     async def _write(self, entry: KeyEntry, destination: _Destination) -> Retrieved:
         path = destination.path
+        place = await self._place(path)
         replaces = self._local_files.replaced.get(entry.key)
         same, mode = self._local_files.same.get(entry.key), self._local_files.modes.get(entry.key, 0)
         compares = self._compares or entry.key in self._unit_keys
@@ -553,15 +569,16 @@ class _TreeDownloader:
             if await asyncio.to_thread(reuse_local_file, same, path, wanted, self._afterwards):
                 return Retrieved(entry, path, 0, 0, False)
         elif destination.existing is not _ExistingKind.NOTHING and compares and replaces is None:
-            found = await self._compare(entry, path, destination.existing)
+            found = await self._compare(entry, place, destination.existing)
             if found is not None:
                 return found
         numbers = self._if_exists is IfExists.NUMBER
-        if_exists = IfExists.FAIL if destination.existing is _ExistingKind.NOTHING and not numbers else self._if_exists
+        if_exists = IfExists.FAIL if destination.existing is _ExistingKind.NOTHING and not numbers else place.if_exists
         if replaces is not None:
             if_exists = IfExists.REPLACE
         elif if_exists is IfExists.REPLACE:
             await asyncio.to_thread(require_no_writer, path, "Close it, and retrieve it again")
+            replaces = place.replaces
         getattr(self._watcher, "started", lambda _: None)(entry.key)
         moved = ProgressDelta(self._watcher.moved)
         return await with_reconnect(
@@ -579,20 +596,20 @@ class _TreeDownloader:
             )
         )
 
-    async def _compare(self, entry: KeyEntry, path: Path, existing: _ExistingKind) -> Retrieved | None:
-        """Decide whether the existing file at `path` can stay in place of the stored version `entry`.
+    async def _compare(self, entry: KeyEntry, place: Place, existing: _ExistingKind) -> Retrieved | None:
+        """Decide whether the existing file at `place` can stay in place of the stored version `entry`.
 
         Returns a "skipped" result if it stays, or None if it is to be replaced. Raises FileThere if its content differs
         and it must not be replaced.
         """
-        known = msgspec.structs.replace(entry, hash=await stored_hash(self._client, entry))
+        path, known = place.path, msgspec.structs.replace(entry, hash=await stored_hash(self._client, entry))
         try:
             found = await existing_file_result(known, path, stale=False, afterwards=self._afterwards)
         except FileThere:
-            if self._if_exists is IfExists.FAIL:
+            if place.if_exists is IfExists.FAIL:
                 raise
             return None
-        if found.differs and self._if_exists is IfExists.REPLACE and existing is _ExistingKind.OTHER:
+        if found.differs and place.if_exists is IfExists.REPLACE and existing is _ExistingKind.OTHER:
             await asyncio.to_thread(set_metadata, path, mode=entry.mode, mtime_ns=entry.mtime_ns)
             return found._replace(differs=not await asyncio.to_thread(has_metadata, path, entry))
         return found
@@ -609,9 +626,12 @@ class _TreeDownloader:
             self._planned.append((entry, PlannedSymlink(destination.path, text, entry.mtime_ns, replaces)))
 
     async def _make_links(self) -> None:
-        replaced = [one for one in self._planned if one[0].key in self._local_files.replaced]
-        others = [one for one in self._planned if one[0].key not in self._local_files.replaced]
-        for planned, if_exists in ((replaced, IfExists.REPLACE), (others, self._if_exists)):
+        groups: dict[IfExists, list[tuple[KeyEntry, PlannedSymlink]]] = {IfExists.REPLACE: []}
+        for entry, link in self._planned:
+            is_replaced = entry.key in self._local_files.replaced
+            if_exists = IfExists.REPLACE if is_replaced else (await self._place(link.path)).if_exists
+            groups.setdefault(if_exists, []).append((entry, link))
+        for if_exists, planned in groups.items():
             links = [link for _, link in planned]
             make = functools.partial(make_symlinks, self._folder, links, if_exists, outside_links=self._outside_links)
             found = await asyncio.to_thread(make) if links else []

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection
 from dataclasses import dataclass, field
 from functools import partial
@@ -172,9 +173,11 @@ class RepositoryDownload(RepositoryRefs):
         self.wanted = {to_nfc(name): entry for name, entry in self._stored.files.items() if name not in leftovers}
         self._local = {to_nfc(one.key): one for one in await asyncio.to_thread(list, state_files(str(self._path)))}
 
-    async def has_other_state(self) -> bool:
+    async def has_other_state(self, among: Callable[[os.stat_result], bool] = lambda _: True) -> bool:
         """Return whether a local file differs from the stored state, which can then not be added to it."""
         for name, found in self._local.items():
+            if not among(found.facts):
+                continue
             entry = self.wanted.get(name)
             if entry is None or await local_hash(found) != await stored_hash(self._client, entry):
                 return True

@@ -1,6 +1,7 @@
 """The dashboard's jobs on a real node: their outcome, and how they continue, also in the next dashboard."""
 
 import asyncio
+import os
 import shutil
 
 from dfs_core.client import IfExists
@@ -85,11 +86,11 @@ async def test_a_dropped_folder_can_be_undone(world, tmp_path):
     assert await world.names() == []
 
 
-async def interrupted(world, download):
+async def interrupted(world, download, is_ready=lambda: True):
     """Run `download` until it requests a file on its own, and cancel it then."""
     world.hold(RetrieveFile)
     task = asyncio.create_task(download)
-    await advance_until(lambda: world.asked(RetrieveFile))
+    await advance_until(lambda: world.asked(RetrieveFile) and is_ready())
     task.cancel()
     await asyncio.wait([task])
     world.calm()
@@ -122,3 +123,28 @@ async def test_several_files_are_one_job_that_writes_none_of_them_twice(world, t
     await second.own_transfers.retrieve_all(own.work, row)
     assert (row_of(second).state, row_of(second).files_done) == (TransferState.DONE, 2)
     assert sorted(path.name for path in (tmp_path / "to").iterdir()) == ["a", "b"]
+
+
+async def test_a_continued_download_overwrites_no_file_that_has_changed_since_its_start(world, tmp_path):
+    await world.put("many/edited", "many/newer")
+    await world.put("many/z", "alone", data=bytes(9 << 20))
+    first, here = started(world, tmp_path), tmp_path / "many"
+    here.mkdir()
+    for path in (here / "z", tmp_path / "alone"):
+        path.write_text("old")
+    requests = [
+        DownloadRequest(world.key(name), 9 << 20, f"{tmp_path}/", if_exists=IfExists.REPLACE)
+        for name in ("many/", "alone")
+    ]
+    await interrupted(world, first.own_transfers.retrieve_all(requests), (here / "newer").exists)
+    await first.own_transfers.close()
+    for path in (here / "edited", tmp_path / "alone"):
+        path.write_text("mine")
+        os.utime(path, (1, 1))
+    await world.put("many/newer", data=b"newer")
+    second = started(world, tmp_path)
+    ((row, own),) = second.own_transfers.jobs.items()
+    await second.own_transfers.retrieve_all(own.work, row)
+    assert [(here / name).read_text() for name in ("edited", "../alone", "newer")] == ["mine", "mine", "newer"]
+    assert (here / "z").stat().st_size == 9 << 20
+    assert {one.name for one in row_of(second).job.problems} == {world.key("many/edited"), world.key("alone")}
