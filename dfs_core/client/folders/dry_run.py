@@ -29,21 +29,28 @@ def report_plan(seen: Observation, plan: Plan, report: PassReport) -> None:
     if waiting := sum(step.is_held_for(HoldReason.IGNORE_FILE) and not step.is_folder for step in plan.steps):
         text = f"not listed: {counted(waiting, 'file')} that will be compared again when an ignore file has arrived"
         report.noted(seen.root.path, text)
+    for ref in (ref for ref in plan.saved_refs if ref.is_conflict):
+        key = f"{ref.repository}/{ref.name}"
+        _report_conflict(report, key, Path(seen.disk_path(key)), len(ref.content))
     steps = [step for step in plan.steps if step.hold is None or step.is_held_for(HoldReason.CONFIRMATION)]
     for step in sorted((one for one in steps if one.intended in _ORDER), key=lambda one: _ORDER[one.intended]):
         if not step.is_folder:
             _report_step(seen, step, report)
 
 
+def _report_conflict(report: PassReport, key: str, path: Path, size: int) -> None:
+    report.done("conflict", key, path, size, path.with_name(conflict_name(path.name)))
+
+
 def _report_step(seen: Observation, step: Step, report: PassReport) -> None:
     (key, found, entry), action = step.pair, step.intended
     path = found.path if found is not None else seen.folder / seen.key_on_disk(key)[len(seen.root.key) + 1 :]
     if action is SyncAction.CONFLICT:
-        report.done("conflict", key, path, step.size, Path(path).with_name(conflict_name(Path(path).name)))
+        _report_conflict(report, key, Path(path), step.size)
     if action in RENAMES and step.source is not None:
         old_key, old, _ = step.source.step.pair
         report.done("rename", key, path, step.size, old.path if old is not None else old_key)
     elif action in (SyncAction.CONFLICT, SyncAction.RETRIEVE) and entry is not None:
         report.done("retrieve", key, path, entry.size)
-    else:
+    elif action is not SyncAction.CONFLICT:
         report.done(action.value, key, "" if action is SyncAction.REMOVE else path, step.size)

@@ -13,6 +13,7 @@ from dfs_core.errors import FileThere
 from tests.sync_model.commands import run_command
 
 from .conftest import Watcher, damage, fill, on_disk, retrieve_all, store_all, store_singly, write
+from .test_folder_sync import DOWN, synchronise
 
 OLD, NEW, OTHER = "1" * 40, "2" * 40, "3" * 40
 MAIN = "refs/heads/main"
@@ -136,6 +137,19 @@ async def test_a_download_leaves_a_branch_for_the_commits_that_only_the_disk_has
         commit(a, OTHER)
     await run(command, a, a)
     assert tips(a) == [NEW, OTHER]
+
+
+async def test_a_downloaded_copy_keeps_its_own_branch_as_the_dry_run_says(world, run, a, b):
+    collect(a)
+    await run("store", a)
+    await run("sync down --delete", b)
+    write(b / ".git/packed-refs", f"{OLD} {MAIN}\n{OTHER} refs/heads/mine\n")
+    fill(b / ".git", "logs/refs/heads/mine", pack := f"objects/pack/pack-{OTHER}.pack")
+    listed = await synchronise(world, b, DOWN, delete=True, dry_run=True)
+    done, again = await run("sync down --delete", b), await run("sync down --delete", b)
+    assert (listed.acts, again.acts) == (done.acts, [])
+    assert listed.problems == done.problems == again.problems == []
+    assert tips(b) == [OLD, OTHER] and (b / ".git" / pack).exists()
 
 
 @pytest.mark.parametrize("packing", ["a", "b", "ab"])

@@ -29,7 +29,8 @@ async def save_refs(run: Execution, refs: Iterable[SavedRef], steps: list[Step])
             written = await asyncio.to_thread(write_ref, repository, path, ref.content, is_conflict=ref.is_conflict)
             if ref.is_conflict:
                 run.report.done("conflict", key, path, len(ref.content), written)
-            run.report.retry()  # the next pass uploads it
+            if run.seen.is_two_way:
+                run.report.retry()  # the next pass uploads it
         failed.update([ref.repository] * (written is None))
     return [step for step in steps if step.repository not in failed] if failed else steps
 

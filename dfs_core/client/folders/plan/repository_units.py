@@ -14,7 +14,7 @@ from collections import defaultdict
 from collections.abc import Iterable
 from functools import cache
 
-from dfs_core.client.filename_key_mapping import folders_above, is_folder_key
+from dfs_core.client.filename_key_mapping import CONFLICT_MARK, folders_above, is_folder_key
 from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.merge_join import Pair
 from dfs_core.client.folders.observe.observation import Observation
@@ -94,9 +94,13 @@ class _Unit:
         if is_local and HEAD in repository.stored and not self._seen.options.brings_back:
             await self._follow_deletions()
         await self._drop_leftovers(removes=is_local and self._direction is not Direction.DOWN)
+        saved = list[SavedRef]()
         if is_local and self._direction is not Direction.UP and self._actions(_TO_DISK + _TO_CLUSTER):
             self._keep_needed_objects()
-            saved_refs += await self._endangered_refs()
+            saved = await self._endangered_refs()
+        if is_local and self._direction is Direction.DOWN and HEAD in repository.stored:
+            self._keep_local_work(has_saved_refs=bool(saved))
+        saved_refs += saved
         return self._in_waves()
 
     def _actions(self, actions: Iterable[SyncAction]) -> list[str]:
@@ -169,6 +173,18 @@ class _Unit:
             for name, step in list(self._steps.items()):
                 if step.action in REMOVALS and role_of(name) is Role.OBJECT and not step.is_folder:
                     self._change(name, SyncAction.STORE if step.pair.found else SyncAction.RETRIEVE)
+
+    def _keep_local_work(self, *, has_saved_refs: bool) -> None:
+        """Undo the deletions of the conflict copies and objects that a sync which only downloads has never synced.
+
+        While there is a branch that only this side has, its commits may need any of the other objects too.
+        """
+        deleted = {name: one for name, one in self._steps.items() if one.action is SyncAction.DELETE}
+        has_branch = has_saved_refs or any(is_ref(name) and one.base is None for name, one in deleted.items())
+        for name, step in deleted.items():
+            is_object = role_of(name) is Role.OBJECT
+            if (is_object and has_branch) or (step.base is None and (is_object or CONFLICT_MARK in name)):
+                self._change(name, SyncAction.KEEP)
 
     # -- refs
 
