@@ -169,8 +169,13 @@ class Report:
         self.errors: list[DfsError] = []
 
     def failed(self, problem: Problem) -> None:
+        from dfs_core.client.tree import UnreadFolder  # `cat` starts faster without it
+
         self.errors.append(problem.error)
-        self.job.file_failed(problem.name, str(problem.error), problem.key)
+        if isinstance(problem, UnreadFolder):
+            self.job.folder_failed(problem.name, str(problem.error))
+        else:
+            self.job.file_failed(problem.name, str(problem.error), problem.key)
         say(problem.text)
 
     def noted(self, _path: str, text: str) -> None:

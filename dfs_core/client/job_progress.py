@@ -7,6 +7,7 @@ from collections.abc import Sequence
 import msgspec
 
 from dfs_core.encoding.job_messages import PROBLEMS_MAX as PROBLEMS_MAX
+from dfs_core.encoding.job_messages import REFUSED as REFUSED
 from dfs_core.encoding.job_messages import RUNNING as RUNNING
 from dfs_core.encoding.job_messages import Job as Job
 from dfs_core.encoding.job_messages import JobProblem as JobProblem

@@ -11,7 +11,7 @@ from contextlib import asynccontextmanager, suppress
 from typing import TYPE_CHECKING
 
 from dfs_core.encoding.job_messages import JOBS_MAX, JobsNoted, ReportJobs
-from dfs_core.errors import DfsError
+from dfs_core.errors import DfsError, InvalidInput, KeyNotFound, VersionNotFound
 from dfs_core.limits import REQUEST_TIMEOUT_S
 
 if TYPE_CHECKING:
@@ -52,7 +52,11 @@ class JobReporter:
         try:
             yield
         except BaseException as error:
-            job.end(error)
+            is_mistake = isinstance(error, InvalidInput | KeyNotFound | VersionNotFound)
+            if is_mistake and not (job.bytes_done or job.files_done or job.problems):
+                job.refuse()
+            else:
+                job.end(error)
             raise
         else:
             job.end()

@@ -9,9 +9,9 @@ from __future__ import annotations
 import asyncio
 import os
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 
-from dfs_core.encoding.job_messages import PROBLEMS_MAX, RUNNING, Job, JobProblem
+from dfs_core.encoding.job_messages import PROBLEMS_MAX, REFUSED, RUNNING, Job, JobProblem
 
 
 class RunningJob:
@@ -22,12 +22,15 @@ class RunningJob:
         self.direction, self.name, self.place, self.syncs = direction, name, place, syncs
         self.state, self.error = "active", ""
         self.files = self.size = -1
-        self.files_done = self.files_unchanged = self.files_failed = self.files_skipped = 0
+        self.files_done = self.files_unchanged = self.files_failed = self.files_skipped = self.folders_failed = 0
         self.bytes_done = self.bytes_complete = 0
         self.problems: list[JobProblem] = []
         self.is_shown = asyncio.Event()  # set once somebody can see the job, so that counting its total is worthwhile
         self.on_progress: Callable[[], None] = lambda: None
         self.on_end: Callable[[], None] = lambda: None
+        self.done: dict[str, int] | None = None  # the size of each file that is done, if the job can be continued
+        self.carried: set[str] = set()  # those of `done` that only an earlier attempt has reached
+        self._bytes_before = 0  # `bytes_done` of the earlier attempt
         self._moved = 0  # falls behind `bytes_done` if bytes are sent again
         self._in_progress: dict[str, None] = {}
         self._last = ""
@@ -47,6 +50,21 @@ class RunningJob:
 
     def add_to_total(self, size: int, files: int) -> None:
         self.set_total(max(self.size, 0) + size, max(self.files, 0) + files)
+
+    def continue_from(self, done: Mapping[str, int], bytes_done: int = 0) -> None:
+        """Begin with the counts of an earlier attempt. Each file of `done` counts until this attempt has reached it."""
+        self.done, self.carried, self.files_done = dict(done), set(done), len(done)
+        self._moved = self.bytes_complete = sum(done.values())
+        self.bytes_done = self._bytes_before = max(bytes_done, self._moved)
+
+    def _uncarry(self, key: str) -> None:
+        if self.done is not None and key in self.carried:
+            self.carried.remove(key)
+            size = self.done.pop(key)
+            self.files_done -= 1
+            self.bytes_complete -= size
+            self._moved -= size
+            self.bytes_done = max(self._bytes_before, self._moved)
 
     def started(self, key: str) -> None:
         self._in_progress[key] = None
@@ -73,6 +91,9 @@ class RunningJob:
         return advance
 
     def file_done(self, key: str, size: int, *, unchanged: bool = False) -> None:
+        self._uncarry(key)
+        if self.done is not None:
+            self.done[key] = size
         self.files_done += 1
         self.files_unchanged += unchanged
         self.bytes_complete += size
@@ -80,9 +101,16 @@ class RunningJob:
 
     def file_failed(self, name: str, why: str, key: str = "") -> None:
         """Count a failed file. `name` is its path or key; give `key` too if it is a path."""
+        self._uncarry(key or name)
         self.files_failed += 1
         self.problems.append(JobProblem(name, why))
         self._finish(key or name)
+
+    def folder_failed(self, path: str, why: str) -> None:
+        """Count a directory that could not be read. Its files are in no count, but the job cannot be done."""
+        self.folders_failed += 1
+        self.problems.append(JobProblem(path, why))
+        self.error = self.error or (why if path in why else f"{path}: {why}")
 
     def file_skipped(self, name: str, why: str) -> None:
         self.files_skipped += 1
@@ -96,15 +124,24 @@ class RunningJob:
     def end(self, error: BaseException | str | None = None) -> None:
         """Decide the outcome. Without an `error`, the job must have reached all its files."""
         if error is None:
+            for key in [*self.carried]:  # no longer part of the job
+                self._uncarry(key)
+            if self.folders_failed:
+                self.error = f"{unread_text(self.folders_failed)}: {self.error}"
             reached = self.files_done + self.files_failed
             if self.size < 0 or self.files != reached:  # they were not counted, or have changed since
                 self.set_total(self.bytes_complete, reached)
-            self.state = "failed" if self.files_failed else "done"
+            self.state = "failed" if self.files_failed or self.folders_failed else "done"
             self.bytes_done = self.bytes_complete
         elif isinstance(error, Exception | str):
             self.state, self.error = "failed", str(error)
         else:
             self.state = "cancelled"
+        self.on_end()
+
+    def refuse(self) -> None:
+        """End a job that was a mistake from the start, so that nothing of it is left to continue."""
+        self.state = REFUSED
         self.on_end()
 
     def snapshot(self, problems_max: int | None = PROBLEMS_MAX) -> Job:
@@ -132,6 +169,10 @@ class RunningJob:
             elapsed_s=time.monotonic() - self._began,
             serial=time.time_ns() // 1000,
         )
+
+
+def unread_text(folders: int) -> str:
+    return f"{folders:,} {'directory' if folders == 1 else 'directories'} could not be read"
 
 
 def _encodable(text: str) -> str:

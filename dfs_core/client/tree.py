@@ -204,6 +204,12 @@ class Problem(NamedTuple):
         return message if self.name in message else f"{self.name}: {message}"
 
 
+class UnreadFolder(Problem):
+    """A directory that `walk` could not read, so that the number of its files is unknown."""
+
+    __slots__ = ()
+
+
 def root_of(
     path: Path | str, *, key: str = "", prefix: str = "", recursive: bool = False, keep_links: bool = False
 ) -> Root:
@@ -354,7 +360,7 @@ def _list(folder: _Entry, how: Walked) -> list[_Entry] | Problem:
     except OSError as error:
         if folder.rules.leave_out(folder.path, is_folder=True):
             return []
-        return Problem(folder.path, FileUnusable(folder.path, file_error_text(error)), folder.key)
+        return UnreadFolder(folder.path, FileUnusable(folder.path, file_error_text(error)), folder.key)
     if belongs_to_dfs(folder.path, listed):
         if not folder.rules.leave_out(folder.path, is_folder=True):
             how.left_out(folder.path)
@@ -362,7 +368,7 @@ def _list(folder: _Entry, how: Walked) -> list[_Entry] | Problem:
     try:
         rules = folder.rules.entering(folder.path, listed)
     except FileUnusable as error:
-        return Problem(folder.path, error, folder.key)
+        return UnreadFolder(folder.path, error, folder.key)
     if rules is None:
         return []
     found: list[_Entry] = []

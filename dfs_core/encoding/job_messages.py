@@ -9,6 +9,7 @@ from dfs_core.encoding.message_base import ClientRequest, Message
 JOBS_MAX = 64  # in one report
 PROBLEMS_MAX = 20  # of one job in a report
 RUNNING = frozenset({"queued", "active", "paused"})
+REFUSED = "refused"  # the last state of a command that was a mistake and has transferred nothing; nobody keeps it
 UNLISTED_JOB = "-"  # `Transfer.job` if the job was reported to another node, or not yet
 
 
@@ -33,7 +34,7 @@ class Job(msgspec.Struct, frozen=True):
     place: str = ""  # the local path
     source: str = ""  # the program, and its machine if that is not the node's; set by the node
     syncs: bool = False  # files may also travel in the other direction
-    state: str = "active"  # queued | active | paused | done | failed | cancelled | stopped
+    state: str = "active"  # queued | active | paused | done | failed | cancelled | stopped | refused
     files: int = -1  # -1 until they have been counted
     size: int = -1
     files_done: int = 0

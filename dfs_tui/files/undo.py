@@ -352,6 +352,22 @@ class UndoStack:
         del self._steps[:-UNDO_MAX]
         self._undone.clear()
 
+    def joined(self, earlier: Step | None, step: Step) -> Step:
+        """Return the upload `step` together with its `earlier` attempt, if that can be undone, and unstack the latter.
+
+        Of a key that someone has changed between the two, only the later upload can be undone.
+        """
+        found = next((each for each in self._steps if earlier and each.changes is earlier.changes), None)
+        if found is None:
+            return step
+        self._steps[:] = [each for each in self._steps if each is not found]
+        changes = {key: change for group in found.changes for key, change in group.items()}
+        for group in step.changes:
+            for key, change in group.items():
+                first = changes.get(key)
+                changes[key] = first._replace(now=change.now) if first and first.now == change.over else change
+        return step._replace(changes=[{key: change} for key, change in changes.items()])
+
     def next_undo(self) -> tuple[str, ...]:
         """Return the keys that `undo` would change, or an empty tuple if there is nothing to undo."""
         return self._steps[-1].keys if self._steps else ()

@@ -27,7 +27,7 @@ from dfs_tui.cluster.state import Connection, node_names
 from dfs_tui.transfers import open_with, scan
 from dfs_tui.transfers.render import priority_message, transfer_lines
 from dfs_tui.transfers.retrieve_dialog import RetrieveDialog
-from dfs_tui.transfers.state import DownloadRequest, PendingUpload, Transfer, UploadRequest, in_order, next_tab
+from dfs_tui.transfers.state import DownloadRequest, PendingUpload, Transfer, UploadRequest, in_order, in_tab, next_tab
 from dfs_tui.transfers.synced_folder_rows import watched_folders, watched_lines
 from dfs_tui.transfers.tasks import OwnTransfers
 from dfs_tui.transfers.temp_dirs import PrivateTempDir, mark_opened, mark_stored, mtime_ns
@@ -473,7 +473,11 @@ class TransferActions(Controller):
         own = self.bridge.own_transfers
         ended = [job for row in rows if (job := own.jobs.get(row)) is not None and job.task is None]
         if not ended:
-            self.show_message("Only this dashboard's failed or cancelled transfers can be retried.", Level.WARNING)
+            others = (self.bridge.transfers[row] for row in rows if row in self.bridge.transfers)
+            text = "Only this dashboard's failed or cancelled transfers can be retried."
+            if any(each.job.source.startswith("command line") for each in in_tab(others, "failed")):
+                text = "A command started this transfer. To continue it, repeat the command."
+            self.show_message(text, Level.WARNING)
             return
         self.app.lists.unmark()
         for job in ended:

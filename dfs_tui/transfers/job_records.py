@@ -12,7 +12,7 @@ import json
 import os
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, BinaryIO
+from typing import Any, BinaryIO, NamedTuple
 
 import msgspec
 
@@ -20,6 +20,15 @@ from dfs_core.client.job_progress import Job
 from dfs_tui.transfers.state import DownloadRequest, UploadRequest
 
 Work = UploadRequest | list[DownloadRequest] | None  # None if the user must start the job again
+
+
+class Recorded(NamedTuple):
+    """The content of a record. `done` is that of `RunningJob`."""
+
+    job: Job
+    work: Work
+    advice: str
+    done: dict[str, int]
 
 
 class JobRecord:
@@ -35,14 +44,14 @@ class JobRecord:
             raise
 
     def write(self, **fields: object) -> None:
-        """Add `job`, `advice`, `upload`, `downloads`, or `download` with its `index`."""
+        """Add `job`, `done`, `advice`, `upload`, `downloads`, or `download` with its `index`."""
         # The standard encoder keeps file names that are not UTF-8. The line before may be incomplete.
         line = f"\n{json.dumps(msgspec.to_builtins(fields))}".encode()
         with suppress(OSError, ValueError):  # ValueError: the record was closed meanwhile
             self._file.write(line)
 
-    def read(self) -> tuple[Job, Work, str]:
-        """Return the job, its work and its advice. Raises ValueError if the record is damaged."""
+    def read(self) -> Recorded:
+        """Raises ValueError if the record is damaged."""
         fields: dict[str, Any] = {}
         for line in self._file.read().splitlines():
             with suppress(ValueError, TypeError, LookupError):
@@ -52,7 +61,8 @@ class JobRecord:
         work: Work = msgspec.convert(fields.get("upload"), UploadRequest | None) or msgspec.convert(
             fields.get("downloads"), list[DownloadRequest] | None
         )
-        return msgspec.convert(fields.get("job"), Job), work, str(fields.get("advice", ""))
+        done = msgspec.convert(fields.get("done") or {}, dict[str, int])
+        return Recorded(msgspec.convert(fields.get("job"), Job), work, str(fields.get("advice", "")), done)
 
     def close(self) -> None:
         self._file.close()
@@ -75,7 +85,7 @@ class JobRecords:
             return JobRecord(self._directory / job_id)
         return None
 
-    def take_all(self) -> list[tuple[JobRecord, Job, Work, str]]:
+    def take_all(self) -> list[tuple[JobRecord, Recorded]]:
         """Lock and read the records that no other dashboard has."""
         found = []
         with suppress(OSError):
@@ -83,7 +93,7 @@ class JobRecords:
                 with suppress(OSError):
                     record = JobRecord(path)
                     try:
-                        found.append((record, *record.read()))
+                        found.append((record, record.read()))
                     except ValueError:
                         record.delete()
         return found

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 
 from dfs_core.client.job_progress import Job
 from dfs_core.client.jobs import RunningJob
+from dfs_tui.files.undo import Step
 from dfs_tui.transfers.job_records import JobRecord, Work
 from dfs_tui.transfers.pause_and_priority import PauseGate
 
@@ -26,6 +27,7 @@ class OwnJob:
     task: asyncio.Task[object] | None = None
     gate: PauseGate = field(default_factory=PauseGate)
     is_continued: bool = False  # it has taken the place of an unfinished attempt
+    undo: Step | None = None  # for the files that its attempts in this dashboard have stored
     priority: int = 0
     text: str = ""  # the outcome as its row shows it
     hint: str = ""  # what the user can do here about its failure; other dashboards and the exit do not show it
@@ -38,6 +40,17 @@ class OwnJob:
     def save(self, **fields: object) -> None:
         if self.record is not None:
             self.record.write(**fields)
+
+    def take_over(self, before: OwnJob) -> None:
+        """Take the place of the unfinished attempt `before`, with its totals and what it has done."""
+        job, earlier = self.job, before.state
+        self.row, self.priority, job.id = before.row, before.priority, earlier.id
+        self.is_continued, self.undo = True, before.undo
+        if job.syncs:  # the totals of a sync are only of what is left
+            return
+        job.continue_from(before.job.done or {}, earlier.bytes_done)
+        if job.direction == "retrieve":  # the dashboard may not have listed the whole folder yet
+            job.set_total(max(job.size, earlier.size), max(job.files, earlier.files))
 
     def is_covered_by(self, other: OwnJob) -> bool:
         """Return whether `other` does all of this job's work, because the user has started the same again."""

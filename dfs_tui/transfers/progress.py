@@ -25,6 +25,7 @@ from dfs_core.client import (
     StoreFull,
     VersionNotFound,
 )
+from dfs_core.client.confined_disk import is_absent
 from dfs_tui.cluster.source import with_names
 
 if TYPE_CHECKING:
@@ -132,8 +133,25 @@ class UploadTracker:
                     raise
             else:
                 if not self._outcome_unknown:
-                    return
+                    break
             compare = True  # a file whose outcome was unknown may have been stored
+        await self._count_vanished(client)
+
+    async def _count_vanished(self, client: Client) -> None:
+        """Count the files as done that an earlier attempt has stored, and that are now only in the cluster."""
+        earlier = [file for file in self.remaining() if file.key in self._job.carried]
+        if not earlier:
+            return
+        gone = await asyncio.to_thread(lambda: {file.key: file for file in earlier if is_absent(file.path)})
+        prefix, after = os.path.commonprefix([*gone]), ""  # noqa: RUF071 - keys below a prefix are listed
+        while gone:
+            page = await client.page_keys(prefix, after)
+            for file in filter(None, (gone.pop(entry.key, None) for entry in page.entries)):
+                self.failures.pop(file.key, None)
+                self.moved(file.size_bytes)
+                self._count(file.key)
+            if not (after := page.after):
+                break
 
     def started(self, key: str) -> None:
         self._job.started(key)
@@ -146,18 +164,18 @@ class UploadTracker:
     def stored(self, found: Found, outcome: FileStored) -> None:
         """Record that a file was stored as a new version of its key."""
         self.made[found.key] = outcome.version
-        self._count(found)
+        self._count(found.key)
 
-    def _count(self, found: Found) -> None:
-        self._stored.add(found.key)
-        size = self.files[found.key].size_bytes
+    def _count(self, key: str) -> None:
+        self._stored.add(key)
+        size = self.files[key].size_bytes
         self._moved -= size
-        self._job.file_done(found.key, size, unchanged=found.key in self.same)
+        self._job.file_done(key, size, unchanged=key in self.same)
 
     def unchanged(self, found: Found, _: KeyEntry) -> None:
         """Count a file as done because its key already had the same content."""
         self.same.add(found.key)
-        self._count(found)
+        self._count(found.key)
 
     def failed(self, problem: Problem) -> None:
         """Record the error of a file that could not be stored. The upload of the other files continues."""

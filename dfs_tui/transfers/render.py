@@ -360,9 +360,12 @@ def tab_line(transfers: Iterable[Transfer], tab: str) -> Cell:
     listed = list(transfers)
     spans: list[Span] = [(" [ ]  ", "dim")]
     for name in TAB_NAMES:
-        count = len(in_tab(listed, name))
+        found = in_tab(listed, name)
+        stopped = sum(each.state is not TransferState.FAILED for each in found) if name == "failed" else 0
+        count = len(found) - stopped
         tone: Tone = "accent" if name == tab else "dim"
-        label = f"{name} {count}" if count else name
+        label = f"{name} {count}" if count or stopped else name
+        label += f", stopped {stopped}" if stopped else ""
         spans.append((f"[{label}] " if name == tab else f" {label}  ", tone))
     return tuple(spans)
 

@@ -63,7 +63,7 @@ async def dropped_paths(text: str) -> tuple[str, ...]:
 
 def _scan(paths: Sequence[str], excluded: Excluded, progress: ScanProgress) -> Scan:
     from dfs_core.client import InvalidInput, Problem, Root, walk  # the client decides which key a path gets
-    from dfs_core.client.tree import Walked, needs_entry
+    from dfs_core.client.tree import UnreadFolder, Walked, needs_entry
 
     try:
         Rules.of("/", excluded)
@@ -89,7 +89,8 @@ def _scan(paths: Sequence[str], excluded: Excluded, progress: ScanProgress) -> S
             if progress.abandoned:
                 raise SourceError("the scan was cancelled")
             if isinstance(found, Problem):
-                skipped.append(SkippedPath(found.name, _reason(found.name, str(found.error))))
+                why, is_folder = _reason(found.name, str(found.error)), isinstance(found, UnreadFolder)
+                skipped.append(SkippedPath(found.name, why, is_folder or _is_denied(found.name), is_folder))
                 continue
             if is_folder_key(found.key):
                 if needs_entry(found):
@@ -107,6 +108,14 @@ def _scan(paths: Sequence[str], excluded: Excluded, progress: ScanProgress) -> S
 def _reason(path: str, text: str) -> str:
     """Return the error message `text` without its leading `path`, which the dialog shows separately."""
     return text.removeprefix(path).lstrip(": ")
+
+
+def _is_denied(path: str) -> bool:
+    try:
+        Path(path).stat()
+    except OSError as error:
+        return isinstance(error, PermissionError)
+    return False
 
 
 def _exists(path: str) -> bool:

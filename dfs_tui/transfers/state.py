@@ -20,7 +20,7 @@ from msgspec.structs import replace
 from dfs_core.client import IfExists
 from dfs_core.client import Transfer as NodeTransfer
 from dfs_core.client.excludes import Excluded
-from dfs_core.client.job_progress import PROBLEMS_MAX, Job, JobProblem, JobProgress
+from dfs_core.client.job_progress import PROBLEMS_MAX, REFUSED, Job, JobProblem, JobProgress
 from dfs_core.util.rate_estimator import Rate
 from dfs_tui.cluster import events
 from dfs_tui.cluster.shared_value_types import ENDED, Direction, TransferState
@@ -248,6 +248,8 @@ def _job_row(job_id: str) -> str:
 
 def _apply_job(transfers: Transfers, link: str, job: Job, now: float) -> Transfers:
     """Return `transfers` updated with a node's report of a job. A job that had stopped may go on, through any node."""
+    if job.state == REFUSED:
+        return {name: each for name, each in transfers.items() if name != _job_row(job.id)}
     known = transfers.get(_job_row(job.id))
     state = _parse_enum(TransferState, job.state, TransferState.ACTIVE)
     if known is None:
@@ -277,7 +279,7 @@ def _is_continued_by(row: Transfer, job: Job) -> bool:
 def failure_text(job: Job) -> str:
     """Return why a job has failed and, if it has several files, how many are missing. Returns "" for any other job."""
     first = job.error or next((problem.why for problem in job.problems if not problem.skipped), "")
-    if job.state != TransferState.FAILED or job.files < 2:
+    if job.state != TransferState.FAILED or job.files < 2 or job.files == job.files_done:
         return first if job.state == TransferState.FAILED else ""
     return f"{job.files - job.files_done:,} of {job.files:,} files were not {done_word(job)}: {first}"
 

@@ -11,7 +11,7 @@ import asyncio
 import posixpath
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
-from contextlib import AbstractAsyncContextManager, AbstractContextManager, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, asynccontextmanager, suppress
 from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, NamedTuple, TypeVar
 from msgspec.structs import replace
 
 from dfs_core.client import IfExists, Place
-from dfs_core.client.job_progress import RUNNING, Job, job_name
+from dfs_core.client.job_progress import RUNNING, job_name
 from dfs_core.client.jobs import RunningJob
 from dfs_core.util.format import shell_line, shell_word
 from dfs_core.util.shield import shield
@@ -29,7 +29,7 @@ from dfs_tui.cluster.source import SourceError
 from dfs_tui.cluster.state import node_names
 from dfs_tui.files.undo import upload_step
 from dfs_tui.transfers import open_with, scan
-from dfs_tui.transfers.job_records import JobRecord, JobRecords, Work
+from dfs_tui.transfers.job_records import JobRecord, JobRecords, Recorded
 from dfs_tui.transfers.own_job import OwnJob
 from dfs_tui.transfers.pause_and_priority import PrioritySlots
 from dfs_tui.transfers.progress import (
@@ -175,12 +175,12 @@ class OwnTransfers:
         The job takes the place of an unfinished one that has its row, or whose work it does.
         """
         job, task = own.job, asyncio.current_task()
+        job.done = {}
         covered = (each for each in self.jobs.values() if each.task is None and each.is_covered_by(own))
         if (before := self.jobs.get(own.row) or next(covered, None)) is not None:
             if before.task is not None:  # R was pressed twice
                 raise asyncio.CancelledError
-            own.row, own.priority, job.id = before.row, before.priority, before.state.id
-            own.is_continued = True
+            own.take_over(before)
             if before.record is not None:
                 before.record.delete()
         own.row, own.task = own.row or self.new_id(), task
@@ -193,7 +193,8 @@ class OwnTransfers:
             if self.records is not None and not own.is_temporary:
                 own.record = self.records.create(job.id)
                 own.save(job=own.state, advice=own.advice)
-                await asyncio.to_thread(own.save, **{"downloads" if isinstance(own.work, list) else "upload": own.work})
+                work = {"downloads" if isinstance(own.work, list) else "upload": own.work}
+                await asyncio.to_thread(own.save, done=job.done, **work)
             yield
         except BaseException as error:
             job.end(error)
@@ -220,7 +221,7 @@ class OwnTransfers:
             if job.files == job.files_unchanged == 1 and job.direction == Direction.RETRIEVE and job.name in own.keys:
                 state = TransferState.SKIPPED
         else:
-            own.save(job=own.state)
+            own.save(job=own.state, **({} if own.earlier else {"done": own.job.done}))
         text = own.text or with_hint(failure_text(job), own.hint)
         self.bridge.receive(events.TransferEnded(own.row, state, text, path=own.path, job=job))
 
@@ -229,11 +230,12 @@ class OwnTransfers:
         if own.record is not None:
             own.record.delete()
 
-    def adopt(self, found: Iterable[tuple[JobRecord, Job, Work, str]]) -> list[OwnJob]:
+    def adopt(self, found: Iterable[tuple[JobRecord, Recorded]]) -> list[OwnJob]:
         """List the unfinished jobs of earlier dashboards, and return them."""
         adopted = []
-        for record, job, work, advice in found:
+        for record, (job, work, advice, done) in found:
             own = OwnJob(self.new_id(), RunningJob(), work=work, advice=advice, earlier=job, record=record)
+            own.job.done = done
             self.jobs[own.row] = own
             self._show(own)
             self._end(own)
@@ -287,11 +289,16 @@ class OwnTransfers:
         If `made` is given, it is filled with the new version number of each key, and the caller makes them undoable.
         `name` is the row of the job, if it already has one.
         """
+        if name in self.jobs and request.plan.unread:
+            with suppress(SourceError):  # they stay unread
+                found = await scan.scan(request.plan.roots, request.excluded)
+                request = replace(request, plan=request.plan.with_unread(found, self.bridge.keys.entries))
         plan, alone, many = request.plan, asyncio.Lock(), len(request.plan.files)
         job = RunningJob("store", plan.name, fmt.tilde(request.origin))
         job.set_total(plan.size_bytes, many)
         for skipped in plan.skipped:
-            job.file_skipped(fmt.tilde(skipped.path), skipped.why)
+            count = job.folder_failed if skipped.is_folder else job.file_failed if skipped.unread else job.file_skipped
+            count(fmt.tilde(skipped.path), skipped.why)
         keys, again = frozenset(file.key for file in plan.files), replace(request, plan=replace(plan, compare=True))
         own = OwnJob(name, job, keys, again, is_temporary=request.slowly)
 
@@ -313,7 +320,7 @@ class OwnTransfers:
         over = {key: listed.entries[key].version for key in keys if key in listed.entries}
         with self.bridge.track_action(store_line(request), plan.name, store_again(request)) as action:
             async with self.track(own):
-                is_complete, fatal_error = False, None
+                is_complete, fatal_error, undone = False, None, "it"
                 try:
                     await own.gate.run_unpaused(lambda: self.bridge.source.call(tracker.run, wait_s=None))
                     is_complete = True
@@ -322,19 +329,24 @@ class OwnTransfers:
                 finally:
                     tracker.end(is_complete=is_complete)
                     if undoes and tracker.made:
-                        self.bridge.steps.push(upload_step(plan.name, tracker.made, over))
+                        step = self.bridge.steps.joined(own.undo, upload_step(plan.name, tracker.made, over))
+                        if own.is_continued and len(step.changes) < job.files_done:
+                            what = f"upload of {fmt.plural(len(step.changes), 'file')} of {plan.name}"
+                            step, undone = step._replace(description=what), f"the {what}"
+                        own.undo = step
+                        self.bridge.steps.push(step)
                 own.hint = own.hint or tracker.hint
                 job.end(fatal_error)
             for key, why in islice(tracker.failures.items(), FAILURES_LOGGED_MAX):
                 self.bridge.note(Level.ERROR, f"{key} was not stored: {with_hint(why, tracker.hint)}")
             if job.state == TransferState.FAILED:
                 action.outcome, action.failed = with_hint(failure_text(job.snapshot(None)), own.hint), True
-                if fatal_error or job.files_failed > 1:
+                if fatal_error or job.files_failed > 1 or plan.unread:
                     self.bridge.note(Level.ERROR, f"{plan.name}: {action.outcome}")
             else:
                 files = f" ({fmt.plural(many, 'file')})" if many > 1 else ""
                 same = f"; {fmt.count(len(tracker.same))} already had the same content" if tracker.same else ""
-                undo = "; z undoes it" if undoes and tracker.made else ""
+                undo = f"; z undoes {undone}" if undoes and tracker.made else ""
                 action.message, action.outcome = f"Stored {plan.name}{files}{same}{undo}", fmt.plural(many, "file")
         return job.state == TransferState.DONE
 
@@ -371,9 +383,10 @@ class OwnTransfers:
 
         async def one(index: int, request: DownloadRequest) -> str:
             if request.is_done:
+                first, *others = request.keys or (request.key,)
                 job.moved(request.size_bytes)
-                job.files_done += max(len(request.keys) - 1, 0)
-                job.file_done(request.key, request.size_bytes)
+                for key, size in (*((key, 0) for key in others), (first, request.size_bytes)):
+                    job.file_done(key, size)
                 return request.path
             if request.key in pathless or not (path := await self._retrieve(own, request)):
                 return ""

@@ -36,10 +36,15 @@ class ScannedFile(msgspec.Struct, frozen=True):
 
 
 class SkippedPath(msgspec.Struct, frozen=True):
-    """A local path that will not be uploaded, and the reason."""
+    """A local path that will not be uploaded, and the reason.
+
+    If it should be uploaded but could not be read, it is `unread`, and the upload fails.
+    """
 
     path: str
     why: str
+    unread: bool = False
+    is_folder: bool = False
 
 
 NO_EXCLUDES = Excluded()  # no exclude rules
@@ -64,7 +69,8 @@ class Scan(msgspec.Struct, frozen=True):
     @property
     def single(self) -> bool:
         """Whether the scan is of one file, not a directory. The user can then choose its whole key."""
-        return len(self.files) == 1 and self.files[0].name == posixpath.basename(self.files[0].name)
+        is_one = len(self.files) == 1 and not any(each.unread for each in self.skipped)
+        return is_one and self.files[0].name == posixpath.basename(self.files[0].name)
 
 
 class PlannedFile(msgspec.Struct, frozen=True):
@@ -101,6 +107,30 @@ class Plan(msgspec.Struct, frozen=True):
     folders: tuple[PlannedFile, ...] = ()
     compare: bool = True
     roots: tuple[str, ...] = ()  # those of the `Scan`
+    typed: str = ""  # this and `conflict` are the arguments of `plan`
+    conflict: Conflict = Conflict.SAME
+
+    @property
+    def unread(self) -> tuple[str, ...]:
+        return tuple(each.path for each in self.skipped if each.unread)
+
+    def with_unread(self, scan: Scan, existing: Container[str]) -> Plan:
+        """Return this plan with what a new `scan` of its roots has found at and below the `unread` paths."""
+        below = tuple(f"{path}/" for path in self.unread)
+        found = Scan(
+            self.roots,
+            tuple(each for each in scan.files if f"{each.path}/".startswith(below)),
+            tuple(each for each in scan.skipped if f"{each.path}/".startswith(below)),
+            tuple(each for each in scan.folders if f"{each.path}/".startswith(below)),
+        )
+        more = plan(found, f"{self.typed.strip()}/", existing, conflict=self.conflict)
+        return replace(
+            self,
+            files=self.files + more.files,
+            folders=self.folders + more.folders,
+            skipped=(*(each for each in self.skipped if not each.unread), *more.skipped),
+            size_bytes=self.size_bytes + more.size_bytes,
+        )
 
     def only(self, files: Sequence[PlannedFile]) -> Plan:
         """Return a copy of this plan that is restricted to `files`."""
@@ -149,6 +179,8 @@ def plan(
         folders=tuple(PlannedFile(found.path, key_of(found, scan, typed), 0) for found in scan.folders),
         compare=conflict is Conflict.SAME,
         roots=scan.roots,
+        typed=typed,
+        conflict=conflict,
     )
 
 

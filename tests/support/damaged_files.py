@@ -1,6 +1,7 @@
 """Simulate disk faults: files on which every system call fails, bad sectors, and disks that disappear."""
 
 import builtins
+import contextlib
 import errno
 import io
 import math
@@ -11,6 +12,7 @@ from typing import Any
 
 import pytest
 
+from dfs_core.client import confined_disk
 from dfs_core.disk import io_error_classification
 
 UNREADABLE = errno.EUCLEAN if hasattr(errno, "EUCLEAN") else errno.EIO  # "Structure needs cleaning"
@@ -109,3 +111,18 @@ def unreadable(monkeypatch: pytest.MonkeyPatch, *paths: Path) -> None:
         return _BadSector(file.detach())
 
     monkeypatch.setattr(io, "open", open_one)
+
+
+@contextlib.contextmanager
+def unlistable(folder: Path) -> Iterator[None]:
+    """Deny the client the listing of a directory during the block. Permissions would not stop root."""
+    entries = confined_disk.entries
+
+    def denied(path: Any) -> Any:
+        if Path(path) == folder:
+            raise PermissionError(errno.EACCES, os.strerror(errno.EACCES))
+        return entries(path)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(confined_disk, "entries", denied)
+        yield

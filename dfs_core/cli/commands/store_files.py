@@ -48,7 +48,7 @@ from dfs_core.client import (
 )
 from dfs_core.client.excludes import Excluded
 from dfs_core.client.job_progress import job_name
-from dfs_core.client.jobs import RunningJob
+from dfs_core.client.jobs import RunningJob, unread_text
 from dfs_core.client.missing_space import SpaceForCopies
 from dfs_core.client.read_scope import confirmed_reads
 from dfs_core.client.tree import Walked
@@ -362,8 +362,10 @@ class StoreReport(Report):
         parts = [f"stored {counted(self._files, 'file')}, {sizes}"]
         if self._unchanged:
             parts.append(f"{counted(self._unchanged, 'file')} unchanged")
-        if self.errors:
-            parts.append(f"{counted(len(self.errors), 'file')} not stored")
+        if files := len(self.errors) - self.job.folders_failed:
+            parts.append(f"{counted(files, 'file')} not stored")
+        if self.job.folders_failed:
+            parts.append(unread_text(self.job.folders_failed))
         out(f"{keys}: {'; '.join(parts)}")
 
 

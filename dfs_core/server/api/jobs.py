@@ -14,6 +14,7 @@ from dfs_core.clock import Clock
 from dfs_core.encoding.job_messages import (
     JOBS_MAX,
     PROBLEMS_MAX,
+    REFUSED,
     RUNNING,
     UNLISTED_JOB,
     Job,
@@ -63,7 +64,9 @@ class Jobs:
     def _note(self, job: Job, link: Link) -> None:
         work = job.source, job.direction, job.name, job.place
         self._ended.pop(work, None)
-        if job.state not in RUNNING:
+        if job.state == REFUSED:
+            self._running.pop(job.id, None)
+        elif job.state not in RUNNING:
             self._running.pop(job.id, None)
             self._ended[work] = job, self._clock.now()
             if len(self._ended) > ENDED_KEPT:

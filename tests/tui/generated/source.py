@@ -263,7 +263,15 @@ class GeneratedClient:
         return [with_defaults(api.PeerStatus, gateways=[GATEWAY])]
 
     async def retrieve_path(
-        self, key, path, *, version=0, progress=lambda _: None, if_exists=api.IfExists.NUMBER, follow=True
+        self,
+        key,
+        path,
+        *,
+        version=0,
+        progress=lambda _: None,
+        if_exists=api.IfExists.NUMBER,
+        follow=True,
+        replaces=None,
     ):
         found = self._found(key, version)
         begin = partial(self._cluster.begin, Direction.RETRIEVE, key, found.size, progress)

@@ -6,7 +6,9 @@ from unittest import mock
 import pytest
 from textual.events import DeliveryComplete, DeliveryFailed
 
+from dfs_core.client.job_progress import Job
 from dfs_tui.app.dashboard import DfsApp
+from dfs_tui.cluster.events import JobReported
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.transfers import open_with
 from tests.tui.app_driver import Drive
@@ -215,3 +217,11 @@ async def test_only_files_on_this_machine_are_opened_and_none_in_a_browser(tmp_p
         drive.app.transfers.open_retrieved()
         await drive.sees("from the browser's downloads")
     assert not opened
+
+
+async def test_the_job_of_a_command_is_continued_by_repeating_the_command(drive):
+    drive.app.bridge.receive(JobReported("n1", Job("1", "store", "photos/", source="command line", state="stopped")))
+    await drive.press("5")
+    await drive.sees("photos/")
+    await drive.press("R")
+    assert "repeat the command" in drive.message

@@ -15,6 +15,7 @@ from dfs_tui.transfers.scan import scan
 from dfs_tui.transfers.state import DownloadRequest, UploadRequest
 from dfs_tui.transfers.upload_plan import plan
 from dfs_tui.widgets.cells import ASCII, text_of
+from tests.support.damaged_files import unlistable
 from tests.support.virtual_time import advance_until
 from tests.tui.worlds import RealSource
 
@@ -148,3 +149,61 @@ async def test_a_continued_download_overwrites_no_file_that_has_changed_since_it
     assert [(here / name).read_text() for name in ("edited", "../alone", "newer")] == ["mine", "mine", "newer"]
     assert (here / "z").stat().st_size == 9 << 20
     assert {one.name for one in row_of(second).job.problems} == {world.key("many/edited"), world.key("alone")}
+
+
+async def continued(bridge):
+    ((row, own),) = bridge.own_transfers.jobs.items()
+    return await bridge.own_transfers.store(own.work, name=row)
+
+
+async def test_an_unreadable_directory_fails_the_job_until_it_is_stored_and_all_is_one_undo_step(world, tmp_path):
+    with unlistable(tmp_path / "card/shut"):
+        request = await upload_of(world, tmp_path / "card", "1", "2", "shut/3", "shut/4")
+        bridge = started(world, tmp_path)
+        assert not await bridge.own_transfers.store(request)
+        assert not await continued(bridge)
+    assert row_of(bridge).text.startswith("1 directory could not be read: ")
+    assert (row_of(bridge).files_done, row_of(bridge).job.files_failed) == (2, 0)
+    assert await continued(bridge)
+    assert len(await world.names()) == row_of(bridge).files_done == 4
+    await bridge.steps.undo()
+    assert await world.names() == []
+
+
+async def test_a_continued_upload_keeps_its_counts_and_says_what_an_undo_covers(world, tmp_path):
+    request = await upload_of(world, tmp_path / "card", "1", "2", "3")
+    (tmp_path / "card/3").unlink()
+    first = started(world, tmp_path)
+    await first.own_transfers.store(request)
+    await first.own_transfers.close()
+    second = started(world, tmp_path)
+    (tmp_path / "card").rename(tmp_path / "renamed")
+    await continued(second)
+    assert row_of(second).text.startswith("1 of 3 files were not stored")
+    (tmp_path / "renamed").rename(tmp_path / "card")
+    (tmp_path / "card/3").write_text("3")
+    assert await continued(second)
+    second.steps.is_last_action = False
+    assert second.steps.unexpected_undo().description == f"upload of 1 file of {world.key('card/')}"
+
+
+async def test_a_continued_download_begins_with_its_totals_and_its_progress(world, tmp_path):
+    await world.put("many/a", "many/b")
+    await world.put("many/z", data=bytes(9 << 20))
+    keys = frozenset(world.key(f"many/{name}") for name in "abz")
+    request, first = (
+        DownloadRequest(world.key("many/"), 2 + (9 << 20), f"{tmp_path}/", keys=keys),
+        started(world, tmp_path),
+    )
+    await interrupted(world, first.own_transfers.retrieve(request), lambda: row_of(first).files_done == 2)
+    await first.own_transfers.close()
+    second = started(world, tmp_path)
+    partly_listed = DownloadRequest(request.key, 1, request.place, keys=frozenset({min(keys)}))
+    task = asyncio.create_task(second.own_transfers.retrieve(partly_listed))
+    while not second.own_transfers.running:
+        await asyncio.sleep(0)
+    task.cancel()
+    await asyncio.wait([task])
+    assert (row_of(second).files_done, row_of(second).files, row_of(second).done_bytes) == (2, 3, 2)
+    await second.own_transfers.retrieve(request)
+    assert (row_of(second).state, row_of(second).files_done, row_of(second).done_bytes) == ("done", 3, 2 + (9 << 20))

@@ -14,7 +14,7 @@ from dfs_tui.cluster.events import (
 )
 from dfs_tui.cluster.shared_value_types import Direction, TransferState
 from dfs_tui.transfers import state
-from dfs_tui.transfers.render import priority_message
+from dfs_tui.transfers.render import priority_message, tab_line
 from dfs_tui.transfers.state import (
     ENDED_MAX,
     TAB_NAMES,
@@ -25,6 +25,7 @@ from dfs_tui.transfers.state import (
     next_tab,
     summarise,
 )
+from dfs_tui.widgets.cells import text_of
 from tests.tui.values import replace, transfer_of
 from tests.tui.worlds import transfers_of
 
@@ -225,3 +226,14 @@ def test_an_upload_in_batches_has_a_rate_and_does_not_stall_between_them():
     transfers = transfers_of(*batch, before=transfers, now=6.0)
     assert summarise(transfers.values(), 11.0).store_rate == pytest.approx(10_000)
     assert one(transfers).progress.stalled_s(26.0) == 20.0
+
+
+def test_a_refused_command_loses_its_row():
+    job = Job("1", "retrieve", "missing")
+    book = transfers_of(JobReported("n1", job))
+    assert book and not transfers_of(JobReported("n1", Job("1", "retrieve", "missing", state="refused")), before=book)
+
+
+def test_the_tab_counts_as_failed_only_what_the_footer_does():
+    reports = (JobReported("n1", Job(end, "store", end, state=end)) for end in ("failed", "cancelled", "stopped"))
+    assert "failed 1, stopped 2" in text_of(tab_line(transfers_of(*reports).values(), "all"))

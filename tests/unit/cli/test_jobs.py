@@ -17,6 +17,7 @@ from dfs_core.client.jobs import RunningJob
 from dfs_core.encoding.control_messages import StoreFiles
 from dfs_core.encoding.job_messages import JobReported, ReportJobs
 from dfs_core.transport.link import Link
+from tests.support.damaged_files import unlistable
 from tests.support.virtual_time import advance, advance_until
 
 
@@ -73,6 +74,27 @@ async def test_a_command_is_one_job_that_accounts_for_every_file(at, seen, photo
     both = ("photos/a, photos/b", "done", 2, 2, 0, 0, 10_000)
     assert await job_of("get", "photos/a", "photos/b", f"{tmp_path}/") == both
     assert await job_of("sync", photos, "photos") == ("photos/", "done", 1, 1, 0, 0, 5)
+
+
+async def test_an_unreadable_directory_fails_the_job_but_is_not_counted_as_a_file(at, seen, photos):
+    (photos / "shut").mkdir()
+    with unlistable(photos / "shut"):
+        result = await at("put", "-r", str(photos))
+    await advance(0.1)
+    (job,) = seen.jobs.values()
+    assert (result.code, job.state, job.files, job.files_failed) == (5, "failed", 3, 0)
+    assert result.out.endswith("of new copies; 1 directory could not be read\n")
+
+
+async def test_a_mistaken_command_leaves_no_job(at, world, photos, tmp_path):
+    await at("put", "-r", str(photos), "--key", "mistaken")
+    for key in ("mistaken/x", "mistaken"):
+        assert (await at("get", key, "-o", f"{tmp_path}/")).code
+    later = Seen()
+    watching = asyncio.create_task(later.watch(world.client, jobs=True))
+    await advance(1)
+    watching.cancel()
+    assert not later.of("mistaken") + later.of("mistaken/x")
 
 
 async def test_a_running_upload_has_its_totals(at, world, seen, photos):
