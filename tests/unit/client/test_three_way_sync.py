@@ -6,7 +6,6 @@ import os
 import shutil
 import sqlite3
 import subprocess
-import sys
 from unittest.mock import patch
 
 import pytest
@@ -14,6 +13,7 @@ import pytest
 from dfs_core.client import Client, retrieve_folder
 from dfs_core.client.folders.delete_confirmation import DeleteConfirmation
 from dfs_core.client.folders.file_list_upload import store_named
+from dfs_core.client.folders.inotify import FolderEvents
 from dfs_core.client.folders.record import sync_checkpoint, transfer_base
 from dfs_core.client.folders.state_db import SyncBase
 from dfs_core.client.folders.sync import Synchroniser
@@ -273,10 +273,7 @@ async def test_a_restored_folder_waits_for_an_answer(world, folder, other, copy,
     assert await both(world, folder) == []
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="inotify")
 async def test_a_write_to_an_open_file_that_the_sync_has_renamed_is_noticed(world, folder, other):
-    from dfs_core.client.folders.inotify import FolderEvents
-
     fill(folder, "old")
     await both(world, folder, other)
     with contextlib.closing(FolderEvents(other, lambda path: iter([path]))) as events:
