@@ -25,6 +25,7 @@ from dfs_core.util.typed_text import TypingMistake
 
 IGNORE_NAME = ".dfsignore"
 KEPT_PREFIX = f"{IGNORE_NAME}.kept-"
+MOVED_PREFIX = f"{KEPT_PREFIX}moved-"  # a kept copy of the patterns that applied to its directory from above
 _COPY_PREFIXES = (IGNORE_NAME + CONFLICT_MARK, KEPT_PREFIX)
 IGNORE_BYTES_MAX = 1024 * 1024
 CACHE_NAME = "CACHEDIR.TAG"
@@ -78,6 +79,13 @@ class _Patterns(NamedTuple):
                 return pattern.excludes
         return None
 
+    def lines_in(self, folder: str, *, by_name: bool = True) -> list[str]:
+        """Return the lines that have the same effect in an ignore file in `folder`, with or without those for names."""
+        below = to_nfc(folder[len(self.folder) :].strip("/"))
+        names = below.split("/") if below else []
+        patterns = (one for one in reversed(self.patterns) if by_name or not one.name_only)
+        return [line for pattern in patterns for line in pattern.lines_below(names)]
+
 
 class _IgnoreFiles(NamedTuple):
     """The patterns of all ignore files of one directory, by path. A path is excluded if any of them excludes it."""
@@ -107,6 +115,7 @@ class Rules(NamedTuple):
     caches: bool = False
     included: _Patterns | None = None
     left_out: bool = False  # this directory is excluded, so only files that match `included` are uploaded
+    top: str = ""  # the directory of the whole tree
 
     @classmethod
     def of(cls, folder: str, excluded: Excluded) -> Rules:
@@ -116,7 +125,7 @@ class Rules(NamedTuple):
                 raise InvalidInput(f"invalid exclude or include pattern {one!r}: a name must follow the '!'")
         own = (_Patterns(folder, _parsed(excluded.patterns)),) if excluded.patterns else ()
         included = _Patterns(folder, _parsed(excluded.includes)) if excluded.includes else None
-        return cls((), own, excluded.caches, included)
+        return cls((), own, excluded.caches, included, top=folder)
 
     @classmethod
     def of_file(cls, folder: str, patterns: Sequence[Pattern]) -> Rules:
@@ -138,8 +147,47 @@ class Rules(NamedTuple):
         paths = [os.path.join(folder, name) for name in names if IGNORE_NAME in name and is_ignore_file(name)]
         if not paths:
             return rules
-        files = {path: _Patterns(folder, _read_patterns(path)) for path in paths}
-        return rules._replace(patterns=(*self.patterns, _IgnoreFiles(files)))
+        files = {path: _Patterns(folder, _read_patterns(path)) for path in sorted(paths)}
+        moved = {path: files.pop(path) for path in paths if path.rpartition("/")[2].startswith(MOVED_PREFIX)}
+        if files:
+            rules = rules._replace(patterns=(*self.patterns, _IgnoreFiles(files)))
+        for path, one in moved.items():
+            rules = rules.with_moved(folder, one.patterns[::-1], path)
+        return rules
+
+    def with_moved(self, folder: str, patterns: Sequence[Pattern], path: str = MOVED_PREFIX) -> Rules:
+        """Add patterns that moved here with `folder`, whose rules these are. Its own ignore files take precedence."""
+        # The file without patterns keeps a "!" from including what the new parent directories exclude.
+        level = _IgnoreFiles({path: _Patterns(folder, patterns[::-1]), "": _Patterns(folder, ())})
+        at = sum(all(one.folder != folder for one in above.files.values()) for above in self.patterns)
+        return self._replace(patterns=(*self.patterns[:at], level, *self.patterns[at:]))
+
+    def lines_in(self, folder: str) -> list[str]:
+        """Return the lines of an ignore file in `folder` that has the effect of these rules there."""
+        sources = (*(one for level in self.patterns for one in level.files.values()), *self.own)
+        lines = [line for source in sources for line in source.lines_in(folder)]
+        return [*dict.fromkeys(reversed(lines))][::-1]
+
+    def has_lines(self, folder: str, lines: Iterable[str]) -> bool:
+        """Return whether these rules have each line that excludes something, among those for an ignore file there."""
+        return {line for line in lines if not line.startswith("!")} <= set(self.lines_in(folder))
+
+    def depend_on_path(self, folder: str) -> bool:
+        """Return whether `folder`, whose rules these are, could lose patterns by a move, or has kept them after one."""
+        for level in self.patterns:
+            for path, one in level.files.items():
+                if one.folder == folder:
+                    if MOVED_PREFIX in path:
+                        return True
+                elif one.folder != self.top or self._reach(one, folder):
+                    return True
+        return any(self._reach(one, folder) for one in self.own)
+
+    def _reach(self, patterns: _Patterns, folder: str) -> bool:
+        lines = patterns.lines_in(folder, by_name=False)
+        return bool(lines) and not set(lines) <= {
+            line for line in patterns.lines_in(self.top, by_name=False) if line.lstrip("!").startswith("/**/")
+        }
 
     def without(self, ignore_file: str) -> Rules:
         """Return the rules that would be in effect if the ignore file at this path did not exist."""
@@ -148,7 +196,9 @@ class Rules(NamedTuple):
 
     def with_copy(self, ignore_file: str, patterns: Sequence[Pattern]) -> Rules:
         """Return the rules that would be in effect if a copy next to this ignore file had these patterns."""
-        copy = {"": _Patterns(os.path.dirname(ignore_file), patterns[::-1])}
+        if not any(ignore_file in level.files for level in self.patterns):
+            return self.with_moved(os.path.dirname(ignore_file), patterns)
+        copy = {f"{ignore_file}/": _Patterns(os.path.dirname(ignore_file), patterns[::-1])}
         levels = (level.files | copy if ignore_file in level.files else level.files for level in self.patterns)
         return self._replace(patterns=tuple(map(_IgnoreFiles, levels)))
 

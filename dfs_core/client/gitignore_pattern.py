@@ -8,6 +8,8 @@ match.
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
+from functools import lru_cache
 from typing import NamedTuple
 
 _CLASSES = {
@@ -37,6 +39,7 @@ class Pattern(NamedTuple):
     excludes: bool
     folders_only: bool
     name_only: bool
+    text: str = ""  # without a leading "!" and a final "/"
 
     @classmethod
     def parse(cls, line: str) -> Pattern | None:
@@ -52,13 +55,42 @@ class Pattern(NamedTuple):
         text = text[: len(text) - folders_only]
         name_only = "/" not in text
         regex = translate_wildcards(text.removeprefix("/"), paths=not name_only)
-        return None if regex is None else cls(re.compile(regex, re.DOTALL), excludes, folders_only, name_only)
+        return None if regex is None else cls(re.compile(regex, re.DOTALL), excludes, folders_only, name_only, text)
 
     def matches(self, path: str, *, is_folder: bool) -> bool:
         """Return whether the pattern matches this file or directory itself. Matches of its parents do not count."""
         if self.folders_only and not is_folder:
             return False
         return self.regex.fullmatch(path.rpartition("/")[2] if self.name_only else path) is not None
+
+    def lines_below(self, names: Sequence[str]) -> list[str]:
+        """Return the lines that have this pattern's effect in the subdirectory with these path components."""
+        rests = [self.text]
+        if not self.name_only:
+            parts, states = _components(self.text), {0}  # the numbers of components that can have matched
+            for name in names:
+                if not (states := {after for at in states for after in _advanced(parts, at, name)}):
+                    return []
+            rests = ["/" + "/".join(text for text, _ in parts[at:]) for at in sorted(states) if at < len(parts)]
+        return [f"{'!' * (not self.excludes)}{rest}{'/' * self.folders_only}" for rest in rests]
+
+
+_Components = tuple[tuple[str, re.Pattern[str]], ...]
+
+
+@lru_cache(maxsize=4096)
+def _components(text: str) -> _Components:
+    parts = text.removeprefix("/").split("/")
+    return tuple((part, re.compile(translate_wildcards(part, paths=False) or "(?!)", re.DOTALL)) for part in parts)
+
+
+def _advanced(parts: _Components, at: int, name: str) -> list[int]:
+    """Return the components at which a match continues after the directory `name`, if it was at component `at`."""
+    if at == len(parts):
+        return []
+    if parts[at][0] == "**":
+        return [at, *_advanced(parts, at + 1, name)]
+    return [at + 1] if parts[at][1].fullmatch(name) else []
 
 
 def translate_wildcards(text: str, *, paths: bool) -> str | None:

@@ -8,12 +8,13 @@ import os
 from blake3 import blake3
 
 from dfs_core.client import confined_disk as disk
-from dfs_core.client.excludes import KEPT_PREFIX
+from dfs_core.client.excludes import KEPT_PREFIX, MOVED_PREFIX
 
 
 def write_kept_copy(path: str, content: bytes) -> str:
     """Write `content` as a kept copy of the ignore file at `path`, and return the copy's path. Does blocking I/O."""
-    copy = path.removesuffix(path.rpartition("/")[2]) + KEPT_PREFIX + blake3(content).hexdigest()[:8]
+    name = path.rpartition("/")[2]
+    copy = path.removesuffix(name) + (name if name == MOVED_PREFIX else KEPT_PREFIX) + blake3(content).hexdigest()[:8]
     with contextlib.suppress(FileNotFoundError):
         disk.unlink(copy)  # it may be incomplete after a crash
     with os.fdopen(disk.open(copy, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o666), "wb") as file:

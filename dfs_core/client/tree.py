@@ -277,6 +277,7 @@ class Walked(NamedTuple):
     excluded: Excluded = Excluded()
     passed_over: Callable[[str], None] = lambda path: None  # called for each path that a pattern excludes
     gone: Callable[[str], None] = lambda path: None  # called for each path that vanished during the walk
+    reached: Callable[[str], None] | None = None  # called for each subdirectory whose rules depend on its path
 
 
 class _Entry(NamedTuple):
@@ -371,6 +372,8 @@ def _list(folder: _Entry, how: Walked) -> list[_Entry] | Problem:
         return UnreadFolder(folder.path, error, folder.key)
     if rules is None:
         return []
+    if how.reached is not None and folder.path != rules.top and rules.depend_on_path(folder.path):
+        how.reached(folder.path)
     found: list[_Entry] = []
     above = os.path.join(folder.path, "")
     for name, is_folder in listed.items():

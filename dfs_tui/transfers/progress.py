@@ -30,6 +30,7 @@ from dfs_tui.cluster.source import with_names
 
 if TYPE_CHECKING:
     from dfs_core.client import Client, FileStored, Found, KeyEntry, Problem, Retrieved
+    from dfs_core.client.excludes import Excluded
     from dfs_core.client.folders.store import Turn
     from dfs_core.client.jobs import RunningJob
     from dfs_tui.transfers.state import DownloadRequest
@@ -83,11 +84,12 @@ class UploadTracker:
         *,
         compare: bool = True,
         roots: Sequence[str] = (),
+        excluded: Excluded | None = None,
     ) -> None:
         """Prepare the upload of `files`.
 
         `names` maps node ids to names, for error messages. If `compare` is set, a file is skipped if its key already
-        has the same content. `roots` are the paths that the user chose.
+        has the same content. `roots` are the paths that the user chose, and `excluded` the options of their scan.
         """
         self._roots = roots
         self.turn, self.compare, self._names = turn, compare, names
@@ -96,7 +98,7 @@ class UploadTracker:
         self.hint = ""  # what the user can do about the first of them
         self.same: set[str] = set()  # keys that were skipped because they already had the same content
         self.made: dict[str, int] = {}  # the versions that this upload has created, by key
-        self._folders = folders
+        self._folders, self._excluded = folders, excluded
         self._job = job
         self._stored: set[str] = set()
         self._outcome_unknown = False  # of a file in the current attempt
@@ -127,7 +129,15 @@ class UploadTracker:
         for retries_left in reversed(range(ELECTIONS_MAX + 1)):
             self._outcome_unknown = False
             try:
-                await store_named(client, self.begin(), self, compare=compare, turn=self.turn, roots=self._roots)
+                await store_named(
+                    client,
+                    self.begin(),
+                    self,
+                    compare=compare,
+                    turn=self.turn,
+                    roots=self._roots,
+                    excluded=self._excluded,
+                )
             except (NoMajority, OutcomeUnknown):
                 if not retries_left or not (await client.status()).leader:
                     raise

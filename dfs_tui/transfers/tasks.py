@@ -312,7 +312,16 @@ class OwnTransfers:
                 yield
 
         names, listed = node_names(self.bridge.view), self.bridge.keys
-        tracker = UploadTracker(plan.files, plan.folders, job, turn, names, compare=plan.compare, roots=plan.roots)
+        tracker = UploadTracker(
+            plan.files,
+            plan.folders,
+            job,
+            turn,
+            names,
+            compare=plan.compare,
+            roots=plan.roots,
+            excluded=request.excluded,
+        )
         if made is not None:
             tracker.made = made
         # Without the complete list, an undo could remove a file instead of bringing back its earlier version.

@@ -19,6 +19,7 @@ from dfs_core.client.folders.comparison_policy import CHECK, SymlinkPolicy
 from dfs_core.client.folders.merge_join import Pair
 from dfs_core.client.folders.name_mapping import find_folder
 from dfs_core.client.folders.tree_diff import TreeDiff, merge_remapped
+from dfs_core.client.folders.upload_exclusions import UploadExclusions
 from dfs_core.client.git_directories import is_transient
 from dfs_core.client.local_writer import has_content
 from dfs_core.client.read_scope import confirmed_reads
@@ -54,6 +55,12 @@ def _has_journal(found: Found) -> bool:
 def _is_never_stored(path: str) -> bool:
     """Return whether `path` is the side file of a database or a lock of git. Does blocking I/O."""
     return bool((main := database_key(path)) and is_database(main)) or is_transient(path)
+
+
+async def _storable(client: Client, root: Root, how: Walked, files: list[Found]) -> set[str]:
+    """Return the paths of those `files` that `store -r` would not keep excluded."""
+    allowed = (await UploadExclusions.load(client, root, how)).filter(files, writes=False)
+    return await asyncio.to_thread(lambda: {one.path for one in allowed if isinstance(one, Found)})
 
 
 async def check_folder(
@@ -100,8 +107,12 @@ async def check_folder(
                     watcher.same(pair.found)
                 else:
                     yield pair
-        for pair in (await merge_remapped(one_sided, root, [problem.key for problem in scan.problems]))[0]:
-            yield pair
+        merged = (await merge_remapped(one_sided, root, [problem.key for problem in scan.problems]))[0]
+        added = [pair.found for pair in merged if pair.found is not None and pair.entry is None]
+        storable = await _storable(client, root, how, added) if added else set()
+        for pair in merged:
+            if pair.found is None or pair.entry is not None or pair.found.path in storable:
+                yield pair
 
     async def check(pair: Pair) -> None:
         key, found, entry = pair

@@ -9,6 +9,8 @@ from itertools import groupby
 from pathlib import Path
 
 from dfs_core.client.client import Client
+from dfs_core.client.excludes import Excluded
+from dfs_core.client.filename_key_mapping import folders_above, is_folder_key
 from dfs_core.client.folders.comparison_policy import STORE
 from dfs_core.client.folders.store import (
     ChangeScanner,
@@ -21,7 +23,9 @@ from dfs_core.client.folders.store import (
     open_stat_cache,
     unit_uploads,
 )
-from dfs_core.client.tree import Found, Problem, Root, Walked, confined_to_roots, is_folder, stat_path
+from dfs_core.client.folders.tree_diff import is_at_or_below
+from dfs_core.client.tree import Found, Problem, Root, Walked, confined_to_roots, folders_in, is_folder, stat_path
+from dfs_core.errors import FileUnusable
 
 SINGLE_LOOKUPS_MAX = 100  # up to this many top-level files are looked up one by one; more share one listing
 
@@ -34,15 +38,21 @@ async def store_named(
     compare: bool = True,
     turn: Turn = no_turn,
     roots: Sequence[str] = (),
+    excluded: Excluded | None = None,
 ) -> None:
     """Upload files and directory entries, given as (path, key) pairs, in the same way as `store_roots`.
 
     If `compare` is false, unchanged files get a new version too. `roots` are the files and directories in which
     `files` were found; a directory that has become a symlink since then is not followed. Each directory gets a
-    sync base.
+    sync base. `excluded` are the options with which it was searched. A file in it that is excluded by now, or must stay
+    so (`kept_rules`), is reported as failed.
     """
     found_in = await asyncio.to_thread(lambda: [Root(path, "", is_folder(Path(path))) for path in roots])
     directories = [root.path for root in found_in if root.folder]
+    with confined_to_roots(found_in):
+        for root, inside in _by_directory(files, found_in).items():
+            held = await _held(client, root, Walked(excluded=excluded or Excluded()), inside, watcher)
+            files = [named for named in files if named not in held]
     async with (
         open_stat_cache(client, is_needed=len(files) > 1) as stat_cache,
         leaving_base(client, watcher, directories) as recorder,
@@ -53,6 +63,48 @@ async def store_named(
         with confined_to_roots(found_in):
             uploader = FolderUploader(client, units, STORE, turn=turn, stat_cache=stat_cache)
             await units.run(candidates, uploader.run, scanner.databases)
+
+
+def _by_directory(files: Sequence[tuple[str, str]], roots: Sequence[Root]) -> dict[Root, list[tuple[str, str]]]:
+    """Group the files by the innermost of `roots` that they are in, with the key that this directory gets."""
+    folders = {str(Path(root.path).absolute()): root.folder for root in roots}
+    groups: dict[Root, list[tuple[str, str]]] = {}
+    for path, key in files:
+        top = next((above for above in (path, *folders_above(path)) if above in folders), "")
+        depth = path[len(top) :].count("/") + is_folder_key(key)
+        if folders.get(top) and key.count("/") >= depth:
+            groups.setdefault(Root(top, key.rsplit("/", depth)[0], folder=True), []).append((path, key))
+    return groups
+
+
+async def _held(
+    client: Client, root: Root, how: Walked, files: Sequence[tuple[str, str]], watcher: StoreWatcher
+) -> set[tuple[str, str]]:
+    """Return those of the `files` in `root` that must not be uploaded, and report them to `watcher`."""
+    from dfs_core.client.folders.upload_exclusions import UploadExclusions  # single files need no SQLite
+
+    exclusions = await UploadExclusions.load(client, root, how)
+
+    def find() -> tuple[list[Found], dict[str, str]]:
+        list(folders_in(root, exclusions.how))  # the list may be that of an earlier attempt
+        reasons = dict.fromkeys(exclusions.excluded, "is excluded")
+        found = [one for one in map(_stat_file, files) if isinstance(one, Found)]
+        wanted = [one for one in found if not is_at_or_below(one.path, reasons)]
+        results = list(exclusions.filter(wanted, writes=True))
+        allowed = {one.key for one in results if isinstance(one, Found)}
+        reasons |= {
+            one.name: one.text.removeprefix(one.name).lstrip(": ") for one in results if isinstance(one, Problem)
+        }
+        return [one for one in found if one.key not in allowed], reasons
+
+    held, reasons = await asyncio.to_thread(find)
+    for path, key, _ in held:
+        if not is_folder_key(key):
+            top = next((above for above in (path, *folders_above(path)) if above in reasons), path)
+            watcher.failed(Problem(path, FileUnusable(top, reasons.get(top, "is excluded")), key))
+    for kept in exclusions.notes:
+        getattr(watcher, "noted", lambda *_: None)(kept.subject, kept.notice)
+    return {(one.path, one.key) for one in held}
 
 
 async def _compare_files(scanner: ChangeScanner, files: Sequence[tuple[str, str]]) -> AsyncIterator[UploadCandidate]:

@@ -624,6 +624,10 @@ class SyncBase:
         rows = self._state_file.read(f"{_ROWS} WHERE size BETWEEN ? AND ?", smallest, largest)
         return SyncBaseCursor(rows, self.lost).finish()
 
+    def with_key_part(self, text: str) -> dict[str, SyncBaseEntry]:
+        """Return the entries whose keys contain `text`."""
+        return SyncBaseCursor(self._state_file.read(f"{_ROWS} WHERE instr(key, ?)", text.encode()), self.lost).finish()
+
     def keys_with_hash(self, prefix: str, content: str) -> list[str]:
         """Return the keys that begin with `prefix` and had the hash `content` at the last sync."""
         query, start = "SELECT key FROM stored WHERE key >= ? AND key < ? AND hash = ?", prefix.encode()
@@ -746,6 +750,11 @@ def _range(key: str) -> tuple[bytes, bytes, bytes]:
     """Return the query parameters for _BELOW, which select `key` and all keys below it."""
     name = key.encode()
     return name, name + b"/", name + b"0"
+
+
+def has_sync_base(cluster: str, folder: Path, key: str) -> bool:
+    """Return whether this directory and key prefix have a sync base, without creating one. Does blocking I/O."""
+    return (path := _sync_base_path(cluster, folder, key)) is not None and presence.exists(path)
 
 
 def _sync_base_path(cluster: str, folder: Path, key: str) -> Path | None:

@@ -309,7 +309,7 @@ class ChangeScanner:
                 with confirmed_reads():  # the result is the spelling of the keys that are written
                     resolved, exists = await resolve_root(self._client, root, roots)
                 name_mapper = NameMapper(resolved, partial(fetch_listing, self._client)) if exists else None
-                files = self.compare_below(f"{resolved.key}/", await self._walk(resolved, how, writes), name_mapper)
+                files = self._below(resolved, how, name_mapper, writes=writes)
             else:
                 files = self.without_comparing(walk(root, how))
             async for candidate in files:
@@ -322,12 +322,17 @@ class ChangeScanner:
                 _call_optional(self._watcher, "left_out", path)
             left_out.clear()
 
-    async def _walk(self, root: Root, how: Walked, writes: bool) -> Iterator[Found | Problem]:
-        from dfs_core.client.folders.record.excluded_records import without_moved  # other calls need no SQLite
+    async def _below(
+        self, root: Root, how: Walked, name_mapper: NameMapper | None, *, writes: bool
+    ) -> AsyncIterator[UploadCandidate]:
+        from dfs_core.client.folders.upload_exclusions import UploadExclusions  # other calls need no SQLite
 
-        cluster, excluded = (await with_reconnect(self._client.status)).cluster, list[str]()
-        files = walk(root, how._replace(passed_over=excluded.append))
-        return without_moved(cluster, root, files, excluded, writes=writes)
+        exclusions = await UploadExclusions.load(self._client, root, how)
+        files = exclusions.filter(walk(root, exclusions.how), writes=writes)
+        async for candidate in self.compare_below(f"{root.key}/", files, name_mapper):
+            yield candidate
+        for kept in exclusions.notes:
+            _call_optional(self._watcher, "noted", kept.subject, kept.notice)
 
     async def without_comparing(self, files: Iterator[Found | Problem]) -> AsyncIterator[UploadCandidate]:
         """Yield each file as a candidate that must be uploaded, without comparing it with the cluster."""

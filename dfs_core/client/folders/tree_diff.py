@@ -55,9 +55,13 @@ class TreeDiff(FolderScan[Result]):
         """
         self.left_out: list[str] = []  # paths that were skipped because they hold dfs's own data
         self.excluded: list[str] = []  # the paths of the local files and directories that patterns exclude
+        self.reached: list[str] = []  # see `Walked.reached`
         self.seen_links = SeenLinks()
         self._how = how = how._replace(
-            keep_links=links is SymlinkPolicy.KEEP, left_out=self.left_out.append, passed_over=self.excluded.append
+            keep_links=links is SymlinkPolicy.KEEP,
+            left_out=self.left_out.append,
+            passed_over=self.excluded.append,
+            reached=self.reached.append,
         )
         self._root, self._links, self._is_part = root, links, rules is not None
         self._was_link = was_link

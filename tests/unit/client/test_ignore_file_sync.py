@@ -2,16 +2,22 @@
 
 import asyncio
 import errno
+import os
 import shutil
+from types import SimpleNamespace
 
 import pytest
 
+from dfs_core.client.folders import upload_exclusions
+from dfs_core.client.folders.check import check_folder
 from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.delete_confirmation import DeleteConfirmation
 from dfs_core.client.folders.execute import ignore_files
+from dfs_core.client.folders.file_list_upload import store_named
 from dfs_core.client.folders.plan import ignore_file_saves
 from dfs_core.client.folders.sync import Synchroniser
 from dfs_core.client.local_writer import PartialFile, partial_name
+from dfs_core.client.tree import Root, walk
 from dfs_core.errors import Unconfirmed
 from tests.support.virtual_time import advance_until
 
@@ -98,11 +104,11 @@ async def test_excluded_files_follow_a_directory_whose_keys_move_one_by_one(worl
     assert not (b / "p").exists()
 
 
-async def test_excluded_files_do_not_follow_to_where_they_would_be_synced(world, a, b):
+async def test_excluded_files_follow_a_renamed_directory_with_their_patterns(world, a, b):
     await share_project(a, b, ".dfsignore", "/p/**/.env\nmodules/\n")
     (a / "p").rename(a / "q")
     await settle(world, a, b)
-    assert b.files() - a.files() == {"p/.env", "p/private/.env", "q/modules/m"}
+    assert b.files() - a.files() == {"q/.env", "q/private/.env", "q/modules/m"}
 
 
 async def test_excluded_files_do_not_follow_files_into_an_older_directory(world, a, b):
@@ -471,11 +477,25 @@ MOVES = {
 }
 
 
-@pytest.mark.parametrize("command", ["sync", "store"])
+def root_of(machine):
+    return Root(str(machine.path), machine.world.key("k"), folder=True)
+
+
+async def upload_list(machine, files=None):
+    """Upload the directory as the dashboard does."""
+    files = files or [found[:2] for found in walk(root_of(machine))]
+    await store_named(machine.world.client, files, watcher := Watcher(), roots=[str(machine.path)])
+    return watcher
+
+
+UPLOADS = {"sync": Machine.sync, "store": lambda one: store_all(one.world, one.path), "dashboard": upload_list}
+
+
+@pytest.mark.parametrize("command", UPLOADS)
 @pytest.mark.parametrize("move", MOVES)
 async def test_an_excluded_file_stays_excluded_under_a_new_path_until_the_user_lifts_that(world, a, move, command):
     async def upload():
-        done = await (a.sync() if command == "sync" else store_all(world, a.path))
+        done = await UPLOADS[command](a)
         return [name for name in await in_store(world) if name.endswith("pay")], done.notes + done.problems
 
     fill(a.path, "other", "work/plan", "work/private/pay")
@@ -488,6 +508,111 @@ async def test_an_excluded_file_stays_excluded_under_a_new_path_until_the_user_l
     assert await upload() == ([], [])
     copy.unlink()
     assert (await upload())[0]
+
+
+@pytest.mark.parametrize("command", UPLOADS)
+@pytest.mark.parametrize(
+    ("ignore_file", "lines"),
+    [
+        (".dfsignore", "p/w/secret/*\n!p/w/secret/open"),
+        (".dfsignore", "/p/*/**/*.key"),
+        ("p/.dfsignore", "*.key"),
+    ],
+)
+async def test_patterns_move_with_a_directory_and_apply_to_its_later_files(world, a, ignore_file, lines, command):
+    fill(a.path, "p/other", "p/w/plan")
+    (a / "p/w/secret").mkdir()
+    write(a / ignore_file, lines)
+    await UPLOADS[command](a)
+    (a / "p/w").rename(a / "w2")
+    assert len((await UPLOADS[command](a)).notes) == 1
+    await UPLOADS[command](a)
+    fill(a.path, "w2/secret/new.key", "w2/secret/open")
+    await UPLOADS[command](a)
+    assert {name for name in await in_store(world) if "w2" in name} == {"w2/plan", "w2/secret/open"}
+
+
+async def test_moved_patterns_include_nothing_that_the_new_place_excludes(world, a):
+    fill(a.path, "w/plan", "p/other")
+    write(a / ".dfsignore", "w/*\n!w/plan\n!w/*.txt\np/**/*.txt")
+    await a.sync()
+    (a / "w").rename(a / "p/w")
+    await a.sync()
+    fill(a.path, "p/w/pay.txt")
+    await a.sync()
+    assert set(await in_store(world)) == {".dfsignore", "p/other", "p/w/plan"}
+
+
+async def test_patterns_move_on_all_machines_until_the_ignore_file_has_them(world, a, b):
+    fill(a.path, "other", "w/plan")
+    write(a / ".dfsignore", "w/*.key")
+    await settle(world, a, b)
+    (a / "w").rename(a / "w2")
+    await settle(world, a, b)
+    fill(b.path, "w2/new.key")
+    await b.sync()
+    assert "w2/new.key" not in await in_store(world)
+    write(a / ".dfsignore", "w2/*.key")
+    await settle(world, a, b)
+    assert a.files() | b.files() == {".dfsignore", "other", "w2/plan", "w2/new.key"}
+
+
+def restore_older_rules(machine):
+    write(machine / ".dfsignore", "*.tmp")
+    os.utime(machine / ".dfsignore", (1e9, 1e9))
+
+
+EXPOSURES = {"move": lambda one: MOVES["parent"](one.path), "restore": restore_older_rules}
+
+
+async def expose(machine, how, command="store"):
+    """Upload a directory, and then take the exclusion from its file `pay`."""
+    fill(machine.path, "other", "work/plan", "work/pay")
+    write(machine / ".dfsignore", "work/pay*")
+    await UPLOADS[command](machine)
+    EXPOSURES[how](machine)
+
+
+@pytest.mark.parametrize("command", ["store", "dashboard"])
+async def test_an_upload_keeps_the_newer_patterns_of_a_restored_ignore_file(world, a, command):
+    await expose(a, "restore", command)
+    (problem,) = (await UPLOADS[command](a)).problems
+    (copy,) = a.path.glob(".dfsignore.kept-*")
+    assert "went back" in problem.text and str(copy) in problem.text
+    assert not (await UPLOADS[command](a)).problems
+    stored = await in_store(world)
+    assert stored[".dfsignore"] == b"*.tmp" and "work/pay" not in stored
+    copy.unlink()
+    await UPLOADS[command](a)
+    assert "work/pay" in await in_store(world)
+
+
+@pytest.mark.parametrize("how", EXPOSURES)
+async def test_a_read_only_directory_keeps_its_exclusions_without_a_kept_copy(world, a, how, monkeypatch):
+    await expose(a, how)
+    monkeypatch.setattr(upload_exclusions, "write_kept_copy", refusing(errno.EROFS))
+    for name in ("pay", "payment"):
+        write(next(a.path.glob("*/plan")).with_name(name), "secret")
+        assert len((await store_all(world, a.path)).problems) == 1
+    assert not [name for name in await in_store(world) if "pay" in name]
+
+
+async def test_a_repeated_upload_of_a_list_leaves_out_what_the_first_kept_excluded(world, a):
+    await expose(a, "move")
+    files = [found[:2] for found in walk(root_of(a))]
+    for _ in range(2):
+        assert [problem.key for problem in (await upload_list(a, files)).problems] == [world.key("k/old/pay")]
+    assert "old/pay" not in await in_store(world)
+
+
+@pytest.mark.parametrize(("how", "differing"), [("move", {"old/plan", "work/plan"}), ("restore", {".dfsignore"})])
+async def test_check_lists_no_file_that_an_upload_would_keep_excluded(world, a, how, differing):
+    await expose(a, how)
+    before, found = a.files(), []
+    watcher = SimpleNamespace(same=lambda _: None, differs=found.append, failed=found.append)
+    await check_folder(world.client, root_of(a), watcher)
+    assert {one.key for one in found} == {world.key(f"k/{name}") for name in differing}
+    assert a.files() == before
 
 
 async def test_a_rename_exposes_no_file_that_was_created_since_the_last_sync(world, a):

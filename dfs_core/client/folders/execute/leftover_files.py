@@ -19,7 +19,7 @@ from collections.abc import Collection, Sequence
 from pathlib import Path
 
 from dfs_core.client import confined_disk as disk
-from dfs_core.client.excludes import IGNORE_BYTES_MAX, is_ignore_file, is_kept_copy
+from dfs_core.client.excludes import IGNORE_BYTES_MAX, MOVED_PREFIX, is_ignore_file, is_kept_copy
 from dfs_core.client.filename_key_mapping import folders_above, is_below, is_folder_key
 from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.execute.execution import Execution
@@ -40,7 +40,7 @@ async def move_leftover_aside(run: Execution, path: Path) -> bool:
     aside, copies = moved
     for copy in copies:
         with run.report.per_file_errors(copy):
-            await _review_copy(run, copy, is_new=False)
+            await _review_copy(run, copy, is_new=False, is_deleted=True)
     if await asyncio.to_thread(disk.lexists, aside):  # it is gone if it held only kept ignore files
         text = f"another machine has stored a file with this name, so the directory was renamed to {aside.name}"
         run.report.noted(run.seen.root.path, f"{path}: {text}. Its files exist only on this machine and stay excluded")
@@ -86,7 +86,13 @@ class LeftoverFiles:
 
     async def tidy(self, run: Execution, steps: Sequence[Step], new_copies: Collection[str]) -> None:
         """Deal with the excluded files that this pass has left behind. `new_copies` are its kept ignore files."""
-        self._renamed |= self._renamed_folders(run, steps)
+        self._renamed |= (renamed := self._renamed_folders(run, steps))
+        for old, new in sorted(renamed.items()):
+            with run.report.per_file_errors(run.seen.directory_path(new)):
+                if kept := await asyncio.to_thread(LocalTree(run.seen).lost_rules, old, new):
+                    copy = await asyncio.to_thread(write_kept_copy, kept.path, kept.content)
+                    run.report.noted(kept.subject, f"{kept.notice}. To sync the files that they exclude, delete {copy}")
+                    run.report.retry()
         shrunk = {above for found in run.removed_locally for above in folders_above(found.key)}
         if not shrunk and run.seen.is_whole:  # the other files did not follow
             self._renamed.clear()
@@ -97,7 +103,9 @@ class LeftoverFiles:
                 await asyncio.to_thread(_move_excluded, run.seen, old, self._renamed.pop(old))
         for path in sorted({*new_copies, *filter(is_kept_copy, run.seen.excluded_paths)}, reverse=True):
             with run.report.per_file_errors(path):
-                await _review_copy(run, path, is_new=path in new_copies)
+                key = run.seen.disk_key(os.path.dirname(path))
+                is_deleted = key in shrunk and not await run.seen.cluster.has_prefix(f"{key}/")
+                await _review_copy(run, path, is_new=path in new_copies, is_deleted=is_deleted)
 
     def _renamed_folders(self, run: Execution, steps: Sequence[Step]) -> dict[str, str]:
         """Return the directories from which most of the files that left in this pass moved to one new directory."""
@@ -123,11 +131,18 @@ def _is_evidence(key: str) -> bool:
     return not is_folder_key(key) and not is_ignore_file(key)
 
 
-async def _review_copy(run: Execution, path: str, *, is_new: bool) -> None:
-    """Delete a kept ignore file if it excludes nothing, and with it a directory that existed only for it."""
+async def _review_copy(run: Execution, path: str, *, is_new: bool, is_deleted: bool) -> None:
+    """Delete a kept ignore file if it excludes nothing, and with it a directory that existed only for it.
+
+    Patterns that moved with a directory are also meant for its future files. They stay until other rules have them too,
+    or the directory `is_deleted` in the cluster.
+    """
     folder = os.path.dirname(path)
     key = run.seen.disk_key(folder)
     if not await asyncio.to_thread(disk.lexists, path):
+        return
+    awaits_files = path.rpartition("/")[2].startswith(MOVED_PREFIX) and not is_deleted
+    if awaits_files and await asyncio.to_thread(LocalTree(run.seen).adds_patterns, path):
         return
     if await asyncio.to_thread(LocalTree(run.seen).depends_on, path):
         if is_new:
@@ -137,7 +152,8 @@ async def _review_copy(run: Execution, path: str, *, is_new: bool) -> None:
     await asyncio.to_thread(disk.unlink, path)
     if not is_new:  # the copy may have excluded stored files
         run.report.retry()
-    await _remove_unstored_folders(run, key)
+    if not awaits_files:
+        await _remove_unstored_folders(run, key)
 
 
 async def _remove_unstored_folders(run: Execution, key: str) -> None:

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from dfs_core.client.filename_key_mapping import file_name, is_folder_key
+from dfs_core.client.folders.kept_rules import LostRules, rules_to_move
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.observe.readers import disk
 from dfs_core.client.folders.tree_diff import IgnoredKeys
@@ -51,6 +52,16 @@ class LocalTree:
         ):
             return True
         return not all(self.is_excluded(path, path, without=ignore_file) for path in excluded)
+
+    def adds_patterns(self, ignore_file: str) -> bool:
+        """Return whether the ignore file at this path has patterns that no other rules have. True if uncertain."""
+        folder, rules = self._ignored.folder(self._seen.disk_key(os.path.dirname(ignore_file)))
+        return rules is None or not rules.without(ignore_file).has_lines(folder, rules.lines_in(folder))
+
+    def lost_rules(self, old_key: str, key: str) -> LostRules | None:
+        """Return the rules that applied from above to the directory `old_key`, if it lacks them under its new `key`."""
+        old, (path, new) = self._ignored.folder(old_key.rpartition("/")[0])[1], self._ignored.folder(key)
+        return rules_to_move(old, self._seen.directory_path(old_key), new, path) if old and new else None
 
     def is_excluded(self, source: str, path: str, *, without: str = "") -> bool:
         """Return whether the file or directory `source` would be excluded at `path`, disregarding one ignore file."""

@@ -101,6 +101,7 @@ class Observation:
         self.without_modes: frozenset[int] = frozenset()  # the devices that store no permissions
         self.seen_links = SeenLinks()
         self.excluded_paths: list[str] = []
+        self.reached_folders: list[str] = []  # see `Walked.reached`
         self.checkpoint = Checkpoint()
         # Corrections of the sync base, which need no step:
         self.obsolete_keys: list[str] = []  # keys that are gone on both sides
@@ -298,6 +299,7 @@ class Observation:
             yield batch
         self.seen_links.update(scan.seen_links)
         self.excluded_paths += scan.excluded
+        self.reached_folders += scan.reached
         ignored.unreadable.update(problem.key for problem in scan.problems)
         self.problems += scan.problems
         self.summary = self.summary._replace(

@@ -17,12 +17,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import stat
 from collections.abc import Collection, Sequence
-from functools import cache
 
-from dfs_core.client.excludes import IGNORE_BYTES_MAX, Rules, is_ignore_file
+from dfs_core.client.excludes import Rules, is_ignore_file
 from dfs_core.client.filename_key_mapping import folder_key, folders_above, is_below, is_folder_key
+from dfs_core.client.folders.kept_rules import KeptRules, has_patterns, went_back, went_back_text
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.observe.readers import disk
 from dfs_core.client.folders.plan.steps import (
@@ -35,9 +34,9 @@ from dfs_core.client.folders.plan.steps import (
     SyncAction,
     holding,
 )
-from dfs_core.client.folders.tree_diff import IgnoredKeys, is_at_or_below
+from dfs_core.client.folders.tree_diff import is_at_or_below
 from dfs_core.client.ignore_file_syntax import parse_ignore_file
-from dfs_core.client.tree import Found, Problem, Walked
+from dfs_core.client.tree import Found, Problem
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import FileUnusable
 from dfs_core.util.typed_text import TypingMistake
@@ -67,9 +66,9 @@ async def hold_exposed(seen: Observation, plan: Plan, restored: Collection[str])
         held = {one.key for one in files}
         with seen.per_file_errors(path):
             newer = await seen.cluster.content(entry)
-            held = await asyncio.to_thread(_excluded_by, seen, newer, key, path, files)
+            held = await asyncio.to_thread(_excluded_by, seen, newer, path, files)
             if held:
-                text = f"{path} went back to an older version, but the newer patterns still apply"
+                text = went_back_text(path)
                 if found is None:
                     text = f"{path} is missing after a restore, but its patterns still apply"
                 plan.kept_copies.append(KeptCopy(key, path, newer, text))
@@ -83,31 +82,10 @@ async def hold_exposed(seen: Observation, plan: Plan, restored: Collection[str])
         plan.steps = holding(plan.steps, keys, HoldReason.EXCLUDED)
 
 
-def _excluded_by(
-    seen: Observation, content: bytes, ignore_key: str, ignore_path: str, files: Sequence[Found]
-) -> set[str]:
+def _excluded_by(seen: Observation, content: bytes, ignore_path: str, files: Sequence[Found]) -> set[str]:
     """Return the keys of the `files` that this content of an ignore file would exclude. Does blocking I/O."""
-    top = _folder(ignore_key)
-    try:
-        patterns = parse_ignore_file(content, _folder(ignore_path))
-    except TypingMistake:  # that version never applied
-        return set()
-    ignored = IgnoredKeys(seen.root, Walked(excluded=seen.options.excluded))
-    alone = None if disk.lexists(ignore_path) else Rules.of_file(seen.disk_path(top), patterns)
-
-    @cache
-    def excludes(key: str, *, is_folder: bool) -> bool:
-        rules, path = ignored.folder(_folder(key))[1], seen.disk_path(key)
-        if alone is not None:  # `with_copy` needs the original
-            return alone.leave_out(path, is_folder=is_folder)
-        return rules is None or rules.with_copy(ignore_path, patterns).leave_out(path, is_folder=is_folder)
-
-    return {
-        key
-        for key in (found.key for found in files if found.key != ignore_key)
-        if any(excludes(above, is_folder=True) for above in folders_above(key) if is_below(above, top))
-        or (not is_folder_key(key) and excludes(key, is_folder=False))
-    }
+    rules = KeptRules(seen.root, seen.options.excluded, newer={seen.disk_key(ignore_path): content})
+    return {found.key for found in files if rules.covers(found)}
 
 
 async def protect_rules(seen: Observation, plan: Plan, restored: Collection[str], unsettled: Collection[str]) -> None:
@@ -195,7 +173,7 @@ async def excluded_in_cluster(seen: Observation, steps: Sequence[Step], keys: Co
             continue
         top = _folder(key)
         below = {one for one in keys if is_below(one, top) and one != key}
-        if below and not stat.S_ISLNK(entry.mode) and entry.size <= IGNORE_BYTES_MAX:
+        if below and has_patterns(entry):
             with seen.per_file_errors(seen.disk_path(key)), contextlib.suppress(TypingMistake):
                 content = await seen.cluster.content(entry)
                 rules = Rules.of_file(seen.disk_path(top), parse_ignore_file(content, seen.disk_path(top)))
@@ -220,13 +198,13 @@ def drops_rules(step: Step) -> bool:
     key, _, entry = step.pair
     if step.intended not in (SyncAction.STORE, SyncAction.REMOVE) or entry is None:
         return False
-    return is_ignore_file(_name(key)) and not stat.S_ISLNK(entry.mode) and entry.size <= IGNORE_BYTES_MAX
+    return is_ignore_file(_name(key)) and has_patterns(entry)
 
 
 def _uploads_older_rules(step: Step) -> bool:
     """Return whether the step replaces a stored ignore file by one with an earlier mtime than at the last sync."""
     found, base = step.pair.found, step.base
-    return drops_rules(step) and found is not None and base is not None and found.facts.st_mtime_ns < base.mtime_ns
+    return drops_rules(step) and found is not None and base is not None and went_back(found, base)
 
 
 def _uploads_below(steps: Sequence[Step], folders: Collection[str], allowed: Collection[str]) -> set[str]:

@@ -12,7 +12,8 @@ from functools import partial
 
 from dfs_core.client.excludes import IGNORE_NAME, is_ignore_file, is_kept_copy
 from dfs_core.client.filename_key_mapping import folder_key, folders_above, is_below
-from dfs_core.client.folders.excluded_paths import MovedExclusions, moved_text, rules_for
+from dfs_core.client.folders.excluded_paths import MovedExclusions, rules_for
+from dfs_core.client.folders.kept_rules import KeptRules, LostRules, moved_item
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.observe.readers import disk
 from dfs_core.client.folders.plan.ignore_file_changes import excluded_in_cluster
@@ -24,36 +25,32 @@ from dfs_core.client.tree import Walked
 async def hold_moved_exclusions(seen: Observation, plan: Plan) -> None:
     """Hold the uploads of what was excluded under another path, and plan to keep it excluded."""
     new = [step for step in plan.steps if step.intended is SyncAction.STORE and step.pair.entry is None]
-    if moved := await asyncio.to_thread(_moved, seen, new, plan.steps) if new else {}:
-        keys = {seen.disk_key(path) for path in moved}
+    moved, paths = await asyncio.to_thread(_moved, seen, new, plan.steps) if new else ([], set[str]())
+    if moved:
+        keys = {seen.disk_key(path) for path in paths}
         # A new directory may have nothing else in it. The next pass sees that, since the rules then exist.
         above = {folder_key(folder) for key in keys for folder in folders_above(key)}
         found = ((step.pair.key, step.pair.found.key) for step in new if step.pair.found)
         held = {key for key, local in found if local in above or is_at_or_below(local, keys)}
         plan.steps = holding(plan.steps, held, HoldReason.EXCLUDED)
-        plan.kept_copies += [
-            _kept_copy(seen.disk_key(path), path, moved_text(path, old)) for path, old in moved.items()
-        ]
+        plan.kept_copies += [KeptCopy(seen.disk_key(kept.subject), *kept[1:]) for kept in moved]
     for step in plan.steps if seen.excluded_paths else ():
         if step.action is SyncAction.RETRIEVE and step.pair.found is not None and is_ignore_file(step.pair.key):
             plan.kept_copies += await _left_behind(seen, step)
 
 
-def _kept_copy(key: str, path: str, notice: str) -> KeptCopy:
-    return KeptCopy(key, f"{path.rpartition('/')[0]}/{IGNORE_NAME}", rules_for(path), notice)
-
-
-def _moved(seen: Observation, new: Sequence[Step], steps: Sequence[Step]) -> dict[str, str]:
-    """Return the old path of each moved file or directory by its new one. Does blocking I/O."""
+def _moved(seen: Observation, new: Sequence[Step], steps: Sequence[Step]) -> tuple[list[LostRules], set[str]]:
+    """Return the rules for what was moved, and the paths that they exclude. Does blocking I/O."""
     was_synced = partial(seen.base.has, or_below=True)
     records = seen.base.excluded_paths(seen.root.key)
-    moved = MovedExclusions(seen.root, records, was_synced)
-    others = [step for step in new if step.pair.found and not moved.covers(step.pair.found)] if records else new
-    found = moved.found
+    rules = KeptRules(seen.root, seen.options.excluded, MovedExclusions(seen.root, records, was_synced))
+    others = [step for step in new if step.pair.found and not rules.covers(step.pair.found)] if records else new
+    moved, held = [*rules.moved_rules.values()], rules.held
     for key, old_key in _excluded_before_rename(seen, others, steps).items():
         if key not in records and not was_synced(key):
-            found[seen.disk_path(key)] = seen.disk_path(old_key)
-    return found
+            held.add(path := seen.disk_path(key))
+            moved.append(moved_item(path, seen.disk_path(old_key)))
+    return moved, held
 
 
 def _excluded_before_rename(seen: Observation, new: Sequence[Step], steps: Sequence[Step]) -> dict[str, str]:
@@ -98,5 +95,6 @@ async def _left_behind(seen: Observation, step: Step) -> list[KeptCopy]:
     for key in (key for key in orphans if probes[key] not in still):
         if await seen.cluster.had_prefix(key.rpartition("/")[0] + "/"):
             text = f"{paths[key]} has lost its pattern and its directory on another machine, so new rules exclude it"
-            copies.append(_kept_copy(step.pair.key, paths[key], text))
+            beside = f"{paths[key].rpartition('/')[0]}/{IGNORE_NAME}"
+            copies.append(KeptCopy(step.pair.key, beside, rules_for(paths[key]), text))
     return copies

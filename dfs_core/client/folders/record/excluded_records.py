@@ -1,57 +1,38 @@
-"""Remember the excluded files and directories, and apply that to `store -r` (see `excluded_paths`)."""
+"""Remember what is excluded, and the directories whose rules depend on their path (see `excluded_paths`)."""
 
 from __future__ import annotations
 
-import contextlib
-from collections.abc import Iterable, Iterator
-from functools import partial
-from pathlib import Path
+from collections.abc import Collection, Iterable
 
-from dfs_core.client.folders.excluded_paths import MovedExclusions, describe, rules_for
+from dfs_core.client.filename_key_mapping import folder_key, is_folder_key
+from dfs_core.client.folders.excluded_paths import describe
 from dfs_core.client.folders.state_db import ExcludedPath, SyncBase
-from dfs_core.client.kept_copies import write_kept_copy
-from dfs_core.client.tree import Found, Problem, Root
-from dfs_core.errors import FileUnusable
+from dfs_core.client.folders.tree_diff import is_at_or_below
+from dfs_core.client.tree import Root
 
 
-def record_excluded(sync_base: SyncBase, root: Root, compared_keys: Iterable[str], paths: Iterable[str]) -> None:
+def record_excluded(
+    sync_base: SyncBase,
+    root: Root,
+    compared_keys: Iterable[str],
+    paths: Iterable[str],
+    folders: Iterable[str],
+    unsaved: Collection[str],
+) -> None:
     """Record that `paths` are all that is excluded at or below `compared_keys`. Does blocking I/O.
 
+    `folders` are the directories of `Walked.reached`. Nothing is recorded in the directories `unsaved`, whose rules are
+    in no kept copy yet, because a record at the new path would end the search for the old one.
     The record of a path that is gone stays for a while, because its new name may be found only by a later pass.
     """
     now, before = describe(root, paths), dict[str, ExcludedPath]()
+    saved = (path for path in folders if not is_at_or_below(path, unsaved))
+    now |= {folder_key(key): record for key, record in describe(root, saved).items()}
     for key in compared_keys:
         before |= sync_base.excluded_paths(key)
     changes = {key: record for key, record in now.items() if before.get(key) != record}
-    lifted = [key for key in before.keys() - now.keys() if sync_base.has(key, or_below=True)]
-    changes |= {
-        key: before[key]._replace(is_gone=True) for key in before.keys() - now.keys() if not before[key].is_gone
-    }
+    gone = before.keys() - now.keys()
+    lifted = [key for key in gone if not is_folder_key(key) and sync_base.has(key, or_below=True)]
+    changes |= {key: before[key]._replace(is_gone=True) for key in gone if not before[key].is_gone}
     if changes or lifted:
         sync_base.write_excluded_paths(changes, lifted)
-
-
-def without_moved(
-    cluster: str, root: Root, files: Iterator[Found | Problem], excluded: list[str], *, writes: bool
-) -> Iterator[Found | Problem]:
-    """Yield the `files` of a walk, and a Problem in place of anything that was excluded under another path.
-
-    With `writes`, that gets a kept ignore file, and the paths that the walk adds to `excluded` are recorded.
-    Does blocking I/O.
-    """
-    open_base = partial(SyncBase, cluster, Path(root.path), root.key, for_transfer=True)
-    with contextlib.closing(open_base()) as sync_base:
-        records = sync_base.excluded_paths(root.key)
-        moved = MovedExclusions(root, records, partial(sync_base.has, or_below=True))
-        for item in files:
-            if not (records and isinstance(item, Found) and moved.covers(item)):
-                yield item
-        for path, old_path in moved.found.items():
-            advice = "Add a pattern for it"
-            with contextlib.suppress(OSError):
-                if writes:
-                    advice = f"To store it, delete {write_kept_copy(path, rules_for(path))}"
-                    excluded.append(path)
-            yield Problem(path, FileUnusable(path, f"was not stored, because it was excluded as {old_path}. {advice}"))
-        if writes:
-            record_excluded(sync_base, root, [root.key], excluded)

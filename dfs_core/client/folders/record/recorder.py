@@ -46,7 +46,8 @@ class Recorder:
             sync_base.write_journal_owner(key, owner)
         if plan.judgement.records is not None:
             sync_base.write_guard_records(plan.judgement.records)
-        record_excluded(sync_base, seen.root, seen.compared_keys, seen.excluded_paths)
+        unsaved = {copy.path.rpartition("/")[0] for copy in plan.kept_copies}
+        record_excluded(sync_base, seen.root, seen.compared_keys, seen.excluded_paths, seen.reached_folders, unsaved)
         self.directories = seen.directory_modes.adopted | plan.directory_entries
 
     def write_now(self, entries: Mapping[str, SyncBaseEntry]) -> None:
