@@ -109,8 +109,9 @@ def _statistics(view_model: ViewModel, *, on_home: bool) -> list[Cell]:
         return cells
     moving = summarise(view_model.transfers.values(), now)
     if moving.active:
-        cells.append(((f"{glyphs.store} ", "accent"), (fmt.rate(moving.store_rate), figure)))
-        cells.append(((f"{glyphs.retrieve} ", "accent"), (fmt.rate(moving.retrieve_rate), figure)))
+        # A zero is short, so in a narrow window it would take the place of the rate that matters.
+        rates = ((glyphs.store, moving.store_rate), (glyphs.retrieve, moving.retrieve_rate))
+        cells += [((f"{sign} ", "accent"), (fmt.rate(rate), figure)) for sign, rate in rates if rate]
     if not view.copies_chosen:
         cells.append(((f"target {fmt.plural(report.copies, 'copy', 'copies')}", "dim"),))
     return cells

@@ -20,7 +20,7 @@ from dfs_tui.home.storage import room_text
 from dfs_tui.nodes.load_graphs import overload_summary
 from dfs_tui.nodes.state import GONE, UNRESPONSIVE, NodeState, node_rows
 from dfs_tui.peers.render import describe_bans
-from dfs_tui.repair.render import UnderReplicatedKeys, outlook, readability, repair_progress
+from dfs_tui.repair.render import UnderReplicatedKeys, lacks_nodes, outlook, readability, repair_progress
 from dfs_tui.repair.state import describe_paused
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Tone, cell, text_of
@@ -78,7 +78,10 @@ def _problems(
     if tone == "dim":
         problems = [[cell(f"{glyphs.starting} Nodes are starting.", "accent")]]
     else:
-        texts = [each.text if advised else each.problem for each in _in_files(view_model, report, weak)]
+        findings = _in_files(view_model, report, weak)
+        if view_model.incident is not None and lacks_nodes(view_model):  # the outlook says it, with the keys to press
+            findings = [each for each in findings if each.kind != "few_nodes"]
+        texts = [each.text if advised else each.problem for each in findings]
         reasons = [wrapped(text, "warn" if tone == "good" else tone) for text in texts]
         first, *others = reasons or [[_summary(view_model, report, width, with_room=with_room)]]
         progress = repair_progress(report, glyphs)

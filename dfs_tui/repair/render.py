@@ -143,6 +143,14 @@ def format_limit(limit: int) -> str:
     return f"{fmt.rate(limit)} per node" if limit else "none"
 
 
+def lacks_nodes(view_model: ViewModel) -> bool:
+    """Return whether copies are missing that the nodes which are still up cannot hold."""
+    newest, rows = view_model.view.freshest, node_rows(view_model.view)
+    if newest is None or not any(row.state in GONE for row in rows):
+        return False
+    return bool(newest.report.under_chunks) and count_writable(rows) < newest.report.copies
+
+
 def outlook(view_model: ViewModel, *, unlimited: bool = True) -> list[Cell]:
     """Return the note below the repair progress.
 
@@ -154,7 +162,7 @@ def outlook(view_model: ViewModel, *, unlimited: bool = True) -> list[Cell]:
         return []
     rows, report = node_rows(view), newest.report
     gone = [row.name for row in rows if row.state in GONE]
-    if gone and report.under_chunks and count_writable(rows) < report.copies:
+    if lacks_nodes(view_model):
         which = gone[0] if len(gone) == 1 else "one"
         has_keys = view_model.changeable and view.can_run_nodes
         with_key = f"S starts {which}" if len(gone) == 1 else f"select {gone[0]} and press S"

@@ -6,11 +6,13 @@ from dfs_core.advice import START, with_advice
 from dfs_core.client import FreeableFound, SpaceAccount
 from dfs_core.encoding.control_messages import UnfinishedMove, VaultCover
 from dfs_core.encoding.space_messages import Room
+from dfs_core.model.health_finding import HealthFinding
 from dfs_tui.cluster import events
 from dfs_tui.cluster.shared_value_types import ProcessState
 from dfs_tui.cluster.state import reduce
 from dfs_tui.home.health import health_lines
 from dfs_tui.home.storage import storage_lines
+from dfs_tui.logs.timeline import Incident
 from dfs_tui.nodes.state import shared_disk_note
 from dfs_tui.repair.render import UnderReplicatedKeys
 from dfs_tui.space.render import summary_lines
@@ -137,3 +139,14 @@ def test_a_shared_disk_is_named_and_counts_once_in_the_fill_level(offered, is_sh
     assert bool(shared_disk_note(view)) == is_shared
     accounts = [SpaceAccount(peer.node, used={"current": 100}, free=900) for peer in peers]
     assert text_of(summary_lines(FreeableFound([], [], accounts), view.reference, 76, ASCII)[1]).endswith(full)
+
+
+def test_too_few_nodes_are_mentioned_once():
+    gone = events.LocalNodesListed((local("n1"), local("n2"), local("n3", ProcessState.KILLED)))
+    few = HealthFinding("each chunk should have 3 copies", "add a node", "few_nodes")
+    short = replace(report("n1", n3="down"), health="degraded", under_chunks=7, findings=[few])
+    view = reduce(reduce(healthy(), gone, 1.0), events.NodeReported("n1", short), 1.0)
+    picture = picture_of(view)
+    picture.timeline.incidents.append(Incident("n3 is down", 1.0, 1.0))
+    lines = health_lines(picture, 120, 9, UnderReplicatedKeys())
+    assert sum("Too few nodes" in text_of(line) for line in lines) == 1
