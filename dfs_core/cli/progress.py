@@ -149,6 +149,7 @@ async def shown_job(
             with suppress(DfsError):  # the job itself reports any real problem
                 job.set_total(*await count())
 
+    job.is_command = True
     async with client.jobs.running(job, "command line"):
         counting = asyncio.create_task(set_total())
         try:
@@ -173,7 +174,7 @@ class Report:
 
         self.errors.append(problem.error)
         if isinstance(problem, UnreadFolder):
-            self.job.folder_failed(problem.name, str(problem.error))
+            self.job.folder_failed(problem.name, problem.text)
         else:
             self.job.file_failed(problem.name, str(problem.error), problem.key)
         say(problem.text)

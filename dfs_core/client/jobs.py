@@ -20,7 +20,7 @@ class RunningJob:
     def __init__(self, direction: str = "", name: str = "", place: str = "", *, syncs: bool = False) -> None:
         self.id = os.urandom(8).hex()
         self.direction, self.name, self.place, self.syncs = direction, name, place, syncs
-        self.state, self.error = "active", ""
+        self.state, self.error, self.is_command = "active", "", False
         self.files = self.size = -1
         self.files_done = self.files_unchanged = self.files_failed = self.files_skipped = self.folders_failed = 0
         self.bytes_done = self.bytes_complete = 0
@@ -107,10 +107,13 @@ class RunningJob:
         self._finish(key or name)
 
     def folder_failed(self, path: str, why: str) -> None:
-        """Count a directory that could not be read. Its files are in no count, but the job cannot be done."""
+        """Count a directory that could not be read. Its files are in no count, but the job cannot be done.
+
+        `why` must name the directory.
+        """
         self.folders_failed += 1
         self.problems.append(JobProblem(path, why))
-        self.error = self.error or (why if path in why else f"{path}: {why}")
+        self.error = self.error or why
 
     def file_skipped(self, name: str, why: str) -> None:
         self.files_skipped += 1
@@ -167,6 +170,7 @@ class RunningJob:
                 for one in self.problems[:problems_max]
             ],
             elapsed_s=time.monotonic() - self._began,
+            is_command=self.is_command,
             serial=time.time_ns() // 1000,
         )
 

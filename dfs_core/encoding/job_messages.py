@@ -48,6 +48,7 @@ class Job(msgspec.Struct, frozen=True):
     problems: list[JobProblem] = msgspec.field(default_factory=list)  # a report has only the first ones
     elapsed_s: float = 0.0
     serial: int = 0  # higher in later reports, which may go to another node
+    is_command: bool = False  # repeating the command continues the job
 
 
 class JobsNoted(Message, frozen=True, tag="jobs_noted"):

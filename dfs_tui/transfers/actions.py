@@ -475,7 +475,7 @@ class TransferActions(Controller):
         if not ended:
             others = (self.bridge.transfers[row] for row in rows if row in self.bridge.transfers)
             text = "Only this dashboard's failed or cancelled transfers can be retried."
-            if any(each.job.source.startswith("command line") for each in in_tab(others, "failed")):
+            if any(each.job.is_command for each in in_tab(others, "failed")):
                 text = "A command started this transfer. To continue it, repeat the command."
             self.show_message(text, Level.WARNING)
             return

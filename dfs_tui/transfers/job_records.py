@@ -22,7 +22,7 @@ from dfs_tui.transfers.state import DownloadRequest, UploadRequest
 Work = UploadRequest | list[DownloadRequest] | None  # None if the user must start the job again
 
 
-class Recorded(NamedTuple):
+class RecordedJob(NamedTuple):
     """The content of a record. `done` is that of `RunningJob`."""
 
     job: Job
@@ -50,7 +50,7 @@ class JobRecord:
         with suppress(OSError, ValueError):  # ValueError: the record was closed meanwhile
             self._file.write(line)
 
-    def read(self) -> Recorded:
+    def read(self) -> RecordedJob:
         """Raises ValueError if the record is damaged."""
         fields: dict[str, Any] = {}
         for line in self._file.read().splitlines():
@@ -62,7 +62,7 @@ class JobRecord:
             fields.get("downloads"), list[DownloadRequest] | None
         )
         done = msgspec.convert(fields.get("done") or {}, dict[str, int])
-        return Recorded(msgspec.convert(fields.get("job"), Job), work, str(fields.get("advice", "")), done)
+        return RecordedJob(msgspec.convert(fields.get("job"), Job), work, str(fields.get("advice", "")), done)
 
     def close(self) -> None:
         self._file.close()
@@ -85,7 +85,7 @@ class JobRecords:
             return JobRecord(self._directory / job_id)
         return None
 
-    def take_all(self) -> list[tuple[JobRecord, Recorded]]:
+    def take_all(self) -> list[tuple[JobRecord, RecordedJob]]:
         """Lock and read the records that no other dashboard has."""
         found = []
         with suppress(OSError):

@@ -29,7 +29,7 @@ from dfs_tui.cluster.source import SourceError
 from dfs_tui.cluster.state import node_names
 from dfs_tui.files.undo import upload_step
 from dfs_tui.transfers import open_with, scan
-from dfs_tui.transfers.job_records import JobRecord, JobRecords, Recorded
+from dfs_tui.transfers.job_records import JobRecord, JobRecords, RecordedJob
 from dfs_tui.transfers.own_job import OwnJob
 from dfs_tui.transfers.pause_and_priority import PrioritySlots
 from dfs_tui.transfers.progress import (
@@ -230,7 +230,7 @@ class OwnTransfers:
         if own.record is not None:
             own.record.delete()
 
-    def adopt(self, found: Iterable[tuple[JobRecord, Recorded]]) -> list[OwnJob]:
+    def adopt(self, found: Iterable[tuple[JobRecord, RecordedJob]]) -> list[OwnJob]:
         """List the unfinished jobs of earlier dashboards, and return them."""
         adopted = []
         for record, (job, work, advice, done) in found:
@@ -297,8 +297,11 @@ class OwnTransfers:
         job = RunningJob("store", plan.name, fmt.tilde(request.origin))
         job.set_total(plan.size_bytes, many)
         for skipped in plan.skipped:
-            count = job.folder_failed if skipped.is_folder else job.file_failed if skipped.unread else job.file_skipped
-            count(fmt.tilde(skipped.path), skipped.why)
+            path = fmt.tilde(skipped.path)
+            if skipped.is_folder:
+                job.folder_failed(path, f"{path}: {skipped.why}")
+            else:
+                (job.file_failed if skipped.unread else job.file_skipped)(path, skipped.why)
         keys, again = frozenset(file.key for file in plan.files), replace(request, plan=replace(plan, compare=True))
         own = OwnJob(name, job, keys, again, is_temporary=request.slowly)
 

@@ -220,7 +220,7 @@ async def test_only_files_on_this_machine_are_opened_and_none_in_a_browser(tmp_p
 
 
 async def test_the_job_of_a_command_is_continued_by_repeating_the_command(drive):
-    drive.app.bridge.receive(JobReported("n1", Job("1", "store", "photos/", source="command line", state="stopped")))
+    drive.app.bridge.receive(JobReported("n1", Job("1", "store", "photos/", is_command=True, state="stopped")))
     await drive.press("5")
     await drive.sees("photos/")
     await drive.press("R")

@@ -103,6 +103,7 @@ async def test_a_running_upload_has_its_totals(at, world, seen, photos):
     await advance_until(lambda: any(job.files > 0 for job in seen.jobs.values()))
     (job,) = seen.jobs.values()
     assert (job.state, job.files, job.size, job.files_done, job.source) == ("active", 3, 15_000, 0, "command line")
+    assert job.is_command
     held.set()
     await storing
 
