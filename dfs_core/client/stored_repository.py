@@ -43,9 +43,11 @@ async def _packed_since(files: Mapping[str, KeyEntry], read: Read) -> list[str]:
     packed, names = packed_refs(await read(packed_file)), []
     for name in filter(packed.__contains__, older):
         loose, log = tip_of(name, await read(files[name]), {}), files.get(f"logs/{name}")
-        last = logged_tips(await read(log))[-1:] if log is not None and loose != packed[name] else []
+        tips = logged_tips(await read(log)) if log is not None and loose != packed[name] else []
+        # After a conflict, the log may be that of the other machine, whose branch never was at the loose ref.
+        has_moved_on = tips[-1:] == [packed[name]] and loose in tips
         was_collected = _is_before(files[name], files.get("objects/info/packs"))  # `git gc` packs all refs
-        if loose != packed[name] and (last == [packed[name]] or (last != [loose] and was_collected)):
+        if loose != packed[name] and (has_moved_on or (tips[-1:] != [loose] and was_collected)):
             names.append(name)
     return names
 

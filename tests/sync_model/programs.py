@@ -200,6 +200,7 @@ class Exchange:
                 path.unlink()
         for project in (one, other, one):
             await self._transfer(project, "sync both --delete")
+        assert one.state() == other.state(), f"after tidying up, {one.state()} differs from {other.state()}"
 
 
 async def _run_seed(seed: int) -> SeedResult:

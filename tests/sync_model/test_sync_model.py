@@ -18,6 +18,6 @@ def test_the_laws_of_synced_folders_hold():
 @pytest.mark.model
 @pytest.mark.needs("git")
 def test_repositories_and_databases_survive_every_command():
-    command = [sys.executable, "-m", "tests.sync_model.programs", "1-3"]
+    command = [sys.executable, "-m", "tests.sync_model.programs", "31-33"]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
