@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
+from datetime import timedelta
 from typing import TYPE_CHECKING
 
 from dfs_core.client.job_progress import amount_text, has_many_files
@@ -227,9 +228,13 @@ def _outcome(transfer: Transfer, glyphs: Glyphs) -> Row:
         "progress": skipped if job.files_skipped else cell(f"{glyphs.done} {done_word(job)}", "good"),
         "size": cell(_total(transfer)),
         "rate": cell(fmt.rate(transfer.mean_per_s) if transfer.mean_per_s else ""),
-        "left": cell(f"in {fmt.duration(took)}" if transfer.requests is None or job.files == 1 else "", "dim"),
+        "left": cell(f"took {_short_duration(took)}" if transfer.requests is None or job.files == 1 else "", "dim"),
         "place": place,
     }
+
+
+def _short_duration(seconds: float) -> str:
+    return fmt.duration(seconds) if seconds < 59.5 else str(timedelta(seconds=round(seconds))).removeprefix("0:")
 
 
 def _total(transfer: Transfer) -> str:
