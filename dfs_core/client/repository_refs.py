@@ -22,7 +22,7 @@ class RepositoryRefs(ABC):
 
     @abstractmethod
     async def was_stored_at(self, name: str, tip: str) -> bool:
-        """Return whether the cluster has had the ref `name` at `tip`, so that a user has moved or deleted it since."""
+        """Return whether the cluster has had the ref `name` at `tip`."""
 
     async def content(self, name: str, *, is_local: bool) -> bytes | None:
         """Return the content of a file on one side, or None if that side lacks it."""
@@ -43,10 +43,22 @@ class RepositoryRefs(ABC):
 
     async def needs_copy(self, name: str, tip: str, new_tip: str, *, is_local: bool) -> bool:
         """Return whether the commit `tip` of one side needs another branch if the ref `name` gets `new_tip`."""
-        if tip in ("", new_tip) or name.startswith("refs/remotes/") or await self.was_stored_at(name, tip):
+        if tip in ("", new_tip) or name.startswith("refs/remotes/"):
+            return False
+        # The cluster also loses a branch through the upload of a directory that never had it. Only reflogs tell that
+        # from a deletion.
+        if await self.was_stored_at(name, tip) and not (is_local and await self._was_worked_on(name, tip)):
             return False
         is_known = tip in await self.logged(name, is_local=not is_local)
         return not is_known and not await asyncio.to_thread(self._has_conflict_copy, name, tip)
+
+    async def _was_worked_on(self, name: str, tip: str) -> bool:
+        """Return whether the local reflogs show more of a branch at `tip` than that it was created from another ref."""
+        if name != HEAD and not name.startswith("refs/heads/"):
+            return False
+        own = await self.content(f"logs/{name}", is_local=True) or b""
+        moves = b"\n".join(line for line in own.split(b"\n") if b"\tbranch: Created from " not in line)
+        return tip in logged_tips(moves) or tip in await self.logged(HEAD, is_local=True)
 
     def _has_conflict_copy(self, name: str, tip: str) -> bool:
         folder = self.path(name).rpartition("/")[0]

@@ -401,7 +401,7 @@ class _TreeDownloader:
             await self._download_files(as_async(sorted(stored.rest, key=_key_of)))
             if self._has_failed_below(stored.key) and await asyncio.to_thread(disk.lexists, path / HEAD):
                 raise FileUnusable(str(path), "this git repository was not changed, because some of its files failed")
-            copies = await download.save_refs() if replaces else []
+            copies = [*await download.save_refs(), *await download.save_config()] if replaces else []
             copies += await download.drop_surplus(only_obstacles=True)
             await self._download_files(as_async(download.wanted.values()))
             if not self._has_failed_below(stored.key):

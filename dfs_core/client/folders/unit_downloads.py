@@ -186,10 +186,11 @@ class RepositoryDownload(RepositoryRefs):
     async def save_refs(self) -> list[tuple[str, Path]]:
         """Make conflict copies of the local refs that the stored state overwrites, and return them with their paths.
 
-        The loose refs that the stored state lacks are left to `drop_surplus`.
+        The loose refs that the cluster never had, and that the stored state lacks, are left to `drop_surplus`.
         """
         packed = await self.packed(is_local=True) if PACKED_REFS in self._local else {}
-        names = {name for name in self._local if is_ref(name) and name != PACKED_REFS and name in self.wanted}
+        loose = [name for name in self._local if is_ref(name) and name != PACKED_REFS]
+        names = {name for name in loose if name in self.wanted or await self._is_in_history(self._local[name])}
         names.update(name for name in packed if to_nfc(name) not in self._local and ".." not in name)
         stored, copies = await self.packed(is_local=False) if names else {}, []
         for name in sorted(names):
@@ -200,7 +201,23 @@ class RepositoryDownload(RepositoryRefs):
                 beside = Path(self.path(next((one for one in folders_above(name) if one in self.wanted), name)))
                 copy = await asyncio.to_thread(write_ref, self._path, beside, ref_file(tip), is_conflict=True)
                 copies.append((self.path(name), copy))
+        head = tip_of(HEAD, await self.content(HEAD, is_local=True), {})  # only a detached one has a tip of its own
+        if await self.needs_copy(HEAD, head, tip_of(HEAD, await self.stored_content(HEAD), {}), is_local=True):
+            tips = [tip_of(name, await self.content(name, is_local=True), {}) for name in loose]
+            if head not in (*tips, *packed.values()):
+                branch = self._path / "refs/heads/detached"
+                copy = await asyncio.to_thread(write_ref, self._path, branch, ref_file(head), is_conflict=True)
+                copies.append((self.path(HEAD), copy))
         return copies
+
+    async def save_config(self) -> list[tuple[str, Path]]:
+        """Make a conflict copy of a local configuration that the cluster never had, and return it with its path."""
+        found, entry = self._local.get("config"), self.wanted.get("config")
+        if found is None or entry is None or await local_hash(found) == await stored_hash(self._client, entry):
+            return []
+        if await self._is_in_history(found):
+            return []
+        return [(found.path, await asyncio.to_thread(rename_to_conflict_copy, Path(found.path)))]
 
     async def drop_surplus(self, *, only_obstacles: bool) -> list[tuple[str, Path]]:
         """Take away the local state that the stored one lacks, and return the files that have become conflict copies.

@@ -139,6 +139,38 @@ async def test_a_download_leaves_a_branch_for_the_commits_that_only_the_disk_has
     assert tips(a) == [NEW, OTHER]
 
 
+@pytest.mark.parametrize("down", ["retrieve --replace", "sync down", "sync down --delete", "sync both --delete"])
+@pytest.mark.parametrize("kind", ["loose", "packed", "advanced", "deleted"])
+async def test_a_stored_branch_goes_only_if_the_uploader_has_seen_its_commit(run, a, b, down, kind):
+    await run("store", a)
+    await run(down, b)
+    mine = MAIN if kind == "advanced" else "refs/heads/mine"
+    write(b / ".git/logs/HEAD", f"{OLD} {OTHER} somebody\n")
+    write(pack := b / f".git/objects/pack/pack-{OTHER}.pack", "pack")
+    if kind == "packed":
+        write(b / ".git/packed-refs", f"{OTHER} {mine}\n")
+    else:
+        write(b / ".git" / mine, f"{OTHER}\n")
+    await run(down if "both" in down else "store", b)
+    if kind == "deleted":
+        await run("retrieve --replace", a)
+        (a / ".git" / mine).unlink()
+    commit(a, NEW)
+    collect(a)
+    await run("store", a)
+    assert not (await run(down, b, b)).problems
+    assert (tips(b), pack.exists()) == ([NEW] if kind == "deleted" else [NEW, OTHER], True)
+
+
+async def test_retrieve_keeps_a_detached_commit_and_a_configuration_that_were_never_stored(run, a):
+    await run("store", a)
+    write(a / ".git/HEAD", f"{OTHER}\n")
+    write(a / ".git/config", "a remote")
+    await run("retrieve --replace", a, a)
+    assert sorted(tips(a)) == [OLD, OTHER]
+    assert [copy.read_text() for copy in a.glob(".git/config.conflict-*")] == ["a remote"]
+
+
 async def test_a_downloaded_copy_keeps_its_own_branch_as_the_dry_run_says(world, run, a, b):
     collect(a)
     await run("store", a)

@@ -14,12 +14,15 @@ from collections import defaultdict
 from collections.abc import Iterable
 from functools import cache
 
+from blake3 import blake3
+
 from dfs_core.client.filename_key_mapping import CONFLICT_MARK, folders_above, is_folder_key
 from dfs_core.client.folders.comparison_policy import Direction
 from dfs_core.client.folders.merge_join import Pair
 from dfs_core.client.folders.observe.observation import Observation
 from dfs_core.client.folders.observe.readers import disk
 from dfs_core.client.folders.observe.repositories import Repository
+from dfs_core.client.folders.plan.safe_replace import is_dispensable
 from dfs_core.client.folders.plan.steps import REMOVALS, HoldReason, Plan, SavedRef, Step, SyncAction, Wave
 from dfs_core.client.folders.state_db import SyncBaseEntry
 from dfs_core.client.git_directories import (
@@ -96,8 +99,8 @@ class _Unit:
         await self._drop_leftovers(removes=is_local and self._direction is not Direction.DOWN)
         saved = list[SavedRef]()
         if is_local and self._direction is not Direction.UP and self._actions(_TO_DISK + _TO_CLUSTER):
-            self._keep_needed_objects()
-            saved = await self._endangered_refs()
+            saved = [*await self._endangered_refs(), *await self._endangered_loose_refs()]
+            self._keep_needed_objects(has_saved_refs=bool(saved))
         if is_local and self._direction is Direction.DOWN and HEAD in repository.stored:
             self._keep_local_work(has_saved_refs=bool(saved))
         saved_refs += saved
@@ -164,11 +167,11 @@ class _Unit:
         path = self._repository.path(name)
         return Found(path, self._seen.disk_key(path), disk.lstat(path)) if disk.lexists(path) else None
 
-    def _keep_needed_objects(self) -> None:
+    def _keep_needed_objects(self, *, has_saved_refs: bool) -> None:
         """Undo the removals of objects if both sides have moved refs: the new commits of one may need them."""
         conflicts = self._actions([SyncAction.CONFLICT])
         if self._direction is Direction.BOTH and (
-            conflicts or (self._actions(_TO_DISK) and self._actions(_TO_CLUSTER))
+            has_saved_refs or conflicts or (self._actions(_TO_DISK) and self._actions(_TO_CLUSTER))
         ):
             for name, step in list(self._steps.items()):
                 if step.action in REMOVALS and role_of(name) is Role.OBJECT and not step.is_folder:
@@ -197,10 +200,7 @@ class _Unit:
         return name not in self._steps or self._steps[name].intended not in _TO_DISK
 
     async def _endangered_refs(self) -> list[SavedRef]:
-        """Return the refs to write for the new packed commits that the merged files would leave without a branch.
-
-        A loose ref needs none, because it gets a conflict copy like any other file.
-        """
+        """Return the refs to write for the new packed commits that the merged files would leave without a branch."""
         repository, saved = self._repository, list[SavedRef]()
         packed = {is_local: await repository.packed(is_local=is_local) for is_local in (True, False)}
         before = await repository.packed_before() if packed[True] or packed[False] else {}
@@ -215,6 +215,20 @@ class _Unit:
                 is_free = loose[True] is None and loose[False] is None and self._direction is Direction.BOTH
                 keeps_name = is_free and merged == before.get(name, "")
                 saved.append(SavedRef(repository.key, name, ref_file(tip), is_conflict=not keeps_name))
+        return saved
+
+    async def _endangered_loose_refs(self) -> list[SavedRef]:
+        """Return the copies for the loose refs that the cluster has had. Others get one like any other file."""
+        repository, saved = self._repository, list[SavedRef]()
+        for name in self._actions(_TO_DISK):
+            step, content = self._steps[name], await repository.content(name, is_local=True)
+            if not (tip := tip_of(name, content, {})) or CONFLICT_MARK in name:
+                continue
+            new_tip = tip_of(name, await repository.stored_content(name), await repository.packed(is_local=False))
+            if await repository.needs_copy(name, tip, new_tip, is_local=True) and await is_dispensable(
+                self._seen, step.pair, step.base, blake3(content or b"").hexdigest(), 0
+            ):
+                saved.append(SavedRef(repository.key, name, ref_file(tip), is_conflict=True))
         return saved
 
     def _in_waves(self) -> list[Step]:
