@@ -29,6 +29,22 @@ async def test_a_file_that_is_open_for_writing_is_not_replaced(world, folder, co
     assert on_disk(folder) == {"log": b"log goes on", "read": b"new", "other": b"other"}
 
 
+@pytest.mark.parametrize("has_own_mtime", [False, True])
+async def test_an_open_file_is_not_renamed_on_a_guess(world, folder, has_own_mtime):
+    for name, seconds in (("alice", 1000), ("bob", 1000 + has_own_mtime)):
+        os.utime(write(folder / name, "same"), (seconds, seconds))
+    fill(folder, *"1234")
+    await run_command(world.client, "sync both", folder, world.key("k"))
+    await world.client.remove(world.key("k/alice"))
+    await world.client.move(world.key("k/bob"), world.key("k/bob2"))
+    with (folder / "alice").open("a") as alice, (folder / "bob").open("a") as bob:
+        await run_command(world.client, "sync both --delete", folder, world.key("k"))
+        alice.write(" alice")
+        bob.write(" bob")
+    files = on_disk(folder)
+    assert (files["alice"], files["bob2" if has_own_mtime else "bob"]) == (b"same alice", b"same bob")
+
+
 async def test_a_sync_leaves_a_reserve_and_names_the_files_that_do_not_fit(world, tmp_path):
     a, b = tmp_path / "a", tmp_path / "b"
     for name in range(12):

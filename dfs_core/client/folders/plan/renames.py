@@ -8,7 +8,9 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import stat
+from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dfs_core.client.filename_key_mapping import folders_above
@@ -20,7 +22,9 @@ from dfs_core.client.folders.plan.steps import RENAMES, Plan, Source, Step, Sync
 from dfs_core.client.folders.plan.transfer_modes import with_download_mode
 from dfs_core.client.folders.state_db import SyncBaseEntry
 from dfs_core.client.folders.tree_diff import is_at_or_below
+from dfs_core.client.open_files import require_no_writer
 from dfs_core.client.tree import Found
+from dfs_core.errors import FileUnusable
 
 if TYPE_CHECKING:
     import os
@@ -134,6 +138,8 @@ async def _from_files(seen: Observation, steps: list[Step]) -> list[Step]:
     matches = []
     new_keys = {step.pair.key for step in new}
     new_folders = {above for key in new_keys for above in folders_above(key)}
+    equal = Counter(content for _, content in local)
+    twins = Counter((content, one.pair.found.facts.st_mtime_ns) for one, content in local if one.pair.found)
     for step, content in stored:
         source, is_first = index.take(step, content)
         if source is None or source.expects is None or (step.database and not step.database.is_plain):
@@ -142,11 +148,26 @@ async def _from_files(seen: Observation, steps: list[Step]) -> list[Step]:
         # A file that is moved cannot be copied any more. A file in the way of a download is gone before the downloads.
         if (moves and not is_first) or source.pair.key in new_folders or is_at_or_below(source.pair.key, new_keys):
             continue
+        # Among equal files only the mtime is evidence: the cluster's record of a rename may be another sync's guess.
+        mtime_ns = source.expects.st_mtime_ns
+        is_identified = twins[content, mtime_ns] == 1 and step.pair.entry and step.pair.entry.mtime_ns == mtime_ns
+        if moves and equal[content] > 1 and not is_identified and await asyncio.to_thread(_has_writer, source):
+            continue
         copy = step._replace(source=Source(source, content))
         matches.append(
             with_download_mode(seen, copy._replace(action=SyncAction.RENAME_FILE), source) if moves else copy
         )
     return matches
+
+
+def _has_writer(step: Step) -> bool:
+    """Return whether a program has the step's file open for writing. Does blocking I/O."""
+    assert step.pair.found is not None
+    try:
+        require_no_writer(Path(step.pair.found.path))
+    except (FileUnusable, OSError):
+        return True
+    return False
 
 
 def _unchanged_files(files: Iterable[Found]) -> dict[str, os.stat_result]:
