@@ -406,6 +406,18 @@ async def test_an_ignore_file_in_a_small_restore_exposes_nothing_on_any_machine(
     assert "p/.dfsignore.kept" in a.files() & b.files()
 
 
+async def test_a_restored_ignore_file_is_not_called_gone(world, a, b):
+    os.utime(write(a / ".dfsignore", "*.tmp"), (1000, 1000))
+    await settle(world, a, b)
+    write(a / ".dfsignore", ".env\n")
+    await settle(world, a, b)
+    write(b / ".env", "secret")
+    os.utime(write(a / ".dfsignore", "*.tmp"), (1000, 1000))
+    await a.sync()
+    (note,) = (await b.sync()).notes
+    assert "replaced" in note
+
+
 async def test_removing_a_new_pattern_is_no_restore(world, a):
     fill(a.path, *"1234", "letter")
     write(a / ".dfsignore", "*.tmp\n")

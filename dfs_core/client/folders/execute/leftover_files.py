@@ -146,7 +146,7 @@ async def _review_copy(run: Execution, path: str, *, is_new: bool, is_deleted: b
         return
     if await asyncio.to_thread(LocalTree(run.seen).depends_on, path):
         if is_new:
-            text = "its ignore file is gone from the cluster, but the files that it excluded stay on this machine"
+            text = "its ignore file was removed or replaced, but the files that it excluded stay on this machine"
             run.report.noted(folder, f"{folder}: {text}. To sync them, delete {path}")
         return
     await asyncio.to_thread(disk.unlink, path)
