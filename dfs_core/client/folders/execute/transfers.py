@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import stat
 from collections.abc import Callable, Collection, Mapping, Sequence
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, suppress
 from functools import partial
 from pathlib import Path
 
@@ -32,7 +32,7 @@ from dfs_core.client.symlink_following import set_link_mtime
 from dfs_core.client.tree import Found, Problem
 from dfs_core.client.upload import FileSource
 from dfs_core.encoding.control_messages import FileStored, KeyEntry
-from dfs_core.errors import FileThere
+from dfs_core.errors import FileThere, InvalidInput
 
 # Encloses the upload of keys, and yields a dict for their new version numbers (`Scheduler.uploading`).
 Uploading = Callable[[Collection[str]], AbstractContextManager[dict[str, int]]]
@@ -70,7 +70,8 @@ class Downloads:
         run.recorder.downloads_ended(step.pair.key for step in steps if step.pair.found is None and not step.is_folder)
         for entry in entries:
             if is_folder_key(entry.key):
-                self._record(entry, folder_of(seen.folder, seen.root.key, seen.key_on_disk(entry.key)))
+                with suppress(InvalidInput):  # a symlink is in its place, which the download has reported
+                    self._record(entry, folder_of(seen.folder, seen.root.key, seen.key_on_disk(entry.key)))
 
     def _record(self, entry: KeyEntry, path: Path) -> None:
         step = self._special.get(entry.key)
