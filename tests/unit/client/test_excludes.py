@@ -59,8 +59,9 @@ def test_caches_are_excluded_on_request(tmp_path):
 def test_a_folder_with_too_many_patterns_is_omitted_with_a_reason(tmp_path):
     write(tmp_path / "x/.dfsignore", "a\n" * 600_000)
     fill(tmp_path, "x/a", "b")
-    problem, found = walk(Root(str(tmp_path), "t", True))
-    assert {type(problem), type(found)} == {Problem, Found}
+    stored_file, problem = walk(Root(str(tmp_path), "t", True))
+    assert isinstance(stored_file, Found)
+    assert isinstance(problem, Problem)
 
 
 def test_folders_can_be_included_again_with_some_of_their_files(tmp_path):
