@@ -37,8 +37,8 @@ from dfs_core.replication.log.member_admission import Admission
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.log.voters import VoterManager
 from dfs_core.replication.snapshot_pointers import PointerRegistry
+from dfs_core.replication.workers.expiry import ExpiryWorker
 from dfs_core.replication.workers.feature_level import FeatureLevelWorker
-from dfs_core.replication.workers.gc import ExpiryWorker
 from dfs_core.replication.workers.mark_out import MarkOutWorker
 from dfs_core.replication.workers.worker import Worker
 from dfs_core.server.api.bucket_settings import BucketSettings

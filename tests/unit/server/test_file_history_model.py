@@ -13,7 +13,7 @@ from datetime import UTC, datetime
 import pytest
 
 from dfs_core.errors import KeyNotFound
-from dfs_core.replication.workers.gc import ExpiryWorker
+from dfs_core.replication.workers.expiry import ExpiryWorker
 from tests.support.virtual_time import advance
 
 KEYS = [f"{folder}/{name}" for folder in "xyz" for name in "ab"]

@@ -28,8 +28,9 @@ from dfs_core.model.ids import FOLDER_PART, Address
 from dfs_core.model.layout import FEATURE_LEVEL
 from dfs_core.model.raft_types import COMMAND, LogEntry
 from dfs_core.replication.files.writer import BytesSource
-from dfs_core.replication.workers import gc, orphan_age_tracker
-from dfs_core.replication.workers.gc import STORING_MS, ExpiryWorker, GcWorker
+from dfs_core.replication.workers import expiry, gc, orphan_age_tracker
+from dfs_core.replication.workers.expiry import ExpiryWorker
+from dfs_core.replication.workers.gc import STORING_MS, GcWorker
 from dfs_core.replication.workers.orphan_age_tracker import OrphanTracker
 from dfs_core.store.node_state import NodeState
 from tests.support.clock import ManualClock
@@ -327,7 +328,7 @@ async def test_versions_do_not_age_while_the_cluster_is_off(expiring):
 
 
 async def test_steps_read_a_limited_number_of_keys_and_go_through_all_in_turn(expiring, monkeypatch):
-    monkeypatch.setattr(gc, "STEP_VERSIONS", 7)
+    monkeypatch.setattr(expiry, "STEP_VERSIONS", 7)
     for number in range(20):
         expiring.store(f"k{number:02}", 3)
     expiring.pass_time(MINUTE)
@@ -340,7 +341,7 @@ async def test_steps_read_a_limited_number_of_keys_and_go_through_all_in_turn(ex
 
 
 async def test_a_step_proposes_a_limited_number_of_versions_and_again_if_there_was_no_majority(expiring, monkeypatch):
-    monkeypatch.setattr(gc, "STEP_COMMANDS", 3)
+    monkeypatch.setattr(expiry, "STEP_COMMANDS", 3)
     for number in range(8):
         expiring.store(f"k{number}", 3)
     expiring.pass_time(MINUTE)
@@ -363,7 +364,7 @@ async def test_a_key_with_many_versions_is_finished_before_the_next(expiring):
 
 
 async def test_an_upload_without_activity_is_abandoned_and_versions_that_this_delays_come_next(expiring, monkeypatch):
-    monkeypatch.setattr(gc, "STEP_COMMANDS", 1)
+    monkeypatch.setattr(expiry, "STEP_COMMANDS", 1)
     expiring.keep(upload_silence_ms=2 * MINUTE)
     silent, alive = os.urandom(16), os.urandom(16)
     page = ManifestPage(1, os.urandom(32), 65_552, 65_552, b"sealed")
@@ -384,8 +385,8 @@ async def test_an_upload_without_activity_is_abandoned_and_versions_that_this_de
 
 
 async def test_parts_of_an_unfinished_multipart_upload_are_purged(expiring, monkeypatch):
-    monkeypatch.setattr(gc, "PARTS_KEPT_MS", 30 * MINUTE)
-    monkeypatch.setattr(gc, "STEP_COMMANDS", 3)
+    monkeypatch.setattr(expiry, "PARTS_KEPT_MS", 30 * MINUTE)
+    monkeypatch.setattr(expiry, "STEP_COMMANDS", 3)
     expiring.keep(history_ms=60 * MINUTE)
     for key in ("a", "‛uploads/old/1", "‛uploads/old/2", "‛uploads/old/2", "‛uploads/old/3", "‛uploads/old/4"):
         expiring.store(key)
