@@ -59,6 +59,15 @@ def test_the_diagrams_of_the_design_name_existing_modules_and_messages():
         assert {*re.findall(r"\b(?:[A-Z][a-z]+){2,}\b", diagram)} - classes == set()
 
 
+def test_each_invariant_of_the_design_names_its_owner_and_an_existing_test():
+    table = text_of("docs/internals/design.md").partition("\n## Invariants\n")[2]
+    rows = re.findall(r"^\| [A-Z].*", table, re.MULTILINE)
+    assert rows
+    for row in rows:
+        ((file, name),) = re.findall(r"\| `[\w/]+\.py` \| `(tests/[\w/]+\.py)::(\w+)` \|$", row)
+        assert f"def {name}(" in text_of(file), row
+
+
 def test_the_index_of_the_manual_lists_every_page():
     listed = {f"docs/{page}" for page in re.findall(r"^\| \[.*?\]\((.*?\.md)\)", text_of("docs/README.md"), re.M)}
     pages = {name for name in DOCUMENTS if name.startswith("docs/") and "/decisions/" not in name}
