@@ -4,7 +4,8 @@ ARG BASE=debian:stable-slim
 FROM ${BASE}
 ARG TARGETARCH
 
-ADD dist/dfs-linux-${TARGETARCH}.tar.gz /opt/
+# Docker sets TARGETARCH only with BuildKit. Without it, the image gets the archive for the machine that built it.
+ADD dist/dfs-linux${TARGETARCH:+-$TARGETARCH}.tar.gz /opt/
 COPY tools/container/entrypoint /opt/dfs/bin/dfs-entrypoint
 # This also creates /data with its owner, which a new volume inherits.
 COPY --chown=1000:1000 tools/container/README /data/

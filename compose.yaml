@@ -1,6 +1,6 @@
 # A dfs node in a container; see docs/installing.md. Only the first start needs DFS_START:
-#   DFS_START=init docker compose up -d              creates a new cluster
-#   DFS_START='join dfs1-…' docker compose up -d     joins a cluster
+#   DFS_START=init docker compose up -d --wait              creates a new cluster
+#   DFS_START='join dfs1-…' docker compose up -d --wait     joins a cluster
 # Do not write it into a file: without it, an empty volume is an error instead of the start of a second cluster.
 name: dfs
 services:
@@ -19,7 +19,5 @@ services:
     init: true
     cap_drop: [ALL]
     security_opt: ["no-new-privileges:true"]
-    ulimits:
-      nofile: 65536
 volumes:
   data:

@@ -16,6 +16,7 @@ from pathlib import Path
 
 from dfs_core.errors import ConfigError, DfsError, InvalidInput
 from dfs_core.local.launchd import LaunchdJob
+from dfs_core.local.service_host import run_program
 from dfs_core.local.service_plan import FINAL_CODES, MADE_BY, SIGNALLED, FoldersPlan, ServicePlan, ServiceState, program
 from dfs_core.local.systemd import SystemdUnit
 from dfs_core.node_record import DEFAULT_SERVICE
@@ -55,14 +56,17 @@ def service(name: str, *, system: bool, folder: Path | None = None, of_node: boo
         raise InvalidInput(f"a service name may contain only letters, digits, '.', '_' and '-', not {name!r}")
     if sys.platform == "darwin":
         return LaunchdJob(name, system=system, folder=folder, of_node=of_node)
-    if not has_service_manager():
+    if shutil.which("systemctl") is None and not has_service_manager():  # systemctl alone is enough in a chroot
         raise ConfigError("this machine has no systemd: let its own service manager run 'dfs-core node'")
     return SystemdUnit(name, system=system, folder=folder, of_node=of_node)
 
 
 def has_service_manager() -> bool:
-    """Return whether this machine has systemd or launchd. A container usually has neither."""
-    return sys.platform == "darwin" or shutil.which("systemctl") is not None
+    """Return whether this machine runs systemd or launchd. A container may have systemctl without running systemd."""
+    if sys.platform == "darwin":
+        return True
+    state = run_program(["systemctl", "is-system-running"])
+    return state is not None and state.stdout.strip() != "offline"
 
 
 def services_of(data_dir: Path) -> list[ServiceState]:

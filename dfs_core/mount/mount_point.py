@@ -17,10 +17,12 @@ from typing import Literal
 from dfs_core.client import ConfigError, InvalidInput
 from dfs_core.client.sync_service.config import load_folders
 from dfs_core.disk.mounts import DFS_KIND, Mount, dfs_mounts
+from dfs_core.node_record import system_path
 from dfs_core.util.format import tilde
 
 _HELPER = "fusermount3"
 _DEVICE = "/dev/fuse"
+_APPARMOR_PROFILE = f"/etc/apparmor.d/{_HELPER}"  # Ubuntu has one since 25.04
 _PROBE_S = 2.0
 
 Liveness = Literal["mounted", "stale", "unresponsive"]
@@ -137,4 +139,15 @@ def _run_helper(arguments: list[str], channel: int | None = None) -> None:
         check=False,
     )
     if done.returncode:
-        raise ConfigError(" ".join(os.fsdecode(done.stderr).split()) or f"{_HELPER} failed")
+        text = " ".join(os.fsdecode(done.stderr).split()) or f"{_HELPER} failed"
+        # The kernel gives no reason, and only root can read its log. fusermount3 words its own refusals differently.
+        if (
+            "mount failed: Permission denied" in text
+            and channel is not None
+            and system_path(_APPARMOR_PROFILE).exists()
+        ):
+            text += (
+                "; AppArmor allows mounts only in some places: choose a directory below your home directory, /mnt or"
+                f" /media, or allow this one in /etc/apparmor.d/local/{_HELPER}"
+            )
+        raise ConfigError(text)

@@ -19,6 +19,11 @@ T = TypeVar("T")
 
 LIST_PAGE_OBJECTS = 1000
 _NO_CONDITIONS = re.compile(r"now: (400|405|501) ")  # Backblaze B2 has no conditional requests
+_NEEDS_CHECKSUM = re.compile("Content-MD5|x-amz-checksum|MissingContentMD5", re.IGNORECASE)
+
+
+class ChecksumRequired(StoreError):
+    """The service has refused an upload without a checksum, as Amazon does for a bucket with object lock."""
 
 
 class Conflict(StoreError):
@@ -51,7 +56,9 @@ class ServiceClient:
             raise
         except (BaseError, OSError, NotImplementedError) as error:
             advice = _advice(error, HINTS[self._url.service])
-            kind = Conflict if isinstance(error, AlreadyExistsError) else StoreError
+            kind: type[StoreError] = Conflict if isinstance(error, AlreadyExistsError) else StoreError
+            if self._url.service == "s3" and _NEEDS_CHECKSUM.search(str(error)):
+                kind = ChecksumRequired
             raise kind(f"{self._url.text} cannot be used now: {_summary(error)}; {advice}") from None
 
     def get(self, name: str, limit_bytes: int) -> bytes | None:
@@ -103,7 +110,12 @@ class ServiceClient:
     def _put(self, name: str, data: Buffer, mode: Literal["create", "overwrite"]) -> None:
         whole = memoryview(data).cast("B")  # obstore accepts only byte buffers
         try:
-            self._request(obstore.put, self._uploads, name, whole, mode=mode, use_multipart=False)
+            try:
+                self._request(obstore.put, self._uploads, name, whole, mode=mode, use_multipart=False)
+            except ChecksumRequired:  # checksums are not sent from the start, because some services refuse them
+                uploads = self._url.connect(checksums=True)
+                self._request(obstore.put, uploads, name, whole, mode=mode, use_multipart=False)
+                self._uploads = uploads
         except FileNotFoundError:
             raise StoreError(f"{self._url.text} does not exist: create the bucket") from None
 

@@ -125,11 +125,11 @@ class ObjectUrl:
                 f" {how}"
             )
 
-    def connect(self, *, silent_s: float | None = None) -> ObjectStore:
+    def connect(self, *, silent_s: float | None = None, checksums: bool = False) -> ObjectStore:
         """Create the obstore client for this URL, without sending a request.
 
-        `silent_s` is the read timeout. It includes the time spent sending the request, so pass None for uploads. Raises
-        ConfigError if the credentials are missing or malformed.
+        `silent_s` is the read timeout. It includes the time spent sending the request, so pass None for uploads. With
+        `checksums`, each upload to S3 has a checksum. Raises ConfigError if the credentials are missing or malformed.
         """
         from obstore.exceptions import BaseError
         from obstore.store import AzureStore, S3Store
@@ -142,6 +142,8 @@ class ObjectUrl:
         if silent_s is not None:
             client["read_timeout"] = timedelta(seconds=silent_s)
         options = service_options(self, os.environ)
+        if checksums:
+            options["checksum_algorithm"] = "SHA256"
         try:
             return (AzureStore if self.service == "az" else S3Store)(
                 self.bucket,

@@ -1,9 +1,12 @@
 """The advice for a missing library fits the way in which dfs was installed."""
 
+import runpy
 import sys
 
 import pytest
 
+from dfs_core.errors import ConfigError
+from dfs_core.util import zstd
 from dfs_core.util.installation import how_to_install
 
 UV = {"pyvenv.cfg": "home = /usr/bin\nuv = 0.9.0\n"}
@@ -28,3 +31,10 @@ def test_the_advice_fits_the_installation(program, files, expected, tmp_path, mo
     monkeypatch.setattr(sys, "prefix", str(prefix))
     monkeypatch.setattr(sys, "executable", str(prefix / "bin" / program))
     assert how_to_install("obstore>=0.11") == expected.format(python=sys.executable)
+
+
+def test_a_python_without_zstd_gets_advice_instead_of_a_traceback(monkeypatch):
+    monkeypatch.setattr(sys, "version_info", (3, 14))
+    monkeypatch.setitem(sys.modules, "compression", None)
+    with pytest.raises(ConfigError, match=r"built without zstd.*libzstd-dev"):
+        runpy.run_path(zstd.__file__)

@@ -8,7 +8,15 @@ import sys
 from pathlib import Path
 
 from tools.packages import formats
-from tools.packages.project import ARCHITECTURES, ROOT, Architecture, BuildError, native_architecture, require_program
+from tools.packages.project import (
+    ARCHITECTURES,
+    ROOT,
+    Architecture,
+    BuildError,
+    native_architecture,
+    require_program,
+    strip_program,
+)
 from tools.packages.runtime import build_python, runtime
 from tools.packages.tree import assemble
 
@@ -35,10 +43,9 @@ def main() -> None:
 
 
 def _build(architecture: Architecture, wanted: list[str], output: Path, *, fast: bool) -> None:
-    triplet = f"{architecture.machine}-linux-gnu"
     require_program("micromamba", "it as its documentation describes; it downloads Python from conda-forge")
     require_program("readelf", "the package binutils")
-    require_program(f"{triplet}-strip", f"the package binutils-{triplet.replace('_', '-')}")
+    strip_program(architecture)  # fails before the downloads
     if "deb" in wanted:
         require_program("dpkg-deb", "the package dpkg, or build only the archive with FORMATS=archive")
     print(f"Building for {architecture.debian}; the first build of a day takes a few minutes", flush=True)

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from dfs_core import __version__
 from dfs_core.local.unit_file import package_unit_text
-from tools.packages.project import DEBIAN_PREFIX, GLIBC_MINOR, Architecture, remove, run, write
+from tools.packages.project import DEBIAN_PREFIX, GLIBC_MINOR, Architecture, native_architecture, remove, run, write
 from tools.packages.tree import PROGRAMS
 
 _DEBIAN = Path(__file__).with_name("debian")
@@ -22,9 +22,11 @@ def archive(tree: Path, architecture: Architecture, output: Path, *, fast: bool)
     remove(path)
     options = ("--sort=name", "--owner=0", "--group=0", "--numeric-owner", "-I", f"gzip -n -{1 if fast else 6}")
     run("tar", *options, "-cf", path, "-C", tree.parent, tree.name)
-    latest = output / f"dfs-linux-{architecture.debian}.tar.gz"  # the Containerfile does not know the version
-    remove(latest)
-    latest.hardlink_to(path)
+    # The Containerfile does not know the version. Without BuildKit, it does not know the architecture either.
+    for suffix in (f"-{architecture.debian}", *([""] if architecture == native_architecture() else [])):
+        latest = output / f"dfs-linux{suffix}.tar.gz"
+        remove(latest)
+        latest.hardlink_to(path)
     return path
 
 

@@ -58,6 +58,17 @@ def require_program(name: str, source: str) -> None:
         raise BuildError(f"the build needs the program {name}: install {source}")
 
 
+def strip_program(architecture: Architecture) -> str:
+    """Return the `strip` for binaries of `architecture`. Raises BuildError if it is not installed."""
+    if architecture == native_architecture():
+        name, package = "strip", "binutils"
+    else:
+        triplet = f"{architecture.machine}-linux-gnu"
+        name, package = f"{triplet}-strip", f"binutils-{triplet.replace('_', '-')}"
+    require_program(name, f"the package {package}")
+    return name
+
+
 def run(*command: str | Path) -> str:
     """Run a program in the project's root and return its output. Raises BuildError if it fails."""
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)

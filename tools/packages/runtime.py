@@ -27,6 +27,7 @@ from tools.packages.project import (
     remove,
     requirements,
     run,
+    strip_program,
     write,
 )
 
@@ -60,7 +61,7 @@ def runtime(cache: Path, python: Path, architecture: Architecture) -> Path:
         remove(prefix)
         _create_environment(prefix, "--platform", architecture.conda, "--relocate-prefix", DEBIAN_PREFIX)
         copied = _copy_python(prefix, tree)
-        run(f"{architecture.machine}-linux-gnu-strip", "--strip-unneeded", *_binaries(tree))
+        run(strip_program(architecture), "--strip-unneeded", *_binaries(tree))
         _use_system_certificates(tree / "lib/libcrypto.so.3")
         _install_wheels(python, tree, architecture)
         _check_libraries(tree)

@@ -3,6 +3,8 @@
 import asyncio
 import threading
 import time
+from base64 import b64encode
+from hashlib import sha256
 from importlib import metadata
 
 import pytest
@@ -50,6 +52,23 @@ async def test_a_service_without_conditional_requests_can_be_used(service, tmp_p
     assert await store.put(TEA, b"tea")
     with pytest.raises(StoreError, match=f"belongs to node {NODE}"):
         claim(ObjectUrl.parse(service.address), "cd" * 32)
+    await store.close()
+
+
+async def test_checksums_are_sent_once_a_bucket_with_object_lock_asks_for_them(service, tmp_path):
+    """The refusal has Amazon's words. Not tried at Amazon."""
+    text = "Content-MD5 OR x-amz-checksum- HTTP header is required for Put Object requests with Object Lock parameters"
+    store = await opened(service.address, tmp_path)
+    checksums = []
+
+    def require_checksum(request):
+        checksums.append(request.headers.get("x-amz-checksum-sha256"))
+        return None if checksums[-1] else (400, f"InvalidRequest</Code><Message>{text}</Message><Code>")
+
+    service.rule = require_checksum
+    for chunk in (b"tea", b"milk"):
+        assert await store.put(Address.of(chunk), chunk)
+    assert checksums == [None, *(b64encode(sha256(chunk).digest()).decode() for chunk in (b"tea", b"milk"))]
     await store.close()
 
 

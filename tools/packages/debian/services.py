@@ -1,4 +1,4 @@
-"""Stop the services of the Debian package when it is removed, and start them when it is installed again.
+"""Stop the services of the Debian package on removal, start them on installation, and restart them on an upgrade.
 
 The package's scripts run this with its own Python. The services stay enabled in between. After a reboot the list of
 stopped services is gone, but systemd then knows which services of users it has skipped for lack of their program.
@@ -7,15 +7,36 @@ stopped services is gone, but systemd then knows which services of users it has 
 from __future__ import annotations
 
 import json
+import os
 import pwd
+import subprocess
 import sys
 from contextlib import suppress
 from pathlib import Path
 
 from dfs_core.local.running_services import RunningService, running_services
 from dfs_core.local.systemd import SystemdUnit
+from dfs_core.node_record import system_path
 
+_PROGRAM = "/usr/lib/dfs/bin/dfs-core"
 _STOPPED = Path("/run/dfs-package-stopped")
+_FORBIDDEN = 101  # the only exit code of policy-rc.d that deb-systemd-invoke takes for a refusal
+
+
+def is_allowed(action: str) -> bool:
+    """Return whether the administrator's policy-rc.d lets a package carry out `action`, and print a refusal.
+
+    The answer for the node's unit applies to all services, because they are one program.
+    """
+    policy = system_path("/usr/sbin/policy-rc.d")
+    if not os.access(policy, os.X_OK):
+        return True
+    # The shell also runs a script that has no #! line.
+    if subprocess.run(["sh", "-c", '"$@"', "sh", policy, "dfs.service", action], check=False).returncode != _FORBIDDEN:
+        return True
+    advice = "; run 'sudo dfs-core service restart' soon" if action == "restart" else ""
+    print(f"policy-rc.d forbids the package to {action} the services of dfs{advice}")
+    return False
 
 
 def stop() -> None:
@@ -44,5 +65,10 @@ def start() -> None:
         print(f"{'started' if service.control('start') else 'could not start'} {service}")
 
 
-if __name__ == "__main__":
-    {"stop": stop, "start": start}[sys.argv[1]]()
+def restart() -> None:
+    """Restart the running services. A node that the administrator has stopped stays stopped."""
+    os.execv(_PROGRAM, [_PROGRAM, "service", "restart", "--all"])
+
+
+if __name__ == "__main__" and is_allowed(sys.argv[1]):
+    {"stop": stop, "start": start, "restart": restart}[sys.argv[1]]()
