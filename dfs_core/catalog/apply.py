@@ -35,6 +35,7 @@ from dfs_core.catalog import (
     apply_rollback,
     content_token_index,
     folder_target_copies,
+    size_index,
 )
 from dfs_core.catalog import apply_cluster as apply_objects
 from dfs_core.catalog import apply_cluster as apply_recovery
@@ -107,6 +108,7 @@ from dfs_core.encoding.commands import (
 from dfs_core.errors import CatalogHalted, ChunksCondemned, Refused, RemoteProtocolError, StoreError, StoreFull
 from dfs_core.limits import MIB
 from dfs_core.model.ids import PARTITION_COUNT
+from dfs_core.model.layout import LEVEL_INDEXES
 from dfs_core.model.raft_types import COMMAND, CONFIGURATION, NOOP, Configuration, LogEntry, SnapshotPlace
 
 __all__ = ["Applier", "ApplyResult"]
@@ -195,11 +197,18 @@ class Applier:
             self._connection.execute(FOLDER_INDEX)
             content_token_index.prepare(self._connection)
             self._rows = Rows(self._connection)
+            self._sizes = self._open_sizes()
             self._references = References(self._rows)
             self._outcomes = Outcomes(self._rows)
             self._unindexed = content_token_index.UnindexedVersions(self._rows)
         self._cluster_exists = False  # not checked yet; once true, it stays true
         self._publish_state()
+
+    def _open_sizes(self) -> size_index.SizeIndex | None:
+        if self._rows.counter("level") < LEVEL_INDEXES:
+            return None
+        size_index.prepare(self._connection)
+        return size_index.SizeIndex(self._rows)
 
     def _publish_state(self) -> None:
         # Set these before `applied_index`: a reader that sees the new index must also see its deletion records.
@@ -248,11 +257,12 @@ class Applier:
     def is_short(self, entries: Sequence[LogEntry]) -> bool:
         """Return whether applying `entries` will be quick.
 
-        It is quick if they are small, no other thread is applying entries, and no SQLite checkpoint is due.
+        It is quick if they are small, no other thread is applying entries, and no checkpoint or count is due.
         """
         return (
             not self._is_checkpoint_due
             and not self._applying.locked()
+            and not (self._sizes and self._sizes.is_behind)
             and sum(entry.size_bytes for entry in entries) <= SHORT_BYTES
         )
 
@@ -324,6 +334,9 @@ class Applier:
             if index != self.applied_index:
                 self._references.flush()
                 self._rows.finish(index, term)
+                self._sizes = self._sizes or self._open_sizes()
+                if self._sizes:
+                    self._sizes.finish()
                 self._unindexed.index_if_batch_full()
 
     @contextmanager
@@ -357,7 +370,7 @@ class Applier:
             raise CatalogHalted(entry.index, str(error)) from error
         log_ms = self._rows.count("log_ms", min(max(batch.elapsed_ms, 0), ELAPSED_MS_MAX))
         for command in commands:
-            context = ApplyContext(self._rows, self._references, self._outcomes, entry.index, log_ms)
+            context = ApplyContext(self._rows, self._references, self._outcomes, entry.index, log_ms, [], self._sizes)
             outcome = self._outcomes.find(command.id)
             if outcome is None:
                 outcome = self._execute(context, command)

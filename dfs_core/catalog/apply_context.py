@@ -10,6 +10,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from dfs_core.catalog.schema import OUTCOME, References, Rows
+from dfs_core.catalog.size_index import SizeIndex
 from dfs_core.db.connection import Cursor
 from dfs_core.encoding.commands import Outcome
 from dfs_core.errors import InvalidInput, Refused
@@ -27,6 +28,7 @@ class ApplyContext:
     index: int
     log_ms: int
     changes: list[Change] = field(default_factory=list)
+    sizes: SizeIndex | None = None  # without it, the next `Applier` counts the sizes anew
 
     def applied(self, version: int = 0) -> Outcome:
         """Return the outcome of a successful command. `version` is the number of any version that it created."""

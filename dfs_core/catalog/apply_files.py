@@ -174,6 +174,8 @@ def set_current(context: ApplyContext, key: str, before: tuple[int, int] | None,
     Each is (number, size), or None if the key has no current version.
     """
     rows = context.rows
+    if context.sizes and before is not None:
+        context.sizes.count_current(key, before[0], -1)
     if before is not None and after is not None:
         rows.replace(CURRENT, (key, before[0]), (key, after[0]))
     elif after is not None:
@@ -182,6 +184,8 @@ def set_current(context: ApplyContext, key: str, before: tuple[int, int] | None,
     elif before is not None:
         rows.delete(CURRENT, (key, before[0]))
         rows.count("keys", -1)
+    if context.sizes and after is not None:
+        context.sizes.count_current(key, after[0], 1)
     rows.count("bytes", (after[1] if after else 0) - (before[1] if before else 0))
 
 
@@ -255,6 +259,8 @@ def end_version(context: ApplyContext, version: Row) -> list[bytes]:
     if not version[_REMOVED]:
         context.outcomes.add_ended(version[_VERSION_ID], version[1], version[_INDEX], context.log_ms)
         content_token_index.remove(rows, version)
+        if context.sizes:
+            context.sizes.remove(version)
         unreferenced = delete_pages(context, version[_VERSION_ID])
         head = rows.get(HEAD, version[1])
         assert head is not None, "internal error: a version has no manifest head"

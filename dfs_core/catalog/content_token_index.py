@@ -2,7 +2,7 @@
 
 Content tokens look random, so an ordinary index on them would dirty a different database page for each new version.
 With a million versions, that would be most of the work of storing a small file. New versions are therefore added to the
-table `content` only in large batches, sorted by token. A lookup scans the versions that have not been added yet.
+table `content` only in large batches, sorted by token. A reader keeps the tokens of newer versions in memory.
 
 The table is not part of the catalog's logical content, and older releases do not maintain it. It may thus lack versions
 newer than `content_upto`, and may still list deleted versions, so each match is checked against its version.
@@ -15,8 +15,8 @@ from dfs_core.db.connection import Connection, transaction
 
 _PREFIX_BYTES = 8  # only this prefix of a token is indexed
 
-# The batch size grows with the number of versions, so that each page of the table is rewritten only a few times. A
-# search scans up to one batch of versions.
+# The batch size grows with the number of versions, so that each page of the table is rewritten only a few times. The
+# tokens of the largest batch take about 10 MB of a reader's memory.
 BATCH_SHARE = 16
 BATCH_MIN, BATCH_MAX = 4096, 65_536
 
@@ -43,9 +43,9 @@ FIND = (
     "SELECT version.key, version.number FROM content JOIN version USING (log_index, number)"
     f" WHERE start = substr(?1, 1, {_PREFIX_BYTES}) AND content_token = ?1 AND removed = 0"
     " UNION ALL SELECT key, number FROM version"
-    " WHERE log_index > (SELECT log_index FROM content_upto WHERE one = 1) AND content_token = ?1 AND removed = 0"
+    " WHERE log_index IN (SELECT value FROM json_each(?2)) AND content_token = ?1 AND removed = 0"
 )
-"""The query for the key and number of every version with a given content token."""
+"""The query for the key and number of every version with the token ?1. ?2 comes from `RecentTokens.entries_with`."""
 
 
 def prepare(connection: Connection) -> None:
@@ -77,6 +77,28 @@ class UnindexedVersions:
             rows.execute(_ADD, (self._upto,))
             self._upto, self._number = rows.applied_index, newest
             rows.execute("UPDATE content_upto SET log_index = ?, number = ?", (self._upto, newest))
+
+
+class RecentTokens:
+    """A reader's index of the versions that are not in the table `content` yet. It is not thread-safe."""
+
+    def __init__(self) -> None:
+        self._entries: dict[bytes, tuple[int, ...]] = {}  # log indexes, by the prefix of a token
+        self._upto = self._read = 0
+
+    def entries_with(self, connection: Connection, token: bytes) -> str:
+        """Return a JSON list of the unindexed log entries that may have created a version with this token."""
+        query = "SELECT content_upto.log_index, applied.log_index FROM content_upto, applied"
+        ((upto, applied),) = connection.execute(query).fetchall()
+        if upto != self._upto or applied < self._read:
+            self._entries, self._upto, self._read = {}, upto, upto
+        if applied > self._read:
+            query = f"SELECT substr(content_token, 1, {_PREFIX_BYTES}), log_index FROM version WHERE log_index > ?"
+            for start, index in connection.execute(f"{query} AND removed = 0", (self._read,)):
+                if index not in (known := self._entries.get(start, ()))[-1:]:
+                    self._entries[start] = (*known, index)
+            self._read = applied
+        return str(list(self._entries.get(token[:_PREFIX_BYTES], ())))
 
 
 def remove(rows: Rows, version: Row) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Generator
 from typing import Any, NamedTuple
 
+from dfs_core.catalog import size_index
 from dfs_core.catalog.listing import key_range, select_versions
 from dfs_core.catalog.schema import IS_FOLDER, VERSION
 from dfs_core.db.connection import Connection
@@ -31,8 +32,12 @@ def sum_folders(
     """Return the file count and size of each folder directly below `prefix`, and the key to continue after.
 
     One call reads about `keys` keys, starting after the key `after`. The returned key is empty at the end. Files
-    directly in `prefix` are counted under the name `prefix`.
+    directly in `prefix` are counted under the name `prefix`. The size index answers in one call, unless there are more
+    than `keys` folders.
     """
+    tally = None if at_ms or after else size_index.subfolders(connection, prefix)
+    if tally is not None and len(tally.totals) <= keys:
+        return [FolderSum(name, one.files, one.bytes) for name, one in sorted(tally.totals.items())], ""
     found: dict[str, FolderSum] = {}
     while keys > 0:
         where, values = key_range(prefix, after)

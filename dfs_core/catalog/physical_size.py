@@ -7,18 +7,21 @@ and encryption make it slightly larger.
 from __future__ import annotations
 
 import sys
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
-from dfs_core.catalog.listing import key_range, select_versions
+from dfs_core.catalog import size_index
+from dfs_core.catalog.listing import key_range, prefix_upper_bound, select_versions
+from dfs_core.catalog.size_index import ADDRESS_START_BYTES
 from dfs_core.db.connection import Connection
 from dfs_core.encoding.commands import ManifestPage
 from dfs_core.model.ids import UPLOADS, Address, split_addresses
 
 # The addresses that one measurement remembers, in about 50 MB. Further chunks count once for each use.
 TRACKED_CHUNKS_MAX = 500_000
-_ADDRESS_START_BYTES = 8  # enough to tell the remembered chunks apart
+READ_MAX = 150_000  # the keys and chunks that `of_folders` reads for exact sizes, in about a second
+_QUERY_COST = 50  # a query takes as long as reading this many more
 _FILE = "iif(page_count > 0, version_id, NULL) AS id, {folder} AS folder, size"
 _PAGE = "page.number, addresses, chunk_bytes, tail_bytes, page.sealed"
 
@@ -31,9 +34,9 @@ class PhysicalSize(NamedTuple):
 
 
 def of_all_versions(connection: Connection) -> tuple[int, int]:
-    """Return the logical and the physical size of all retained versions. Reads every version, but not its manifest."""
+    """Return the logical and the physical size of all retained versions."""
     counters = dict(connection.execute("SELECT name, value FROM counter"))
-    (inline,) = connection.execute("SELECT coalesce(sum(size), 0) FROM version WHERE page_count = 0").fetchone()
+    inline = size_index.inline_bytes(connection)
     logical = counters.get("history_bytes", 0)
     if counters.get("move"):  # a rename repeats a version, which is no saving
         query = (
@@ -72,7 +75,41 @@ def of_key_ranges(connection: Connection, ranges: Iterable[tuple[str, str]]) -> 
 
 
 def of_folders(connection: Connection, prefix: str, at_ms: int = 0) -> dict[str, int]:
-    """Return the physical size of the folder `prefix`, including its subfolders, and of each folder directly in it."""
+    """Return the physical size of the folder `prefix`, including its subfolders, and of each folder directly in it.
+
+    If there is too much to read, only the smallest folders are read, and the savings of the others are estimated.
+    """
+    tally = None if at_ms else size_index.subfolders(connection, prefix, sampled=True)
+    if tally is None:
+        return _read_folders(connection, prefix, at_ms)
+    costs = {name: one.keys + one.chunks for name, one in tally.totals.items() if prefix or name != UPLOADS}
+    if sum(costs.values()) <= READ_MAX:
+        return _read_folders(connection, prefix, at_ms)
+    samples: dict[str, Counter[tuple[bytes, int]]] = defaultdict(Counter)
+    for (folder, start, size), uses in tally.sample.items():
+        if folder in costs:
+            samples[prefix][start, size] += uses
+            if folder != prefix:
+                samples[folder][start, size] += uses
+    sizes, whole, allowance = {}, size_index.Totals(), READ_MAX
+    for folder in sorted(costs, key=costs.__getitem__):
+        whole.add(*tally.totals[folder].values)
+        allowance -= costs[folder] + _QUERY_COST
+        if folder != prefix and allowance >= 0:
+            sizes[folder] = sum(of_key_ranges(connection, [(folder, prefix_upper_bound(folder) or "")]))
+        elif folder != prefix:
+            sizes[folder] = _estimate(tally.totals[folder], samples[folder])
+    return {**sizes, prefix: max([_estimate(whole, samples[prefix]), *sizes.values()])}
+
+
+def _estimate(totals: size_index.Totals, sample: Counter[tuple[bytes, int]]) -> int:
+    """Return a physical size, assuming that all chunks are repeated as much as the sampled ones."""
+    distinct = sum(size for _, size in sample)
+    used = sum(size * uses for (_, size), uses in sample.items())
+    return totals.inline_bytes + (totals.chunk_bytes * distinct // used if used else totals.chunk_bytes)
+
+
+def _read_folders(connection: Connection, prefix: str, at_ms: int) -> dict[str, int]:
     where, values = key_range(prefix, "")
     subfolder = f"substr(key, 1, {len(prefix)} + instr(substr(key, {len(prefix) + 1}), '/'))"
     files = f"{select_versions(_FILE.format(folder=subfolder), at_ms=at_ms)}{where}"
@@ -111,5 +148,5 @@ def _contents(connection: Connection, files: str, values: tuple[str, ...]) -> It
             continue
         start = 0
         for stored in ManifestPage(number, addresses, chunk_bytes, tail_bytes, sealed).sizes():
-            yield folder, addresses[start : start + _ADDRESS_START_BYTES], stored
+            yield folder, addresses[start : start + ADDRESS_START_BYTES], stored
             start += Address.size

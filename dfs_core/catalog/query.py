@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from dfs_core.catalog import content_token_index, history_queries, physical_size, removal_queries, trash
+from dfs_core.catalog import content_token_index, history_queries, physical_size, removal_queries, size_index, trash
 from dfs_core.catalog import folder_target_copies as copies
 from dfs_core.catalog.apply_context import find_outcome
 from dfs_core.catalog.folder_copies_queries import chunked_versions_at, paths_with_files, sample_versions
@@ -74,6 +74,7 @@ _NUMBER_MAX = 2**63 - 1  # the largest version number that a column can hold
 _LOST = re.compile(f"({LOST_BEFORE}|{GIVEN_UP_BEFORE})([0-9]{{1,18}})")
 _AHEAD = 10**6  # no node lags this many versions behind the others
 VERSION_MAX = 2**53 - 1  # the largest integer that all JSON parsers read exactly
+INDEXED_ROWS_MIN = 20_000  # fewer versions and chunks are read in a fraction of a second
 _PARTS_PER_READ = 1024
 _PAGES_PER_READ = 16  # manifest pages per read: at most 3 MB
 _FORGET_BATCH = 4096  # roughly how many deletion records one log entry drops
@@ -99,6 +100,7 @@ class CatalogReader:
         self._path = Path(path)
         self._lock = threading.Lock()
         self._closed = False
+        self._searching, self._recent_tokens = threading.Lock(), content_token_index.RecentTokens()
         self._checking: set[Connection] = set()
         self._idle: list[Connection] = [self._open()]
 
@@ -407,16 +409,19 @@ class CatalogReader:
 
     def by_content(self, token: bytes) -> Version | None:
         """Return the newest version with this content token, including its head, or None. Prefers current versions."""
-        return self._version(
+        query = (
             f"{_WITH_HEAD} JOIN ({content_token_index.FIND}) USING (key, number) LEFT JOIN current USING (key, number)"
-            " ORDER BY current.number IS NULL, version.number DESC LIMIT 1",
-            token,
+            " ORDER BY current.number IS NULL, version.number DESC LIMIT 1"
         )
+        # The lock comes first, so that each search sees a state at least as new as the one before it.
+        with self._searching, self._borrowed() as connection:
+            row = connection.execute(query, (token, self._recent_tokens.entries_with(connection, token))).fetchone()
+        return _as_version(row) if row else None
 
     def has_size(self, size: int) -> bool:
-        """Return whether any version has `size` bytes. This may scan all versions."""
+        """Return whether a version may have `size` bytes (`size_index.may_have_size`)."""
         with self._borrowed() as connection:
-            return connection.execute("SELECT 1 FROM version WHERE size = ? LIMIT 1", (size,)).fetchone() is not None
+            return size_index.may_have_size(connection, size)
 
     def _version(self, query: str, *values: Any) -> Version | None:
         with self._borrowed() as connection:
@@ -592,7 +597,7 @@ class CatalogReader:
     ) -> tuple[Sequence[FolderSum], str]:
         """Return the file count and size of each folder directly below `prefix`, and the key to continue after.
 
-        One call reads about `keys` keys; a million take two seconds. The returned key is empty at the end.
+        One call reads at most about `keys` keys (`sum_folders`). The returned key is empty at the end.
         """
         with self._borrowed() as connection:
             return sum_folders(connection, prefix, after, keys, at_ms)
@@ -644,13 +649,19 @@ class CatalogReader:
             lost=_lost_versions(known),
         )
 
+    def lacks_indexes(self) -> bool:
+        """Return whether the catalog is large enough to need the derived tables, and they are not complete yet."""
+        with self._borrowed() as connection:
+            rows = max(counter(connection, "versions"), counter(connection, "chunks"))
+            return rows >= INDEXED_ROWS_MIN and size_index.is_behind(connection)
+
     def data_size(self) -> tuple[int, int]:
-        """Return the logical and the physical size of all retained versions. Reads every version."""
+        """Return the logical and the physical size of all retained versions."""
         with self._borrowed() as connection:
             return physical_size.of_all_versions(connection)
 
     def physical_folder_sizes(self, prefix: str, at_ms: int = 0) -> dict[str, int]:
-        """Return the physical size of the folder `prefix` and of each folder directly in it. Reads their manifests."""
+        """Return the physical size of the folder `prefix` and of each folder directly in it."""
         with self._borrowed() as connection:
             return physical_size.of_folders(connection, prefix, at_ms)
 

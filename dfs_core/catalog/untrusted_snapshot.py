@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 import apsw
 
-from dfs_core.catalog import content_token_index
+from dfs_core.catalog import content_token_index, size_index
 from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.schema import ADDED_TABLES, FOLDER_INDEX, GIVEN_UP_BEFORE, IS_FOLDER, SCHEMA, open_catalog
 from dfs_core.db import page_checksums
@@ -89,6 +89,7 @@ def _known_statements() -> frozenset[str]:
         older = {sql for (sql,) in connection.execute("SELECT sql FROM sqlite_schema WHERE sql IS NOT NULL")}
         connection.execute(FOLDER_INDEX)
         content_token_index.prepare(connection)
+        size_index.prepare(connection)
         return frozenset(
             older | {sql for (sql,) in connection.execute("SELECT sql FROM sqlite_schema WHERE sql IS NOT NULL")}
         )

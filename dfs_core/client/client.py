@@ -953,8 +953,8 @@ class Client(HistoryCalls, AdministrationCalls):
     async def folder_totals(self, folder: str = "", *, at: datetime | None = None) -> FoldersSummed:
         """Return the number and total size of the files in each direct subfolder of `folder`, counted recursively.
 
-        The files that are directly in `folder` get a separate total, which has the name of `folder`. The node needs
-        about two seconds per million keys. See `page_keys` for `at`. Raises Refused if the node is too old.
+        The files that are directly in `folder` get a separate total, which has the name of `folder`. With `at` (see
+        `page_keys`), the node needs about two seconds per million keys. Raises Refused if the node is too old.
         """
         name = f"{folder.rstrip('/')}/" if folder.strip("/") else ""
         found: dict[str, FolderTotal] = {}

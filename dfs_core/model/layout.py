@@ -151,6 +151,7 @@ LEVEL_ACCESS_RULES = 9  # access keys with several buckets, write-only keys, and
 LEVEL_LOCKED_COMMITS = 9  # `CommitLocked`; raised, if possible, by the first upload that comes with a lock
 LEVEL_RECEIPTS = 10  # the log records the vaults' receipts; raised, if possible, by the first one
 LEVEL_LOG_SEGMENTS = 10  # snapshots made of a base and log entries; raised, if possible, by the first one
+LEVEL_INDEXES = 10  # derived tables, which older releases refuse in a snapshot; raised, if possible, by a large catalog
 LEVEL_PLANNED_PURGES = 10  # `PurgePlanned`; below this level, only the node that proposes a purge checks its plan
 FEATURE_LEVEL = LEVEL_RECEIPTS
 

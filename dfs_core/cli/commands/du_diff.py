@@ -88,6 +88,7 @@ async def du(
 
     SIZE is the logical size, the sum of the file sizes. PHYSICAL is the space that one copy takes after compression and
     deduplication, and SAVED is the difference. Content that two folders share counts in both, but once in their parent.
+    For very large folders, PHYSICAL is an estimate.
     """
     await warn_if_expired(client, at)
     found: list[FolderTotal] = []

@@ -11,9 +11,16 @@ import logging
 from dataclasses import replace
 
 from dfs_core.advice import UPGRADE, it, with_advice
-from dfs_core.encoding.commands import PlaceOnVaults, RaiseLevel, Recount
+from dfs_core.encoding.commands import PlaceOnVaults, RaiseLevel, Recount, Tick
 from dfs_core.model.capacity import capacities, estimate_capacity
-from dfs_core.model.layout import LEVEL_FOLDER_COPIES, LEVEL_VAULT_COPIES, Layout, members_below, needed_level
+from dfs_core.model.layout import (
+    LEVEL_FOLDER_COPIES,
+    LEVEL_INDEXES,
+    LEVEL_VAULT_COPIES,
+    Layout,
+    members_below,
+    needed_level,
+)
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.workers.worker import WorkerStats
@@ -52,9 +59,9 @@ class FeatureLevelWorker:
             return False
         layout, level = await self._levels.read()
         command = self._raise(layout, level) or await self._place(layout, level) or await self._recount(level)
-        if command is None:
+        if (proposed := command or await self._index(layout, level)) is None:
             return False
-        outcome = await self._consensus.propose(command)
+        outcome = await self._consensus.propose(proposed)
         self.stats.done += not outcome.reason
         return not outcome.reason
 
@@ -85,6 +92,16 @@ class FeatureLevelWorker:
         if level < LEVEL_FOLDER_COPIES or not await asyncio.to_thread(self._context.catalog.is_recounting):
             return None
         return Recount(self._context.token(16))
+
+    async def _index(self, layout: Layout, level: int) -> RaiseLevel | Tick | None:
+        """Return the next step towards the derived tables of a large catalog. Each log entry fills a part of them."""
+        if level < LEVEL_INDEXES and self._levels.why_blocked(layout, LEVEL_INDEXES):
+            return None
+        if not await asyncio.to_thread(self._context.catalog.lacks_indexes):
+            return None
+        if level < LEVEL_INDEXES:
+            return self._levels.raise_command(layout, LEVEL_INDEXES)
+        return Tick(self._context.token(16))
 
 
 def copies_on_vaults(layout: Layout, stored_bytes: int) -> int:

@@ -226,6 +226,8 @@ class LevelBench:
     def is_recounting(self):
         return False
 
+    lacks_indexes = is_recounting
+
     async def propose(self, command):
         self.proposed.append(command)
         if self.changes:
