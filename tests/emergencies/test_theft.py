@@ -51,14 +51,14 @@ def test_the_files_that_a_thief_has_purged_are_recovered(site):
     assert "cannot be decrypted" in desk.run(f"dfs-core recovery files sheet.txt --from {vault.data_dir}")
 
 
-@follows("What else", blocks=1)
+@follows("If somebody controls all full nodes", blocks=1)
 def test_a_cluster_whose_full_nodes_were_taken_over_is_restored(site):
     *full_nodes, vault = site.cluster("vault")
     before = purge_after_a_snapshot(full_nodes[0], full_nodes[1], vault)
     for machine in full_nodes:
         machine.crash()
     new = site.machine("new")
-    new.follow_block("What else", VAULT=vault.address, BEFORE=before)
+    new.follow_block("If somebody controls all full nodes", VAULT=vault.address, BEFORE=before)
     new.start()
     # A read would itself take the chunks out of the hold.
     eventually_sync(lambda: json.loads(vault.run("dfs-core held --json"))["chunks"] < 40)

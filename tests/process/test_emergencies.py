@@ -9,6 +9,7 @@ from tests.support.emergencies import FOLLOWED, PROCEDURES, advised, follows
 from tests.support.waiting import eventually_sync
 
 NO_PROCEDURES = ("What happened?", "What happened", "Disasters", "What cannot be saved")
+NO_PROCEDURES += ("Rare recoveries", "Special cases of `force-quorum`")
 
 
 @pytest.mark.smoke

@@ -231,7 +231,7 @@ class FaultInjector:
         ):
             return
         up = [each.number for each in self._cluster.full_nodes if each is not node and each.instance is not None]
-        if up and all(number > newest for number in up):  # a case that docs/troubleshooting.md excludes
+        if up and all(number > newest for number in up):  # a case that recovery-cases.md excludes
             return
         databases = ["witness", "state"] if node.is_vault else ["log", "catalog", "state"]
         names = self._random.sample(databases, self._random.randint(1, len(databases)))

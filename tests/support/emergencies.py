@@ -26,7 +26,8 @@ from tests.support.shim import shim
 from tests.support.systemd import install_systemd
 from tests.support.waiting import DEADLINE_S, eventually_sync
 
-PAGE = Path(__file__).parents[2] / "docs/emergencies.md"
+PAGES = [Path(__file__).parents[2] / "docs" / name for name in ("emergencies.md", "reference/recovery-cases.md")]
+_ROLLBACKS = "## Older copies of a node's files"  # explains behaviour that tests/cluster/test_rollback.py checks
 FILM = "photos/film"  # the key of the file that every cluster has
 
 
@@ -52,7 +53,7 @@ def procedures(page: str) -> dict[str, Procedure]:
     return found
 
 
-PROCEDURES = procedures(PAGE.read_text(encoding="utf-8"))
+PROCEDURES = procedures("".join(page.read_text(encoding="utf-8") for page in PAGES).partition(_ROLLBACKS)[0])
 FOLLOWED: dict[str, int] = {}  # by title, the number of console blocks that the imported tests run
 
 
