@@ -225,6 +225,10 @@ class PartitionSum(NamedTuple):
         """Return this checksum with the chunk at `address` subtracted."""
         return PartitionSum((self.digest - digest_term(address)) % _MODULUS, self.chunks - 1)
 
+    def joined(self, other: PartitionSum) -> PartitionSum:
+        """Return the checksum of these chunks together with those of `other`, which must be different chunks."""
+        return PartitionSum((self.digest + other.digest) % _MODULUS, self.chunks + other.chunks)
+
 
 EMPTY_SUM = PartitionSum()
 

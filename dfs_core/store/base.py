@@ -15,7 +15,7 @@ from __future__ import annotations
 import asyncio
 import os
 import sys
-from collections.abc import Awaitable, Iterable, Sequence
+from collections.abc import Awaitable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Literal, NamedTuple, Protocol
 
@@ -23,10 +23,11 @@ from blake3 import blake3
 
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound
 from dfs_core.limits import RESERVE_BYTES_MIN, RESERVE_PERCENT, SEALED_BYTES_MAX
-from dfs_core.model.ids import Address, before_partition
+from dfs_core.model.ids import EMPTY_SUM, Address, PartitionSum, before_partition
 
 Buffer = bytes | bytearray | memoryview
 Durability = Literal["durable", "relaxed"]  # relaxed: a power cut may undo the changes of the last half minute
+SUMMARIZED_PAGE = 1024  # chunks per page, if `summarize` has to list them
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,6 +47,8 @@ class Usage:
     header_bytes: int = 0  # the record headers of the chunks in packs; not included in `stored_bytes`
     reserve_bytes: int = 0  # disk space that chunks must leave free; 0 if the chunks are not on the node's disk
     reserve_used_bytes: int = 0  # the part of it that the log or other data has taken
+    slack_bytes: int = 0  # the unused parts of the last blocks of chunk files, and their directories
+    vanished_chunks: int = 0  # found missing, and so subtracted from `chunks`, since the last `recount`
 
 
 class Count(NamedTuple):
@@ -53,6 +56,27 @@ class Count(NamedTuple):
 
     chunks: int
     stored_bytes: int
+
+
+class Summaries(NamedTuple):
+    """The checksums of a range of partitions that stops before `end`. Empty partitions are omitted.
+
+    A partition in `unknown` has no valid checksum here, and must be listed.
+    """
+
+    end: int
+    sums: Mapping[int, PartitionSum]
+    unknown: frozenset[int] = frozenset()
+
+    def plus(self, other: Summaries) -> Summaries:
+        """Add the summaries of other chunks, for a range with the same start. The result covers the shorter range."""
+        end = min(self.end, other.end)
+        sums = {
+            partition: self.sums.get(partition, EMPTY_SUM).joined(other.sums.get(partition, EMPTY_SUM))
+            for partition in self.sums.keys() | other.sums.keys()
+            if partition < end
+        }
+        return Summaries(end, sums, frozenset(each for each in self.unknown | other.unknown if each < end))
 
 
 class ChunkStore(Protocol):
@@ -202,6 +226,28 @@ class ChunkStore(Protocol):
         """
         ...
 
+    async def summarize(self, partitions: range, *, reread: bool = False) -> Summaries:
+        """Return the checksums of the first few of `partitions`: at least one, and as many as take a short time.
+
+        The checksums are those of a listing, but a backend may use saved ones. With `reread` it must examine the
+        storage, and correct what it has saved. A partition that has a chunk of an impossible size is unknown. The
+        checksum of a partition that changes during the call may be wrong. Safe to cancel.
+        """
+        if reread:
+            return Summaries(partitions.stop, {}, frozenset(partitions))
+        sums: dict[int, PartitionSum] = {}
+        unknown, end, after = set(), partitions.stop, before_partition(partitions.start)
+        while page := await self.list(after, SUMMARIZED_PAGE):
+            for address, size_bytes in page:
+                sums[address.partition] = sums.get(address.partition, EMPTY_SUM).plus(address.digest)
+                if not is_possible_size(size_bytes):
+                    unknown.add(address.partition)
+            after = page[-1][0]
+            if after.partition >= end or (after.partition > partitions.start and len(page) == SUMMARIZED_PAGE):
+                end = min(end, after.partition)
+                break
+        return Summaries(end, {}).plus(Summaries(end, sums, frozenset(unknown)))
+
     def set_capacity(self, capacity_bytes: int) -> None:
         """Change the capacity. Existing chunks stay, even if they exceed it. Never blocks."""
         ...
@@ -277,6 +323,11 @@ def size_of(data: Buffer) -> int:
     if size_bytes > SEALED_BYTES_MAX:
         raise ValueError(f"an encrypted chunk can have at most {SEALED_BYTES_MAX} bytes, got {size_bytes}")
     return size_bytes
+
+
+def is_possible_size(size_bytes: int) -> bool:
+    """Return whether an intact chunk can have this size. A listing reports a file that is unreadable as empty."""
+    return 0 < size_bytes <= SEALED_BYTES_MAX
 
 
 def reserve_bytes(capacity_bytes: int) -> int:

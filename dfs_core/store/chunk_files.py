@@ -11,9 +11,9 @@ step, and `settle` does the rest. Only one thread at a time changes an address. 
 parallel, since concurrent fsyncs are faster. Batching the fsync of a directory gains nothing: with 4,096 partitions,
 concurrent chunks rarely share one.
 
-The number of chunks and their total size are kept in memory. A clean shutdown writes them to `chunks.count`, and the
-next start removes that file before anything changes. If it is missing, the files are counted and the whole disk is
-flushed once, because the names found there may not be durable.
+`PartitionSummaries` keeps the checksum, number and size of the files in each directory. A clean shutdown writes the
+totals to `chunks.count`, and the next start removes that file before anything changes. If it is missing, the whole disk
+is flushed once, because the names found there may not be durable.
 
 Damage is detected on read: a file that is too short, too long or does not match its name raises ChunkCorrupt. So does
 an entry that is no longer a regular file, which listings report with size 0. A damaged file that cannot even be
@@ -44,11 +44,12 @@ from dfs_core.disk.io_error_classification import (
 from dfs_core.disk.mounts import disk_id, is_in_pool
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, StoreError, StoreFull
 from dfs_core.limits import SEALED_BYTES_MAX
-from dfs_core.model.ids import Address
+from dfs_core.model.ids import PARTITION_COUNT, Address
 from dfs_core.store.base import (
     Buffer,
     Count,
     Durability,
+    Summaries,
     Usage,
     check_content,
     free_above_reserve,
@@ -57,12 +58,12 @@ from dfs_core.store.base import (
 )
 from dfs_core.store.blocking_io import AddressLocks
 from dfs_core.store.durable_io import Disk
+from dfs_core.store.partition_summaries import STAT_BLOCK_BYTES, FileSize, PartitionSummaries
 
 _PARTITION = re.compile(r"[0-9a-f]{3}")
 _CHUNK = re.compile(r"[0-9a-f]{64}")
 _TEMPORARY = re.compile(r"[0-9a-f]{64}\.[0-9]+|chunks\.count|[0-9a-f]{16}\.index|deleted")
 _HERE = "this node"
-_RECOUNTS = 3  # attempts to count the files without a concurrent change
 _COUNT_MAGIC = b"dfsC1\n"
 _COUNT_NAME = "chunks.count"
 _PROBE_NAME = "probe"
@@ -92,6 +93,7 @@ class ChunkFiles:
         self._durable = durability == "durable"
         self._disk = disk
         self._serial = itertools.count()
+        self._summaries = PartitionSummaries(self._data_dir, self._files_in, durable=self._durable)
         self._condition = threading.Condition()  # guards the attributes below
         self._locks = AddressLocks(self._condition)
         self._blocked: set[Address] = set()  # damaged files that cannot be moved to quarantine
@@ -99,10 +101,8 @@ class ChunkFiles:
         self._partitions: set[str] = set()  # partition directories whose names are durable
         self._has_lost_partition = False  # one has vanished, and `take_loss` has not reported it yet
         self._device = 0  # of chunks/
-        self._count = Count(0, 0)
         self._others = others
         self._disk_id, self._is_in_pool = "", False
-        self._changes = 0  # how often the count has changed
         self._writing_bytes = 0  # space reserved for chunks that are being written
         self._unsynced: dict[Address, tuple[str, int]] = {}  # path in tmp/ and size, until `settle`
         self._closed = False
@@ -121,23 +121,22 @@ class ChunkFiles:
             self._device = os.stat(self._chunks).st_dev
             self._disk_id, self._is_in_pool = disk_id(Path(self._chunks)), is_in_pool(Path(self._chunks))
             count = take_count(self._data_dir, self._disk)
-            if count is None:
-                count = count_files(self._chunks, self._skip_damaged)
-                if count.chunks and self._durable:  # a crash may have come between a rename and its fsync
-                    self._disk.fsync_tree(self._chunks)
-            self._count = count
             self._partitions = self._list_partitions()
+            if count is None and self._partitions and self._durable:  # a crash may have come before a name's fsync
+                self._disk.fsync_tree(self._chunks)
+            self._summaries.open([int(name, 16) for name in self._partitions], count)
 
     def close(self) -> None:
         if not self._closed:
             with contextlib.suppress(StoreError):  # a copy does not count as stored until it is fsynced
                 self.settle(list(self._unsynced))
+            self._summaries.close()
         with self._condition:
             settled = not self._locks.addresses and not self._closed and self._durable
             self._closed = True
-        if settled:  # without the count, the next start counts the files
+        if settled:  # without the count, the next start flushes the disk
             with contextlib.suppress(StoreFull), translate_os_errors(self._data_dir):
-                save_count(self._data_dir, self._count, self._disk)
+                save_count(self._data_dir, self._summaries.count, self._disk)
 
     # -- single chunks
 
@@ -182,11 +181,6 @@ class ChunkFiles:
                 self._writing_bytes -= size_bytes
                 self._condition.notify_all()
 
-    def _add_to_count(self, chunks: int, size_bytes: int) -> None:
-        with self._condition:
-            self._changes += 1
-            self._count = Count(self._count.chunks + chunks, self._count.stored_bytes + size_bytes)
-
     def put(self, address: Address, data: Buffer, verify: bool, *, sync: bool = True) -> bool:
         size_bytes = size_of(data)
         if verify:
@@ -208,7 +202,6 @@ class ChunkFiles:
                 self._disk.write_new(temporary, data, sync=self._durable and sync)
                 if sync:
                     self._rename_into_place(address, temporary, damaged)
-                    self._add_to_count(1, size_bytes)
                 else:
                     with self._condition:
                         self._unsynced[address] = temporary, size_bytes
@@ -226,17 +219,13 @@ class ChunkFiles:
         """
         if address not in self._unsynced:
             return False
-        temporary, size_bytes = self._unsynced[address]
+        temporary, _ = self._unsynced[address]
         try:
             if self._durable:
                 self._disk.fsync_existing(temporary)
             self._rename_into_place(address, temporary, damaged=os.path.lexists(self._path(address)))
-        except BaseException:
+        finally:
             self._forget_unsynced(address)
-            raise
-        with self._condition:  # atomically, or the chunk would briefly be counted twice
-            self._forget_unsynced(address)
-            self._add_to_count(1, size_bytes)
         return True
 
     def _forget_unsynced(self, address: Address) -> str:
@@ -251,25 +240,29 @@ class ChunkFiles:
         """
         path = self._path(address)
         partition = os.path.dirname(path)
-        try:
-            self._ensure_partition(partition)
-            if damaged:
-                self._quarantine_file(address)
-            self._rename_not_durable.add(address)
-            self._disk.rename(temporary, path)
-        except BaseException:
-            self._rename_not_durable.discard(address)
-            with contextlib.suppress(OSError):  # report the first error
-                self._disk.unlink(temporary)
-            raise
-        try:
-            self._fsync_directory(partition)
-        except BaseException:  # the name may not be durable, so the chunk must not be reported as stored
-            with contextlib.suppress(OSError):
-                self._disk.unlink(path)
-            raise
-        finally:
-            self._rename_not_durable.discard(address)
+        with contextlib.ExitStack() as stack:
+            try:
+                if damaged:
+                    self._quarantine_file(address)
+                stack.enter_context(self._summaries.changing(address.partition))
+                self._ensure_partition(partition)
+                self._rename_not_durable.add(address)
+                self._disk.rename(temporary, path)
+            except BaseException:
+                self._rename_not_durable.discard(address)
+                with contextlib.suppress(OSError):  # report the first error
+                    self._disk.unlink(temporary)
+                raise
+            try:
+                size = _size_in(os.stat(path))
+                self._fsync_directory(partition)
+            except BaseException:  # the name may not be durable, so the chunk must not be reported as stored
+                with contextlib.suppress(OSError):
+                    self._disk.unlink(path)
+                raise
+            finally:
+                self._rename_not_durable.discard(address)
+            self._summaries.add(address, size)
 
     def _ensure_partition(self, partition: str) -> None:
         # Created on demand: all 4,096 directories would take 16 MiB on each new node.
@@ -368,12 +361,16 @@ class ChunkFiles:
 
         Returns None if the file does not exist or its inode is damaged. Other errors are raised.
         """
+        size = self._file_size(address)
+        return None if size is None else size.size_bytes
+
+    def _file_size(self, address: Address) -> FileSize | None:
         path = self._path(address)
         if address in self._blocked:
             return None
         try:
             info = os.lstat(path)
-            return info.st_size if _is_readable(info.st_mode) else _target_size(path)
+            return _size_in(info) if _is_readable(info.st_mode) else FileSize(_target_size(path))
         except FileNotFoundError:
             return None
         except OSError as error:
@@ -432,17 +429,18 @@ class ChunkFiles:
         with translate_os_errors(path), self._changing(address):
             if address in self._unsynced:
                 self._disk.unlink(self._forget_unsynced(address))
-            size_bytes = self.size_of(address)
-            if size_bytes is None:
+            size = self._file_size(address)
+            if size is None:
                 self.check_mounted()
                 return False
-            try:
-                self._disk.unlink(path)
-            except OSError as error:
-                self._skip_damaged(path, error, deleting=True)
-                return False
-            self._add_to_count(-1, -size_bytes)
-            self._fsync_directory(os.path.dirname(path))
+            with self._summaries.changing(address.partition):
+                try:
+                    self._disk.unlink(path)
+                except OSError as error:
+                    self._skip_damaged(path, error, deleting=True)
+                    return False
+                self._summaries.remove(address, size)
+                self._fsync_directory(os.path.dirname(path))
         return True
 
     def examine(self, address: Address) -> bool | None:
@@ -469,20 +467,23 @@ class ChunkFiles:
         rejects the chunk.
         """
         path = self._path(address)
-        size_bytes = os.lstat(path).st_size
-        try:
-            _check_access(path)  # another user's file may be intact, and its owner can grant access
-            self._disk.rename(path, self._quarantine_path(address))
-        except OSError as error:
-            if not isinstance(error, PermissionError):
-                raise
-            self._skip_damaged(path, error)
-            self._blocked.add(address)
-            self._add_to_count(-1, -size_bytes)
-            raise _UnreplaceableFile(*error.args) from error
-        self._add_to_count(-1, -size_bytes)
-        self._fsync_directory(self._quarantined)
-        self._fsync_directory(os.path.dirname(path))
+        size = _size_in(os.lstat(path))
+        with self._summaries.changing(address.partition):
+            try:
+                _check_access(path)  # another user's file may be intact, and its owner can grant access
+                self._disk.rename(path, self._quarantine_path(address))
+            except OSError as error:
+                if not isinstance(error, PermissionError):
+                    raise
+                self._skip_damaged(path, error)
+                self._blocked.add(address)
+                self._summaries.remove(address, size)
+                raise _UnreplaceableFile(*error.args) from error
+            self._summaries.remove(address, size)
+            self._fsync_directory(self._quarantined)
+            self._fsync_directory(os.path.dirname(path))
+        with contextlib.suppress(StoreError):  # the damaged file may have had another size when it was counted
+            self.summarize(range(address.partition, address.partition + 1), reread=True)
 
     def write_to_quarantine(self, address: Address, data: bytes) -> None:
         """Write the bytes of a damaged chunk from a pack to a new file in quarantine. Raises OSError on failure."""
@@ -541,22 +542,30 @@ class ChunkFiles:
             return []
         return sorted(name for name in names if _CHUNK.fullmatch(name) and name.startswith(partition))
 
+    def addresses_in(self, partition: int) -> list[Address]:
+        """Return the addresses of the files in a partition, without examining the files. May raise OSError."""
+        return [Address.parse(name) for name in self._names_in(f"{partition:03x}")]
+
+    def _files_in(self, partition: int) -> list[tuple[Address, FileSize]]:
+        return [(each, size) for each in self.addresses_in(partition) if (size := self._file_size(each)) is not None]
+
+    def summarize(self, partitions: range, *, reread: bool = False) -> Summaries:
+        with translate_os_errors(self._chunks):
+            self.check_mounted()
+            existing = partitions if len(partitions) == 1 else [int(name, 16) for name in self._list_partitions()]
+            return self._summaries.summarize(partitions, existing, reread=reread)
+
     def recount(self) -> None:
-        """Count the files again. The result is discarded if a chunk changed during the count."""
-        for _ in range(_RECOUNTS):
-            with self._condition:
-                changes, quiet = self._changes, not self._locks.addresses
-            with translate_os_errors(self._chunks):
-                count = count_files(self._chunks, self._skip_damaged)
-            with self._condition:
-                if quiet and changes == self._changes and not self._locks.addresses:
-                    self._count = count
-                    return
+        """Rebuild the summaries of all partitions from the files."""
+        first = 0
+        while first < PARTITION_COUNT:
+            first = self.summarize(range(first, PARTITION_COUNT), reread=True).end
+        self._summaries.vanished = 0
 
     def usage(self) -> Usage:
         # Read the counts before statvfs, so that a concurrent write is counted twice and not missed.
         with self._condition:
-            (chunks, stored_bytes), writing_bytes = self._count, self._writing_bytes
+            (chunks, stored_bytes), writing_bytes = self._summaries.count, self._writing_bytes
             unsynced_bytes = sum(size_bytes for _, size_bytes in self._unsynced.values())
         with translate_os_errors(self._chunks):
             disk = os.statvfs(self._chunks)
@@ -577,6 +586,8 @@ class ChunkFiles:
             disk_is_pool=self._is_in_pool,
             reserve_bytes=reserve_bytes(capacity_bytes),
             reserve_used_bytes=max(0, -free_above_reserve(disk, capacity_bytes)),
+            slack_bytes=self._summaries.slack_bytes,
+            vanished_chunks=self._summaries.vanished,
         )
 
 
@@ -598,6 +609,10 @@ def _check_access(path: str) -> None:
         pass
 
 
+def _size_in(info: os.stat_result) -> FileSize:
+    return FileSize(info.st_size, max(0, info.st_blocks * STAT_BLOCK_BYTES - info.st_size))
+
+
 def _is_readable(mode: int) -> bool:
     return stat.S_ISREG(mode) and bool(mode & stat.S_IRUSR)
 
@@ -615,7 +630,7 @@ def encode_count(count: Count) -> bytes:
 
 
 def decode_count(data: bytes) -> Count | None:
-    """Decode the content of `chunks.count`. Returns None if it is invalid; the files must then be counted."""
+    """Decode the content of `chunks.count`. Returns None if it is invalid."""
     if not data.startswith(_COUNT_MAGIC):
         return None
     try:
@@ -631,7 +646,7 @@ def decode_count(data: bytes) -> Count | None:
 def save_count(data_dir: str, count: Count, disk: Disk) -> None:
     """Write `chunks.count`. Raises OSError on failure.
 
-    The file is not fsynced: if a crash loses or truncates it, the next start notices and counts the files.
+    The file is not fsynced: if a crash loses or truncates it, the next start only flushes the disk.
     """
     path, temporary = f"{data_dir}/{_COUNT_NAME}", f"{data_dir}/tmp/{_COUNT_NAME}"
     with contextlib.suppress(FileNotFoundError):
@@ -653,7 +668,7 @@ def take_count(data_dir: str, disk: Disk) -> Count | None:
 
 
 def count_files(chunks: str, on_error: Callable[[str, OSError], None] = skip_damaged_file) -> Count:
-    """Count all chunk files and their bytes. Takes half a second of CPU time per 100,000 files. May raise OSError.
+    """Count all chunk files without their saved summaries. May raise OSError.
 
     `on_error` is called with each path that cannot be read. It returns to skip that path, or raises.
     """

@@ -28,13 +28,14 @@ from dfs_core.clock import Clock
 from dfs_core.crypto.recovery import ROOT_MARKER
 from dfs_core.errors import ChunkNotFound, StoreError
 from dfs_core.limits import UPTIME_LOST_PART
-from dfs_core.model.ids import Address
-from dfs_core.store.base import Buffer, ChunkStore, Usage
+from dfs_core.model.ids import EMPTY_SUM, Address, before_partition
+from dfs_core.store.base import Buffer, ChunkStore, Summaries, Usage
 from dfs_core.store.deletion_hold_index import JUMP_S, DeletionHoldIndex
 from dfs_core.store.durable_io import using_reserve
 from dfs_core.store.snapshot_arrival_times import RootArrival
 
 FREE_BATCH_CHUNKS = 64
+HELD_PAGE = 4096
 CHECK_INTERVAL_S = 10.0
 # Saving the running time wakes a spun-down disk, so it is done rarely. Killing the vault loses up to an hour of running
 # time, or an eighth of the time since the start.
@@ -234,6 +235,27 @@ class DeletionHoldStore(ChunkStore):
         return found[:limit]
 
     # -- the whole chunk store
+
+    async def summarize(self, partitions: range, *, reread: bool = False) -> Summaries:
+        async with self.freeing:
+            found = await self._store.summarize(partitions, reread=reread)
+            if not self.index.held.chunks:
+                return found
+            if reread:  # only a listing shows whether the held chunks are still there
+                return Summaries(found.end, {}, frozenset(range(partitions.start, found.end)))
+            return await asyncio.to_thread(self._subtract_held, partitions.start, found, self.up_s)
+
+    def _subtract_held(self, first: int, found: Summaries, up_s: float) -> Summaries:
+        sums, before = dict(found.sums), before_partition(first)
+        after = before.digest if before else b""
+        while page := [each for each in self.index.page(after, HELD_PAGE) if each.partition < found.end]:
+            for address in page:
+                sums[address.partition] = sums.get(address.partition, EMPTY_SUM).minus(address.digest)
+            after = page[-1].digest
+        unknown = {partition for partition, each in sums.items() if each.chunks <= 0 and each != EMPTY_SUM}
+        # A crash may have come between the deletion of these chunks and that of their records.
+        unknown.update(address.partition for address in self.index.due(up_s, FREE_BATCH_CHUNKS))
+        return found._replace(sums=sums, unknown=found.unknown | unknown.intersection(range(first, found.end)))
 
     def set_capacity(self, capacity_bytes: int) -> None:
         """Change the capacity, but not beyond `ceiling_bytes`: otherwise an attacker could fill the vault's disk."""

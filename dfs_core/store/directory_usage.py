@@ -1,6 +1,6 @@
 """Measure the disk space that the files of a data directory use, for the space account (`model/space_account.py`).
 
-The chunk store counts the content of chunk files and packs. This module measures everything else.
+The chunk store counts the directories of chunk files, and the content of packs. This module measures everything else.
 """
 
 from __future__ import annotations
@@ -16,12 +16,13 @@ from dfs_core.model.space_account import METADATA, OTHER, RESERVE_FILE
 from dfs_core.store.data_dir import PACKS_NAME
 from dfs_core.store.durable_io import RESERVE_NAME
 from dfs_core.store.pack_format import ID_BYTES
+from dfs_core.store.partition_summaries import STAT_BLOCK_BYTES
 
-_STAT_BLOCK_BYTES = 512  # the unit of `st_blocks`
 _METADATA = tuple(f"{name}.sqlite{suffix}" for name in ("log", "catalog", "witness") for suffix in ("", "-wal", "-shm"))
 _CATEGORIES = dict.fromkeys(_METADATA, METADATA) | {RESERVE_NAME: RESERVE_FILE}
 _CHUNK_DIRECTORIES = ("chunks", PACKS_NAME)  # these may be symlinks to another disk
-_CHUNK_FILE = re.compile(rf"chunks/([0-9a-f]{{3}})/\1[0-9a-f]{{61}}|{PACKS_NAME}/[0-9a-f]{{{2 * ID_BYTES}}}")
+_PARTITION = re.compile(r"chunks/[0-9a-f]{3}")
+_PACK = re.compile(rf"{PACKS_NAME}/[0-9a-f]{{{2 * ID_BYTES}}}")
 _STEP_ENTRIES = 4096
 
 
@@ -30,7 +31,7 @@ def metadata_bytes(data_dir: Path) -> int:
     total = 0
     for name in _METADATA:
         with suppress(OSError):  # a node has only some of these files
-            total += os.lstat(f"{data_dir}/{name}").st_blocks * _STAT_BLOCK_BYTES
+            total += os.lstat(f"{data_dir}/{name}").st_blocks * STAT_BLOCK_BYTES
     return total
 
 
@@ -54,10 +55,12 @@ class DirectoryWalk:
         return True
 
     def _examine(self, name: str) -> None:
+        if _PARTITION.fullmatch(name):
+            return
         path = self._data_dir / name
         info = path.stat(follow_symlinks=name in _CHUNK_DIRECTORIES)
-        size = info.st_blocks * _STAT_BLOCK_BYTES
-        if _CHUNK_FILE.fullmatch(name):
+        size = info.st_blocks * STAT_BLOCK_BYTES
+        if _PACK.fullmatch(name):
             size = max(0, size - info.st_size)  # only the unused part of its last block
         self.used[_CATEGORIES.get(name, OTHER)] += size
         if stat.S_ISDIR(info.st_mode):

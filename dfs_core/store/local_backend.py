@@ -22,7 +22,7 @@ from dfs_core.disk.io_error_classification import is_damage, translate_os_errors
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, StoreError, StoreFull
 from dfs_core.limits import MIB, PACKED_BYTES_MAX
 from dfs_core.model.ids import PARTITION_COUNT, Address, before_partition
-from dfs_core.store.base import Buffer, ChunkStore, Durability, Usage, check_content, size_of
+from dfs_core.store.base import Buffer, ChunkStore, Durability, Summaries, Usage, check_content, size_of
 from dfs_core.store.blocking_io import AddressLocks, finish_future, finish_in, finish_in_thread
 from dfs_core.store.chunk_files import ChunkFiles
 from dfs_core.store.durable_io import Disk
@@ -209,6 +209,9 @@ class FileChunkStore(ChunkStore):
         if limit < 1:
             raise ValueError(f"cannot list chunks: the argument 'limit' must be at least one chunk, not {limit}")
         return await finish_in(self._readers, self._chunks.page, after, limit)
+
+    async def summarize(self, partitions: range, *, reread: bool = False) -> Summaries:
+        return await finish_in(self._readers, self._chunks.summarize, partitions, reread)
 
     def set_capacity(self, capacity_bytes: int) -> None:
         self._chunks.files.set_capacity(capacity_bytes)
@@ -475,6 +478,16 @@ class BlockingChunkStore:
             return self._examine(address) is False
 
     # -- all chunks
+
+    def summarize(self, partitions: range, reread: bool) -> Summaries:
+        files = self.files.summarize(partitions, reread=reread)
+        found = files.plus(self.packs.summarize(range(partitions.start, files.end)))
+        if not reread:
+            return found
+        with translate_os_errors(self._data_dir):  # an older release may have stored a packed chunk as a file, too
+            listed = (address for partition in files.sums for address in self.files.addresses_in(partition))
+            twice = {address.partition for address in listed if self.packs.size_of(address) is not None}
+        return found._replace(unknown=found.unknown | twice)
 
     def recount(self) -> None:
         """Recount the chunk files, and forget packs that another program has deleted."""

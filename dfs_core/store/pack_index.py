@@ -7,12 +7,14 @@ about two microseconds; a dictionary would use four times the memory.
 from __future__ import annotations
 
 import struct
+import sys
+from array import array
 from bisect import bisect_left, insort
 from collections import Counter
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from dfs_core.model.ids import Address
+from dfs_core.model.ids import Address, PartitionSum
 
 _ENTRY = struct.Struct(">32sIII")  # address, offset, size (as in a pack's index file), then the pack number
 _LOCATION = struct.Struct(">III")
@@ -90,6 +92,18 @@ class PackIndex:
                     if len(page) == limit:
                         return page
         return page
+
+    def sums(self, partitions: range) -> dict[int, PartitionSum]:
+        """Return the checksums of those of `partitions` that are not empty."""
+        sums = {}
+        first, end = (bisect_left(self._numbers, each) for each in (partitions.start, partitions.stop))
+        for number in self._numbers[first:end]:
+            words = array("I", self._partitions[number])  # adding columns is ten times faster than adding entries
+            if sys.byteorder == "little":
+                words.byteswap()
+            digest = sum(sum(words[column :: _SIZE // 4]) << 32 * (7 - column) for column in range(4, 8))
+            sums[number] = PartitionSum(digest % 2**128, len(words) * 4 // _SIZE)
+        return sums
 
     def chunks_in(self, pack: int) -> list[tuple[bytes, int, int]]:
         """Return (digest, offset, size) for each chunk in a pack. Scans the whole index."""

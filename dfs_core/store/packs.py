@@ -36,7 +36,7 @@ from dfs_core.disk.fsync import drop_cached
 from dfs_core.disk.io_error_classification import NO_ROOM, is_damage, read_or_empty, skip_damaged_file
 from dfs_core.limits import MIB, SEALED_BYTES_MAX
 from dfs_core.model.ids import Address
-from dfs_core.store.base import Buffer, Count
+from dfs_core.store.base import Buffer, Count, Summaries
 from dfs_core.store.data_dir import FORMAT_PACKED, PACKS_NAME, raise_format
 from dfs_core.store.durable_io import Disk
 from dfs_core.store.pack_deletions import PackDeletions
@@ -62,6 +62,7 @@ _GARBAGE_LOW_SPACE = 0.05  # … or with this share, if space is low …
 _SMALL_MAX = 16  # … and small packs are compacted if there are more than this many
 _NAME = re.compile(rf"[0-9a-f]{{{2 * ID_BYTES}}}")
 _INDEX = ".index"
+_SUMMARIZED = 64  # partitions at a time, since the event loop may be waiting for the index
 
 
 class _Record(NamedTuple):
@@ -405,6 +406,14 @@ class Packs:
         """Return (address, size) for up to `limit` chunks following `after`, from the partitions below `end`."""
         with self._index_lock:
             return self._index.page(after.digest if after else b"", limit, end)
+
+    def summarize(self, partitions: range) -> Summaries:
+        """Return the checksums of all `partitions`."""
+        sums = {}
+        for first in partitions[::_SUMMARIZED]:
+            with self._index_lock:
+                sums |= self._index.sums(range(first, min(first + _SUMMARIZED, partitions.stop)))
+        return Summaries(partitions.stop, sums)
 
     def in_order(self, after: bytes, limit: int) -> list[tuple[bytes, Address, int]]:
         """Return (position, address, size) for up to `limit` chunks following position `after`, in their order on disk.

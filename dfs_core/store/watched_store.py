@@ -13,9 +13,9 @@ from itertools import islice
 from typing import TypeVar
 
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, StoreError, StoreFull
-from dfs_core.model.ids import Address
+from dfs_core.model.ids import Address, before_partition
 from dfs_core.model.storage_state import Operations, StorageWatch
-from dfs_core.store.base import Buffer, ChunkStore, Usage
+from dfs_core.store.base import Buffer, ChunkStore, Summaries, Usage
 
 T = TypeVar("T")
 
@@ -183,6 +183,13 @@ class WatchedStore(ChunkStore):
         return await self._listed(lambda: self._store.list(after, limit))
 
     # -- the whole chunk store
+
+    async def summarize(self, partitions: range, *, reread: bool = False) -> Summaries:
+        with self._watching(self._watch.reads):
+            found = await self._store.summarize(partitions, reread=reread)
+        if found.sums and not self._sample:
+            await self.list(before_partition(partitions.start), SAMPLE_CHUNKS)  # fills the sample
+        return found
 
     def set_capacity(self, capacity_bytes: int) -> None:
         self._store.set_capacity(capacity_bytes)

@@ -3,13 +3,13 @@ catalog.
 
 A partition is the set of chunks that share the first 12 bits of their address; messages and the `ChunkStore` interface
 call it a "bucket". `Inventory` holds this node's checksums, and `InventoriedStore` wraps the chunk store to report each
-change to it. At startup, all chunks are listed page by page while the chunk store is in use; a partition that changes
-during the listing is listed again. `InventoryReports` collects the checksums of all nodes on the leader.
+change to it. At startup, the checksums come from `ChunkStore.summarize` while the chunk store is in use; on a local
+disk, most are saved (`store/partition_summaries.py`). `InventoryReports` collects those of all nodes on the leader.
 
 A checksum can be wrong if the effect of a change is unknown: a call was cancelled or failed, two changes to a chunk
-overlapped, or another program deleted files. A suspect partition is recounted soon, and all others periodically (one
-every `SWEEP_INTERVAL_S`). A wrong checksum is harmless, because holders are queried for the chunk itself before
-anything is deleted.
+overlapped, or another program deleted files. A suspect partition is recounted soon. So is one for which a listing by
+scrub or the audit gives another checksum. A wrong checksum is harmless, because holders are queried for the chunk
+itself before anything is deleted.
 
 A chunk that is listed with an impossible size is damaged, for example by a power failure. It is examined immediately,
 because its node would otherwise count as a holder until the next scrub pass.
@@ -19,7 +19,7 @@ from __future__ import annotations
 
 import asyncio
 import sys
-from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from itertools import compress
 from typing import TypeVar
@@ -34,9 +34,9 @@ from dfs_core.encoding.peer_messages import (
     InventoryKnown,
 )
 from dfs_core.errors import ChunkNotFound, DfsError, RemoteProtocolError, StoreError
-from dfs_core.limits import PARTITION_PAGE_MAX, SEALED_BYTES_MAX
-from dfs_core.model.ids import DIGEST_BYTES, EMPTY_SUM, PARTITION_COUNT, Address, NodeId, PartitionSum
-from dfs_core.store.base import Buffer, ChunkStore, Usage
+from dfs_core.limits import PARTITION_PAGE_MAX
+from dfs_core.model.ids import DIGEST_BYTES, EMPTY_SUM, PARTITION_COUNT, Address, NodeId, PartitionSum, sum_of
+from dfs_core.store.base import Buffer, ChunkStore, Summaries, Usage, is_possible_size
 from dfs_core.transport.mesh import Mesh
 
 Counted = TypeVar("Counted", Address, int)
@@ -46,7 +46,7 @@ PAGE = 1024  # chunks per page of a listing
 
 RECOUNT_INTERVAL_S = 0.25  # between recounts of suspect partitions
 
-SWEEP_INTERVAL_S = 5.0  # between routine recounts, which cover all partitions in less than six hours
+RETRY_S = 5.0  # after a disk error
 
 
 class _Change:
@@ -66,10 +66,12 @@ class Inventory:
         self._changed: dict[int, int] = {}  # partition → sequence number of its last change, oldest first
         self._sequence = 0
         self._uncounted = set(range(PARTITION_COUNT))
+        self._outdated = set(self._uncounted)  # partitions to get from `ChunkStore.summarize`
         self._suspect: dict[int, None] = {}
         self._changing: dict[Address, int] = {}  # the number of changes in progress, by chunk
         self._busy: dict[int, int] = {}  # the same, by partition
-        self._touched: set[int] = set()  # partitions that changed since the current listing began
+        self._changes = 0  # increases whenever a change ends
+        self._touched: dict[int, int] = {}  # its value after the last change of each partition
         self._bad_sizes: list[Address] = []  # chunks listed with an impossible size and not examined yet
         self._change_ended = asyncio.Event()
         self._recount_requested = asyncio.Event()
@@ -98,6 +100,8 @@ class Inventory:
             if sequence <= since:
                 break
             found = self.sum_of(partition)
+            if found == EMPTY_SUM and self.counted and not since:
+                continue
             changed.append(PARTITION_SUM.pack(partition, found.digest.to_bytes(DIGEST_BYTES, "big"), found.chunks))
         return InventoryKnown(self._nonce, self._sequence, self.counted, b"".join(changed))
 
@@ -111,7 +115,10 @@ class Inventory:
                 f"malformed request: partitions are numbered 0 to {PARTITION_COUNT - 1}, not {request.bucket}"
             )
         after = Address(request.after) if request.after else None
+        changes = self._changes
         page = await store.list_bucket(request.bucket, after, PARTITION_PAGE_MAX)
+        if after is None and len(page) < PARTITION_PAGE_MAX and self._is_unchanged(request.bucket, changes):
+            self.compare(request.bucket, sum_of(address.digest for address, _ in page), request.bucket + 1)
         packed = b"".join(CHUNK_HELD.pack(address.digest, size) for address, size in page)
         return BucketListed(packed, more=len(page) == PARTITION_PAGE_MAX)
 
@@ -127,7 +134,6 @@ class Inventory:
         overlaps = address in self._changing
         self._changing[address] = self._changing.get(address, 0) + 1
         self._busy[partition] = self._busy.get(partition, 0) + 1
-        self._touched.add(partition)
         change = _Change()
         try:
             yield change
@@ -135,7 +141,7 @@ class Inventory:
             overlaps = overlaps or self._changing[address] > 1
             _decrement(self._changing, address)
             _decrement(self._busy, partition)
-            self._touched.add(partition)
+            self._touch(partition)
             if partition not in self._uncounted:
                 if change.delta:
                     before = self.sum_of(partition)
@@ -151,6 +157,13 @@ class Inventory:
         """Wrap a chunk store operation on several chunks, like `changing` for each of `addresses`."""
         with ExitStack() as stack:
             yield [stack.enter_context(self.changing(address)) for address in addresses]
+
+    def _touch(self, partition: int) -> None:
+        self._touched[partition] = self._changes = self._changes + 1
+
+    def _is_unchanged(self, partition: int, since: int) -> bool:
+        """Return whether no change to `partition` is in progress, or has ended since `_changes` was `since`."""
+        return partition not in self._busy and self._touched.get(partition, 0) <= since
 
     def compare(self, partition: int, found: PartitionSum, end: int) -> None:
         """Check the inventory against a listing of the chunk store, and schedule a recount wherever they differ.
@@ -174,6 +187,13 @@ class Inventory:
         self._suspect[partition] = None
         self._recount_requested.set()
 
+    def refresh(self, partitions: Iterable[int]) -> None:
+        """Get the checksums of `partitions` from the chunk store again, because it has gained or lost a disk."""
+        for partition in partitions:
+            self._outdated.add(partition)
+            self._touch(partition)
+        self._recount_requested.set()
+
     def _set(self, partition: int, found: PartitionSum) -> None:
         if found == self.sum_of(partition):
             return
@@ -184,6 +204,9 @@ class Inventory:
             self._sums[partition] = found
         else:
             self._sums.pop(partition, None)
+        self._report(partition)
+
+    def _report(self, partition: int) -> None:
         self._sequence += 1
         self._changed.pop(partition, None)
         self._changed[partition] = self._sequence
@@ -193,93 +216,66 @@ class Inventory:
     async def run(
         self, store: ChunkStore, clock: Clock, examine: Callable[[Address], Awaitable[object]] | None = None
     ) -> None:
-        """Count all partitions, then keep recounting until cancelled: suspect partitions promptly, the others slowly.
+        """Count all partitions, then recount the suspect ones until cancelled. It does no I/O while there are none.
 
         `store` is the underlying chunk store, not the `InventoriedStore`. `examine` is called for each chunk with an
         impossible size, to read and repair it. A count that fails with a disk error is retried.
         """
-        while not self.counted:
-            try:
-                await self._count_all(store)
-                for partition in sorted(self._uncounted):
-                    await self.count(store, partition)
-            except StoreError:  # the disk may work again later
-                await clock.sleep(SWEEP_INTERVAL_S)
-        sweep = 0
         while True:
-            while self._bad_sizes:
-                with suppress(StoreError):  # the next sweep finds the chunk again
-                    address = self._bad_sizes.pop()
-                    if examine is not None:
-                        await examine(address)
             self._recount_requested.clear()
-            if not self._suspect:
-                try:
-                    async with asyncio.timeout(SWEEP_INTERVAL_S):
-                        await self._recount_requested.wait()
-                except TimeoutError:
-                    sweep = (sweep + 1) % PARTITION_COUNT
-                    self._suspect[sweep] = None
-            partition = next(iter(self._suspect))
-            del self._suspect[partition]
             try:
+                await self._count_outdated(store)
+                while self._bad_sizes:
+                    with suppress(StoreError):  # scrub finds the chunk again
+                        address = self._bad_sizes.pop()
+                        if examine is not None:
+                            await examine(address)
+                if self._suspect:
+                    await self._count_suspect(store)
+                    await clock.sleep(RECOUNT_INTERVAL_S)
+                else:
+                    await self._recount_requested.wait()
+            except StoreError:  # the disk may work again later
+                await clock.sleep(RETRY_S)
+
+    async def _count_suspect(self, store: ChunkStore) -> None:
+        partition = next(iter(self._suspect))
+        del self._suspect[partition]
+        try:
+            await self.count(store, partition)
+        except StoreError:
+            self._suspect[partition] = None
+            raise
+
+    async def _count_outdated(self, store: ChunkStore) -> None:
+        while self._outdated:
+            first, changes = min(self._outdated), self._changes
+            end = next((each for each in range(first, PARTITION_COUNT) if each not in self._outdated), PARTITION_COUNT)
+            found = await store.summarize(range(first, end))
+            done = set(range(first, found.end))
+            changed = {each for each in (*self._touched, *self._busy) if not self._is_unchanged(each, changes)}
+            self._accept(done - changed - found.unknown, found.sums)
+            for partition in sorted(done.intersection(found.unknown.union(self._busy))):
                 await self.count(store, partition)
-            except StoreError:
-                self._suspect[partition] = None
-            await clock.sleep(RECOUNT_INTERVAL_S)
 
-    async def _count_all(self, store: ChunkStore) -> None:
-        """Count all partitions in one listing of the chunk store. Those that change during the listing stay
-        uncounted.
-        """
-        after: Address | None = None
-        partition, found = 0, EMPTY_SUM
-        self._touched.clear()
-        while True:
-            self._touched = {touched for touched in self._touched if touched <= partition}
-            self._touched |= self._busy.keys()
-            page = await store.list(after, PAGE)
-            self._record_bad_sizes(page)
-            for address, _ in page:
-                if address.partition != partition:
-                    self._accept_all(partition, address.partition, found)
-                    partition, found = address.partition, EMPTY_SUM
-                found = found.plus(address.digest)
-            if not page:
-                self._accept_all(partition, PARTITION_COUNT, found)
-                return
-            after = page[-1][0]
-
-    def _record_bad_sizes(self, page: Sequence[tuple[Address, int]]) -> None:
-        self._bad_sizes += [address for address, size_bytes in page if not 0 < size_bytes <= SEALED_BYTES_MAX]
-
-    def _accept_all(self, partition: int, end: int, found: PartitionSum) -> None:
-        """Record the result of a listing: `partition` has the checksum `found`, and the next partitions are empty.
-
-        The empty ones extend up to `end` (exclusive). Partitions that were counted already or changed during the
-        listing are skipped.
-        """
-        passed = self._uncounted.intersection(range(partition, end)) - self._touched
-        for nonempty in [partition, *self._nonempty_between(partition, end)]:
-            if nonempty in passed:
-                self._set(nonempty, found if nonempty == partition else EMPTY_SUM)
-        if passed:
-            self._uncounted -= passed
-            self._sequence += self.counted  # finishing the count is a change to report, too
-
-    def _accept(self, partition: int, found: PartitionSum) -> None:
-        self._set(partition, found)
-        if partition in self._uncounted:
-            self._uncounted.remove(partition)
-            self._sequence += self.counted  # finishing the count is a change to report, too
+    def _accept(self, partitions: set[int], sums: Mapping[int, PartitionSum]) -> None:
+        """Record the checksums of `partitions`. Those that `sums` omits are empty."""
+        for partition in sorted(each for each in partitions if each in sums or each in self._sums):
+            self._set(partition, sums.get(partition, EMPTY_SUM))
+        self._outdated -= partitions
+        if new := self._uncounted & partitions:
+            self._uncounted -= new
+            self._sequence += 1  # finishing the count is a change to report, too
+            for partition in sorted(new) if self._uncounted else ():  # until then, even an empty partition is news
+                self._report(partition)
 
     async def count_again(self, store: ChunkStore) -> None:
-        """Count every partition that had chunks, because some have vanished. Raises StoreError like `count`."""
-        for partition in sorted(self._sums):
-            await self.count(store, partition)
+        """Get all checksums again after `ChunkStore.recount`. Raises StoreError like `count`."""
+        self._outdated.update(range(PARTITION_COUNT))
+        await self._count_outdated(store)
 
     async def count(self, store: ChunkStore, partition: int) -> None:
-        """List `partition` and update its checksum, starting over if it changes during the listing.
+        """Read `partition` from the disk and update its checksum, starting over if it changes meanwhile.
 
         Raises StoreError if the disk cannot be read, leaving the checksum unchanged.
         """
@@ -287,16 +283,21 @@ class Inventory:
             while partition in self._busy:
                 self._change_ended.clear()
                 await self._change_ended.wait()
-            self._touched.discard(partition)
-            found, after = EMPTY_SUM, None
-            while page := await store.list_bucket(partition, after, PAGE):
-                self._record_bad_sizes(page)
-                for address, _ in page:
-                    found = found.plus(address.digest)
-                after = page[-1][0]
-            if partition not in self._touched:
-                self._accept(partition, found)
+            changes = self._changes
+            found = await store.summarize(range(partition, partition + 1), reread=True)
+            sums = {partition: await self._list(store, partition)} if found.unknown else found.sums
+            if self._is_unchanged(partition, changes):
+                self._accept({partition}, sums)
                 return
+
+    async def _list(self, store: ChunkStore, partition: int) -> PartitionSum:
+        found, after = EMPTY_SUM, None
+        while page := await store.list_bucket(partition, after, PAGE):
+            if bad := [address for address, size_bytes in page if not is_possible_size(size_bytes)]:
+                self._bad_sizes += bad
+                self._recount_requested.set()
+            found, after = found.joined(sum_of(address.digest for address, _ in page)), page[-1][0]
+        return found
 
 
 def _decrement(counts: dict[Counted, int], key: Counted) -> None:
@@ -394,6 +395,9 @@ class InventoriedStore(ChunkStore):
 
     async def list(self, after: Address | None, limit: int) -> list[tuple[Address, int]]:
         return await self._store.list(after, limit)
+
+    async def summarize(self, partitions: range, *, reread: bool = False) -> Summaries:
+        return await self._store.summarize(partitions, reread=reread)
 
     def set_capacity(self, capacity_bytes: int) -> None:
         self._store.set_capacity(capacity_bytes)

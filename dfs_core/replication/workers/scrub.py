@@ -283,7 +283,8 @@ class Scrub:
     async def _end(self, scrub_pass: ScrubPass) -> None:
         """Finish a pass: check the databases, correct the counters, report the result, and start the next pass."""
         await self._check_databases()
-        before = (await self._store.usage()).chunks
+        usage = await self._store.usage()
+        before = usage.chunks + usage.vanished_chunks
         await self._store.recount()
         missing = max(0, before - (await self._store.usage()).chunks)
         if scrub_pass is not self._pass:  # another pass was started in the meantime

@@ -35,9 +35,8 @@ class NodeSpaceMeter:
             while await asyncio.to_thread(walk.step):
                 pass
         usage = await self._store.usage()
-        walk.used.update(
-            {UNLISTED: usage.stored_bytes, HELD: usage.held_bytes, DEAD: usage.dead_bytes, OTHER: usage.header_bytes}
-        )
+        other = usage.header_bytes + usage.slack_bytes
+        walk.used.update({UNLISTED: usage.stored_bytes, HELD: usage.held_bytes, DEAD: usage.dead_bytes, OTHER: other})
         unused = await asyncio.to_thread(self._log_space.unused) if self._log_space else UnusedBytes(0, 0)
         unused_bytes = min(unused.total_bytes, walk.used[METADATA])  # the file system may compress them
         walk.used.update({METADATA: -unused_bytes, UNUSED_PAGES: unused_bytes})

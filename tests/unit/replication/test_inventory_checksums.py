@@ -6,12 +6,13 @@ from unittest.mock import AsyncMock
 import pytest
 
 from dfs_core.clock import SystemClock
-from dfs_core.encoding.peer_messages import CHUNK_HELD, PARTITION_SUM, BucketListed, InventoryKnown
+from dfs_core.encoding.peer_messages import CHUNK_HELD, PARTITION_SUM, AskBucket, BucketListed, InventoryKnown
 from dfs_core.errors import ChunkNotFound, PeerUnreachable, StoreError
 from dfs_core.limits import PACKED_BYTES_MAX, SEALED_BYTES_MAX
 from dfs_core.model.ids import DIGEST_BYTES, EMPTY_SUM, PARTITION_COUNT, Address, PartitionSum, sum_of
 from dfs_core.replication.chunks import inventory_checksums
 from dfs_core.replication.chunks.inventory_checksums import InventoriedStore, Inventory, InventoryReport
+from dfs_core.store import base
 from dfs_core.store.deletion_hold import DeletionHoldStore
 from dfs_core.store.deletion_hold_index import HELD_NAME, DeletionHoldIndex
 from dfs_core.store.memory import MemoryChunkStore
@@ -75,6 +76,7 @@ class Shelf:
 @pytest.fixture
 def shelf(monkeypatch):
     monkeypatch.setattr(inventory_checksums, "PAGE", 7)
+    monkeypatch.setattr(base, "SUMMARIZED_PAGE", 7)
     return Shelf()
 
 
@@ -172,14 +174,32 @@ async def test_a_partition_is_counted_again_after_a_cancelled_change_and_when_a_
         await advance_until(shelf.is_right)
 
 
-async def test_all_partitions_are_recounted_periodically(shelf):
+async def test_an_idle_inventory_lists_nothing_until_a_listing_or_a_change_of_disks_contradicts_it(shelf):
     async with shelf.running():
         await shelf.counted()
-        address = min(CHUNKS)
-        shelf.bare.chunks[address] = CHUNKS[address]
-        per_partition_s = inventory_checksums.SWEEP_INTERVAL_S + inventory_checksums.RECOUNT_INTERVAL_S
-        await advance((address.partition or PARTITION_COUNT) * per_partition_s + 1)
+        shelf.bare.chunks[ALL[0]] = CHUNKS[ALL[0]]
+        shelf.bare.listing.clear()
+        await advance(86_400)
+        assert not shelf.bare.listing.is_set()
+        await shelf.inventory.list_partition(shelf.store, AskBucket(ALL[0].partition))
+        await advance_until(shelf.is_right)
+        shelf.bare.chunks.update(CHUNKS)
+        shelf.inventory.refresh(range(PARTITION_COUNT))
+        await advance(1)
         assert shelf.is_right()
+
+
+async def test_a_vault_starts_with_the_checksums_of_its_files_and_packs_without_the_held_chunks(tmp_path):
+    vault = DeletionHoldStore(await open_store(tmp_path), DeletionHoldIndex(tmp_path / HELD_NAME), SystemClock())
+    await vault.put_many(list(CHUNKS.items()))
+    await vault.put(Address.of(large := bytes(PACKED_BYTES_MAX + 1)), large)
+    await vault.delete_many(ALL[::3])
+    known, left = Inventory(NONCE), [Address.of(large), *ALL[1::3], *ALL[2::3]]
+    async with beside(known.run(vault, SystemClock())):
+        await advance_until(lambda: known.counted)
+    for partition in {address.partition for address in (*ALL, *left)}:
+        assert known.sum_of(partition) == sum_of(each.digest for each in left if each.partition == partition)
+    await vault.close()
 
 
 async def test_a_report_contains_only_changed_partitions(shelf):

@@ -433,25 +433,6 @@ def test_files_deleted_by_others_are_subtracted_from_the_count(files, tmp_path):
     assert (usage.chunks, usage.stored_bytes) == (1, 4)
 
 
-def test_a_count_disturbed_by_a_change_is_repeated(files, monkeypatch):
-    files.put(TEA, b"tea", True)
-    count_files = files_module.count_files
-
-    def counting(*args):
-        counted = count_files(*args)
-        if not files.put(MILK, b"milk", True):
-            files.delete(MILK)
-        return counted
-
-    monkeypatch.setattr(files_module, "count_files", counting)
-    files.recount()
-    monkeypatch.undo()
-    held = files.usage()
-    files.recount()
-    now = files.usage()  # what is free changes with every other program
-    assert (now.chunks, now.stored_bytes) == (held.chunks, held.stored_bytes), "the running count was right"
-
-
 PINNED = b'dfsC1\n{"chunks": 3, "bytes": 4096}\n'  # a document at rest: changing this needs a new format
 
 

@@ -125,7 +125,6 @@ ABLATIONS: list[tuple[str, Callable[[], RecordingDisk], Story, str]] = [
         "answered and is None",
     ),
     ("the sync after a delete", lambda: NoFolderSync(str(HONEY)[:3]), delete_one, "was deleted and is back"),
-    ("the sync after the old count was removed", lambda: NoFolderSync("disk"), put_into_a_new_bucket, "are counted"),
     ("writing under a temporary name", WriteInPlace, put_into_a_new_bucket, "is a part"),
 ]
 
