@@ -35,7 +35,7 @@ from dfs_core.disk.damage_tolerant_open import data_end, open_file, size_of_file
 from dfs_core.disk.fsync import drop_cached
 from dfs_core.disk.io_error_classification import NO_ROOM, is_damage, read_or_empty, skip_damaged_file
 from dfs_core.limits import MIB, SEALED_BYTES_MAX
-from dfs_core.model.ids import Address
+from dfs_core.model.ids import Address, PartitionSum
 from dfs_core.store.base import Buffer, Count, Summaries
 from dfs_core.store.data_dir import FORMAT_PACKED, PACKS_NAME, raise_format
 from dfs_core.store.durable_io import Disk
@@ -409,7 +409,7 @@ class Packs:
 
     def summarize(self, partitions: range) -> Summaries:
         """Return the checksums of all `partitions`."""
-        sums = {}
+        sums: dict[int, PartitionSum] = {}
         for first in partitions[::_SUMMARIZED]:
             with self._index_lock:
                 sums |= self._index.sums(range(first, min(first + _SUMMARIZED, partitions.stop)))

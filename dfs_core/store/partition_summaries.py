@@ -227,7 +227,8 @@ class PartitionSummaries:
         """
         with self._lock:
             due = sorted(each for each in {*existing, *self._summaries} if each in partitions)
-        sums, unknown, examined = {}, set(), 0
+        sums: dict[int, PartitionSum] = {}
+        unknown, examined = set[int](), 0
         for partition in due:
             if examined >= STEP_ENTRIES:
                 return Summaries(partition, sums, frozenset(unknown))
