@@ -6,6 +6,7 @@ For each request, find the operation and the keys that it may touch, authorize i
 from __future__ import annotations
 
 import dataclasses
+from collections.abc import Awaitable, Callable
 from functools import partial
 
 from dfs_core.client import Client
@@ -40,9 +41,9 @@ class S3Dispatcher:
         scoped = scoped_client(client)
         self._listings = Listings(scoped, buckets)
         self._public_access = PublicAccess(client, buckets)
-        self._objects = Objects(scoped, buckets, self._listings, self._public_access, NullMarkers(client))
-        self._uploads = MultipartUploads(scoped, buckets, self._objects)
-        self._authorizer = Authorizer(buckets, self._public_access, self._objects.find, self._uploads.initial_headers)
+        self.objects = Objects(scoped, buckets, self._listings, self._public_access, NullMarkers(client))
+        self._uploads = MultipartUploads(scoped, buckets, self.objects)
+        self._authorizer = Authorizer(buckets, self._public_access, self.objects.find, self._uploads.initial_headers)
         self.operations = {  # each requires the policy action listed in `ACTIONS`
             **{(BUCKET, *each): operation for each, operation in self._bucket_operations().items()},
             **{(OBJECT, *each): operation for each, operation in self._object_operations().items()},
@@ -57,14 +58,14 @@ class S3Dispatcher:
             ("GET", ""): self._listings.objects,
             ("GET", "versions"): self._listings.versions,
             ("GET", "uploads"): self._uploads.list_all,
-            ("POST", "delete"): self._objects.delete_many,
+            ("POST", "delete"): self.objects.delete_many,
             ("GET", "acl"): public.get_acl,
             ("PUT", "acl"): self._set_acl,
             ("GET", "policy"): public.get_policy,
             ("PUT", "policy"): public.set_policy,
             ("DELETE", "policy"): public.delete_policy,
             ("GET", "policyStatus"): public.policy_status,
-            ("PUT", "object-lock"): self._objects.locks.configure,
+            ("PUT", "object-lock"): self.objects.locks.configure,
             ("PUT", "versioning"): buckets.set_versioning,
             **{
                 ("GET", subresource): partial(buckets.configuration, subresource=subresource)
@@ -84,7 +85,7 @@ class S3Dispatcher:
         }
 
     def _object_operations(self) -> dict[tuple[str, str], Operation]:
-        objects, uploads = self._objects, self._uploads
+        objects, uploads = self.objects, self._uploads
         return {
             ("GET", ""): objects.get,
             ("HEAD", ""): objects.get,
@@ -118,7 +119,7 @@ class S3Dispatcher:
                 raise access_denied()
             if method != "GET" or subresource:
                 raise not_implemented(f"{method} /{subresource and '?' + subresource}")
-            return await self.buckets.list_all(request, self._authorizer.visible_buckets(request))
+            return await self.buckets.list_all(request, self.visible_buckets(request))
         if request.bucket == TOP_LEVEL:
             return await self._get_top_level(request)
         kind = OBJECT if request.key else BUCKET
@@ -137,6 +138,20 @@ class S3Dispatcher:
         if (headers := with_acl(request.headers)) is not request.headers:
             request = dataclasses.replace(request, headers=headers)
         return await operation(await self._authorizer.authorize(request, subresource))
+
+    async def authorize(self, request: S3Request) -> S3Request:
+        """Authorize a plain request for an object or a listing, and limit `objects` to its keys in the current task.
+
+        Returns the request with the permissions under which it must be executed. Raises S3Error if it is denied.
+        """
+        set_scope(Scope())
+        allowed = await self._authorizer.authorize(request, "")
+        set_scope(scope_of(request))
+        return allowed
+
+    def visible_buckets(self, request: S3Request) -> Callable[[str], Awaitable[bool]]:
+        """Return the test for the buckets that ListBuckets shows. Raises S3Error if the access key may not list any."""
+        return self._authorizer.visible_buckets(request)
 
     async def _ignores_acl_headers(self, request: S3Request) -> bool:
         """Return whether the access key or the bucket came from MinIO.
@@ -159,7 +174,7 @@ class S3Dispatcher:
         if not (is_plain_read and is_top_level and request.user == SIGNER and request.key_allows("")):
             raise access_denied()
         set_scope(Scope(reads=[request.key]))
-        return await self._objects.get_top_level(request)
+        return await self.objects.get_top_level(request)
 
     # -- operations that can also change public access
 
@@ -183,7 +198,7 @@ class S3Dispatcher:
         """Handle PutObject and CopyObject (PUT /bucket/key)."""
         if _is_public(request):
             request = await self._public_access.allow_object(request)
-        return await (self._objects.put if request.source is None else self._objects.copy)(request)
+        return await (self.objects.put if request.source is None else self.objects.copy)(request)
 
     async def _begin_upload(self, request: S3Request) -> S3Response:
         """Handle CreateMultipartUpload (POST /bucket/key?uploads)."""
@@ -198,7 +213,7 @@ class S3Dispatcher:
             return await self._public_access.set_acl(request, acl)
         if acl != "private":
             request = await self._public_access.allow_object(request)
-        return await self._objects.set_acl(request, acl)
+        return await self.objects.set_acl(request, acl)
 
 
 def _is_public(request: S3Request) -> bool:

@@ -145,8 +145,12 @@ class Objects:
     async def get_top_level(self, request: S3Request) -> S3Response:
         """Handle GET and HEAD for a file that is in no bucket. `request.key` is its dfs key."""
         entry, _ = await self._client.find(request.key)
+        return await self.get_entry(request, entry)
+
+    async def get_entry(self, request: S3Request, entry: KeyEntry, content: bytes = b"") -> S3Response:
+        """Handle GET and HEAD for a version that the caller has looked up, with its `content` if that is known."""
         async with AsyncExitStack() as opened:
-            return await self._respond(request, Bucket(request.bucket, 0), entry, opened)
+            return await self._respond(request, Bucket(request.bucket, 0), entry, opened, content)
 
     async def _respond(
         self,
@@ -326,7 +330,7 @@ class Objects:
                     entry.key,
                     source,
                     mode=entry.mode,
-                    mtime_ns=entry.mtime_ns,
+                    mtime_ns=metadata.mtime_of(changes) if f"{metadata.META}mtime" in changes else entry.mtime_ns,
                     attributes=attributes,
                     expects=entry.version,
                     lock=lock,
@@ -336,11 +340,11 @@ class Objects:
 
     # -- writing
 
-    async def put(self, request: S3Request) -> S3Response:
-        """Handle PutObject (PUT /bucket/key)."""
+    async def put(self, request: S3Request, more: Mapping[str, str] | None = None) -> S3Response:
+        """Handle PutObject (PUT /bucket/key). `more` are attributes for which S3 has no header."""
         metadata.check_supported(request.headers)
         bucket = await self._buckets.get(request.bucket)
-        attributes = bucket.defaults | metadata.attributes_of(request.headers)
+        attributes = bucket.defaults | metadata.attributes_of(request.headers) | dict(more or {})
         lock = permitted_lock(request, bucket)
         if 0 <= request.body.size <= metadata.MD5_BYTES_MAX:  # compute the MD5 even if the client sent none
             request.body.add_digest("md5")

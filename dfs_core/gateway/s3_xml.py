@@ -123,7 +123,7 @@ def read(data: bytes, name: str) -> Element:
     parser.CharacterDataHandler = reader.text
     try:
         parser.Parse(data, True)
-    except expat.ExpatError as error:
+    except (expat.ExpatError, LookupError, ValueError) as error:  # the last two are for a declared encoding
         raise S3Error("MalformedXML", f"The XML you provided was not well-formed: {error}") from None
     (root,) = reader.open[0].children
     if root.name != name:

@@ -15,12 +15,13 @@ import logging
 import secrets
 import time
 from collections.abc import Awaitable, Mapping, Sequence
+from typing import TypeVar
 from urllib.parse import parse_qsl, quote, unquote, urlsplit
 
 from aiohttp import web
 from aiohttp.web_request import BaseRequest
 
-from dfs_core.client import Client, DfsError, KeyNotFound, NoMajority, confirmed_reads
+from dfs_core.client import AccessKey, Client, DfsError, KeyNotFound, NoMajority, confirmed_reads
 from dfs_core.gateway import own_cluster, stale_reads
 from dfs_core.gateway.body import Body
 from dfs_core.gateway.checksums import HEADERS
@@ -52,14 +53,15 @@ _READ_BUFFER_BYTES = 256 * 1024
 ACCESS_CACHE_TTL_S = 0.5
 KEEPALIVE_INTERVAL_S = 10.0  # after this long, a slow operation sends spaces as a keep-alive, as S3 does
 _QUERY_FIELDS_MAX = 100
-_BROWSER_HEADERS = ("referer", "user-agent")  # policies can test these headers, but a form has no fields for them
+BROWSER_HEADERS = ("referer", "user-agent")  # policies can test these headers, but a form has no fields for them
 _LOCAL = "localhost"
 _HEALTH = "/minio/health/"  # polled by load balancers and `mc ready`
 
+Handler = TypeVar("Handler", bound=web.RequestHandler)
 log = logging.getLogger("dfs.s3")
 
 
-class _Content:
+class RequestContent:
     """The raw body of an HTTP request. If the client expects `100 Continue`, that is sent at the first read."""
 
     def __init__(self, request: BaseRequest) -> None:
@@ -78,7 +80,7 @@ class _Content:
         return await self._request.content.readany()
 
 
-class _EmptyContent:
+class EmptyContent:
     """An empty body, for methods that take none. Any body that the client sends anyway is not read."""
 
     async def readany(self) -> bytes:
@@ -86,7 +88,7 @@ class _EmptyContent:
 
 
 _WITHOUT_BODY = ("GET", "HEAD", "DELETE")
-_NO_BODY = Body(_EmptyContent(), {})
+NO_BODY = Body(EmptyContent(), {})
 
 
 class Connection(web.RequestHandler):
@@ -115,14 +117,19 @@ class Connection(web.RequestHandler):
 
 def connection_to(server: web.Server) -> Connection:
     """Return the asyncio protocol for a new connection. `server` tracks all connections and calls their handler."""
-    return Connection(
+    return limited_connection(Connection, server, linger_s=2.0)
+
+
+def limited_connection(kind: type[Handler], server: web.Server, *, linger_s: float) -> Handler:
+    """Return a connection with the gateway's limits. It discards an unread request body for up to `linger_s`."""
+    return kind(
         server,
         loop=asyncio.get_running_loop(),
         access_log=None,  # type: ignore[arg-type] # no access log
         keepalive_timeout=IDLE_MAX_S,
         read_bufsize=_READ_BUFFER_BYTES,
         auto_decompress=False,
-        lingering_time=2.0,
+        lingering_time=linger_s,
     )
 
 
@@ -143,7 +150,7 @@ class S3Gateway:
     async def handle(self, request: BaseRequest) -> web.StreamResponse:
         """Handle one HTTP request and return its response. A client that disconnects is not treated as an error."""
         headers = {"x-amz-request-id": secrets.token_hex(8).upper(), "server": "dfs"}  # sent with every response
-        content = _Content(request)
+        content = RequestContent(request)
         self._in_flight += 1
         try:
             if self._in_flight > REQUESTS_MAX and not request.raw_path.startswith(_HEALTH):
@@ -167,7 +174,9 @@ class S3Gateway:
         finally:
             self._in_flight -= 1
 
-    async def _respond(self, request: BaseRequest, content: _Content, common: dict[str, str]) -> web.StreamResponse:
+    async def _respond(
+        self, request: BaseRequest, content: RequestContent, common: dict[str, str]
+    ) -> web.StreamResponse:
         """Execute a request and send its response.
 
         Raises NoMajority if the response must be up to date, but no majority of the voters confirms that it is.
@@ -247,7 +256,7 @@ class S3Gateway:
             task.cancel()
 
     async def _error_response(
-        self, request: BaseRequest, content: _Content, error: S3Error, common: Mapping[str, str]
+        self, request: BaseRequest, content: RequestContent, error: S3Error, common: Mapping[str, str]
     ) -> web.StreamResponse:
         headers = {**error.headers, **common, "content-type": "application/xml"}
         body = b"" if request.method == "HEAD" else _error_document(error, request, common["x-amz-request-id"])
@@ -262,12 +271,11 @@ class _Responder:
 
     def __init__(self, client: Client, domains: Sequence[str]) -> None:
         self._client, self._domains = client, domains
-        self._access_cache: dict[str, tuple[float, Access]] = {}
-        self._lookups: dict[str, asyncio.Task[Access]] = {}
+        self._access_keys = AccessCache(client)
         self.dispatcher = S3Dispatcher(client)
         self._buckets = self.dispatcher.buckets
 
-    async def respond(self, request: BaseRequest, content: _Content, common: dict[str, str]) -> S3Response:
+    async def respond(self, request: BaseRequest, content: RequestContent, common: dict[str, str]) -> S3Response:
         """Parse an HTTP request and return its S3 response.
 
         The CORS headers are added to `common` first, so that they are also sent with an error or a delayed response.
@@ -330,7 +338,7 @@ class _Responder:
     async def _authenticate_and_execute(
         self,
         request: BaseRequest,
-        content: _Content,
+        content: RequestContent,
         signed: SignedRequest,
         bucket: str,
         key: str,
@@ -346,7 +354,7 @@ class _Responder:
             if signed.path.startswith(_HEALTH) and request.method in ("GET", "HEAD"):
                 await with_failover(lambda: page_of(self._client, "", limit=1))  # a read that needs confirmation
                 return S3Response()
-            body = _NO_BODY if request.method in _WITHOUT_BODY else _with_md5(Body(content, headers))
+            body = NO_BODY if request.method in _WITHOUT_BODY else _with_md5(Body(content, headers))
             return await self._execute(
                 S3Request(
                     request.method,
@@ -372,7 +380,7 @@ class _Responder:
         if claim.presigned:
             headers |= hoisted_headers(query)
         if request.method in _WITHOUT_BODY:
-            body = _NO_BODY
+            body = NO_BODY
         elif request.method == "POST" and any(name == "uploadId" for name, _ in query):  # CompleteMultipartUpload
             # Its checksum headers describe the whole object, not this body.
             body_headers = {name: value for name, value in headers.items() if name not in HEADERS}
@@ -391,7 +399,7 @@ class _Responder:
             return await with_failover(lambda: self.dispatcher.execute(parsed))
         return await self.dispatcher.execute(parsed)
 
-    async def _post_object(self, request: BaseRequest, content: _Content, bucket: str) -> S3Response:
+    async def _post_object(self, request: BaseRequest, content: RequestContent, bucket: str) -> S3Response:
         """Handle POST Object (POST /bucket): an upload with an HTML form that carries the signature in a field."""
         await content.send_continue()
         form = await read_form(request)
@@ -400,7 +408,7 @@ class _Responder:
         if claim is not None:
             form.check(claim, access.secret_access_key, bucket, time.time())
         anyone = frozenset[str]() if claim is None else None
-        headers = form.headers | {name: request.headers[name] for name in _BROWSER_HEADERS if name in request.headers}
+        headers = form.headers | {name: request.headers[name] for name in BROWSER_HEADERS if name in request.headers}
         body = _with_md5(Body(form, headers))
         stored = await self.dispatcher.execute(
             S3Request("PUT", bucket, form.key, {}, headers, access, body, anyone, _peer(request))
@@ -408,23 +416,35 @@ class _Responder:
         return form.response(stored, bucket, f"{_url(request).rstrip('/')}/{quote(form.key)}")
 
     async def _access_of(self, claim: Claim) -> Access:
-        at, access = self._access_cache.get(claim.access_key_id, (-ACCESS_CACHE_TTL_S, None))
+        try:
+            return await self._access_keys.find(claim.access_key_id)
+        except KeyNotFound:
+            raise S3Error(
+                "InvalidAccessKeyId",
+                "The access key id you provided does not exist",
+                {"AWSAccessKeyId": claim.access_key_id},
+            ) from None
+
+
+class AccessCache:
+    """Looks up access keys by their ids, and keeps each for ACCESS_CACHE_TTL_S."""
+
+    def __init__(self, client: Client) -> None:
+        self._client = client
+        self._cache: dict[str, tuple[float, AccessKey]] = {}
+        self._lookups: dict[str, asyncio.Task[AccessKey]] = {}
+
+    async def find(self, id_: str) -> AccessKey:
+        """Return an access key with its secret. Raises KeyNotFound if there is none with this id."""
+        at, access = self._cache.get(id_, (-ACCESS_CACHE_TTL_S, None))
         now = time.monotonic()
         if access is None or now - at >= ACCESS_CACHE_TTL_S:
-            self._access_cache.pop(claim.access_key_id, None)
-            id_ = claim.access_key_id
+            self._cache.pop(id_, None)
             if id_ not in self._lookups:  # concurrent requests share one lookup
                 self._lookups[id_] = asyncio.ensure_future(with_failover(lambda: self._client.find_access(id_)))
                 self._lookups[id_].add_done_callback(lambda _: self._lookups.pop(id_, None))
-            try:
-                access = await shield(self._lookups[id_])
-            except KeyNotFound:
-                raise S3Error(
-                    "InvalidAccessKeyId",
-                    "The access key id you provided does not exist",
-                    {"AWSAccessKeyId": claim.access_key_id},
-                ) from None
-            self._access_cache[claim.access_key_id] = now, access
+            access = await shield(self._lookups[id_])
+            self._cache[id_] = now, access
         return access
 
 

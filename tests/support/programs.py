@@ -27,6 +27,9 @@ PROGRAMS = {  # what a test may need: how to get it
     "zsh": "apt install zsh",
     "fish": "apt install fish",
     "rclone": "apt install rclone",
+    "litmus": "apt install litmus",
+    "cadaver": "apt install cadaver",
+    "mount.davfs": "apt install davfs2, and a /dev/fuse",
     "rsync": "apt install rsync",
     "restic": "apt install restic",
     "s3fs": "pip install s3fs",  # CI has it in a separate environment, since it needs an older botocore
@@ -64,7 +67,7 @@ def found(program: str) -> str:
         return sys.executable if find_spec("s3fs") else shutil.which("python-with-s3fs") or ""
     if program == "mc":  # beside MinIO, because Midnight Commander has the same name
         return shutil.which(program, path=Path(found("minio")).parent) or "" if found("minio") else ""
-    if program == "fusermount3" and not os.access("/dev/fuse", os.R_OK | os.W_OK):
+    if program in ("fusermount3", "mount.davfs") and not os.access("/dev/fuse", os.R_OK | os.W_OK):
         return ""
     if program == "mount" and not _can_mount():
         return ""

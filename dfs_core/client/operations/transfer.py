@@ -64,12 +64,15 @@ class Transfer(NamedTuple):
 
 @dataclass
 class TransferPlan:
-    """A move or copy. `numbers` are the cluster's numbers of copies before it."""
+    """A move or copy. `numbers` are the cluster's numbers of copies before it.
+
+    With `is_pinned`, the planned versions are transferred, and not those that are current by then.
+    """
 
     transfers: list[Transfer]
     move: bool
     numbers: dict[str, int]
-    version: int = 0
+    is_pinned: bool = False
     is_conditional: bool = False
     warnings: list[OperationWarning] = field(default_factory=list)
 
@@ -84,7 +87,7 @@ class TransferPlan:
         async def transfer_keys(keys: dict[str, KeyTransfer], *, is_resumed: bool = False) -> None:
             async def one(key: str) -> None:
                 step, removes = keys[key], keys[key].version * self.move
-                version = step.version if self.version or key in targets else 0  # another copy may overwrite `key`
+                version = step.version if self.is_pinned or key in targets else 0  # another copy may overwrite `key`
                 try:
                     stored = await call(partial(self._send, key, step, version, is_resumed))
                 except UNANSWERED:
@@ -145,7 +148,7 @@ async def plan_transfer(
     """
     with confirmed_reads():
         transfers = await gather_each(pairs, partial(_plan_pair, client, move=move, version=version))
-        plan = TransferPlan(transfers, move, await numbers_of_copies(client), version, may_replace is not None)
+        plan = TransferPlan(transfers, move, await numbers_of_copies(client), bool(version), may_replace is not None)
     _check_conflicts(transfers, move=move)
     steps = (step for one in transfers for step in one.keys.values())
     if replaced := sorted(step.target for step in steps if step.replaces and not is_folder_key(step.target)):

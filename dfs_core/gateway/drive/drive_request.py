@@ -1,0 +1,115 @@
+"""A request to the drive after its login: its path, its body, and its conditions and lock tokens."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from aiohttp import web
+
+from dfs_core.client.filename_key_mapping import to_nfc
+from dfs_core.gateway.body import Body
+from dfs_core.gateway.drive import dav_xml
+from dfs_core.gateway.drive.errors import DriveError
+from dfs_core.gateway.drive.files import Files, Item
+from dfs_core.gateway.drive.if_header import Alternative, parse_if
+from dfs_core.gateway.drive.locks import Locks
+from dfs_core.gateway.drive.paths import path_of
+from dfs_core.gateway.metadata import etag_of, matches
+from dfs_core.gateway.server import RequestContent
+
+READ_HEADERS = ("range", "if-range", "if-match", "if-none-match")
+
+
+class _CheckedContent(RequestContent):
+    """A body that calls `at_end` after its last byte, which is just before an upload is committed."""
+
+    def __init__(self, request: web.BaseRequest, at_end: Callable[[], None]) -> None:
+        super().__init__(request)
+        self._at_end = at_end
+
+    async def readany(self) -> bytes:
+        if not (block := await super().readany()):
+            self._at_end()
+        return block
+
+
+class DriveRequest:
+    def __init__(self, http: web.BaseRequest, files: Files, locks: Locks) -> None:
+        """Parse the path and the If header. Raises DriveError if one of them is malformed."""
+        self.http, self.headers, self.files, self.locks = http, http.headers, files, locks
+        self.permissions, self.user = files.permissions, files.permissions.access.name
+        url = http.raw_path.partition("?")[0]
+        self.path, self._names_folder = path_of(url), url.endswith("/")
+        self._alternatives = parse_if(self.headers.get("if", ""), self.path)
+        self.tokens = {term.token for each in self._alternatives for term in each.terms}
+
+    def passed(self, *names: str) -> dict[str, str]:
+        """Return these headers for the S3 layer. Others, such as x-amz-acl, must not reach it."""
+        return {name: ",".join(self.headers.getall(name)) for name in names if name in self.headers}
+
+    def body(self, at_end: Callable[[], None] = lambda: None) -> Body:
+        headers = self.passed("content-length", "transfer-encoding", "content-md5")
+        if "content-length" not in headers and (length := self.headers.get("x-expected-entity-length")):
+            headers["content-length"] = length  # Finder ends a cancelled chunked body as if it were complete
+        return Body(_CheckedContent(self.http, at_end), headers)
+
+    async def document(self) -> bytes:
+        """Return the XML body. Raises DriveError if it is too large, without reading it if its length is declared."""
+        body, data = self.body(), b""
+        if body.size <= dav_xml.BYTES_MAX:
+            async for block in body:
+                if len(data := data + block) > dav_xml.BYTES_MAX:
+                    break
+            else:
+                return data
+        raise DriveError(413, f"An XML body can have at most {dav_xml.BYTES_MAX} bytes.")
+
+    async def find(self, *, small: bool = False) -> Item | None:
+        """Return the item at the path. A trailing slash selects the folder if S3 has given a file the same name."""
+        return await (self.files.folder(self.path) if self._names_folder else self.files.find(self.path, small=small))
+
+    async def existing(self, *, small: bool = False) -> Item:
+        if (item := await self.find(small=small)) is None:
+            raise DriveError(404)
+        return item
+
+    @property
+    def tests_etag(self) -> bool:
+        """Whether the request has a condition on the ETag of its own file."""
+        own = (each for each in self._alternatives if self._is_own(each))
+        in_if = any(term.etag for each in own for term in each.terms)
+        return in_if or "if-match" in self.headers or "if-none-match" in self.headers
+
+    async def check(self, item: Item | None, *changed: str) -> None:
+        """Raise DriveError unless the conditions hold, and the request has the tokens for the paths `changed`.
+
+        `item` is what the key sees at the request's path. Call this only after the request has been authorized.
+        """
+        match, none_match = self.headers.get("if-match"), self.headers.get("if-none-match")
+        if (match is not None and not _has_etag(item, match)) or (none_match and _has_etag(item, none_match)):
+            raise DriveError(412)
+        if self._alternatives and not any([await self._holds(each, item) for each in self._alternatives]):
+            raise DriveError(412, "The file has changed, or its lock has ended. Nothing was changed.")
+        for path in changed:
+            self.locks.check(path, self.user, self.tokens, below=True)
+
+    def _is_own(self, alternative: Alternative) -> bool:
+        return to_nfc(alternative.path) == to_nfc(self.path)
+
+    async def _holds(self, alternative: Alternative, item: Item | None) -> bool:
+        if not self._is_own(alternative) and any(term.etag for term in alternative.terms):
+            item = await self.files.file(alternative.path)
+        tokens = {lock.token for lock in self.locks.on(alternative.path)}
+        return all(
+            (_has_etag(item, term.etag) if term.etag else term.token in tokens) != term.is_negated
+            for term in alternative.terms
+        )
+
+
+def _has_etag(item: Item | None, wanted: str) -> bool:
+    return item is not None and (matches(wanted, etag_of(item.entry)) if item.entry else wanted.strip() == "*")
+
+
+def unchanged(item: Item | None) -> dict[str, str]:
+    """Return the headers that make the commit of a write depend on the file still being as in `item`."""
+    return {"if-match": etag_of(item.entry)} if item and item.entry else {"if-none-match": "*"}

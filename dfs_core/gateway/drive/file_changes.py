@@ -1,0 +1,128 @@
+"""Delete, move and copy files and folders for one access key, with the operations of `client/operations`.
+
+A folder is read twice, page by page. The first pass only authorizes, so that a denied file leaves everything unchanged.
+The second authorizes each page again before it changes it, because files may have been added in between.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager, suppress
+from typing import TypeVar
+
+from dfs_core.client import KeyEntry, NotEnoughCopies, StoreFull, VersionChanged
+from dfs_core.client.filename_key_mapping import folder_key
+from dfs_core.client.operations.conditional_removal import Remover
+from dfs_core.client.operations.execution import Outcome
+from dfs_core.client.operations.folder_transfer import target_keys, transfer_folder, unfinished_move
+from dfs_core.client.operations.removal import RemovalPlan, plan_removal
+from dfs_core.client.operations.transfer import KeyTransfer, Pair, Transfer, TransferPlan, plan_transfer
+from dfs_core.gateway.drive.editor_saves import merge_backup
+from dfs_core.gateway.drive.errors import DriveError
+from dfs_core.gateway.drive.files import Files, Item
+from dfs_core.gateway.drive.paths import parent_of
+from dfs_core.gateway.request import page_of
+
+T = TypeVar("T")
+_FOLDER_MODE = 0o755
+_SAVE_FOLDER_KEYS_MAX = 8  # a larger folder is not an editor's temporary one
+
+
+class FileChanges:
+    def __init__(self, files: Files) -> None:
+        self._files, self._client, self._permissions = files, files.client, files.permissions
+
+    async def delete(self, item: Item, *, is_conditional: bool = False) -> None:
+        """Delete a file or folder. With `is_conditional`, raises VersionChanged if the file has a newer version."""
+        await self._permissions.require("DELETE", item.key)
+        if item.entry is None:
+            async for _ in self._deletable(item.path):
+                pass
+        async with self._keeping_parent(item.path):
+            if item.entry is None:
+                async for entries in self._deletable(item.path):
+                    if len(entries) <= _SAVE_FOLDER_KEYS_MAX:
+                        entries = [each for each in entries if not await merge_backup(self._files, each)]  # noqa: PLW2901
+                    await self._execute(await plan_removal(self._client, [entry.key for entry in entries]))
+            elif await merge_backup(self._files, item.entry):
+                return
+            elif is_conditional:
+                await Remover(self._client).remove(item.path, item.entry.version)
+            else:
+                await self._execute(await plan_removal(self._client, [item.path]))
+
+    async def transfer(self, item: Item, target: str, replaced: Item | None, *, move: bool, overwrite: bool) -> None:
+        """Move or copy a file or folder to `target`, where the key sees `replaced`.
+
+        A file replaces a file in one step. An interrupted move of a folder is continued.
+        """
+        if item.entry:
+            await self._authorize(item.entry, target, move=move, overwrite=overwrite)
+        else:
+            async for _ in self._steps(item.path, target, move=move):
+                pass
+        if replaced and not (move and not item.entry and await unfinished_move(self._client, item.path, target)):
+            if not overwrite:
+                raise DriveError(412)
+            if not (item.entry and replaced.entry):
+                await self.delete(replaced)
+        async with self._keeping_parent(item.path, is_needed=move and parent_of(item.path) != parent_of(target)):
+            if item.entry:
+                pairs, version, may_replace = [Pair(item.path, target)], item.entry.version, [target] * overwrite
+                await self._execute(
+                    await plan_transfer(self._client, pairs, move=move, version=version, may_replace=may_replace)
+                )
+                return
+            async with transfer_folder(self._client, item.path, target, move=move):
+                async for steps in self._steps(item.path, target, move=move):
+                    page = Transfer(item.path, target, steps)
+                    await self._execute(TransferPlan([page], move, {}, is_pinned=True, is_conditional=True))
+
+    async def _entries(self, folder: str) -> AsyncIterator[list[KeyEntry]]:
+        if not await self._permissions.may_list(f"{folder}/", ""):
+            raise DriveError(403)
+        async for page in self._files.pages(f"{folder}/"):
+            yield page.entries
+
+    async def _deletable(self, folder: str) -> AsyncIterator[list[KeyEntry]]:
+        async for entries in self._entries(folder):
+            for entry in entries:
+                await self._permissions.require("DELETE", entry.key)
+            yield entries
+
+    async def _steps(self, source: str, target: str, *, move: bool) -> AsyncIterator[dict[str, KeyTransfer]]:
+        async for entries in self._entries(source):
+            targets = target_keys(source, target, [entry.key for entry in entries])
+            for entry in entries:
+                await self._authorize(entry, targets[entry.key], move=move, overwrite=False)
+            yield {entry.key: KeyTransfer(entry.version, targets[entry.key], 0) for entry in entries}
+
+    async def _authorize(self, entry: KeyEntry, target: str, *, move: bool, overwrite: bool) -> None:
+        await self._permissions.require_copy(entry, target, {} if overwrite else {"if-none-match": "*"})
+        if move:
+            await self._permissions.require("DELETE", entry.key)
+
+    async def _execute(self, plan: RemovalPlan | TransferPlan) -> None:
+        async def call(use: Callable[..., Awaitable[T]], /) -> T:
+            return await use(self._client)
+
+        await plan.execute(call, outcome := Outcome())
+        outcome.raise_first_error()
+
+    @asynccontextmanager
+    async def _keeping_parent(self, path: str, *, is_needed: bool = True) -> AsyncIterator[None]:
+        """Keep the folder of `path` while the block removes it. A folder without an entry ends with its last key."""
+        if is_needed:
+            await self._add_parent_entry(path, others=1)
+        yield
+        if is_needed:  # concurrent requests may have removed the other keys
+            await self._add_parent_entry(path, others=0)
+
+    async def _add_parent_entry(self, path: str, *, others: int) -> None:
+        parent = parent_of(path)
+        page = await page_of(self._client, f"{parent}/", "/", limit=2)
+        if len(page.entries) + len(page.folders) > others:
+            return
+        if await self._permissions.may("PUT", folder_key(parent) if "/" in parent else path):
+            with suppress(VersionChanged, NotEnoughCopies, StoreFull):  # deleting must work in a full cluster
+                await self._client.store(folder_key(parent), b"", mode=_FOLDER_MODE, expects=0)

@@ -1,0 +1,113 @@
+"""The earlier versions and the deleted files that one access key may see and restore.
+
+S3 hides the history of an unversioned bucket, so this is the one right that the drive adds: a key that may read and
+delete a file may also use its history. A history follows renames, so each version is authorized under the name that it
+had. Otherwise a file that is moved to a shared folder would bring its private drafts along.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable, Mapping
+from contextlib import aclosing
+from functools import partial
+
+from dfs_core.client import KeyEntry
+from dfs_core.gateway.drive.errors import DriveError
+from dfs_core.gateway.drive.files import Files, is_file
+from dfs_core.gateway.drive.paths import parent_of
+from dfs_core.gateway.drive.permissions import is_allowed
+from dfs_core.gateway.errors import S3Error
+from dfs_core.gateway.request import S3Request, S3Response, access_denied, with_failover
+
+LISTED_MAX = 1000
+
+
+class History:
+    def __init__(self, files: Files) -> None:
+        self._files, self._client, self._permissions = files, files.client, files.permissions
+
+    async def versions(self, path: str) -> list[KeyEntry]:
+        """Return one version for each content of a file, newest first.
+
+        A save can add several versions: an empty one before the upload, one for its date, and one for each rename.
+        """
+        await self._require_name(path)
+        found: dict[str, KeyEntry] = {}
+        async with aclosing(self._rows(path)) as rows:  # type: ignore[type-var]
+            async for row in rows:
+                known = found.get(row.hash)
+                if known is None and len(found) == LISTED_MAX:
+                    break
+                is_better = known is None or bool(known.renamed_from)  # a rename does not tell when it was written
+                if is_better and is_file(row) and (row.size or not found) and await is_allowed(self._require(row)):
+                    found[row.hash] = row
+        if not found:
+            raise DriveError(404)
+        return [*found.values()]
+
+    async def version(self, path: str, number: int) -> KeyEntry:
+        """Return a version of a file. Raises DriveError if it is missing, or has a name that the key may not use."""
+        await self._require_name(path)
+        read = partial(self._client.page_history, path, number + 1, 1, hashes=True, follow=True)
+        for row in (await with_failover(read)).entries:
+            if row.version == number and is_file(row) and await is_allowed(self._require(row)):
+                return row
+        raise DriveError(404)
+
+    async def read(self, method: str, entry: KeyEntry, headers: Mapping[str, str]) -> S3Response:
+        request = await self._require(entry, method, headers)
+        return await with_failover(partial(self._files.objects.get_entry, request, entry))
+
+    async def restore(self, path: str, entry: KeyEntry, conditions: Mapping[str, str]) -> None:
+        """Make a result of `version` the current version of `path`, if the headers in `conditions` hold."""
+        bucket = await self._files.buckets.get(path.partition("/")[0])
+        request = await self._permissions.require("PUT", path, conditions)
+        expects = await self._files.objects.expected_version(request, bucket)
+        key = (await self._client.page_history(path, limit=1)).entries[0].key  # it may be in another normal form
+        await self._client.copy(key, key, entry.version, expects=expects)
+
+    async def deleted(self, folder: str, is_wanted: Callable[[str], bool]) -> list[tuple[int, KeyEntry]]:
+        """Return the time of deletion and the last version of the files below `folder`, newest first.
+
+        The result has one file more than LISTED_MAX if there are more.
+        """
+        found: list[tuple[int, KeyEntry]] = []
+        for prefix in await self._files.listable_prefixes(folder):
+            before, enough = 0, len(found) + LISTED_MAX
+            while True:
+                page = await with_failover(partial(self._client.page_deleted, prefix, before, flat=True))
+                found += [
+                    (each.deleted_ms, each.last)
+                    for each in page.entries
+                    if each.last and is_wanted(each.key) and await self._shows_deleted(prefix, each.last)
+                ]
+                if not (before := page.before) or len(found) > enough:
+                    break
+            found = sorted(found, key=lambda each: -each[0])[: LISTED_MAX + 1]
+        return found
+
+    async def _shows_deleted(self, prefix: str, last: KeyEntry) -> bool:
+        may_list = await self._permissions.may_list(max(prefix, f"{parent_of(last.key)}/", key=len))
+        return may_list and is_file(last) and await is_allowed(self._require(last))
+
+    async def _rows(self, path: str) -> AsyncIterator[KeyEntry]:
+        before = 0
+        while True:
+            page = await with_failover(partial(self._client.page_history, path, before, hashes=True, follow=True))
+            for row in page.entries:
+                yield row
+            if not (before := page.before):
+                return
+
+    async def _require_name(self, key: str) -> None:
+        await self._permissions.require("DELETE", key)
+        await self._permissions.require("GET", key)
+
+    async def _require(self, row: KeyEntry, method: str = "GET", headers: Mapping[str, str] | None = None) -> S3Request:
+        await self._require_name(row.key)
+        request = await self._permissions.require(method, row.key, headers, query={"versionId": str(row.version)})
+        try:
+            request.check_version(row.version)
+        except S3Error:  # a policy tests tags, and S3 cannot name this version to read them
+            raise access_denied() from None
+        return request

@@ -1,0 +1,124 @@
+"""Find the access key of a request to the drive, and refuse connections and browser requests that could expose it."""
+
+from __future__ import annotations
+
+import hmac
+from base64 import b64decode
+from contextlib import suppress
+from ipaddress import ip_address
+
+from aiohttp import web
+
+from dfs_core.client import AccessKey, Client, KeyNotFound
+from dfs_core.gateway.drive import login_token
+from dfs_core.gateway.drive.errors import DriveError
+from dfs_core.gateway.drive.login_token import COOKIE, COOKIE_S, LINK
+from dfs_core.gateway.key_mapping import SIGNER
+from dfs_core.gateway.request import Peer, with_failover
+from dfs_core.gateway.server import AccessCache
+
+PAGE_HEADER = "x-dfs-page"  # a form or a link on another site cannot send it
+SECRET_CHARS_MIN = 20  # there is no lockout, so an imported password must be too long to guess
+_CHALLENGE = {"www-authenticate": 'Basic realm="dfs", charset="UTF-8"'}
+
+
+def check_connection(request: web.BaseRequest) -> None:
+    """Raise DriveError for plain HTTP from another machine, also if a proxy on this machine has forwarded it."""
+    headers = request.headers
+    if "x-forwarded-proto" in headers:
+        is_safe = headers["x-forwarded-proto"] == "https" and (request.secure or _is_local(request))
+    else:
+        is_forwarded = "x-forwarded-for" in headers or "forwarded" in headers
+        is_safe = request.secure or (_is_local(request) and not is_forwarded)
+    if not is_safe:
+        raise DriveError(403, "The drive accepts no login over plain HTTP from another machine. Use https://.")
+
+
+def check_site(request: web.BaseRequest) -> None:
+    """Raise DriveError if a page of another origin has caused the request.
+
+    That includes other ports of this host, which get the same cookies: the S3 port serves uploaded HTML unchanged.
+    """
+    headers = request.headers
+    hosts = (headers.get("host"), headers.get("x-forwarded-host"))
+    if (
+        headers.get("sec-fetch-site", "none") not in ("none", "same-origin")
+        or ("origin" in headers and headers["origin"].partition("://")[2] not in filter(None, hosts))
+        or (request.method == "POST" and PAGE_HEADER not in headers)
+    ):
+        raise DriveError(403, "Another site has sent this request. Open the drive's own page.")
+
+
+def _is_local(request: web.BaseRequest) -> bool:
+    try:
+        return ip_address(Peer(request.remote or "").ip or "").is_loopback
+    except ValueError:
+        return False
+
+
+def _is_https(request: web.BaseRequest) -> bool:
+    return request.secure or request.headers.get("x-forwarded-proto") == "https"
+
+
+def _cookie_name(request: web.BaseRequest) -> str:
+    """Return the name of the cookie. Some browsers refuse a secure one over plain HTTP, even from this machine."""
+    return "__Host-dfs" if _is_https(request) else "dfs-drive"
+
+
+def set_cookie(request: web.BaseRequest, response: web.StreamResponse, key: AccessKey | None) -> None:
+    """Sign the browser in with `key`, or sign it out if that is None."""
+    value, age_s = (login_token.new_token(key, COOKIE, COOKIE_S), COOKIE_S) if key else ("", 0)
+    name = _cookie_name(request)
+    response.set_cookie(name, value, max_age=age_s, secure=_is_https(request), httponly=True, samesite="Strict")
+
+
+def basic_credentials(encoded: str) -> tuple[str, bytes]:
+    """Return the user name and the password of Basic authentication, which are empty if it is malformed."""
+    try:
+        name, _, password = b64decode(encoded.strip(), validate=True).partition(b":")
+        return name.decode().rpartition("\\")[2], password  # Windows may send DOMAIN\name
+    except ValueError:
+        return "", b""
+
+
+class Logins:
+    def __init__(self, client: Client) -> None:
+        self._client, self._keys = client, AccessCache(client)
+        self._ids: dict[str, str] = {}  # by name, and by id
+
+    async def authenticate(self, request: web.BaseRequest, *, signs_in: bool) -> AccessKey:
+        """Return the request's access key. Raises DriveError if it has no valid login.
+
+        If the request `signs_in` a browser, a link's token counts and a cookie does not, so no cookie renews itself.
+        """
+        scheme, _, given = request.headers.get("authorization", "").partition(" ")
+        if scheme.lower() == "basic":
+            name, password = basic_credentials(given)
+            key = await self._find(name)
+            if key and hmac.compare_digest(password, key.secret_access_key.encode()):
+                return key
+        else:
+            token, purpose = (given, LINK) if signs_in else (request.cookies.get(_cookie_name(request), ""), COOKIE)
+            key = await self._find(login_token.name_in(token))
+            if key and login_token.is_valid(token, key, purpose):
+                return key
+        is_browser = PAGE_HEADER in request.headers or "sec-fetch-site" in request.headers
+        raise DriveError(401, headers={} if is_browser else _CHALLENGE)  # a browser would keep a Basic login
+
+    async def _find(self, name: str) -> AccessKey | None:
+        if not name:
+            return None
+        if (key := await self._known(name)) is None:
+            ids = {
+                one.name: one.access_key_id for one in await with_failover(self._client.list_access) if not one.public
+            }
+            self._ids = {id_: id_ for id_ in ids.values()} | ids
+            key = await self._known(name)
+        return key if key and key.name != SIGNER and len(key.secret_access_key) >= SECRET_CHARS_MIN else None
+
+    async def _known(self, name: str) -> AccessKey | None:
+        with suppress(KeyNotFound):
+            key = await self._keys.find(self._ids[name]) if name in self._ids else None
+            if key and name in (key.name, key.access_key_id):  # an imported id can be reused
+                return key
+        return None

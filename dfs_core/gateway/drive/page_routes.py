@@ -1,0 +1,157 @@
+"""What the file page needs besides WebDAV: its static files, listings as JSON, earlier versions and deleted files."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import re
+from collections.abc import AsyncIterator, Awaitable, Callable
+from importlib import resources
+
+from aiohttp import web
+
+from dfs_core.gateway.drive.drive_request import READ_HEADERS, DriveRequest, unchanged
+from dfs_core.gateway.drive.errors import DriveError
+from dfs_core.gateway.drive.files import Item
+from dfs_core.gateway.drive.history import LISTED_MAX, History
+from dfs_core.gateway.drive.paths import name_of, parent_of
+from dfs_core.gateway.drive.permissions import Permissions
+from dfs_core.gateway.drive.responses import CSP, JSON, PROTECTION, reply, send_file, send_texts
+from dfs_core.gateway.metadata import etag_of, matches
+
+_PAGE_POLICY = (
+    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; media-src 'self'; connect-src 'self';"
+    " frame-src 'self'; form-action 'none'; base-uri 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'"
+)
+_STATIC_TYPES = {
+    "html": "text/html; charset=utf-8",
+    "css": "text/css; charset=utf-8",
+    "js": "text/javascript; charset=utf-8",
+    "svg": "image/svg+xml",
+}
+_CLUTTER = re.compile(r"\._|~\$|\.DS_Store\Z")  # Finder and Office store these beside the user's files
+
+
+class StaticFiles:
+    """The files of the page, which need no login."""
+
+    def __init__(self) -> None:
+        self._by_url: dict[str, tuple[bytes, dict[str, str]]] = {}
+        folder = resources.files(__package__) / "page"
+        for file in folder.iterdir() if folder.is_dir() else ():
+            if kind := _STATIC_TYPES.get(file.name.rpartition(".")[2]):
+                content = file.read_bytes()
+                etag = f'"{hashlib.sha256(content).hexdigest()[:32]}"'
+                headers = PROTECTION | {CSP: _PAGE_POLICY, "content-type": kind, "etag": etag}
+                self._by_url["/" if file.name == "index.html" else f"/.page/{file.name}"] = content, headers
+
+    def response(self, request: web.BaseRequest) -> web.Response | None:
+        """Return the response if the request is for one of the files, or else None."""
+        if request.method not in ("GET", "HEAD") or request.raw_path not in self._by_url:
+            return None
+        content, headers = self._by_url[request.raw_path]
+        if matches(request.headers.get("if-none-match", ""), headers["etag"]):
+            return web.Response(status=304, headers=headers)
+        return web.Response(headers=headers, body=content)
+
+
+async def session(permissions: Permissions) -> web.Response:
+    folders = dict.fromkeys(f"{parent_of(prefix)}/" for prefix in await permissions.own_prefixes())
+    return _json({"name": permissions.access.name, "folders": [*folders]})
+
+
+async def _session(request: DriveRequest) -> web.StreamResponse:
+    return await session(request.permissions)
+
+
+async def _list(request: DriveRequest) -> web.StreamResponse:
+    if (folder := await request.files.folder(request.path)) is None:
+        raise DriveError(404)
+    may_write, may_delete = [await request.permissions.may(each, f"{folder.path}/new") for each in ("PUT", "DELETE")]
+
+    async def document() -> AsyncIterator[str]:
+        yield json.dumps({"may_write": may_write, "may_delete": may_delete, "entries": []}).removesuffix("]}")
+        separator = ""
+        async for page in request.files.children(folder.path):
+            if rows := [_row(item) for item in page if _is_shown(item.path)]:
+                yield separator + json.dumps(rows)[1:-1]
+                separator = ","
+        yield "]}"
+
+    return await send_texts(request.http, 200, JSON, document())
+
+
+def _row(item: Item) -> dict[str, object]:
+    entry = item.entry
+    size, modified_ms, etag = (entry.size, entry.mtime_ns // 10**6, etag_of(entry)) if entry else (0, 0, "")
+    return {"name": name_of(item.path), "folder": not entry, "size": size, "modified_ms": modified_ms, "etag": etag}
+
+
+async def _versions(request: DriveRequest) -> web.StreamResponse:
+    versions, item = await History(request.files).versions(request.path), await request.files.file(request.path)
+    current = item.entry.hash if item and item.entry else None
+    return _json(
+        [
+            {
+                "version": each.version,
+                "stored_ms": each.stored_ms,
+                "modified_ms": each.mtime_ns // 10**6,
+                "size": each.size,
+                "current": each.hash == current,
+            }
+            for each in versions
+        ]
+    )
+
+
+async def _version(request: DriveRequest) -> web.StreamResponse:
+    history = History(request.files)
+    entry = await history.version(request.path, _number(request, "version"))
+    result = await history.read(request.http.method, entry, request.passed(*READ_HEADERS))
+    return await send_file(request.http, request.path, entry, result)
+
+
+async def _deleted(request: DriveRequest) -> web.StreamResponse:
+    found = await History(request.files).deleted(request.path, _is_shown)
+    entries = [
+        {"path": last.key, "version": last.version, "size": last.size, "deleted_ms": deleted_ms}
+        for deleted_ms, last in found[:LISTED_MAX]
+    ]
+    return _json({"entries": entries, "more": len(found) > LISTED_MAX})
+
+
+async def _restore(request: DriveRequest) -> web.StreamResponse:
+    history = History(request.files)
+    entry = await history.version(request.path, _number(request, "restore"))
+    await request.permissions.require("PUT", request.path)
+    item = await request.files.find(request.path)
+    await request.check(item, request.path)
+    if item and not item.entry:
+        raise DriveError(409, "A folder has this name now. Rename it first.")
+    await history.restore(request.path, entry, unchanged(item) if request.tests_etag else {})
+    return reply(204)
+
+
+def _number(request: DriveRequest, name: str) -> int:
+    if not re.fullmatch(r"[0-9]{1,18}", text := request.http.query[name]):
+        raise DriveError(400, f"The parameter {name} must be the number of a version.")
+    return int(text)
+
+
+def _is_shown(path: str) -> bool:
+    return not _CLUTTER.match(name_of(path))
+
+
+def _json(value: object) -> web.Response:
+    return reply(200, json.dumps(value), JSON)
+
+
+ROUTES: dict[tuple[str, str], Callable[[DriveRequest], Awaitable[web.StreamResponse]]] = {  # by method and parameter
+    ("GET", "session"): _session,
+    ("GET", "list"): _list,
+    ("GET", "versions"): _versions,
+    ("GET", "version"): _version,
+    ("HEAD", "version"): _version,
+    ("GET", "deleted"): _deleted,
+    ("POST", "restore"): _restore,
+}

@@ -1,0 +1,121 @@
+"""The HTTP layer of the drive: check the connection and the login, route the request, and send errors as text.
+
+It has the limits of the S3 gateway's HTTP layer, and likewise acts only on reads that a majority has confirmed. It must
+never share a port with that gateway, which serves uploaded HTML unchanged.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Awaitable, Callable
+from functools import partial
+
+from aiohttp import web
+
+from dfs_core.client import Client, DfsError, confirmed_reads
+from dfs_core.gateway import server as s3_server
+from dfs_core.gateway import stale_reads
+from dfs_core.gateway.dispatch import S3Dispatcher
+from dfs_core.gateway.drive import login, page_routes, properties, webdav
+from dfs_core.gateway.drive.drive_request import DriveRequest
+from dfs_core.gateway.drive.errors import DriveError, drive_error
+from dfs_core.gateway.drive.files import Files
+from dfs_core.gateway.drive.locks import Locks
+from dfs_core.gateway.drive.permissions import Permissions
+from dfs_core.gateway.drive.responses import reply
+from dfs_core.gateway.errors import S3Error
+from dfs_core.gateway.request import Peer
+
+_LINGER_S = 30.0  # a browser shows the status of a refused upload only if it can finish sending
+
+log = logging.getLogger("dfs.drive")
+
+
+class _Connection(web.RequestHandler):
+    """A client's HTTP connection. Malformed HTTP requests are not logged."""
+
+    __slots__ = ()
+
+    def handle_error(
+        self, request: web.BaseRequest, status: int = 500, exc: BaseException | None = None, message: str | None = None
+    ) -> web.StreamResponse:
+        if status != 400:
+            log.error("%s %r failed", request.method, request.path, exc_info=exc)
+        if request.writer.output_size > 0:
+            raise ConnectionError("the response has already started")
+        response = reply(status, "This is not a valid HTTP request." if status == 400 else "The drive has failed.")
+        response.force_close()
+        return response
+
+
+def connection_to(server: web.Server) -> web.RequestHandler:
+    """Return the asyncio protocol for a new connection to a `server` whose handler is `Drive.handle`."""
+    return s3_server.limited_connection(_Connection, server, linger_s=_LINGER_S)
+
+
+class Drive:
+    """The HTTP request handler of the drive. It serves a cluster's files through one `Client`."""
+
+    def __init__(self, client: Client) -> None:
+        self._client, self._dispatcher, self._logins = client, S3Dispatcher(client), login.Logins(client)
+        self._locks, self._static = Locks(), page_routes.StaticFiles()
+        self._in_flight = 0
+        self._methods: dict[str, Callable[[DriveRequest], Awaitable[web.StreamResponse]]] = {
+            "GET": webdav.get,
+            "HEAD": webdav.get,
+            "PUT": webdav.put,
+            "DELETE": webdav.delete,
+            "MKCOL": webdav.mkcol,
+            "COPY": partial(webdav.transfer, move=False),
+            "MOVE": partial(webdav.transfer, move=True),
+            "PROPFIND": partial(properties.propfind, space=properties.SpaceCache()),
+            "PROPPATCH": properties.proppatch,
+            "LOCK": webdav.lock,
+            "UNLOCK": webdav.unlock,
+        }
+
+    async def handle(self, request: web.BaseRequest) -> web.StreamResponse:
+        """Handle one HTTP request and return its response. A client that disconnects is not treated as an error."""
+        self._in_flight += 1
+        try:
+            if self._in_flight > s3_server.REQUESTS_MAX:
+                raise DriveError(503, "The drive is busy. Try again in a moment.", {"retry-after": "1"})
+            with confirmed_reads(stale_reads.WAIT_S):
+                response = await self._respond(request)
+        except (DriveError, S3Error, DfsError) as error:
+            known = drive_error(error)
+            if isinstance(error, DfsError) and known.status >= 500:
+                log.warning("%s %r: %s", request.method, request.path, error)
+            response = reply(known.status, known.text, headers=known.headers)
+        except (ConnectionError, web.RequestPayloadError) as error:
+            error.__traceback__ = None  # `request` holds the error, whose traceback would keep the buffers alive
+            request.protocol.force_close()
+            return reply(400)
+        finally:
+            self._in_flight -= 1
+        if not request.content.is_eof():
+            response.force_close()  # the unread body, if it is sent, would be parsed as the next request
+        return response
+
+    async def _respond(self, request: web.BaseRequest) -> web.StreamResponse:
+        login.check_connection(request)
+        method, query = request.method, request.query
+        if method == "OPTIONS":  # Explorer sends it without a login
+            return reply(200, headers={"dav": "1, 2", "ms-author-via": "DAV", **webdav.ALLOW})
+        if (static := self._static.response(request)) is not None:
+            return static
+        login.check_site(request)
+        if method == "POST" and "logout" in query:
+            login.set_cookie(request, response := reply(204), None)
+            return response
+        signs_in = method == "POST" and "login" in query
+        key = await self._logins.authenticate(request, signs_in=signs_in)
+        tested = {name: request.headers[name] for name in s3_server.BROWSER_HEADERS if name in request.headers}
+        permissions = Permissions(self._dispatcher, key, Peer(request.remote or "", request.secure), tested)
+        if signs_in:
+            login.set_cookie(request, response := await page_routes.session(permissions), key)
+            return response
+        routes = (page_routes.ROUTES.get((method, name)) for name in query)
+        if (handler := next(filter(None, routes), self._methods.get(method))) is None:
+            raise DriveError(405, "The drive does not support this method.", webdav.ALLOW)
+        return await handler(DriveRequest(request, Files(self._client, self._dispatcher, permissions), self._locks))

@@ -1,0 +1,102 @@
+"""A drive on 127.0.0.1 in the process of the test, and a small client for it."""
+
+import asyncio
+import json
+import sys
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager
+from typing import NamedTuple
+from urllib.parse import quote, unquote
+from xml.etree import ElementTree
+
+import aiohttp
+from aiohttp import web
+from yarl import URL
+
+from dfs_core.client import AccessKey, Client
+from dfs_core.gateway.checksums import encoded
+from dfs_core.gateway.drive.server import Drive, connection_to
+
+LOCK = (
+    b'<lockinfo xmlns="DAV:"><lockscope><exclusive/></lockscope><locktype><write/></locktype>'
+    b"<owner>someone</owner></lockinfo>"
+)
+
+
+@asynccontextmanager
+async def serving(client: Client, ssl=None) -> AsyncIterator[str]:
+    """Serve the drive through `client`, and yield its URL."""
+    server = web.Server(Drive(client).handle)
+    listening = await asyncio.get_running_loop().create_server(lambda: connection_to(server), "127.0.0.1", 0, ssl=ssl)
+    try:
+        yield f"{'https' if ssl else 'http'}://127.0.0.1:{listening.sockets[0].getsockname()[1]}"
+    finally:
+        listening.close()
+        server.pre_shutdown()
+        await server.shutdown(1.0)
+
+
+def basic(name: str, secret: str) -> str:
+    return f"Basic {encoded(f'{name}:{secret}'.encode())}"
+
+
+class Answer(NamedTuple):
+    status: int
+    headers: Mapping[str, str]
+    body: bytes
+
+    @property
+    def json(self):
+        assert self.status == 200, self
+        return json.loads(self.body)
+
+    @property
+    def paths(self) -> list[str]:
+        """The decoded paths in the response to a PROPFIND, without the first."""
+        assert self.status == 207, self
+        return [unquote(node.text) for node in ElementTree.fromstring(self.body).findall("*/{DAV:}href")][1:]
+
+
+class Visitor:
+    """Sends requests to a drive, with the Basic login of `key` if there is one."""
+
+    def __init__(self, http: aiohttp.ClientSession, url: str, key: AccessKey | None = None) -> None:
+        self.http, self.url, self.key = http, url, key
+        self.login = {"authorization": basic(key.name, key.secret_access_key)} if key else {}
+
+    async def __call__(self, method, path, body=None, *, to="", query="", raw=False, **headers) -> Answer:
+        """Send a request for `path`, which is percent-encoded here unless it is `raw`. `to` is the destination."""
+        spell = str if raw else quote
+        sent = self.login | ({"x-dfs-page": "1"} if method == "POST" else {})
+        sent |= {"destination": f"{self.url}/{spell(to)}"} if to else {}
+        sent |= {name.replace("_", "-").lower(): value for name, value in headers.items()}
+        url = URL(f"{self.url}/{spell(path)}{query and '?'}{query}", encoded=True)
+        sent = {name: value for name, value in sent.items() if value is not None}
+        async with self.http.request(method, url, data=body, headers=sent, allow_redirects=False) as got:
+            return Answer(got.status, got.headers, await got.read())
+
+    async def status(self, *request, **more) -> int:
+        return (await self(*request, **more)).status
+
+
+@asynccontextmanager
+async def visiting(world) -> AsyncIterator:
+    """Serve a `World`, and yield a function that returns the `Visitor` for an access key."""
+    async with (
+        Client.connect(world.control) as client,
+        serving(client) as url,
+        aiohttp.ClientSession(cookie_jar=aiohttp.DummyCookieJar()) as http,
+    ):
+        await client.gather()
+        yield lambda key=None: Visitor(http, url, key)
+
+
+async def _serve(control: str) -> None:
+    async with Client.connect(control) as client, serving(client) as url:
+        await client.gather()
+        print(url, flush=True)
+        await asyncio.Event().wait()
+
+
+if __name__ == "__main__":
+    asyncio.run(_serve(sys.argv[1]))
