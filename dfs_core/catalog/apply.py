@@ -226,6 +226,11 @@ class Applier:
             self._references.touched.clear()
 
     @property
+    def log_ms(self) -> int:
+        """The log time of the newest applied entry."""
+        return self._rows.counter("log_ms")
+
+    @property
     def collected_ms(self) -> int:
         """A log time such that no chunk which has lost its last reference later has been condemned.
 

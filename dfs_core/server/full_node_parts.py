@@ -57,8 +57,6 @@ from dfs_core.server.maintenance.catalog_check import CatalogComparison, own_dig
 from dfs_core.server.maintenance.chunk_worker_setup import ChunkService
 from dfs_core.server.maintenance.gc import GcService
 from dfs_core.server.maintenance.pack_compaction import PackCompaction
-from dfs_core.server.maintenance.saved_leftovers import SavedLeftovers
-from dfs_core.server.maintenance.space_reclaimer import SpaceReclaimer
 from dfs_core.server.members.apply_listener import ApplyListener
 from dfs_core.server.members.machine_zones import assign_zones
 from dfs_core.server.members.membership import RemovalCheck, current_addresses
@@ -88,7 +86,6 @@ class FullParts:
     bucket_settings: BucketSettings
     version_admission: VersionAdmission
     aborted_uploads: AbortedUploads
-    reclaimer: SpaceReclaimer
     reservations: SpaceReservations
     apply_listener: ApplyListener
     admission: Admission
@@ -130,7 +127,7 @@ class FullParts:
             self.consensus.run(),
             self.catalog_check.run(),
             self.aborted_uploads.run(),
-            self.reclaimer.run(),
+            self.gc.run(),
             self.replica.number_skip.run(),
             replace_lost_member_lists(self.context),
             self.apply_listener.run(),
@@ -153,15 +150,6 @@ class FullParts:
 
     def catalog_digests(self) -> list[CatalogDigest]:
         return own_digests(self.applier)
-
-    def aborted_upload_bytes(self) -> int:
-        """Return the size of the chunks that failed uploads have left behind."""
-        return _aborted_upload_bytes(self.aborted_uploads, self.writer)
-
-
-def _aborted_upload_bytes(aborted_uploads: AbortedUploads, writer: FileWriter) -> int:
-    # 1 instead of 0 while an upload is still being discarded, because its size is not known yet
-    return aborted_uploads.left_over_bytes() or int(writer.is_discarding)
 
 
 class _Settings:
@@ -198,7 +186,19 @@ def build_full_parts(
     settings, levels = _Settings(chunk_service.agreed), FeatureLevels(context)
     is_real = environment.network is None  # a simulated node has no TLS, sends no alerts and restores nothing
 
-    aborted_uploads = AbortedUploads(context, chunks, SavedLeftovers(local.state), send_report)
+    later_audit: Forward[AuditService] = Forward("the audit")
+    later_recovery: Forward[RecoveryService] = Forward("the recovery service")
+    gc = GcService(
+        context,
+        applier=replica.applier,
+        chunks=chunks,
+        state=local.state,
+        audit=lambda: later_audit.get().audit,
+        compaction=compaction,
+        send_report=send_report,
+        forbidden=lambda: local.info.names.in_text(later_recovery.get().gc_pause_reason),
+    )
+    aborted_uploads = gc.aborted_uploads
     later_admission: Forward[VersionAdmission] = Forward("the admission of versions")
     writer, reader = _build_file_access(
         replica, chunks, settings, levels, environment.windows, aborted_uploads, later_admission
@@ -208,7 +208,6 @@ def build_full_parts(
         catalog=context.catalog, chunks=chunks, members=context.members, full_nodes_up=partial(_full_nodes_up, context)
     )
     apply_listener = ApplyListener(context, describer, settings.update)
-    later_audit: Forward[AuditService] = Forward("the audit")
     recovery = RecoveryService(
         context,
         data_dir=local.data_dir.path,
@@ -227,6 +226,9 @@ def build_full_parts(
     )
     replica.observe(apply_listener)
     replica.observe(recovery)
+    later_recovery.set(recovery)
+    replica.observe(gc.worker)
+    replica.observe(aborted_uploads)
 
     drill, alerts = _build_monitors(replica, local, chunk_service, settings) if is_real else (None, None)
     returns = ReturnGrace(context, local.state, kept_s=environment.spared_s)
@@ -242,29 +244,9 @@ def build_full_parts(
         grace=lambda: returns.current(chunk_service.reachable_reports),
     )
     later_audit.set(audit)
-    gc = GcService(
-        context,
-        fence=chunks.fence,
-        state=local.state,
-        list_orphans=audit.audit.orphans,
-        forbidden=lambda: local.info.names.in_text(recovery.gc_pause_reason),
-    )
-    reclaimer = SpaceReclaimer(
-        context,
-        chunks,
-        audit=audit.audit,
-        aborted_uploads=aborted_uploads,
-        compaction=compaction,
-        forbidden=lambda: recovery.gc_pause_reason,
-        in_background=writer.finish_in_background,
-    )
+    audit.audit.on_orphans = gc.worker.orphans_changed
     reservations = SpaceReservations(
-        context,
-        info.all_reports,
-        writer,
-        replica.admission,
-        reclaimer.make_room,
-        partial(_aborted_upload_bytes, aborted_uploads, writer),
+        context, info.all_reports, writer, replica.admission, gc.make_room, aborted_uploads.left_over_bytes
     )
     bucket_settings = BucketSettings(context.consensus, reader)
     object_lock = ObjectLockApi(context, reader=reader, writer=writer, levels=levels)
@@ -299,7 +281,6 @@ def build_full_parts(
         bucket_settings=bucket_settings,
         version_admission=version_admission,
         aborted_uploads=aborted_uploads,
-        reclaimer=reclaimer,
         reservations=reservations,
         apply_listener=apply_listener,
         admission=Admission(

@@ -162,7 +162,7 @@ def _cluster_handlers(parts: NodeParts, full: FullParts, meter: NodeSpaceMeter) 
         info=parts.local.info,
         meter=meter,
         reader=full.reader,
-        interrupted_uploads=full.reclaimer.interrupted_uploads,
+        interrupted_uploads=full.gc.interrupted_uploads,
         inventories=InventoryReports(
             node=context.node, inventory=parts.local.inventory, store=parts.local.chunk_store, peers=context.peers
         ),
@@ -194,17 +194,16 @@ def _cluster_handlers(parts: NodeParts, full: FullParts, meter: NodeSpaceMeter) 
             context,
             reader=full.reader,
             levels=levels,
-            reclaimer=full.reclaimer,
+            gc=full.gc,
             return_grace=full.returns,
             survey=survey,
             forbidden=lambda: full.recovery.gc_pause_reason,
         ),
-        full.reclaimer,
         FolderCopiesApi(
             context, full.copy_space, levels, parts.chunk_service.chunks, parts.chunk_service.health_board.current
         ),
         ChunkImportApi(context, parts.chunk_service.chunks),
-        *(full.reservations, full.aborted_uploads, full.gc, full.recovery, full.audit, full.replica),
+        *(full.reservations, full.gc, full.recovery, full.audit, full.replica),
         *([full.alerts] if full.alerts else []),
         *([full.drill] if full.drill else []),
     ]

@@ -294,7 +294,7 @@ def _build_status(
         coming=full.reservations.reserved_bytes if full else int,
         reservations=full.reservations.largest if full else list,
         refuses_files=full.replica.admission.refusal if full else bool,
-        left_over=full.aborted_upload_bytes if full else int,
+        left_over=full.aborted_uploads.left_over_bytes if full else int,
         left_over_on=full.aborted_uploads.left_over_on if full else list,
         abandoned_files=full.recovery.abandoned_files.counts_by_node if full else dict,
         awaited=role.awaited if isinstance(role, CatalogRenewal) else 0,

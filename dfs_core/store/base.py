@@ -51,6 +51,9 @@ class Usage:
     vanished_chunks: int = 0  # found missing, and so subtracted from `chunks`, since the last `recount`
 
 
+_DELETIONS_AT_ONCE = 8  # more would occupy the threads or connections that uploads need
+
+
 class Count(NamedTuple):
     """A number of chunks and their total size."""
 
@@ -203,7 +206,10 @@ class ChunkStore(Protocol):
 
         After an error, any subset of the chunks may have been deleted. Cancellation is as for `put`.
         """
-        return await _all(self.delete(address) for address in addresses)
+        existed: list[bool] = []
+        for start in range(0, len(addresses), _DELETIONS_AT_ONCE):
+            existed += await _all(self.delete(address) for address in addresses[start : start + _DELETIONS_AT_ONCE])
+        return existed
 
     async def quarantine(self, address: Address) -> bool:
         """Move a damaged copy to quarantine, so that an intact one can be stored. Return whether it was moved.

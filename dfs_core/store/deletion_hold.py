@@ -34,8 +34,8 @@ from dfs_core.store.deletion_hold_index import JUMP_S, DeletionHoldIndex
 from dfs_core.store.durable_io import using_reserve
 from dfs_core.store.snapshot_arrival_times import RootArrival
 
-FREE_BATCH_CHUNKS = 64
 HELD_PAGE = 4096
+FREE_BATCH_CHUNKS = 512
 CHECK_INTERVAL_S = 10.0
 # Saving the running time wakes a spun-down disk, so it is done rarely. Killing the vault loses up to an hour of running
 # time, or an eighth of the time since the start.

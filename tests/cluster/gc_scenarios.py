@@ -13,7 +13,7 @@ from dfs_core.model.ids import Address, VersionId
 from dfs_core.replication.files.version_operations import KeyRemover
 from dfs_core.replication.files.writer import BytesSource, UploadRequest
 from tests.simulation.cluster import NodeDied, SimCluster, SimNode
-from tests.simulation.gc_simulation import ChunkLost
+from tests.simulation.gc_simulation import ChunkLost, ignored_pins
 from tests.simulation.scenarios import run_scenario
 from tests.support.memory_folder import memory_folder
 
@@ -68,10 +68,11 @@ class RaceSteps:
         await self.cluster.ask(node, remover.remove([key], purge=True))
 
     async def condemn(self, node: SimNode) -> int:
-        """Condemn all unreferenced chunks, and return the log index of the last deletion record."""
+        """Condemn all unreferenced chunks, even pinned ones, and return the log index of the last deletion record."""
         full = node.ready.full
-        while await self.cluster.ask(node, full.gc.worker.round()):
-            pass
+        with ignored_pins():
+            while await self.cluster.ask(node, full.gc.worker.round()):
+                pass
         return full.applier.condemned_at
 
     async def until_deleted(self, index: int, *nodes: SimNode) -> None:
@@ -154,14 +155,12 @@ def commit_between_selection_and_condemn() -> None:
     async def work(steps: RaceSteps) -> None:
         first, second, third = steps.cluster.nodes
         collector = ProposalGate(second, Condemn)  # blocks after the worker has selected the chunks
-        worker, applier = second.ready.full.gc.worker, second.ready.full.applier
-        condemning = asyncio.create_task(steps.cluster.ask(second, worker.round()))
+        condemning = asyncio.create_task(steps.condemn(second))
         await collector.reached.wait()
         stored = await steps.store(first, "key", CONTENT)
         assert stored.new_chunks == 0, "the purged chunks still existed"
         collector.release.set()
-        await condemning
-        await steps.until_deleted(applier.condemned_at, first, second, third)
+        await steps.until_deleted(await condemning, first, second, third)
         check_kept(steps, first, second, third)
 
     run_race(work)

@@ -9,9 +9,11 @@ from dfs_core.encoding.commands import Commit, Condemn
 from dfs_core.errors import ChunksCondemned, FileChanged
 from dfs_core.limits import CHUNK_BYTES_MIN
 from dfs_core.model.ids import Address, VersionId
+from dfs_core.replication.chunks import condemnation
 from dfs_core.replication.chunks.pins import ChunkPins
 from dfs_core.replication.files.writer import BytesSource, UploadRequest
-from tests.cluster.gc_scenarios import ProposalGate, RaceSteps, run_race
+from dfs_core.replication.workers import gc
+from tests.cluster.gc_scenarios import CONTENT, ProposalGate, RaceSteps, run_race
 from tests.simulation.cluster import SimNode
 
 NEW = Random(3).randbytes(3 * CHUNK_BYTES_MIN)
@@ -28,7 +30,7 @@ async def fail(steps: RaceSteps, node: SimNode) -> None:
     with pytest.raises(FileChanged):
         await steps.cluster.ask(node, writer.store(request, BytesSource(NEW), lambda *_: None))
     await asyncio.sleep(1.0)
-    node.ready.full.aborted_uploads.hurry()  # as if the space were needed
+    await steps.cluster.ask(node, node.ready.full.gc.make_room(node.node_id))
     await asyncio.sleep(20.0)
 
 
@@ -88,3 +90,21 @@ def test_without_waiting_for_an_approved_deletion_a_new_upload_fails(monkeypatch
     monkeypatch.setattr(ChunkPins, "wait_for_deletion", do_not_wait)
     with pytest.raises(ChunksCondemned):
         run_race(upload_during_the_cleanup)
+
+
+def test_deletions_stay_just_ahead_of_slow_holders_and_an_upload_waits_for_them(monkeypatch):
+    async def work(steps: RaceSteps) -> None:
+        first, *slow = steps.cluster.nodes
+        blocked = [steps.block_deletes(node) for node in slow]
+        condemning = asyncio.create_task(steps.cluster.ask(first, first.ready.full.gc.free_now()))
+        await asyncio.sleep(1.0)
+        storing = asyncio.create_task(steps.store(first, "key", CONTENT))
+        await asyncio.sleep(7.0)
+        assert first.ready.full.gc.worker.stats.done == condemnation.RECORDS_AHEAD
+        for each in blocked:
+            each.set()
+        await asyncio.gather(storing, condemning)
+        assert steps.copies(CONTENT, *steps.cluster.nodes) >= 2
+
+    monkeypatch.setattr(gc, "BATCH_CHUNKS", 1)
+    run_race(work)

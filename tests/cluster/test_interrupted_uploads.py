@@ -10,8 +10,8 @@ import pytest
 from dfs_core.encoding.commands import Commit
 from dfs_core.limits import CHUNK_BYTES_MIN
 from dfs_core.replication.files import writer
+from dfs_core.replication.workers import gc
 from dfs_core.replication.workers.audit import Audit
-from dfs_core.server.maintenance import space_reclaimer
 from tests.cluster.gc_scenarios import ProposalGate, RaceSteps
 from tests.simulation.cluster import SimCluster, SimNode
 from tests.simulation.scenarios import run_scenario
@@ -19,15 +19,15 @@ from tests.support.memory_folder import memory_folder
 
 CHUNKS = 5
 LOST, RUNNING = (Random(seed).randbytes(CHUNKS * CHUNK_BYTES_MIN) for seed in (1, 2))
-KEPT_S = 30.0
+KEPT_S = 15.0
 
 
 @pytest.fixture(autouse=True)
 def short_pages_and_hours(monkeypatch: pytest.MonkeyPatch) -> None:
     """Make each upload record two manifest pages before its commit, and leave one chunk as an orphan."""
     monkeypatch.setattr(writer, "PAGE_CHUNKS_MAX", 2)
-    monkeypatch.setattr(space_reclaimer, "KEPT_S", KEPT_S)
-    monkeypatch.setattr(space_reclaimer, "SWEEP_S", KEPT_S / 6)
+    monkeypatch.setattr(gc, "KEPT_MS", int(KEPT_S * 1000))
+    monkeypatch.setattr(gc, "LATE_MS_MAX", int(KEPT_S * 1000) // 6)
 
 
 def leader_of(cluster: SimCluster) -> SimNode:
@@ -71,7 +71,7 @@ def crash_during_an_upload(free: Callable[[SimCluster], Awaitable[None]], *, of_
 def test_an_upload_that_needs_the_space_gets_it_at_once(of_leader):
     async def make_room(cluster: SimCluster) -> None:
         leader = leader_of(cluster)
-        await cluster.ask(leader, leader.ready.full.reclaimer.make_room(leader.node_id))
+        await cluster.ask(leader, leader.ready.full.gc.make_room(leader.node_id))
 
     crash_during_an_upload(make_room, of_leader=of_leader)
 
@@ -80,8 +80,8 @@ def test_free_is_finished_by_the_next_leader():
     async def free_and_step_down(cluster: SimCluster) -> None:
         leader = leader_of(cluster)
         successor = next(node for node in cluster.nodes if node is not leader)
-        with patch.object(Audit, "orphans", return_value=[]):  # as long as it leads, its audit finds none
-            await cluster.ask(leader, leader.ready.full.reclaimer.free_now())
+        with patch.object(Audit, "orphans_in", return_value={}):  # as long as it leads, its audit finds none
+            await cluster.ask(leader, leader.ready.full.gc.free_now())
             leader.ready.full.consensus.transfer_leadership(successor.node_id)
             await cluster.until(lambda: successor.ready.full.consensus.leads, "it leads", 20.0)
         await asyncio.sleep(30.0)
@@ -90,4 +90,4 @@ def test_free_is_finished_by_the_next_leader():
 
 
 def test_the_space_is_freed_after_an_hour_without_any_request():
-    crash_during_an_upload(lambda _: asyncio.sleep(1.5 * KEPT_S), of_leader=True)
+    crash_during_an_upload(lambda _: asyncio.sleep(2.5 * KEPT_S), of_leader=True)

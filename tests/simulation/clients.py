@@ -188,9 +188,7 @@ class SimClient:
 
     async def reclaim_space(self, node: SimNode) -> None:
         """Make `node` delete the chunks of aborted uploads now, although other uploads may have the same content."""
-        node.ready.full.aborted_uploads.hurry()
-        if node.ready.full.consensus.leads:  # also the orphans of crashed nodes, and of all uploads that are running
-            await self._cluster.ask(node, node.ready.full.reclaimer.make_room(node.node_id))
+        await self._cluster.ask(node, node.ready.full.gc.make_room(node.node_id))
 
     async def churn(self, node: SimNode) -> None:
         """Store a key that no other client uses, then purge it, so that its chunks become garbage.

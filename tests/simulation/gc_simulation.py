@@ -19,6 +19,7 @@ record must be discarded.
 import asyncio
 import sys
 from collections.abc import Sequence
+from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from pathlib import Path
 from random import Random
@@ -28,10 +29,12 @@ from unittest.mock import patch
 from dfs_core.catalog import folder_target_copies
 from dfs_core.catalog.query import CatalogReader
 from dfs_core.encoding.commands import AnyCommand, Commit, Condemn, Outcome, SetCopies
+from dfs_core.encoding.space_messages import AskRelied
 from dfs_core.errors import ChunkNotFound, DfsError, KeyNotFound
 from dfs_core.limits import CHUNK_BYTES_MIN
-from dfs_core.model.ids import Address, VersionId
+from dfs_core.model.ids import Address, VersionId, partition_of
 from dfs_core.model.layout import LEVEL_FOLDER_COPIES
+from dfs_core.replication.chunks import condemnation
 from dfs_core.replication.files.batch_writer import NewFile, write_batch
 from dfs_core.replication.files.version_operations import KeyRemover
 from dfs_core.replication.files.writer import BytesSource, FileWriter, UploadRequest
@@ -88,15 +91,12 @@ class InstantAudit:
     def __init__(self, cluster: SimCluster) -> None:
         self._cluster = cluster
 
-    def list_orphans(self, limit: int, after: Address | None) -> Sequence[tuple[Address, int]]:
-        held = {
-            address: len(data)
-            for node in self._cluster.nodes
-            if node.running
-            for address, data in sorted(node.stored.items())
-            if after is None or address > after
-        }
-        return sorted(held.items())[:limit]
+    def held(self) -> dict[bytes, int]:
+        running = (node for node in self._cluster.nodes if node.running)
+        return {address.digest: len(data) for node in running for address, data in sorted(node.stored.items())}
+
+    def orphans_in(self, partition: int) -> dict[bytes, int]:
+        return {address: size for address, size in self.held().items() if partition_of(address) == partition}
 
 
 class GcSimulation:
@@ -148,9 +148,9 @@ class GcSimulation:
         if node.is_vault:
             return
         full = node.ready.full
-        full.gc.worker.list_orphans = InstantAudit(self.cluster).list_orphans
+        full.gc.worker.orphans_in = InstantAudit(self.cluster).orphans_in
         writer: FileWriter = full.writer
-        writer.consensus = full.gc.worker.consensus = DelayingConsensus(full.consensus, self.random)
+        writer.consensus = full.gc.worker.condemnation.consensus = DelayingConsensus(full.consensus, self.random)
 
     # -- workload and faults
 
@@ -191,6 +191,8 @@ class GcSimulation:
         while not self._stopping:
             for node in self.cluster.full_nodes:
                 if node.instance is not None:
+                    for address in InstantAudit(self.cluster).held():
+                        node.ready.full.gc.worker.orphans_changed(partition_of(address))
                     node.instance.chunk_service.worker_pool.run_now("collect")
             await asyncio.sleep(self.random.uniform(0.01, 0.1))
 
@@ -314,10 +316,22 @@ def _slow_down(store: SimChunkStore, rng: Random, slowest_s: float) -> None:
     store.delete = slowly
 
 
+def ignored_pins() -> AbstractContextManager[object]:
+    """Let the collector condemn chunks that uploads rely on, as it does if their node is unreachable."""
+
+    async def approve(chunks: object, request: AskRelied, **options: bool) -> list[bool]:
+        return [True] * (len(request.addresses) // Address.size)
+
+    return patch.object(condemnation, "approve_on_all_nodes", approve)
+
+
 def run(seed: int, *, single: int = 0, edits: bool = False) -> Stats:
     """Run one seed and return its statistics. Raises ChunkLost or AssertionError, with the seed in a note."""
     with (
         patch.multiple(gc, FORGET_AFTER_S=FORGET_AFTER_S, STORING_MS=0),
+        # Pins and pacing only keep uploads from failing, and would hide the races that the log must decide.
+        patch.object(condemnation, "HOLDER_WAIT_S", 0),
+        ignored_pins(),
         # Enable the newer check without raising the level, which would change the races that the chosen seeds produce.
         patch.object(folder_target_copies, "LEVEL_QUORUM_AFTER_PURGE", LEVEL_FOLDER_COPIES),
     ):

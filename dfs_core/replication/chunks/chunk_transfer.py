@@ -60,7 +60,7 @@ from dfs_core.replication.chunks.chunk_requests import (
     message_batches,
 )
 from dfs_core.replication.chunks.deferred_fsync import DeferredCopyTracker, query_held
-from dfs_core.replication.chunks.gc_fence import GcFence
+from dfs_core.replication.chunks.gc_fence import FencePatience, GcFence
 from dfs_core.replication.chunks.lagging_holders import SAMPLE_S, LaggingHolders, Urgency
 from dfs_core.replication.chunks.local_copies import which_intact
 from dfs_core.replication.chunks.pins import ChunkPins
@@ -136,6 +136,7 @@ class ChunkManager:
         self.on_missing, self._on_damaged = on_missing, on_damaged
         self.deferred = DeferredCopyTracker(self.peers, on_missing)
         self.pins, self.target_copies = ChunkPins(), TargetCopies(self.layout)
+        self.patience = FencePatience(context.clock)
         self.arrivals = Arrivals(self.peers.alive)
         self.lagging = LaggingHolders(self.reachable, self.distance)
         has_room = partial(self.space.has_room, self.node)
@@ -171,7 +172,7 @@ class ChunkManager:
     ) -> dict[NodeId, set[Address]]:
         """Query each of `nodes`, and return for each the subset of `addresses` of which it has a durable copy.
 
-        A node is omitted if it does not respond, or if its GC fence has not reached the log index `as_of`. With
+        A node is omitted if it does not respond, or if its GC fence stalls before the log index `as_of`. With
         `settle`, peers first flush copies that an interrupted upload left without fsync, so that these count and are
         not sent again. With `verify`, each node reads its copies, and a damaged one is replaced instead of counted.
         """
@@ -231,6 +232,11 @@ class ChunkManager:
         return Urgency.REPLACEABLE if len(self.reachable()) > needed else Urgency.REQUIRED
 
     async def _query_node(
+        self, node: NodeId, addresses: Sequence[Address], as_of: int, settle: bool, verify: bool
+    ) -> set[Address]:
+        return await self.patience.request(node, partial(self._query_once, node, addresses, as_of, settle, verify))
+
+    async def _query_once(
         self, node: NodeId, addresses: Sequence[Address], as_of: int, settle: bool, verify: bool
     ) -> set[Address]:
         held: set[Address] = set()
@@ -577,7 +583,8 @@ class _Replication:
                     by_target.setdefault((node, node in later, node == each.forwarder), []).append(each)
         for (node, is_later, forwards), transfers in by_target.items():
             for part in self._batches_for(node, transfers, later=is_later):
-                self._start(node, part, self._put(node, part, later=is_later, pass_on=forwards))
+                put = partial(self._put, node, part, later=is_later, pass_on=forwards)
+                self._start(node, part, self._chunks.patience.request(node, put))
 
     def _take_prompt_nodes(self, transfer: _ChunkTransfer) -> list[NodeId]:
         """Return the next nodes to send the chunk to, after replacing those that are behind."""

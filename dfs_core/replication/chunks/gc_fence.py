@@ -9,7 +9,7 @@ index. A copy in such a response can therefore be deleted only by a later entry.
 rejects the upload's commit if one of its chunks was condemned after `as_of`. After a crash, a holder repeats the record
 that it was working on, which is harmless because no response has depended on it yet.
 
-    request with as_of ──▶ fence < as_of: wait up to FENCE_WAIT_S, then FenceBehind (the holder counts as unreachable)
+    request with as_of ──▶ fence < as_of: wait up to FENCE_WAIT_S, then FenceBehind (the requester repeats it)
                            fence ≥ as_of: look up or store the chunk, and respond
 
 Full nodes read the deletion records from their catalog, while vaults query the voters. So does a full node that
@@ -27,7 +27,7 @@ import asyncio
 import logging
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Sequence
-from typing import Protocol
+from typing import Protocol, TypeVar
 
 from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.query import CatalogReader, DeletionRecord
@@ -50,7 +50,9 @@ POLL_S = 1.0  # for records that only the voters know; `GcFence.source_changed` 
 
 FENCE_NAME = "fence"
 
-_DELETE_BATCH_CHUNKS = 8
+STALLED_S = 30.0  # a holder whose fence has not advanced for this long counts as unreachable
+
+Result = TypeVar("Result")
 
 
 class DeletionRecordSource(Protocol):
@@ -227,12 +229,9 @@ class GcFence:
         return True
 
     async def _delete(self, addresses: Sequence[Address]) -> int:
-        deleted = 0
         if self._before_delete is not None:
             await self._before_delete(addresses)
-        for start in range(0, len(addresses), _DELETE_BATCH_CHUNKS):
-            deleted += sum(await self._store.delete_many(addresses[start : start + _DELETE_BATCH_CHUNKS]))
-        return deleted
+        return sum(await self._store.delete_many(addresses)) if addresses else 0  # one call, so that they share a flush
 
     async def _save(self, index: int) -> None:
         await self._state.put_using_reserve(FENCE_NAME, index.to_bytes(8, "big"))
@@ -240,6 +239,26 @@ class GcFence:
     def _notify_waiters(self) -> None:
         changed, self._changed = self._changed, asyncio.Event()
         changed.set()
+
+
+class FencePatience:
+    """Repeats the requests that holders refuse because their fence is behind, as long as that fence advances."""
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        self._seen: dict[NodeId, tuple[int, float]] = {}  # each holder's fence at its last refusal, and since when
+
+    async def request(self, node: NodeId, send: Callable[[], Awaitable[Result]]) -> Result:
+        """Return the result of `send()`, a request to `node`. Raises FenceBehind if the node's fence has stalled."""
+        while True:
+            try:
+                return await send()
+            except FenceBehind as error:
+                up_to, since = self._seen.get(node, (-1, 0.0))
+                if error.up_to != up_to:
+                    self._seen[node] = error.up_to, self._clock.now()
+                elif self._clock.now() - since >= STALLED_S:
+                    raise
 
 
 ASK_TIMEOUT_S = 2.0

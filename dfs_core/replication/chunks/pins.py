@@ -2,13 +2,14 @@
 
 Two kinds of deletion check the pins on all full nodes first:
 
-- Deleting the chunks of a failed upload (`aborted_uploads.py` and `space_reclaimer.py` in `server/maintenance/`).
+- Deleting unused chunks (`condemnation.py`).
 - Deleting surplus copies, if any folder has its own number of copies (`workers/resync.py`).
 """
 
 from __future__ import annotations
 
 import asyncio
+from collections import OrderedDict
 from collections.abc import Collection, Iterable, Sequence
 from itertools import compress
 from typing import TYPE_CHECKING
@@ -24,6 +25,7 @@ if TYPE_CHECKING:
 # accepts uploads, or for a surplus copy to be deleted.
 DELETION_WAIT_S = 3.0
 PIN_QUERY_TIMEOUT_S = 2.0  # shorter than the wait above, so that an approval is still valid when it arrives
+PIN_QUERY_CHUNKS_MAX = 256  # released nodes refuse more
 
 
 class ChunkPins:
@@ -37,7 +39,7 @@ class ChunkPins:
         self._pinned: dict[object, set[Address]] = {}
         self._uploads: dict[object, bytes] = {}  # version ids, by owner
         # The chunks approved for deletion, and until when uploads must wait.
-        self._deleting_until: dict[Address, float] = {}
+        self._deleting_until: OrderedDict[Address, float] = OrderedDict()
 
     def pin(self, owner: object, addresses: Iterable[Address]) -> None:
         """Pin `addresses` on behalf of `owner`, an upload or one of its batches, until `unpin(owner)` is called."""
@@ -72,8 +74,11 @@ class ChunkPins:
         """
         now = asyncio.get_running_loop().time()
         free = [not self.is_pinned(address) for address in addresses]
-        self._deleting_until = {address: until for address, until in self._deleting_until.items() if until > now}
-        self._deleting_until |= dict.fromkeys(compress(addresses, free), now + DELETION_WAIT_S)
+        while self._deleting_until and next(iter(self._deleting_until.values())) <= now:
+            self._deleting_until.popitem(last=False)
+        for address in compress(addresses, free):
+            self._deleting_until[address] = now + DELETION_WAIT_S
+            self._deleting_until.move_to_end(address)
         return free
 
     def is_pinned(self, address: Address) -> bool:

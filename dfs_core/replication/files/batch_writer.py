@@ -88,10 +88,10 @@ async def write_batch(writer: FileWriter, files: Sequence[NewFile]) -> list[File
         await file_batch.choose_encodings(batch, needed, copies)
         results = await file_batch.store(batch)
         if errors := [result for result in results if isinstance(result, DfsError)]:
-            writer.discard(files[0].request, batch.sizes(), errors[0])
+            writer.leftovers.failed(batch.sizes(), errors[0])
         return results
     except BaseException as error:
-        writer.discard(files[0].request, batch.sizes(), error)
+        writer.leftovers.failed(batch.sizes(), error)
         raise
     finally:
         file_batch.release()

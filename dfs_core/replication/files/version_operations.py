@@ -184,9 +184,9 @@ class FileCopier:
             outcome = await self._writer.commit_references(
                 change(commit), last.recount if last else partial(self._as_of, sources[0])
             )
-        except BaseException:
+        except BaseException as error:
             if head.pages > 1:
-                self._writer.abandon(request.version_id)
+                self._writer.leftovers.failed({}, error, request.version_id)
             raise
         finally:
             self._writer.chunks.pins.unpin(pin_owner)
@@ -335,7 +335,8 @@ class KeyRemover:
                 if outcome.reason not in ("", "missing"):
                     raise refusal_error(outcome)
                 (missing if outcome.reason else removed).append(key)
-        await self._writer.discard_unreferenced(part_chunks)  # or an aborted multipart upload would leave its chunks
+        if part_chunks:  # or an aborted multipart upload would leave them for the grace period
+            await self._writer.leftovers.released(part_chunks)
         return removed, missing
 
     def _chunks_of(self, keys: Sequence[str]) -> dict[bytes, int]:

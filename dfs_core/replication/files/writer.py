@@ -22,8 +22,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import logging
-from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import NamedTuple, Protocol
@@ -35,7 +34,6 @@ from dfs_core.catalog.apply import CONDEMNED_REASONS
 from dfs_core.crypto.seal import SealedChunk, content_fingerprint, content_token, seal, seal_manifest_part
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.encoding.commands import (
-    Abandon,
     AnyCommand,
     Commit,
     CommitLocked,
@@ -50,7 +48,6 @@ from dfs_core.errors import (
     ChunksCondemned,
     DfsError,
     FileChanged,
-    NotEnoughCopies,
     OutcomeUnknown,
     Refused,
     VersionChanged,
@@ -79,7 +76,6 @@ from dfs_core.replication.files.compression import Compression, FileEncoder
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.store.blocking_io import finish_future, finish_in_thread
 
-_DISCARD = "discard"  # the name of the background tasks that delete the chunks of a failed upload
 # Small chunks are sent in batches of up to this size, or of a third of the upload's window if that is less. A larger
 # chunk is a batch of its own.
 BATCH_BYTES = 2 * MIB
@@ -159,13 +155,13 @@ Admit = Callable[[Sequence[UploadRequest]], Awaitable[Sequence[UploadRequest]]]
 
 
 class Leftovers(Protocol):
-    """Deletes the chunks of failed uploads, which are given as a mapping from address to size."""
+    """Receives the chunks that uploads have left behind, as a mapping from address to size, and deletes them later."""
 
-    async def remember(self, chunks: Mapping[bytes, int]) -> None:
-        """Save chunks that the catalog may know, so that they are discarded even if the node restarts."""
+    def failed(self, chunks: Mapping[bytes, int], error: BaseException, recorded: VersionId | None = None) -> None:
+        """Take the `chunks` that a failed upload has sent, and the id of the upload if it has pages in the log."""
 
-    async def discard(self, chunks: Mapping[bytes, int], *, immediately: bool) -> None:
-        """Delete the chunks. Unless `immediately` is set, they stay for a retry until their space is needed."""
+    async def released(self, chunks: Mapping[bytes, int]) -> None:
+        """Take the chunks of purged multipart parts, which need no grace period."""
 
 
 ReferencingCommand = Refer | Commit | KeepSnapshot
@@ -214,7 +210,6 @@ class Upload:
         self._open_batch: ChunkBatch | None = None
         self._page: list[ChunkBatch] = []
         self._unreferenced: list[ChunkBatch] = []  # batches whose chunks the log does not reference yet
-        self._preexisting: set[bytes] = set()  # chunks that the catalog knew before this upload referenced them
         self._pages = 0
         self._in_flight: dict[Address, ChunkBatch] = {}
         self._sending: set[asyncio.Task[None]] = set()
@@ -331,7 +326,6 @@ class Upload:
 
     async def _refer_page(self, batches: Sequence[ChunkBatch], number: int) -> None:
         page = await self._durable_page(batches, number)
-        self._preexisting |= await asyncio.to_thread(self._writer.known_chunks, split_addresses(page.addresses))
         self._referred = True
         id_ = self._request.version_id.digest
         self._writer.chunks.pins.pin_upload(self, id_)
@@ -405,7 +399,7 @@ class Upload:
             self._open_batch.release()
         chunks = {address: size for batch in self._unreferenced for address, size in batch.sizes().items()}
         self.finish()
-        self._writer.discard(self._request, chunks, error, self._preexisting if self._referred else None)
+        self._writer.leftovers.failed(chunks, error, self._request.version_id if self._referred else None)
 
 
 def _as_of(batches: Sequence[ChunkBatch]) -> int:
@@ -415,9 +409,6 @@ def _as_of(batches: Sequence[ChunkBatch]) -> int:
 assert SEALED_BYTES_MAX <= UPLOAD_WINDOW_BYTES <= UPLOADS_WINDOW_BYTES
 
 
-_log = logging.getLogger(__name__)
-
-
 # Retries of a command that references chunks. Each one means that another log entry condemned one of the chunks.
 REFERENCE_RETRIES_MAX = 3
 
@@ -425,8 +416,8 @@ REFERENCE_RETRIES_MAX = 3
 class FileWriter:
     """Uploads files to the cluster through this node. Many uploads can run concurrently.
 
-    Besides `store`, it provides the steps (encrypting, building and proposing commits, cleaning up) that batch uploads,
-    copies and catalog snapshots share with it.
+    Besides `store`, it provides the steps (encrypting, building and proposing commits) that batch uploads, copies
+    and catalog snapshots share with it.
     """
 
     def __init__(
@@ -437,8 +428,8 @@ class FileWriter:
         chunks: ChunkManager,
         durable_copies: Callable[[int], int],
         chunk_bytes: Callable[[], int],
+        leftovers: Leftovers,
         windows: WindowSizes | None = None,
-        leftovers: Leftovers | None = None,
         compression: Compression | None = None,
         admit: Admit | None = None,
     ) -> None:
@@ -447,12 +438,11 @@ class FileWriter:
         - `durable_copies(copies)` returns the default write quorum for a target number of copies (0 means the cluster's
           setting).
         - `chunk_bytes()` returns the configured chunk size for new files.
-        - `leftovers` deletes chunks of failed uploads, which were never part of a file.
         - Without `compression`, all chunks are stored uncompressed.
         - `admit` decides the attributes, modes and locks of new versions.
         """
         self._admit = admit
-        self._leftovers, self.compression = leftovers, compression
+        self.leftovers, self.compression = leftovers, compression
         self._context, self._secrets, self._durable_copies = context, secrets, durable_copies
         self.consensus, self.chunks, self.chunk_bytes = context.consensus, chunks, chunk_bytes
         self.windows = windows or WindowSizes()
@@ -650,81 +640,6 @@ class FileWriter:
     async def _prevent_commit(self, version_id: VersionId) -> None:
         with contextlib.suppress(DfsError):
             await self.consensus.propose(Settle(self.command_id(), version_id.digest))
-
-    def known_chunks(self, addresses: Collection[bytes]) -> set[bytes]:
-        """Return those of `addresses` that a file or an upload references or recently referenced. Does blocking I/O."""
-        return self._context.catalog.known_chunks(addresses)
-
-    def discard(
-        self,
-        request: UploadRequest,
-        chunks: Mapping[bytes, int],
-        error: BaseException,
-        preexisting: Collection[bytes] | None = None,
-    ) -> None:
-        """Clean up in the background after an upload that failed with `error`, by deleting its chunks.
-
-        `chunks` maps address to size for the chunks that the upload sent but did not record in the log. If it did
-        record some, pass `preexisting`, the chunks that the catalog knew before the upload. The recorded chunks are
-        then released and deleted too, except for those in `preexisting`.
-        """
-        if chunks or preexisting is not None:
-            reachable = self.chunks.reachable()
-            all_reachable = all(member.node in reachable for member in self.chunks.layout().storing())
-            # If all nodes are reachable, a missed quorum probably means full disks, so the space is needed now.
-            out_of_space = isinstance(error, NotEnoughCopies) and all_reachable
-            work = self._discard(request.version_id, chunks, preexisting, immediately=out_of_space)
-            self.finish_in_background(asyncio.create_task(work, name=_DISCARD))
-
-    @property
-    def is_discarding(self) -> bool:
-        """Whether the cleanup after a failed upload is still deleting chunks, or waiting for copies that arrive
-        late.
-        """
-        return any(task.get_name() == _DISCARD for task in self.background)
-
-    async def _discard(
-        self,
-        version_id: VersionId,
-        chunks: Mapping[bytes, int],
-        preexisting: Collection[bytes] | None,
-        *,
-        immediately: bool,
-    ) -> None:
-        known = await asyncio.to_thread(self.known_chunks, list(chunks)) if chunks else set()
-        unused = {address: size for address, size in chunks.items() if address not in known}
-        if preexisting is not None:
-            referred = await asyncio.to_thread(lambda: dict(self._context.catalog.chunks_of(version_id.digest)))
-            unused |= {address: size for address, size in referred.items() if address not in preexisting}
-            if self._leftovers is not None:
-                # Also save the chunks that the catalog does not know yet: a `Refer` may be on its way into the log.
-                await self._leftovers.remember(unused)
-            await self._abandon(version_id)
-        if unused and self._leftovers is not None:
-            await self._leftovers.discard(unused, immediately=immediately)
-
-    async def discard_unreferenced(self, chunks: Mapping[bytes, int]) -> None:
-        """Start a background task that deletes the unreferenced chunks among `chunks`, which maps address to size.
-
-        This skips the grace period of garbage collection, and is meant for the parts of multipart uploads.
-        """
-        if not chunks or self._leftovers is None:
-            return
-        counts = await asyncio.to_thread(self._context.catalog.references, list(chunks))
-        if unused := {address: size for address, size in chunks.items() if not counts[address]}:
-            await self._leftovers.remember(unused)
-            work = self._leftovers.discard(unused, immediately=False)
-            self.finish_in_background(asyncio.create_task(work, name=_DISCARD))
-
-    def abandon(self, version_id: VersionId) -> None:
-        """Start a background task that releases the chunks which the failed upload `version_id` recorded in the log."""
-        self.finish_in_background(asyncio.create_task(self._abandon(version_id), name="abandon"))
-
-    async def _abandon(self, version_id: VersionId) -> None:
-        try:
-            await self.propose(Abandon(self.command_id(), version_id.digest))
-        except DfsError as error:  # harmless: the upload's references expire eventually
-            _log.info("could not release the chunks of failed upload %s; they will expire later: %s", version_id, error)
 
     def command_id(self) -> bytes:
         """Return a new random id for a log command."""

@@ -251,6 +251,7 @@ class Audit:
         self._audited, self._without_space = audited, without_space
         self._current_grace, self._grace = grace, grace()
         self.stats = WorkerStats()
+        self.on_orphans: Callable[[int], None] = lambda _: None  # gets each checked partition that has or had orphans
         self._term = 0  # the Raft term that the results belong to; 0 if there are none
         self._reset()
 
@@ -583,6 +584,8 @@ class Audit:
     def _store_finding(self, partition: int, finding: Finding) -> None:
         """Replace the stored result for `partition` with `finding`."""
         before = self._findings.pop(partition, None)
+        if finding.orphans or (before is not None and before.orphans):
+            self.on_orphans(partition)
         if before is not None:
             self._count_items(before, -1)
             for node in before.missing_on:
@@ -681,6 +684,10 @@ class Audit:
         """
         lost = [finding.under_replicated for finding in self._findings.values() if finding.lost]
         return frozenset(address for short in lost for address, copies in short.items() if not copies)
+
+    def orphans_in(self, partition: int) -> Mapping[bytes, int]:
+        """Return the sizes of the orphans in `partition`, by address."""
+        return self._findings[partition].orphans if partition in self._findings else {}
 
     def orphans(self, limit: int, after: Address | None = None) -> list[tuple[Address, int]]:
         """Return up to `limit` orphans (chunks that a node holds but nothing references), with their sizes.

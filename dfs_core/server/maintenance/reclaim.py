@@ -16,13 +16,13 @@ from dfs_core.errors import InvalidInput, PeerTooOld, Refused
 from dfs_core.limits import COMMIT_TIMEOUT_S, ENTRY_COMMANDS_MAX
 from dfs_core.model.layout import LEVEL_S3
 from dfs_core.model.space_account import COPIES, KINDS, REMOVED, UNFINISHED, VERSIONS
+from dfs_core.replication.chunks.condemnation import ID_BYTES
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.log.feature_level import FeatureLevels
 from dfs_core.replication.log.node_context import FullContext
-from dfs_core.replication.workers.gc import ID_BYTES
 from dfs_core.server.api.dispatch import answers
+from dfs_core.server.maintenance.gc import GcService
 from dfs_core.server.maintenance.reclaimable import Reclaimable
-from dfs_core.server.maintenance.space_reclaimer import SpaceReclaimer
 from dfs_core.server.maintenance.space_survey import SpaceSurvey
 from dfs_core.server.members.surplus_copy_grace import ReturnGrace
 from dfs_core.transport.exchange import Exchange
@@ -39,7 +39,7 @@ class ReclaimApi:
         *,
         reader: FileReader,
         levels: FeatureLevels,
-        reclaimer: SpaceReclaimer,
+        gc: GcService,
         return_grace: ReturnGrace,
         survey: SpaceSurvey,
         forbidden: Callable[[], str],
@@ -48,7 +48,7 @@ class ReclaimApi:
         self._forbidden = forbidden
         self._context, self._catalog, self._levels = context, context.catalog, levels
         self._reclaimable = Reclaimable(reader)
-        self._reclaimer, self._return_grace, self._survey = reclaimer, return_grace, survey
+        self._gc, self._return_grace, self._survey = gc, return_grace, survey
 
     @answers(FreeSpace)
     async def _free(self, exchange: Exchange, request: FreeSpace) -> None:
@@ -63,7 +63,7 @@ class ReclaimApi:
             except PeerTooOld as error:
                 raise Refused(error.reason, f"only the leader can free space, but {error}") from error
             if request.kinds and not self._context.peers.supports(leader, CompactPacks):
-                await self._reclaimer.free_now()  # an older leader leaves the deleted chunks in the packs
+                await self._gc.free_now()  # an older leader leaves the deleted chunks in the packs
             await exchange.respond(answer)
             return
         if request.kinds and (why := self._forbidden()):
@@ -91,7 +91,7 @@ class ReclaimApi:
             await self._propose([EndVersion(self._context.token(ID_BYTES), key, number) for key, number in numbers])
         if COPIES in kinds:
             self._return_grace.end_grace_period()
-        await self._reclaimer.free_now()
+        await self._gc.free_now()
 
     async def _propose(self, commands: Sequence[AnyCommand]) -> None:
         for start in range(0, len(commands), ENTRY_COMMANDS_MAX):

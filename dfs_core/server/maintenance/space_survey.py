@@ -42,10 +42,9 @@ from dfs_core.model.space_account import (
     in_order,
 )
 from dfs_core.replication.chunks.inventory_checksums import InventoryReports
-from dfs_core.replication.chunks.pins import PIN_QUERY_TIMEOUT_S, ChunkPins
+from dfs_core.replication.chunks.pins import PIN_QUERY_CHUNKS_MAX, PIN_QUERY_TIMEOUT_S, ChunkPins
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.log.node_context import FullContext
-from dfs_core.replication.workers.gc import CONDEMN_BATCH_CHUNKS
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.status import NodeInfo
 from dfs_core.server.maintenance.chunk_census import ChunkCensus
@@ -190,7 +189,7 @@ class SpaceSurvey:
 
     @answers(AskPinned)
     async def _ask_pinned(self, exchange: Exchange, request: AskPinned) -> None:
-        addresses = addresses_in(request.addresses, CONDEMN_BATCH_CHUNKS)
+        addresses = addresses_in(request.addresses, PIN_QUERY_CHUNKS_MAX)
         await exchange.respond(PinnedKnown(bytes(map(self._pins.is_pinned, addresses))))
 
     async def _pinned(self, addresses: Sequence[bytes]) -> set[bytes]:
@@ -199,8 +198,8 @@ class SpaceSurvey:
         pinned = {address for address in addresses if self._pins.is_pinned(Address(address))}
         for node in sorted(node for node in peers.alive() if layout.has_role(node, "full")):
             try:
-                for start in range(0, len(addresses), CONDEMN_BATCH_CHUNKS):
-                    part = addresses[start : start + CONDEMN_BATCH_CHUNKS]
+                for start in range(0, len(addresses), PIN_QUERY_CHUNKS_MAX):
+                    part = addresses[start : start + PIN_QUERY_CHUNKS_MAX]
                     pinned.update(compress(part, await self._pinned_on(node, b"".join(part))))
             except DfsError:  # `free` then deletes only chunks that were in a file
                 pinned |= {*addresses} - await asyncio.to_thread(self._context.catalog.known_chunks, addresses)

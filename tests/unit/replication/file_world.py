@@ -5,7 +5,7 @@ import os
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, create_autospec
 
 from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.query import CatalogReader
@@ -20,7 +20,7 @@ from dfs_core.model.raft_types import COMMAND, Configuration, LogEntry
 from dfs_core.replication.files.copy_durability import AddedCopies
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.files.version_operations import FileCopier, KeyRemover
-from dfs_core.replication.files.writer import ByteSource, BytesSource, FileWriter, UploadRequest
+from dfs_core.replication.files.writer import ByteSource, BytesSource, FileWriter, Leftovers, UploadRequest
 from tests.support.context import context
 
 from .chunk_world import World
@@ -67,12 +67,14 @@ class Files:
         self.catalog = CatalogReader(folder / "catalog.sqlite")
         self.secrets = ClusterSecrets.generate(os.urandom)
         self.context = context(node=self.world.me, cluster=CLUSTER, consensus=self.log, catalog=self.catalog)
+        self.leftovers = create_autospec(Leftovers, instance=True)
         self.writer = FileWriter(
             self.context,
             secrets=lambda: self.secrets,
             chunks=self.world.chunks,
             durable_copies=lambda copies: self.world.layout.durable_copies(copies),
             chunk_bytes=lambda: chunk_bytes,
+            leftovers=self.leftovers,
         )
         self.reader = FileReader(
             cluster=CLUSTER,

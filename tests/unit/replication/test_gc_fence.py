@@ -15,6 +15,7 @@ from dfs_core.replication.chunks import gc_fence as fence_module
 from dfs_core.replication.chunks.gc_fence import FENCE_NAME, CatalogRecordSource, DeletionRecord, VoterRecordSource
 from dfs_core.replication.chunks.inventory_checksums import InventoriedStore, Inventory
 from dfs_core.replication.log.member_list import MemberList
+from dfs_core.store.durable_io import Disk
 from dfs_core.store.local_backend import FileChunkStore
 from dfs_core.store.memory import MemoryChunkStore
 from dfs_core.transport.mesh import Mesh
@@ -238,3 +239,16 @@ async def test_a_new_member_gets_no_deletion_record_that_is_applied_during_its_f
     if not has_rule:
         monkeypatch.setattr(CatalogRecordSource, "_has_no_record_yet", lambda *_: False)
     assert (await source.next_record(0)).addresses == (() if has_rule else (TEA_ADDRESS,))
+
+
+async def test_the_packed_chunks_of_a_record_share_one_flush(tmp_path):
+    disk = Mock(wraps=Disk())
+    store = await FileChunkStore.open(tmp_path, disk=disk)
+    chunks = [(Address.of(b"%d" % number), b"%d" % number) for number in range(1000)]
+    await store.put_many(chunks)
+    fence, source = make_fence(store)
+    source.condemn(5, *(address for address, _ in chunks))
+    disk.reset_mock()
+    await fence.step()
+    assert ((await store.usage()).chunks, disk.fsync.call_count) == (0, 1)
+    await store.close()

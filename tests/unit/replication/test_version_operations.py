@@ -7,7 +7,7 @@ import pytest
 from blake3 import blake3
 
 from dfs_core.crypto.secrets import ClusterSecrets
-from dfs_core.encoding.commands import Abandon, Remove
+from dfs_core.encoding.commands import Remove
 from dfs_core.errors import InvalidInput, NoMajority, Refused, VersionChanged
 from dfs_core.limits import CHUNK_BYTES_MIN, INLINE_BYTES_MAX, PARTS_MAX
 from dfs_core.model.ids import VersionId
@@ -126,8 +126,6 @@ async def test_composing_fails_if_a_source_was_removed_meanwhile(files):
     with pytest.raises(Refused, match="has no version"):
         await compose(files, "whole", parts, attributes=lose)
     assert files.catalog.list() == []
-    await files.settle()
-    assert files.catalog.uploads() == []
 
 
 async def test_a_failed_composition_releases_its_references(files, monkeypatch):
@@ -135,9 +133,8 @@ async def test_a_failed_composition_releases_its_references(files, monkeypatch):
     parts = await sources(files, [os.urandom(CHUNK)] * 9)
     with pytest.raises(VersionChanged):
         await compose(files, "whole", parts, expects=7)
-    await files.settle()
-    assert isinstance(files.log.commands[-1], Abandon)
-    assert files.catalog.uploads() == []
+    (upload,) = files.catalog.uploads()
+    assert files.leftovers.failed.call_args.args[2].digest == upload.version_id
     files.log.failure = NoMajority([])
     with pytest.raises(NoMajority):
         await compose(files, "whole", parts)

@@ -6,7 +6,6 @@ import os
 
 import pytest
 
-from dfs_core.encoding.commands import Abandon
 from dfs_core.errors import DfsError, FileChanged, NotEnoughCopies, Refused
 from dfs_core.limits import CHUNK_BYTES_MIN, FILE_BYTES_MAX, INLINE_BYTES_MAX, MIB
 from dfs_core.model.ids import VersionId
@@ -58,7 +57,7 @@ async def test_files_of_every_size_get_the_requested_copies(files, size):
 
 
 @pytest.mark.usefixtures("small_pages")
-async def test_an_upload_that_fails_after_its_first_page_is_abandoned(files):
+async def test_an_upload_that_fails_after_its_first_page_names_itself_to_the_collector(files):
     class EndsAfterTheFirstPage(BytesSource):
         async def read_into(self, buffer):
             count = await super().read_into(buffer)
@@ -69,8 +68,8 @@ async def test_an_upload_that_fails_after_its_first_page_is_abandoned(files):
     source = EndsAfterTheFirstPage(os.urandom(CHUNK) * (PAGE + 2) + b"x")
     with pytest.raises(FileChanged):
         await files.upload(source, FILE_BYTES_MAX)
-    await advance_until(lambda: any(isinstance(command, Abandon) for command in files.log.commands))
-    assert files.catalog.uploads() == []
+    (upload,) = files.catalog.uploads()
+    assert files.leftovers.failed.call_args.args[2].digest == upload.version_id
 
 
 async def test_a_failed_upload_leaves_no_unhandled_exception(files):

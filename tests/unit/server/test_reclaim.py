@@ -88,7 +88,7 @@ BYTES = COUNT * (CHUNK + SEAL_OVERHEAD_BYTES)
 
 
 async def test_one_request_deletes_all_due_chunks_and_a_vault_holds_them(own_world, monkeypatch):
-    monkeypatch.setattr(gc, "CONDEMN_BATCH_CHUNKS", 2)
+    monkeypatch.setattr(gc, "BATCH_CHUNKS", 2)
     client, vault = own_world.client, await own_world.join()
     there = await own_world.client_of(vault)
     await client.store("a", os.urandom(COUNT * CHUNK))

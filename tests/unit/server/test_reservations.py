@@ -3,7 +3,6 @@
 import asyncio
 import os
 import re
-import time
 from unittest.mock import patch
 
 import pytest
@@ -18,9 +17,10 @@ from dfs_core.gateway.request import s3_error
 from dfs_core.limits import MIB
 from dfs_core.model.ids import UPLOADS
 from dfs_core.replication.files import writer
-from dfs_core.replication.files.writer import FileWriter
+from dfs_core.replication.log.consensus import Consensus
+from dfs_core.replication.workers import gc_candidates
 from dfs_core.server.api import reservations, reserved_source
-from dfs_core.server.maintenance import aborted_uploads, reclaimable
+from dfs_core.server.maintenance import reclaimable
 from dfs_core.transport.mesh import Mesh
 from tests.support.virtual_time import advance, advance_until
 from tests.world import CHUNK
@@ -246,17 +246,6 @@ async def test_the_last_free_space_is_reserved_only_once(own_world):
     await own_world.client.store("two", os.urandom(CAPACITY // 2))
 
 
-async def test_an_upload_waits_while_the_chunks_of_a_cancelled_one_are_deleted(own_world, monkeypatch):
-    known = FileWriter.known_chunks
-    monkeypatch.setattr(FileWriter, "known_chunks", lambda self, found: time.sleep(0.5) or known(self, found))
-    await fill(own_world)
-    first = asyncio.create_task(own_world.client.store_stream(parts(CAPACITY * 3 // 4), "one", size=CAPACITY * 7 // 8))
-    await advance_until(lambda: chunks(own_world) > CAPACITY // MIB // 2)
-    first.cancel()
-    await advance_until(lambda: own_world.node.full.writer.is_discarding)
-    await own_world.client.store("two", os.urandom(CAPACITY * 3 // 4))
-
-
 async def test_an_upload_that_does_not_fit_first_names_the_nodes_to_start(own_world):
     """Also if the cluster does not wait for that node any more."""
     vault = await own_world.join("vault")
@@ -296,9 +285,7 @@ async def test_cancelled_uploads_count_as_free_only_with_the_chunks_that_arrived
     client, uploads = own_world.client, own_world.node.full.aborted_uploads
     await client.store("photo", os.urandom(4 * MIB))
     before = await advance_until(client.status, lambda status: status.room.free_bytes < CAPACITY - 4 * MIB)
-    own_world.node.full.writer.finish_in_background(
-        asyncio.create_task(uploads.discard({os.urandom(32): 2 * MIB}, immediately=False))  # it was still in flight
-    )
+    uploads.failed({os.urandom(32): 2 * MIB}, asyncio.CancelledError())  # it was still in flight
     await begin(own_world, 6)
     await advance_until(lambda: bool(uploads.left_over_on()) and uploads.left_over_bytes() > 4 * MIB)
     await advance_until(client.status, lambda s: s.free < before.free and s.room.free_bytes == before.room.free_bytes)
@@ -331,7 +318,7 @@ def delay_page_until_abandoned(monkeypatch):
 
     Returns a function that tells whether that page is in flight.
     """
-    propose, pages = FileWriter.propose, []
+    propose, pages = Consensus.propose, []
 
     async def delayed(self, command):
         if isinstance(command, Refer) and not pages:
@@ -341,7 +328,7 @@ def delay_page_until_abandoned(monkeypatch):
             await propose(self, pages[0])
         return await propose(self, command)
 
-    monkeypatch.setattr(FileWriter, "propose", delayed)
+    monkeypatch.setattr(Consensus, "propose", delayed)
     return lambda: bool(pages)
 
 
@@ -432,13 +419,13 @@ async def test_chunks_that_were_part_of_a_file_stay_for_the_grace_time(own_world
     old = set(held)
     await begin(own_world, len(old) + 40, data)
     await advance_until(lambda: own_world.node.full.aborted_uploads.left_over_bytes() > 0)
-    own_world.node.full.aborted_uploads.hurry()
+    await own_world.node.full.gc.make_room(own_world.node.node_id)
     await advance_until(lambda: set(held) == old)
 
 
 async def test_the_chunks_of_many_failed_uploads_are_not_remembered(own_world, monkeypatch):
     own_world.resume("collect")
-    monkeypatch.setattr(aborted_uploads, "KEPT_MAX", 1)
+    monkeypatch.setattr(gc_candidates, "CANDIDATES_MAX", 1)
     held = own_world.chunks[own_world.node.node_id].chunks
     await begin(own_world, 10)
     await advance_until(lambda: own_world.node.full.aborted_uploads.left_over_bytes() > 0)

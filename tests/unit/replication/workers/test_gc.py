@@ -1,17 +1,13 @@
-"""Garbage collection and expiry."""
+"""The expiry of versions and uploads."""
 
 import os
-from contextlib import suppress
-from unittest.mock import patch
 
 import pytest
 
 from dfs_core.encoding.commands import (
     Abandon,
     Commit,
-    Condemn,
     Expire,
-    Forget,
     LockVersion,
     ManifestPage,
     RaiseLevel,
@@ -22,56 +18,30 @@ from dfs_core.encoding.commands import (
     encode_batch,
     encode_command,
 )
-from dfs_core.errors import NoMajority, StoreError, StoreFull
-from dfs_core.limits import CHUNK_BYTES_MIN, EXPIRE_VERSIONS_MAX, SEALED_BYTES_MAX
-from dfs_core.model.ids import FOLDER_PART, Address
+from dfs_core.errors import NoMajority
+from dfs_core.limits import EXPIRE_VERSIONS_MAX
+from dfs_core.model.ids import FOLDER_PART
 from dfs_core.model.layout import FEATURE_LEVEL
 from dfs_core.model.raft_types import COMMAND, LogEntry
 from dfs_core.replication.files.writer import BytesSource
-from dfs_core.replication.workers import expiry, gc, orphan_age_tracker
+from dfs_core.replication.workers import expiry
 from dfs_core.replication.workers.expiry import ExpiryWorker
-from dfs_core.replication.workers.gc import STORING_MS, GcWorker
-from dfs_core.replication.workers.orphan_age_tracker import OrphanTracker
-from dfs_core.store.node_state import NodeState
 from tests.support.clock import ManualClock
-from tests.support.context import Heard, context
+from tests.support.context import context
 
 from ..file_world import Files
 
 DAY, MINUTE = 86_400_000, 60_000
-STRAY = Address(b"s" * 32)
 
 
 class Bench:
-    """Both workers over a catalog whose log decides at once."""
+    """The worker over a catalog whose log decides at once."""
 
     def __init__(self, folder):
         self.files, self.clock = Files(folder), ManualClock()
-        self.log, self.why_not, self.carried_out = self.files.log, "", 0
-        self.strays: list[tuple[Address, int]] = []
-        self.events = Heard()
-        self.states: dict[str, NodeState] = {}
-        self._folder = folder
-        self.start("tom")
-
-    def start(self, node):
-        """Restart this node with the state that it has on disk, as the leader."""
-        self.log.leads = True
-        state = self.states.setdefault(node, NodeState(self._folder / f"{node}.sqlite"))
-        self.collect = GcWorker(
-            context(consensus=self.log, catalog=self.files.catalog, clock=self.clock, events=self.events),
-            list_orphans=self.unknown,
-            orphans=OrphanTracker(state, self.files.catalog, self.clock),
-            slowest=lambda: self.carried_out,
-            forbidden=lambda: self.why_not,
-        )
+        self.log = self.files.log
         own = context(consensus=self.log, catalog=self.files.catalog, clock=self.clock, token=os.urandom)
         self.expiry = ExpiryWorker(own, self.files.reader)
-
-    def unknown(self, limit, after):
-        if isinstance(self.log.failure, StoreError):
-            raise self.log.failure
-        return [stray for stray in sorted(self.strays) if after is None or stray[0] > after][:limit]
 
     def pass_time(self, log_ms):
         """In entries of a minute each, the longest that an entry may count."""
@@ -83,11 +53,6 @@ class Bench:
                 for index, elapsed_ms in enumerate([MINUTE] * minutes + [rest] * (rest > 0), first)
             ]
         )
-
-    async def store_and_purge(self, chunks=1):
-        await self.files.store("key", os.urandom(chunks * CHUNK_BYTES_MIN))
-        await self.files.remover.remove(["key"], purge=True)
-        self.log.commands.clear()
 
     async def expire(self):
         """One step; returns how many commands were applied, which is also what the step says of itself."""
@@ -121,179 +86,7 @@ async def bench(tmp_path):
     made = Bench(tmp_path)
     await made.files.found()
     yield made
-    for state in made.states.values():
-        state.close()
     await made.files.close()
-
-
-async def test_an_entry_condemns_a_limited_number_of_chunks(bench, monkeypatch):
-    monkeypatch.setattr(gc, "CONDEMN_BATCH_CHUNKS", 4)
-    await bench.store_and_purge(chunks=10)
-    bench.pass_time(DAY)
-    while await bench.collect.step():
-        pass
-    sizes = [len(command.sizes) for command in bench.log.commands if isinstance(command, Condemn)]
-    assert sizes == [4, 4, 2]
-    assert bench.collect.stats.done == 10
-
-
-@pytest.mark.parametrize(("grace_ms", "waits_ms"), [(DAY, DAY), (0, STORING_MS)])
-async def test_an_orphan_has_a_grace_period_from_its_discovery(bench, grace_ms, waits_ms):
-    """Even if there is none for others: an upload may still commit it."""
-    bench.keep(grace_ms=grace_ms)
-    bench.pass_time(DAY)
-    bench.strays = [(STRAY, 77)]
-    assert not await bench.collect.step()
-    bench.pass_time(waits_ms - 1)
-    assert not await bench.collect.step()
-    bench.pass_time(1)
-    assert await bench.collect.step()
-    assert bench.files.catalog.condemned([STRAY.digest])
-    assert bench.files.catalog.counts().condemned_bytes == 77
-
-
-async def test_a_condemned_chunk_is_not_condemned_again_before_all_have_deleted_it(bench):
-    bench.strays = [(STRAY, 77)]
-    await bench.collect.step()
-    bench.pass_time(DAY)
-    await bench.collect.step()
-    bench.pass_time(2 * DAY)
-    assert not await bench.collect.step()
-    bench.carried_out = bench.files.applier.condemned_at
-    assert not await bench.collect.step(), "held although all have carried it out: a new copy, with a grace of its own"
-    bench.pass_time(DAY)
-    assert await bench.collect.step()
-
-
-async def test_orphans_on_a_laptop_are_collected_although_it_sleeps_each_night(bench):
-    for _ in range(3):
-        bench.strays = [(STRAY, 77)]
-        assert not await bench.collect.step()
-        bench.pass_time(DAY // 6)
-        bench.strays = []
-        assert not await bench.collect.step()
-        bench.pass_time(DAY // 6)
-    bench.strays = [(STRAY, 77)]
-    assert await bench.collect.step()
-
-
-async def test_orphans_are_collected_although_each_day_another_node_starts_and_leads(bench):
-    bench.strays = [(STRAY, 77)]
-    for node in ("tom", "ann", "sue"):  # a cluster that runs for eight hours a day
-        bench.start(node)
-        assert not await bench.collect.step()
-        bench.pass_time(DAY // 3)
-        bench.log.leads = False
-        assert not await bench.collect.step()
-    bench.start("tom")
-    assert await bench.collect.step()
-
-
-@pytest.mark.parametrize("error", [StoreFull("no space"), StoreError("I/O error")])
-async def test_the_discovery_of_an_orphan_is_saved_later_if_saving_fails(bench, error):
-    bench.strays = [(STRAY, 77)]
-    assert not await bench.collect.step()
-    bench.log.leads = False
-    with patch.object(bench.states["tom"], "put", side_effect=error) as put:
-        for _ in range(2):
-            with suppress(StoreError):
-                await bench.collect.step()
-    assert put.call_count == 1, "a failing disk is not tried again in each step"
-    bench.clock.advance(orphan_age_tracker.SAVE_S)
-    await bench.collect.step()
-    bench.pass_time(DAY)
-    bench.start("tom")
-    assert await bench.collect.step()
-
-
-async def test_the_grace_periods_of_all_orphans_run_concurrently_and_referenced_chunks_stay(bench, monkeypatch):
-    monkeypatch.setattr(gc, "STEP_ORPHANS", 4)
-    monkeypatch.setattr(gc, "CONDEMN_BATCH_CHUNKS", 3)
-    await bench.files.store("key", os.urandom(CHUNK_BYTES_MIN))
-    (stored,) = bench.files.world.stores[bench.files.world.me].chunks
-    unknown = [Address.of(b"%d" % number) for number in range(21)]
-    bench.strays = [(address, 77) for address in (stored, *unknown)]
-    bench.strays.append((Address.of(b"damaged"), SEALED_BYTES_MAX + 1))
-    for _ in range(6):
-        assert not await bench.collect.step()
-    bench.pass_time(DAY)
-    for _ in range(20):
-        await bench.collect.step()
-    assert bench.files.catalog.condemned([stored.digest]) == {}
-    assert len(bench.files.catalog.condemned([address.digest for address in unknown])) == 21
-
-
-@pytest.mark.parametrize("end", ["part of a file", "lost with its node"])
-async def test_orphans_that_are_no_longer_tracked_free_their_slots_for_others(bench, monkeypatch, end):
-    monkeypatch.setattr(orphan_age_tracker, "KEPT_MAX", 1)
-    monkeypatch.setattr(orphan_age_tracker, "GONE_MS", MINUTE)
-    stored = Address.of(b"stored")
-    bench.strays = [(stored, 65_552)]
-    await bench.collect.step()
-    page = ManifestPage(1, stored.digest, 65_552, 65_552, b"sealed")
-    if end == "part of a file":
-        bench.log.apply(Refer(os.urandom(16), os.urandom(16), page, 0))
-    else:
-        bench.pass_time(DAY + MINUTE + 1)
-    bench.strays = [(STRAY, 77)]
-    bench.clock.advance(orphan_age_tracker.SAVE_S)
-    for _ in range(2):
-        await bench.collect.step()
-    bench.pass_time(DAY)
-    assert await bench.collect.step()
-
-
-@pytest.mark.parametrize("failure", [StoreError("the audit cannot read its notes"), NoMajority([])])
-async def test_after_an_error_or_while_deleting_is_suspended_chunks_are_condemned_later(bench, failure):
-    await bench.store_and_purge()
-    bench.pass_time(DAY)
-    bench.log.failure = failure
-    with pytest.raises(type(failure)):
-        await bench.collect.step()
-    said = [("error", "garbage collection failed: the audit cannot read its notes")]
-    assert (bench.events.lines, bench.log.commands) == (said if isinstance(failure, StoreError) else [], [])
-    bench.log.failure, bench.why_not = None, "an operator has not allowed it again"
-    assert not await bench.collect.step()
-    assert await bench.collect.round() == 0
-    assert bench.collect.stats.detail == bench.why_not
-    bench.why_not = ""
-    assert await bench.collect.step()
-
-
-async def test_a_chunk_is_condemned_after_its_grace_period_and_forgotten_after_all_nodes_have_deleted_it(bench):
-    await bench.store_and_purge()
-    bench.pass_time(DAY - 1)
-    assert not await bench.collect.step()
-    bench.pass_time(1)
-    assert await bench.collect.step()
-    assert bench.files.catalog.counts().condemned == 1
-    assert not await bench.collect.step()
-    index = bench.files.applier.condemned_at
-    bench.carried_out = index - 1
-    await bench.collect.step()
-    bench.clock.advance(gc.FORGET_AFTER_S)
-    await bench.collect.step()
-    bench.carried_out = index
-    assert not await bench.collect.step()
-    bench.clock.advance(gc.FORGET_AFTER_S)
-    assert await bench.collect.step()
-    assert bench.files.applier.horizon == index
-    assert bench.files.catalog.counts().condemned == 0
-    bench.clock.advance(gc.FORGET_AFTER_S)
-    assert not await bench.collect.step(), "there is nothing left to forget"
-    assert [type(command) for command in bench.log.commands] == [Condemn, Forget]
-
-
-async def test_an_idle_cluster_writes_an_entry_when_a_chunk_becomes_due(bench):
-    await bench.store_and_purge()
-    bench.pass_time(DAY - 5_000)
-    await bench.collect.step()
-    bench.clock.advance(4.9)
-    await bench.collect.step()
-    assert bench.log.commands == []
-    bench.clock.advance(0.1)
-    await bench.collect.step()
-    assert [type(command) for command in bench.log.commands] == [Tick]
 
 
 @pytest.fixture
