@@ -40,6 +40,7 @@ from dfs_core.catalog import (
 from dfs_core.catalog import apply_cluster as apply_objects
 from dfs_core.catalog import apply_cluster as apply_recovery
 from dfs_core.catalog.apply_context import VOID, ApplyContext, ApplyResult, Outcomes
+from dfs_core.catalog.reference_changes import ReferenceJournal
 from dfs_core.catalog.schema import (
     CHECKPOINT_PAGES,
     CLUSTER,
@@ -177,6 +178,7 @@ class Applier:
         self._path = Path(path)
         self._applying, self._touched_lock = threading.Lock(), threading.Lock()
         self._touched: set[int] = set()
+        self.reference_journal = ReferenceJournal()
         self._digests: dict[int, bytes] = {}
         self._wal_pages = 0
         self.keeps_wal_short = False  # set while the disk is nearly full
@@ -190,6 +192,7 @@ class Applier:
             self._connection.execute(f"PRAGMA journal_size_limit = {CHECKPOINT_PAGES * PAGE_BYTES}")
         self._reload()
         self.durable_index = self.applied_index  # opening the file has fsynced its content
+        self.reference_journal.skip_to(self.applied_index)
 
     def _reload(self) -> None:
         """Load the in-memory state from the database, after opening it and after a rollback."""
@@ -198,7 +201,7 @@ class Applier:
             content_token_index.prepare(self._connection)
             self._rows = Rows(self._connection)
             self._sizes = self._open_sizes()
-            self._references = References(self._rows)
+            self._references = References(self._rows, self.reference_journal)
             self._outcomes = Outcomes(self._rows)
             self._unindexed = content_token_index.UnindexedVersions(self._rows)
         self._cluster_exists = False  # not checked yet; once true, it stays true
@@ -254,6 +257,11 @@ class Applier:
         with self._touched_lock:
             touched, self._touched = self._touched, set()
         return touched
+
+    def wait_for_transaction(self) -> None:
+        """Wait until the transaction in progress, if any, has ended and is in `reference_journal`."""
+        with self._applying:
+            pass
 
     def _on_wal_commit(self, _: object, __: str, pages: int) -> int:
         self._wal_pages = pages
@@ -321,7 +329,9 @@ class Applier:
         with self._applying:
             if self._is_checkpoint_due:
                 self._checkpoint()
+            self.reference_journal.begin(self._connection)
             self._apply_in_run(entries, results)
+            self.reference_journal.commit(self._rows.applied_index)
         self._publish_state()
         return results
 
@@ -451,6 +461,7 @@ class Applier:
                 )
             replace_content(self._connection, snapshot)
             self._reload()
+            self.reference_journal.skip_to(self.applied_index)
             with self._touched_lock:
                 self._touched = set(range(PARTITION_COUNT))
             # Fsync now, since the caller may compact the log next. A checkpoint would have to wait for readers.

@@ -26,7 +26,7 @@ from dfs_core.db.connection import Connection, Cursor
 from dfs_core.encoding.commands import ManifestPage, Outcome, Recount, SetCopies
 from dfs_core.errors import Refused
 from dfs_core.limits import COPIES_DEFAULT, COPIES_MAX, PAGE_CHUNKS_MAX
-from dfs_core.model.ids import UPLOADS, check_key, partition_of, split_addresses
+from dfs_core.model.ids import UPLOADS, check_key, split_addresses
 from dfs_core.model.layout import LEVEL_FOLDER_COPIES, LEVEL_MOVES, LEVEL_QUORUM_AFTER_PURGE
 
 AFTER_SLASH = "0"  # the character after "/": `folder` + AFTER_SLASH sorts after all keys in the folder
@@ -165,13 +165,13 @@ def count_page(context: ApplyContext, version_id: bytes, number: int, addresses:
     if copies == known:
         return
     _write(rows, PAGE_COPIES, before, (version_id, number, copies) if copies else None)
+    context.references.changing_copies(addresses)
     for address, count in Counter(addresses).items():
         for each, by in ((known, -count), (copies, count)):
             if each:
                 row = rows.get(CHUNK_COPIES, address, each)
                 total = by + (row[2] if row else 0)
                 _write(rows, CHUNK_COPIES, row, (address, each, total) if total else None)
-        context.references.touched.add(partition_of(address))
 
 
 def had_smaller_quorum(context: ApplyContext, pages: Sequence[ManifestPage], copies: int) -> bool:

@@ -32,6 +32,7 @@ from dfs_core.catalog.listing import (
     stale_multipart_parts,
 )
 from dfs_core.catalog.moves import Moves, not_moved
+from dfs_core.catalog.reference_changes import ReferenceView
 from dfs_core.catalog.schema import (
     GIVEN_UP_BEFORE,
     LIFTED,
@@ -717,6 +718,11 @@ class CatalogReader:
         with self._borrowed() as connection:
             return counts | by_address(connection, "SELECT address, count FROM reference", counts)
 
+    def referenced_sizes(self, addresses: Iterable[bytes]) -> dict[bytes, int]:
+        """Return the sizes of those of these chunks that are referenced."""
+        with self._borrowed() as connection:
+            return by_address(connection, "SELECT * FROM (SELECT address, bytes FROM reference WHERE count)", addresses)
+
     def chunk_copies(self, first: bytes, last: bytes) -> dict[bytes, int]:
         """Return the target number of copies, by address, for the chunks from address `first` to `last`.
 
@@ -808,6 +814,12 @@ class CatalogReader:
         """Return those of these chunks that are referenced, or are unreferenced but not yet marked for deletion."""
         with self._borrowed() as connection:
             return set(by_address(connection, "SELECT address, count FROM reference", addresses))
+
+    @contextmanager
+    def reference_view(self) -> Iterator[ReferenceView]:
+        """Yield the references as of one moment."""
+        with self._borrowed() as connection:
+            yield ReferenceView(connection)
 
     def referenced(self, first: bytes, last: bytes, limit: int) -> Sequence[tuple[bytes, int]]:
         """Return (address, size) for up to `limit` referenced chunks from address `first` to `last`."""

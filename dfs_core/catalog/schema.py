@@ -9,10 +9,10 @@ row. Secondary indexes are not part of the content. docs/internals/catalog.md de
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import Any, Protocol
 
 import msgspec
 from blake3 import blake3
@@ -366,13 +366,13 @@ class Rows:
         else:
             self.replace(table, old, row)
 
-    def digest_changed(self, by: int) -> None:
-        """Add `by` to the catalog's digest, and increment the count of writes.
+    def digest_changed(self, by: int, *, writes: int = 1) -> None:
+        """Add `by` to the catalog's digest, and `writes` to the count of writes.
 
         `References` calls this, because it writes its rows without going through this class.
         """
         self._digest = (self._digest + by) % MODULUS
-        self.writes += 1
+        self.writes += writes
 
     def counter(self, name: str) -> int:
         """Return the value of a counter, or 0 if it is not set."""
@@ -413,7 +413,19 @@ _DELETE_REFERENCE = f"DELETE FROM {REFERENCE.name} WHERE address = ?"
 
 _PUT_REFERENCE = f"INSERT OR REPLACE INTO {REFERENCE.name} VALUES (?, ?, ?, ?)"
 
-_Row = tuple[int, int, int]  # count, bytes, unreferenced_ms
+ReferenceRow = tuple[int, int, int]  # count, bytes, unreferenced_ms
+
+
+class ReferenceObserver(Protocol):
+    """A receiver of the changes to the references (`reference_changes.py`).
+
+    `has_overrides` is whether the table `chunk_copies` has rows.
+    """
+
+    def loaded(self, addresses: Collection[bytes], has_overrides: bool) -> None: ...
+    def flushed(
+        self, before: Mapping[bytes, ReferenceRow | None], after: Mapping[bytes, ReferenceRow], has_overrides: bool
+    ) -> None: ...
 
 
 class References:
@@ -423,10 +435,10 @@ class References:
     a count of zero, and records when the last reference was lost.
     """
 
-    def __init__(self, rows: Rows) -> None:
-        self._rows = rows
-        self._stored: dict[bytes, _Row | None] = {}
-        self._now: dict[bytes, _Row] = {}
+    def __init__(self, rows: Rows, observer: ReferenceObserver | None = None) -> None:
+        self._rows, self._observer = rows, observer
+        self._stored: dict[bytes, ReferenceRow | None] = {}
+        self._now: dict[bytes, ReferenceRow] = {}
         self.touched: set[int] = set()  # partitions whose references may have changed
         self.collected_ms = rows.counter("log_ms")  # see `Applier.collected_ms`
 
@@ -461,6 +473,10 @@ class References:
                 gone_bytes += size_bytes
         self._count(-len(unreferenced), -gone_bytes, len(unreferenced), gone_bytes)
         return unreferenced
+
+    def changing_copies(self, addresses: Sequence[bytes]) -> None:
+        """Announce that the rows of these chunks in the table `chunk_copies` are about to change."""
+        self._load(addresses)
 
     def any_unreferenced(self, addresses: Sequence[bytes]) -> bool:
         """Return whether one of these chunks has lost its last reference, and has not been condemned since."""
@@ -503,6 +519,8 @@ class References:
         stored = self._stored
         unknown = {address for address in addresses if address not in stored}
         stored.update(dict.fromkeys(unknown))
+        if self._observer is not None:
+            self._observer.loaded(unknown, self._rows.counter(CHUNK_COPIES.name) > 0)
         for among, batch in batched_in_clauses(unknown):
             found = self._rows.execute(f"SELECT * FROM {REFERENCE.name} WHERE address {among}", batch)
             for address, count, size_bytes, unreferenced_ms in found:
@@ -528,7 +546,9 @@ class References:
         if changed or deleted:
             self._rows.executemany(_PUT_REFERENCE, changed)
             self._rows.executemany(_DELETE_REFERENCE, deleted)
-            self._rows.digest_changed(by)
+            self._rows.digest_changed(by, writes=0)  # counted already; a command that only reads may cause the flush
+        if self._observer is not None:
+            self._observer.flushed(self._stored, self._now, self._rows.counter(CHUNK_COPIES.name) > 0)
         self._stored.clear()
         self._now.clear()
 

@@ -100,6 +100,18 @@ def _pair(data: bytes) -> tuple[int, int]:
     return one, two
 
 
+def was_open_at_power_cut(database: Path) -> bool:
+    """Return whether the machine may have gone down while `database` was open. Call this before it is opened again.
+
+    Its directory must have been modified a moment ago.
+    """
+    try:
+        wal = database.with_name(f"{database.name}-wal")
+        return wal.stat().st_size > 0 and not written_since_boot(wal, database.parent)
+    except OSError:  # closing the database has deleted its write-ahead log
+        return False
+
+
 def written_since_boot(path: Path, just_changed: Path) -> bool:
     """Return whether `path` was modified since the machine booted, so that no power cut can have undone a write.
 

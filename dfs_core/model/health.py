@@ -120,7 +120,7 @@ class Finding(ChunkCounts):
     @property
     def is_empty(self) -> bool:
         """Whether the partition has neither referenced chunks nor orphans."""
-        return not self.chunks and not self.orphans
+        return not self.chunks and not self.orphan_chunks
 
 
 @dataclass(slots=True)

@@ -9,7 +9,7 @@ their first 12 bits.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import ClassVar, NamedTuple, Self, TypeVar
 
 import msgspec
@@ -256,6 +256,15 @@ def partition_bounds(partition: int) -> tuple[bytes, bytes]:
     """Return the lowest and the highest address in a partition."""
     first = partition << _BITS
     return first.to_bytes(Address.size, "big"), (first + (1 << _BITS) - 1).to_bytes(Address.size, "big")
+
+
+def runs_of(partitions: Sequence[int]) -> Iterator[range]:
+    """Group consecutive partition numbers into ranges."""
+    start = 0
+    for end in range(1, len(partitions) + 1):
+        if end == len(partitions) or partitions[end] != partitions[end - 1] + 1:
+            yield range(partitions[start], partitions[end - 1] + 1)
+            start = end
 
 
 def before_partition(partition: int) -> Address | None:

@@ -98,6 +98,11 @@ class ChunkTally:
         self.one_copy_bytes: Counter[str] = Counter()  # by kind, counting each chunk once
         self.orphans = self.surplus_copies = 0
 
+    def add_group(self, chunks: int, size: int, use: ChunkUse, holders: Collection[NodeId]) -> None:
+        """Add several chunks of the total size `size`, each of which has a copy on each of `holders`."""
+        self.add(size, use, holders)
+        self.orphans += (chunks - 1) * (use == ORPHAN)
+
     def add(self, size: int, use: ChunkUse, holders: Collection[NodeId], surplus: Collection[NodeId] = ()) -> None:
         """Add a chunk that has a copy on each of `holders`. The copies of those in `surplus` may be deleted."""
         for node in holders:

@@ -125,7 +125,8 @@ class FullParts:
         """Return the tasks that run as long as the node does."""
         return [
             self.consensus.run(),
-            self.catalog_check.run(),
+            self.catalog_check.run(after_power_cut=self.replica.had_power_cut),
+            self.replica.expected.run(self.context.clock),
             self.aborted_uploads.run(),
             self.gc.run(),
             self.replica.number_skip.run(),

@@ -163,6 +163,7 @@ def _cluster_handlers(parts: NodeParts, full: FullParts, meter: NodeSpaceMeter) 
         meter=meter,
         reader=full.reader,
         interrupted_uploads=full.gc.interrupted_uploads,
+        summaries=full.replica.expected,
         inventories=InventoryReports(
             node=context.node, inventory=parts.local.inventory, store=parts.local.chunk_store, peers=context.peers
         ),

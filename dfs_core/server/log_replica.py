@@ -15,8 +15,11 @@ from typing import Any, Protocol
 
 from dfs_core.catalog.apply_context import ApplyResult
 from dfs_core.catalog.query import CatalogReader
+from dfs_core.db.wal_check import was_open_at_power_cut
 from dfs_core.encoding.peer_messages import FetchSnapshot, NodeReport
 from dfs_core.model.ids import NodeId
+from dfs_core.replication.chunks.expected_summaries import ExpectedSummaries
+from dfs_core.replication.chunks.expected_summary_file import EXPECTED_NAME
 from dfs_core.replication.log.compaction import LogCompactor
 from dfs_core.replication.log.consensus import Consensus
 from dfs_core.replication.log.node_context import FullContext, NodeContext
@@ -71,6 +74,7 @@ class LogReplica:
         self._observers: list[CatalogObserver] = []
         full_nodes = [member.node for member in context.members.layout.members if member.holds_secrets]
         self.number_skip = NumberSkip(context, state)
+        self.had_power_cut = was_open_at_power_cut(self.catalog_path)
         log, applier = open_log_and_catalog(data_dir, full_nodes, start_counter)
         fetcher = SnapshotFetcher(
             data_dir=data_dir,
@@ -114,6 +118,9 @@ class LogReplica:
             self.context, log=log, applier=applier, source=self._source, bytes_kept=environment.log_kept_bytes
         )
         self.space = LogSpace(data_dir, log, applier, self._compactor, self.is_stalled)
+        self.expected = ExpectedSummaries(data_dir / EXPECTED_NAME, applier, catalog, lambda: context.members.layout)
+        self.observe(self.expected)
+        context.members.listen(lambda _: self.expected.reload_soon())
 
     def is_stalled(self) -> bool:
         """Return whether this node cannot follow the log, because entries or a snapshot do not fit on its disk."""
@@ -145,7 +152,7 @@ class LogReplica:
     async def close(self) -> None:
         """Wait for a snapshot that is being written, then close the files."""
         await self._source.close()
-        for file in (self.catalog, self.applier, self.log):
+        for file in (self.expected, self.catalog, self.applier, self.log):
             await asyncio.to_thread(file.close)
 
     def abandon(self) -> None:

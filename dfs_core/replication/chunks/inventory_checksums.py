@@ -506,6 +506,10 @@ class InventoryReports:
         report = self._reports.get(node)
         return report is not None and report.knows(partition)
 
+    def sums_in(self, partition: int, nodes: Iterable[NodeId]) -> list[tuple[NodeId, PartitionSum]]:
+        """Return the checksums for `partition` of those of `nodes` that have reported one."""
+        return [(node, self._reports[node].sum_of(partition)) for node in nodes if self.knows(node, partition)]
+
     def matches(self, node: NodeId, partition: int, expected: PartitionSum) -> bool:
         """Return whether `node` has reported the checksum `expected` for `partition`."""
         return self.knows(node, partition) and self._reports[node].sum_of(partition) == expected

@@ -2,8 +2,9 @@
 
 The same log entries produce the same rows, and so the same digest. Nodes report their digest once a second. If a node
 differs from most others at some log index, its catalog is damaged or it has applied an entry wrongly, so it rebuilds
-the catalog. In a tie, each node reads all its rows, and the one whose rows do not match its digest is damaged. Every
-node also reads all its rows at startup, because page checksums miss a disk that returns an older page or only zeros.
+the catalog. In a tie, each node reads all its rows, and the one whose rows do not match its digest is damaged.
+Page checksums miss a disk that returns an older page or only zeros, so scrub reads all rows, too. So does a node that
+starts after a power cut, once the rest of the start is over, and one whose catalog is so small that this costs nothing.
 An intact catalog is copied before it is rebuilt, so that `recovery/abandoned_files.py` finds files that only it lists.
 
 If a rebuilt catalog still differs, the logs themselves have diverged. This happens when a node's disk is restored from
@@ -15,6 +16,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress
@@ -28,6 +30,7 @@ from dfs_core.catalog.given_up import keep_copy
 from dfs_core.db.connection import record_damage
 from dfs_core.encoding.peer_messages import CatalogDigest
 from dfs_core.errors import FileDamaged, StoreError, StoreFull
+from dfs_core.limits import MIB
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.store.node_state import NodeState
@@ -36,6 +39,8 @@ _log = logging.getLogger(__name__)
 
 COMPARE_INTERVAL_S = 1.0
 SCAN_INTERVAL_S = 600.0  # the minimum time between two scans of all rows
+SMALL_BYTES = 4 * MIB  # a check of this much takes a tenth of a second
+AFTER_POWER_CUT_S = 600.0  # the delay before a larger catalog is checked
 REBUILD_INTERVAL_S = 3600.0  # the minimum time between two rebuilds of the catalog
 ALARM_NAME = "differing catalogs"  # in state.sqlite
 _DIVERGED_LOGS = with_advice(
@@ -80,23 +85,33 @@ class CatalogComparison:
         """Return a warning if this node's catalog differs from a peer's, although no damage was found in it."""
         return [self._alarm.text] if self._alarm.nodes else []
 
-    async def run(self) -> None:
-        """Check all rows once, then compare digests every second until cancelled.
+    async def run(self, *, after_power_cut: bool = False) -> None:
+        """Compare digests every second until cancelled. Check all rows once if that is cheap, or `after_power_cut`.
 
         Raises FileDamaged if this node's catalog must be rebuilt.
         """
+        clock, check_at = self._context.clock, math.inf
+        if (await asyncio.to_thread(self._applier.page_usage)).used_bytes <= SMALL_BYTES:
+            await self._check_rows()
+        elif after_power_cut:
+            check_at = clock.now() + AFTER_POWER_CUT_S
+        while True:
+            await clock.sleep(COMPARE_INTERVAL_S)
+            if clock.now() >= check_at:
+                check_at = math.inf
+                await self._check_rows()
+            self._check_leader()
+            self._forget_removed_nodes()
+            await self.compare()
+            await self._save()
+
+    async def _check_rows(self) -> None:
         try:
             await asyncio.to_thread(self._context.catalog.check)
         except FileDamaged:
             raise
         except StoreError as error:
             _log.warning("cannot check the rows of the catalog: %s", error)
-        while True:
-            await self._context.clock.sleep(COMPARE_INTERVAL_S)
-            self._check_leader()
-            self._forget_removed_nodes()
-            await self.compare()
-            await self._save()
 
     async def compare(self) -> None:
         """Compare this node's digests with those in the latest reports.

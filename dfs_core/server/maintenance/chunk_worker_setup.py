@@ -142,6 +142,7 @@ class ChunkService:
             self.chunks.target_copies.use_catalog(replica.applier, replica.catalog)
             self.scrub.add_database_check(replica.catalog.check)
             self.scrub.add_database_check(replica.log.check)
+            self.scrub.add_database_check(replica.expected.rebuild)
             replica.observe(self)
         context.members.listen(self._layout_changed)
 

@@ -1,6 +1,7 @@
 """Measure the space account of every node (`model/space_account.py`), and what `dfs-core free` can reclaim.
 
-The survey reads all references and walks all data directories, so it runs only on request. It needs no majority.
+The survey reads all old versions, and lists the partitions that differ, so it runs only on request. It needs no
+majority.
 """
 
 from __future__ import annotations
@@ -41,6 +42,7 @@ from dfs_core.model.space_account import (
     SpaceAccount,
     in_order,
 )
+from dfs_core.replication.chunks.expected_summaries import SummarySource
 from dfs_core.replication.chunks.inventory_checksums import InventoryReports
 from dfs_core.replication.chunks.pins import PIN_QUERY_CHUNKS_MAX, PIN_QUERY_TIMEOUT_S, ChunkPins
 from dfs_core.replication.files.reader import FileReader
@@ -71,6 +73,7 @@ class SpaceSurvey:
         meter: NodeSpaceMeter,
         reader: FileReader,
         interrupted_uploads: Callable[[], Awaitable[Collection[bytes]]],
+        summaries: SummarySource,
         inventories: InventoryReports,
         pins: ChunkPins,
         surplus_kept_s: Callable[[], float],
@@ -82,7 +85,7 @@ class SpaceSurvey:
         """
         self._context, self._info, self._meter, self._reader = context, info, meter, reader
         self._inventories, self._pins, self._interrupted_uploads = inventories, pins, interrupted_uploads
-        self._surplus_kept_s, self._forbidden = surplus_kept_s, forbidden
+        self._summaries, self._surplus_kept_s, self._forbidden = summaries, surplus_kept_s, forbidden
         self._counting = asyncio.Lock()  # one census at a time, to bound memory
 
     @answers(MeasureSpace)
@@ -105,7 +108,9 @@ class SpaceSurvey:
         async with self._counting:
             as_of = await asyncio.to_thread(context.catalog.last_version)
             reclaimable = Reclaimable(self._reader, await self._interrupted_uploads())
-            census = ChunkCensus(context.catalog, layout, reclaimable, self._inventories.empty_copy(), self._pinned)
+            census = ChunkCensus(
+                context.catalog, layout, self._summaries, reclaimable, self._inventories.empty_copy(), self._pinned
+            )
             await census.run([each.node for each in members if each.node in alive])
         measured = await asyncio.gather(
             *(self._node_space(each.node, walk=directories and each.node in census.listed) for each in members)

@@ -1,0 +1,205 @@
+"""The expected summary of a partition: its chunks, added up by the set of nodes that should hold them.
+
+Placement is computed once for each chunk, when it enters the catalog or the layout changes. The summary then gives the
+checksum that each node should report. If the nodes report these checksums, it also gives the number of copies of all
+chunks, whichever nodes are offline, so that neither the catalog nor a disk must be read.
+
+Unreferenced chunks are included, because they stay on their nodes until the grace period ends.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from functools import lru_cache
+from typing import NamedTuple
+
+from dfs_core.model.health import Finding
+from dfs_core.model.ids import DIGEST_BYTES, EMPTY_SUM, NodeId, PartitionSum, digest_term
+from dfs_core.model.layout import Layout
+from dfs_core.model.placement import holders
+
+UNREFERENCED = -1  # in place of a chunk's target number of copies
+GROUPS_MAX = 192  # in one partition; bounds the memory to 30 MB, and suffices for eleven nodes with three copies
+_NODES_MAX = 64
+_MODULUS = 2 ** (8 * DIGEST_BYTES)
+_GROUP = struct.Struct(">Qb16sIQ")  # a bit for each holder, target copies, digest, chunks, bytes
+
+ReferenceChange = tuple[bytes, int, int, int]
+"""The address, size and target copies of a chunk, and 1 if it is added or -1 if it is removed."""
+
+
+class Group(NamedTuple):
+    """The chunks of a partition that have the same holders and target `copies` (0: the setting, or `UNREFERENCED`)."""
+
+    holders: frozenset[NodeId]
+    copies: int
+    sum: PartitionSum
+    size_bytes: int
+
+
+class Match(NamedTuple):
+    """A comparison of the nodes' checksums with a summary.
+
+    The nodes in `exact` hold all referenced chunks that belong on them. Those that are also in `with_unreferenced` hold
+    their unreferenced chunks, too. None of them holds anything else.
+    """
+
+    exact: frozenset[NodeId]
+    with_unreferenced: frozenset[NodeId]
+
+
+class ExpectedSummary(NamedTuple):
+    """The chunks that the catalog knows in one partition."""
+
+    referenced: Sequence[Group] = ()
+    unreferenced: Sequence[Group] = ()
+
+    @property
+    def total(self) -> PartitionSum:
+        """The checksum of all referenced chunks."""
+        return _joined(self.referenced)
+
+    def sum_of(self, node: NodeId) -> PartitionSum:
+        """Return the checksum of the referenced chunks that belong on `node`."""
+        return _joined(group for group in self.referenced if node in group.holders)
+
+    def match(self, reported: Iterable[tuple[NodeId, PartitionSum]]) -> Match:
+        """Compare the checksums that nodes have reported with the expected ones."""
+        exact, with_unreferenced = [], []
+        for node, found in reported:
+            expected = self.sum_of(node)
+            if found == expected:
+                exact.append(node)
+            elif found == expected.joined(_joined(each for each in self.unreferenced if node in each.holders)):
+                exact.append(node)
+                with_unreferenced.append(node)
+        return Match(frozenset(exact), frozenset(with_unreferenced))
+
+
+NOTHING_EXPECTED = ExpectedSummary()
+
+
+def _joined(groups: Iterable[Group]) -> PartitionSum:
+    digest = chunks = 0
+    for group in groups:
+        digest, chunks = digest + group.sum.digest, chunks + group.sum.chunks
+    return PartitionSum(digest % _MODULUS, chunks) if chunks else EMPTY_SUM
+
+
+def audit_summary(
+    summary: ExpectedSummary, match: Match, layout: Layout, *, all_count: bool, without_space: Collection[NodeId] = ()
+) -> Finding | None:
+    """Return the result of `audit_partition` if the counted nodes are those in `match.exact`, but without addresses.
+
+    Returns None if chunks are lost or may need a repair, which requires their addresses.
+    """
+    finding = Finding()
+    for group in summary.referenced:
+        having, chunks = group.holders & match.exact, group.sum.chunks
+        finding.chunks += chunks
+        finding.chunk_bytes += group.size_bytes
+        finding.by_copies[len(having)] = finding.by_copies.get(len(having), 0) + chunks
+        if layout.vaults and layout.vaults.isdisjoint(having):
+            if without_space:
+                return None
+            finding.off_vaults += chunks
+        if len(having) < (wanted := group.copies or layout.copies):
+            finding.by_shortfall[len(having), wanted] = finding.by_shortfall.get((len(having), wanted), 0) + chunks
+            finding.under_chunks += chunks
+            finding.under_bytes += group.size_bytes
+        if not having:
+            if all_count or not layout.vaults.isdisjoint(match.exact):
+                return None
+            finding.absent += chunks
+    for group in summary.unreferenced:
+        if having := group.holders & match.with_unreferenced:
+            finding.orphan_chunks += group.sum.chunks
+            finding.orphan_bytes += group.size_bytes
+            for node in having:
+                finding.orphans_on[node] = finding.orphans_on.get(node, 0) + group.sum.chunks
+    return finding
+
+
+class SummaryCodec:
+    """Builds, changes and decodes the packed summaries for one layout. An empty partition has the summary b""."""
+
+    def __init__(self, layout: Layout) -> None:
+        self.layout = layout
+        storing = sorted(layout.storing(), key=lambda each: each.node)
+        self._bits = {member.node: 1 << place for place, member in enumerate(storing)}
+        self._holders = lru_cache(maxsize=4096)(self._nodes_in)
+        # Whether every node holds every chunk that has no number of copies of its own.
+        self.is_mirrored = len(storing) <= layout.copies and not layout.intermittent
+        members = [(each.node.digest, each.role, each.zone, each.capacity, each.is_intermittent) for each in storing]
+        numbers = layout.target_copies(), layout.without_intermittent.target_copies()
+        # Equal for layouts that place all chunks alike, though they may differ in addresses or operators.
+        self.placement = repr((layout.copies, layout.vault_copies, numbers, members))
+
+    def _nodes_in(self, bits: int) -> frozenset[NodeId]:
+        return frozenset(node for node, bit in self._bits.items() if bits & bit)
+
+    def changed(self, packed: bytes, changes: Iterable[ReferenceChange]) -> bytes | None:
+        """Return the summary `packed` with `changes` applied.
+
+        Returns None if it would be too large, or if the changes contradict it.
+        """
+        if len(self._bits) > _NODES_MAX:
+            return None
+        groups = {(bits, copies): [*numbers] for bits, copies, *numbers in _unpacked(packed)}
+        everywhere, bit_of = sum(self._bits.values()), self._bits.__getitem__
+        for address, size_bytes, copies, sign in changes:
+            if self.is_mirrored and copies <= 0:
+                key = everywhere, copies
+            else:
+                key = sum(map(bit_of, holders(address, self.layout, max(0, copies)))), copies
+            group = groups.get(key) or groups.setdefault(key, [0, 0, 0])
+            group[0] += sign * digest_term(address)
+            group[1] += sign
+            group[2] += sign * size_bytes
+        return _packed(groups)
+
+    def adopted(self, packed: bytes) -> bytes | None:
+        """Convert a summary from another layout. Returns None unless that is possible without the addresses."""
+        groups: dict[tuple[int, int], list[int]] = {}
+        for _, copies, *numbers in _unpacked(packed):
+            if not self.is_mirrored or copies > 0:
+                return None
+            key = sum(self._bits.values()), copies
+            groups[key] = [one + other for one, other in zip(groups.get(key, [0, 0, 0]), numbers, strict=True)]
+        return _packed(groups)
+
+    def decode(self, packed: bytes) -> ExpectedSummary:
+        groups = [
+            Group(self._holders(bits), copies, PartitionSum(digest, chunks), size_bytes)
+            for bits, copies, digest, chunks, size_bytes in _unpacked(packed)
+        ]
+        return ExpectedSummary(
+            [each for each in groups if each.copies != UNREFERENCED],
+            [each for each in groups if each.copies == UNREFERENCED],
+        )
+
+
+def totals_of(summaries: Iterable[bytes]) -> tuple[int, int, int, int]:
+    """Return the number and size of the referenced chunks in these packed summaries, then those of the others."""
+    totals = [0, 0, 0, 0]
+    for packed in summaries:
+        for _, copies, _, chunks, size_bytes in _GROUP.iter_unpack(packed):
+            totals[2 * (copies == UNREFERENCED)] += chunks
+            totals[2 * (copies == UNREFERENCED) + 1] += size_bytes
+    return totals[0], totals[1], totals[2], totals[3]
+
+
+def _unpacked(packed: bytes) -> Iterator[tuple[int, int, int, int, int]]:
+    for bits, copies, digest, chunks, size_bytes in _GROUP.iter_unpack(packed):
+        yield bits, copies, int.from_bytes(digest, "big"), chunks, size_bytes
+
+
+def _packed(groups: dict[tuple[int, int], list[int]]) -> bytes | None:
+    records = []
+    for key, (digest, chunks, size_bytes) in sorted(groups.items()):
+        if chunks > 0 and size_bytes >= 0:
+            records.append(_GROUP.pack(*key, (digest % _MODULUS).to_bytes(DIGEST_BYTES, "big"), chunks, size_bytes))
+        elif chunks or digest % _MODULUS:
+            return None
+    return b"".join(records) if len(records) <= GROUPS_MAX else None
