@@ -130,7 +130,6 @@ class ChunkFiles:
         if not self._closed:
             with contextlib.suppress(StoreError):  # a copy does not count as stored until it is fsynced
                 self.settle(list(self._unsynced))
-            self._summaries.close()
         with self._condition:
             settled = not self._locks.addresses and not self._closed and self._durable
             self._closed = True

@@ -20,7 +20,6 @@ import os
 import stat
 import struct
 import threading
-import time
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -38,7 +37,7 @@ SUMS_NAME = "chunks.sums"
 STEP_ENTRIES = 256  # directories and files that one call examines, unless a single partition has more
 SAMPLE_FILES = 256  # so many files are examined after each start, to test the saved summaries
 FLUSH_EVERY = 64  # slots; bounds the number of partitions that are listed after a power cut
-RELAXED_S = 60.0  # with relaxed durability, the content of a file is on the disk after this time
+RELAXED_NS = 60 * 10**9  # with relaxed durability, the content of a file is on the disk after this time
 STAT_BLOCK_BYTES = 512  # the unit of `st_blocks`
 _CHECK_BYTES = 8
 _FIELDS = struct.Struct(">16sIQQqqI")
@@ -108,7 +107,7 @@ class PartitionSummaries:
         self._partition_locks: defaultdict[int, threading.RLock] = defaultdict(threading.RLock)
         self._summaries: dict[int, _Summary] = {}
         self._inherited: set[int] = set()  # partitions that have not been listed since the start
-        self._unsaved: dict[int, float] = {}  # with relaxed durability: when each partition last changed, oldest first
+        self._unsaved: dict[int, int] = {}  # with relaxed durability: the ctime of changed partitions, oldest first
         self._sample_left = SAMPLE_FILES
         self.count, self.slack_bytes = Count(0, 0), 0
         self.vanished = 0  # chunks that listings have missed while the store was open; the owner may reset it
@@ -139,10 +138,6 @@ class PartitionSummaries:
             chunks, size_bytes = chunks - share.sum.chunks, size_bytes - share.stored_bytes
             self._set(partition, share)
 
-    def close(self) -> None:
-        """Save the summaries whose files have become durable since their last change."""
-        self._save_settled()
-
     # -- changes
 
     @contextmanager
@@ -162,12 +157,13 @@ class PartitionSummaries:
                 state = self._state_of(partition) if is_exact else None
             finally:
                 self._set(partition, self._summaries.get(partition, _EMPTY)._replace(state=state))
+            now_ns = (state or _ABSENT).ctime_ns
             if not self._durable:
                 with self._lock:
                     self._unsaved.pop(partition, None)
-                    self._unsaved[partition] = time.monotonic()
+                    self._unsaved[partition] = now_ns
             self._save(partition)
-        self._save_settled()
+        self._save_settled(now_ns)
 
     def add(self, address: Address, size: FileSize) -> None:
         """Record a new file. Call it within `changing`."""
@@ -207,12 +203,12 @@ class PartitionSummaries:
         if summary.state not in (None, _ABSENT) and not summary.has_bad_size and partition not in self._unsaved:
             self._file.write(partition, summary)
 
-    def _save_settled(self) -> None:
-        """Save the summaries that have waited for `RELAXED_S`. Until then, a power cut may truncate their files."""
+    def _save_settled(self, now_ns: int) -> None:
+        """Save the summaries that have waited for `RELAXED_NS`. Until then, a power cut may truncate their files."""
         while True:
             with self._lock:
-                partition, changed_at = next(iter(self._unsaved.items()), (0, float("inf")))
-                if time.monotonic() - changed_at < RELAXED_S:
+                partition, changed_at = next(iter(self._unsaved.items()), (0, now_ns))
+                if now_ns - changed_at < RELAXED_NS:
                     return
                 del self._unsaved[partition]
             with self._locked(partition):

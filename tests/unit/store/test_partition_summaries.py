@@ -2,7 +2,6 @@
 
 import os
 import shutil
-import time
 from pathlib import Path
 
 import pytest
@@ -177,8 +176,8 @@ def test_damage_in_the_sample_has_all_partitions_listed(tmp_path, monkeypatch):
 
 def test_with_relaxed_durability_a_summary_is_saved_only_when_its_files_are_on_the_disk(tmp_path, monkeypatch, listed):
     files = filled(tmp_path, CHUNKS[:2], durability="relaxed")
-    later = time.monotonic() + partition_summaries.RELAXED_S
-    monkeypatch.setattr(time, "monotonic", lambda: later)
+    monkeypatch.setattr(partition_summaries, "RELAXED_NS", 1)
+    next_tick(tmp_path)
     files.put(CHUNKS[2], b"new", verify=False)
     assert_equal_to_a_full_scan(opened(tmp_path, NoFlush()), tmp_path)
     assert listed == [1]
