@@ -28,7 +28,7 @@ class ApplyContext:
     index: int
     log_ms: int
     changes: list[Change] = field(default_factory=list)
-    sizes: SizeIndex | None = None  # without it, the next `Applier` counts the sizes anew
+    sizes: SizeIndex | None = None  # without it, the next `Applier` counts the sizes again
 
     def applied(self, version: int = 0) -> Outcome:
         """Return the outcome of a successful command. `version` is the number of any version that it created."""

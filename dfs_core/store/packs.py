@@ -53,6 +53,7 @@ from dfs_core.store.pack_format import (
     read_records,
 )
 from dfs_core.store.pack_index import PackIndex
+from dfs_core.store.pack_index_cache import PackIndexCache
 
 PACK_BYTES = 64 * MIB  # a new pack begins at this size
 MOVED_BYTES = 2 * MIB  # per compaction step
@@ -98,7 +99,8 @@ class Packs:
         self._directory, self._tmp, self._read_only = f"{data_dir}/{PACKS_NAME}", f"{data_dir}/tmp", read_only
         self._disk, self._durable = disk, durable
         self.pack_bytes = PACK_BYTES
-        self._write_lock = threading.Lock()  # held while files change; guards the next seven attributes
+        self._write_lock = threading.Lock()  # held while files change; guards the next eight attributes
+        self._cache = PackIndexCache(self._directory, PACK_BYTES)
         self._deletions = PackDeletions(self._directory, self._tmp, disk, durable=durable)
         self._current: _Pack | None = None
         self._file = -1  # the current pack
@@ -136,14 +138,17 @@ class Packs:
         except FileNotFoundError:
             return
         self._deletions.open({bytes.fromhex(name) for name in names}, read_only=self._read_only)
+        if not self._read_only:
+            self._cache.load({bytes.fromhex(name) for name in names})
         for name in names:
             try:
-                self._open_pack(name)
+                self._open_pack(name, len(names))
             except OSError as error:
                 if self._read_only:
                     skip_damaged_file(f"{self._directory}/{name}", error)
                 else:
                     self._disk.skip_damaged_file(f"{self._directory}/{name}", error, temporary=self._tmp)
+        self._cache.end_loading()
         # Duplicates are chunks that were being moved, or were stored again while their pack was unreadable.
         while duplicates := list(self._index.duplicates()):
             for digest in duplicates:
@@ -172,13 +177,13 @@ class Packs:
             self._index.remove(digest)
             self._index.add_all(ENTRY.pack(digest, location.at, location.size), location.pack)  # after the other copies
 
-    def _open_pack(self, name: str) -> None:
+    def _open_pack(self, name: str, packs: int) -> None:
         path = f"{self._directory}/{name}"
         pack = _Pack(self._next, bytes.fromhex(name), path, size_of_file(path))
         if not pack.size and not self._read_only:
             self._disk.unlink(path)
             return
-        end, entries = self._read_index(pack)
+        end, entries = self._read_index(pack, packs)
         if end < pack.size:
             self._correct_size(pack, end)
         if end < pack.size:
@@ -212,12 +217,20 @@ class Packs:
             self._disk.truncate(pack.path, size)
         pack.size = size
 
-    def _read_index(self, pack: _Pack) -> tuple[int, bytes]:
-        """Read a pack's index file. Return the pack size that it covers and its entries, or (0, b"") if unusable."""
-        try:
-            return decode_index(read_or_empty(pack.path + _INDEX, PACK_BYTES)) or (0, b"")
-        except OSError:  # missing or unreadable
-            return 0, b""
+    def _read_index(self, pack: _Pack, packs: int) -> tuple[int, bytes]:
+        """Read a pack's index file. Return the pack size that it covers and its entries, or (0, b"") if unusable.
+
+        While `packs` packs are being opened, this uses and completes the cache.
+        """
+        found = decode_index(self._cache.take(pack.id, packs))
+        if found is None or found[0] < pack.size:
+            try:
+                found = decode_index(index := read_or_empty(pack.path + _INDEX, PACK_BYTES))
+            except OSError:  # missing or unreadable
+                return 0, b""
+            if found and not self._read_only:
+                self._cache.add(pack.id, index, packs)
+        return found or (0, b"")
 
     def _scan_pack(self, pack: _Pack, start: int) -> bytes:
         """Scan a pack from offset `start` and return its index entries, omitting records left incomplete by a crash."""
@@ -236,8 +249,10 @@ class Packs:
     def _write_index(self, pack: _Pack, entries: Buffer) -> None:
         """Write the index file of a finished, fsynced pack. Errors are ignored: the next start then scans the pack."""
         temporary = f"{self._tmp}/{pack.id.hex()}{_INDEX}"
+        index = encode_index(pack.size, entries)
+        self._cache.add(pack.id, index, len(self._packs))
         with contextlib.suppress(OSError):
-            self._disk.write_new(temporary, encode_index(pack.size, entries), sync=False)
+            self._disk.write_new(temporary, index, sync=False)
             if os.path.isdir(pack.path + _INDEX):  # disk damage turned it into a directory, which rename cannot replace
                 self._disk.rename(pack.path + _INDEX, f"{self._tmp}/{secrets.token_hex(8)}")
             self._disk.rename(temporary, pack.path + _INDEX)
@@ -636,7 +651,7 @@ class Packs:
 
     def _records_of(self, pack: _Pack) -> list[_Record]:
         """Return the live chunks of a pack, ordered by offset."""
-        entries = bytes(self._entries) if pack is self._current else self._read_index(pack)[1]
+        entries = bytes(self._entries) if pack is self._current else self._read_index(pack, 0)[1]
         with self._index_lock:
             records = [
                 _Record(digest, at, size)

@@ -5,13 +5,14 @@ import os
 import random
 import shutil
 from contextlib import suppress
+from pathlib import Path
 
 import pytest
 
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, StoreError, StoreFull
 from dfs_core.limits import KIB, MIB, PACKED_BYTES_MAX
 from dfs_core.model.ids import Address, ClusterId, NodeId
-from dfs_core.store import pack_deletions, packs
+from dfs_core.store import pack_deletions, pack_index_cache, packs
 from dfs_core.store.data_dir import FORMAT_PACKED, FORMAT_PLAIN, DataDir, Marker
 from dfs_core.store.downgrade import downgrade
 from dfs_core.store.durable_io import Disk
@@ -462,3 +463,22 @@ async def test_older_releases_refuse_a_folder_with_packs_until_it_is_downgraded(
     assert await again.put(MILK, CHUNKS[MILK]) is False, "small files of older releases stay where they are"
     assert format_of(node_folder) == FORMAT_PACKED
     await again.close()
+
+
+async def test_a_start_reads_the_indexes_of_many_packs_from_one_file_that_may_be_damaged(tmp_path, monkeypatch):
+    monkeypatch.setattr(pack_index_cache, "PACKS_MIN", 1)
+    monkeypatch.setattr(packs, "read_or_empty", lambda path, most: opened.append(path) or Path(path).read_bytes())
+    for chunk in CHUNKS.items():  # each start begins a pack
+        opened, store = [], await FileChunkStore.open(tmp_path)
+        await store.put_many([chunk])
+        await store.close()
+    cache = tmp_path / "packs/indexes"
+    whole = cache.read_bytes()
+    flipped = [whole[:at] + bytes([whole[at] ^ 1]) + whole[at + 1 :] for at in range(0, len(whole), 11)]
+    for content in (whole, b"", whole[:-1], whole * 3, *flipped):
+        cache.write_bytes(content)
+        assert await intact(tmp_path) == set(CHUNKS)
+        opened = []
+        assert await intact(tmp_path) == set(CHUNKS)
+        assert opened == []
+        assert cache.stat().st_size < 2 * len(whole)
