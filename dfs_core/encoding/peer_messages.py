@@ -20,6 +20,7 @@ RawId = bytes  # for classes with a field called `bytes`
 PARTITION_SUM = struct.Struct(">H16sI")  # partition, digest of its addresses, number of chunks
 CHUNK_HELD = struct.Struct(">32sI")  # address, bytes
 MISSING, GOOD, BAD = 0, 1, 2  # values in ChunksConfirmed
+SURPLUS = 255  # the priority of surplus copies in RepairsDue and AskRepairs
 
 
 # -- chunks
@@ -683,11 +684,63 @@ class AskBucket(Message, frozen=True, tag="ask_bucket"):
     senders = FULL
 
 
+class PriorityCount(msgspec.Struct, frozen=True):
+    """The number of chunks whose repair has this priority."""
+
+    priority: int
+    chunks: int
+
+
+class RepairsDue(Message, frozen=True, tag="repairs_due"):
+    """The repair work that the leader of `term` has for the receiver, which requests it with AskRepairs.
+
+    `backlog` has the number of chunks for each priority. The priority of a missing copy is the number of copies that
+    exist elsewhere, and that of a copy to delete is SURPLUS.
+    """
+
+    term: int
+    backlog: list[PriorityCount]
+    reply = Done
+    senders = FULL
+    protocol = 14
+
+
+class RepairsListed(Message, frozen=True, tag="repairs_listed"):
+    """The response to AskRepairs: at most REPAIRS_LISTED_MAX chunks of one priority, from a few partitions.
+
+    `addresses` and `copies` are as in OweChunks, or for surplus copies as in ReleaseChunks, like `as_of`. `again_s` is
+    the time until more work of the requested priorities is due, or -1 if there is none.
+    """
+
+    addresses: bytes
+    copies: bytes
+    as_of: int
+    again_s: float
+    protocol = 14
+
+
+class AskRepairs(Message, frozen=True, tag="ask_repairs"):
+    """A request to the leader for the sender's most urgent repair work among the priorities `least` to `most`.
+
+    `revision` is the sender's layout revision. Work that the sender got before is included only if it `is_idle`, and
+    after a delay. `again` ends that delay.
+    """
+
+    revision: int
+    least: int
+    most: int
+    is_idle: bool = False
+    again: bool = False
+    reply = RepairsListed
+    senders = NODES
+    protocol = 14
+
+
 class OweChunks(Message, frozen=True, tag="owe_chunks"):
     """A request that the receiver fetch these chunks, which it should hold under layout `revision` but does not.
 
     `addresses` are 32 bytes each, at most OWE_CHUNKS_MAX of them. `copies` has one byte per chunk: the number of copies
-    that exist elsewhere. The response is sent once the pending repairs are recorded durably.
+    that exist elsewhere. It is sent only by and to nodes that do not know AskRepairs.
     """
 
     addresses: bytes
@@ -703,7 +756,8 @@ class ReleaseChunks(Message, frozen=True, tag="release_chunks"):
     The sender believes that the nodes that should hold the chunks have them. The receiver still gets a confirmation
     from each of those nodes before it deletes a copy. `as_of` is the log index of the newest deletion that the sender
     has applied. The limits are as for OweChunks. `copies` has one byte per chunk: its target number of copies, or 0 for
-    the cluster's setting. It is empty if no folder has its own number.
+    the cluster's setting. It is empty if no folder has its own number. Like OweChunks, it is sent only by and to nodes
+    that do not know AskRepairs.
     """
 
     addresses: bytes

@@ -12,7 +12,6 @@ from contextlib import asynccontextmanager
 
 import msgspec
 
-from dfs_core.encoding.message_base import Message
 from dfs_core.encoding.peer_messages import (
     ARRIVING,
     BAD,
@@ -42,6 +41,7 @@ from dfs_core.encoding.peer_messages import (
     ReadIndex,
     Redeem,
     ReleaseChunks,
+    RepairsDue,
     StoreChunk,
     StoreChunks,
     Stored,
@@ -62,7 +62,7 @@ from dfs_core.replication.chunks.verify import AddressLocks
 from dfs_core.replication.log.consensus import Consensus
 from dfs_core.replication.log.member_admission import Admission
 from dfs_core.replication.log.node_context import NodeContext
-from dfs_core.replication.workers.resync import PendingCopies, check_revision
+from dfs_core.replication.workers.repair_requests import RepairRequests, check_revision
 from dfs_core.server.api.dispatch import answers
 from dfs_core.store.base import ChunkStore, intact
 from dfs_core.transport.exchange import Exchange
@@ -304,8 +304,7 @@ class CopiesApi:
         store: ChunkStore,
         inventory: Inventory,
         locks: AddressLocks,
-        pending_copies: PendingCopies,
-        release: Callable[[list[Address], int, bytes], None],
+        requests: RepairRequests,
         report_damage: Callable[[Address, str], Awaitable[None]],
         fence: Callable[[int], Awaitable[None]],
         hurry: Callable[[], Awaitable[None]],
@@ -313,7 +312,7 @@ class CopiesApi:
         """`fence(as_of)` waits until this node has carried out all deletions up to the log index `as_of`."""
         self._context, self._node, self._members = context, context.node, context.members
         self._store, self._inventory, self._locks = store, inventory, locks
-        self._pending_copies, self._release, self._report_damage = pending_copies, release, report_damage
+        self._requests, self._report_damage = requests, report_damage
         self._fence, self._hurry = fence, hurry
 
     @answers(AskInventory)
@@ -325,42 +324,31 @@ class CopiesApi:
     async def _ask_bucket(self, exchange: Exchange, request: AskBucket) -> None:
         await exchange.respond(await self._inventory.list_partition(self._store, request))
 
+    @answers(RepairsDue)
+    async def _repairs_due(self, exchange: Exchange, request: RepairsDue) -> None:
+        assert exchange.link.peer is not None, "only full nodes send this request"
+        self._requests.announced(exchange.link.peer, request)
+
     @answers(OweChunks)
     async def _queue_repairs(self, exchange: Exchange, request: OweChunks) -> None:
-        await self.handle_notice(request)
+        addresses = addresses_in(request.addresses, OWE_CHUNKS_MAX)
+        # Under this node's older layout the chunk may not belong here, so the notice would be dropped later.
+        if request.revision > self._members.revision:
+            check_revision(request.revision, self._members.revision)
+        if len(request.copies) != len(addresses):
+            raise RemoteProtocolError(
+                f"malformed request: {len(addresses)} chunk addresses but {len(request.copies)} copy counts"
+            )
+        self._requests.forget_leader()
+        await self._requests.accept_missing(addresses, request.copies)
 
     @answers(ReleaseChunks)
     async def _release_chunks(self, exchange: Exchange, request: ReleaseChunks) -> None:
-        await self.handle_notice(request)
-
-    async def handle_notice(self, notice: Message) -> None:
-        """Handle a notice that this node lacks copies (OweChunks) or has misplaced ones (ReleaseChunks).
-
-        Missing copies are queued durably for repair, and misplaced ones become candidates for deletion. The leader
-        calls this directly for its own node. Raises RemoteProtocolError if the notice is malformed, and StoreError or
-        StaleLayout if it was not recorded and must be sent again.
-        """
-        assert isinstance(notice, OweChunks | ReleaseChunks)
-        addresses = addresses_in(notice.addresses, OWE_CHUNKS_MAX)
-        if isinstance(notice, ReleaseChunks):
-            # Under another layout the notice would be dropped later.
-            check_revision(notice.revision, self._members.revision)
-            _check_copies(addresses, notice.copies)
-            self._release(addresses, notice.as_of, notice.copies)
-            return
-        # Under this node's older layout the chunk may not belong here, so the notice would be dropped later.
-        if notice.revision > self._members.revision:
-            check_revision(notice.revision, self._members.revision)
-        if len(notice.copies) != len(addresses):
-            raise RemoteProtocolError(
-                f"malformed request: {len(addresses)} chunk addresses but {len(notice.copies)} copy counts"
-            )
-        copies: Sequence[int] = notice.copies
-        if self._members.layout.has_role(self._node, "vault"):
-            # Held chunks come first: their hold ends, and a full vault stops at the first chunk that needs space.
-            here = await self._store.which_here(addresses)
-            copies = [0 if is_held else max(1, known) for is_held, known in zip(here, copies, strict=True)]
-        await self._pending_copies.add_local(addresses, copies)
+        addresses = addresses_in(request.addresses, OWE_CHUNKS_MAX)
+        check_revision(request.revision, self._members.revision)  # under another layout it would be dropped later
+        _check_copies(addresses, request.copies)
+        self._requests.forget_leader()
+        self._requests.accept_surplus(addresses, request.as_of, request.copies)
 
     @answers(ConfirmChunks)
     async def _confirm_chunks(self, exchange: Exchange, request: ConfirmChunks) -> None:

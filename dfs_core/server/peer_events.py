@@ -89,11 +89,7 @@ class PeerEvents:
         self.context.events.publish(PeerConnected(str(node), address))
         self.context.events.record("info", f"connected to {node.short} at {address}")
         self.heartbeat.greet(node)
-        self._returned(node)
-
-    def _returned(self, node: NodeId) -> None:
-        self.chunk_service.pending_copies.peer_returned(node)
-        self.chunk_service.surplus.retry_now()  # their deletion may have waited for this node
+        self.chunk_service.peer_returned(node)
 
     def lost(self, node: NodeId, reason: str) -> None:
         self.context.events.publish(PeerLost(str(node), reason))
@@ -116,7 +112,7 @@ class PeerEvents:
                 had_failed = self.context.storage_of(link.peer).state == FAILED
                 self.local.info.reports[link.peer] = report
                 if had_failed and report.storage != FAILED:
-                    self._returned(link.peer)
+                    self.chunk_service.peer_returned(link.peer)
         elif isinstance(message, ResendReport):
             self.heartbeat.sender.forget(link)
         elif isinstance(message, ShareRecovery):

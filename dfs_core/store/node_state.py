@@ -1,4 +1,4 @@
-"""A node's local state in state.sqlite: small documents, count of starts, invitations, peer addresses, resync queue.
+"""A node's local state in state.sqlite: small documents, count of starts, invitations, and peer addresses.
 
 **Invitations** (one-time tokens for joining) expire by the inviting node's running time, not by the wall clock, since
 setting a clock back would make an expired invitation valid again. While invitations are open, the node records the
@@ -17,8 +17,6 @@ from __future__ import annotations
 
 import logging
 import threading
-from collections import Counter
-from collections.abc import Mapping, Sequence
 from contextlib import closing, suppress
 from pathlib import Path
 
@@ -32,14 +30,11 @@ from dfs_core.disk.damage_tolerant_open import read_small
 from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.errors import InvalidInput, StoreFull
 from dfs_core.limits import (
-    COPIES_MAX,
     INVITATIONS_OPEN_MAX,
     MIB,
-    RESYNC_BACKOFF_S_MAX,
-    RESYNC_BACKOFF_S_MIN,
     UPTIME_SAVE_PERIOD_S,
 )
-from dfs_core.model.ids import Address, NodeId
+from dfs_core.model.ids import NodeId
 from dfs_core.store.thread_safe_db import SharedDatabase
 
 _log = logging.getLogger(__name__)
@@ -316,208 +311,6 @@ class NodeState:
             )
 
 
-# -- The resync queue
-#
-# An item is a pair of a chunk and a holder that should have a copy of it but does not. Only `done` deletes items. Which
-# items are in progress is tracked only in memory, so after a crash they are due again. A failed item is retried with
-# exponential backoff, up to `RESYNC_BACKOFF_S_MAX`. Chunks with the fewest copies come first, since they are the most
-# likely to be lost.
-#
-# `now` is in seconds of a clock that continues across restarts, usually the wall clock. If that clock is set back,
-# `take` moves attempts that now lie in the future to the present, keeping their backoff.
-Item = tuple[Address, NodeId]
-COPIES_UNKNOWN = 1  # treated like a chunk with a single copy
-_ERROR_CHARACTERS_MAX = 500  # of the last failure's message
-_DOUBLINGS_MAX = 32  # 2**32 exceeds every limit
-
-
-class ResyncQueue:
-    """The persistent queue of missing chunk copies that this node should create.
-
-    An *item* is a pair of a chunk's address and the node that should get a copy (its holder). All methods do blocking
-    I/O and may be called from any thread. Durability and errors are as for `NodeState`.
-    """
-
-    def __init__(self, state: NodeState) -> None:
-        """Use the queue stored in `state`. Create only one instance: the items in progress are tracked in memory."""
-        self._file = state.file
-        self._in_progress: set[Item] = set()
-        self._in_progress_lock = threading.Lock()
-        self._counts_lock = threading.Lock()
-        # Items per number of copies; cached, since counting a long queue is slow
-        self._cached_counts: dict[int, int] | None = None
-
-    def add_all(self, items: Sequence[Item], now: float, copies: int = COPIES_UNKNOWN) -> None:
-        """Add items that are due immediately. `copies` is the number of known existing copies of each chunk.
-
-        An item that is already queued keeps its age and backoff; only `copies` is updated.
-        """
-        deltas: Counter[int] = Counter()
-        self._counts()
-        with self._file.writing() as connection:
-            for address, holder in items:
-                key = (address.digest, holder.digest)
-                row = connection.execute("SELECT copies FROM resync WHERE address = ? AND holder = ?", key).fetchone()
-                if row is None:
-                    connection.execute(
-                        "INSERT INTO resync VALUES (?, ?, ?, ?, ?, 0, '', ?)", (*key, *[now] * 3, copies)
-                    )
-                else:
-                    connection.execute("UPDATE resync SET copies = ? WHERE address = ? AND holder = ?", (copies, *key))
-                    deltas[row[0]] -= 1
-                deltas[copies] += 1
-        self._update_counts(deltas)
-
-    def take(self, now: float, limit: int, least: int = 0, most: int = COPIES_MAX) -> list[Item]:
-        """Take up to `limit` queued repairs that are due, longest overdue first, and mark them as in progress.
-
-        Only chunks that have `least` to `most` copies are considered. Chunks with fewer copies are more urgent, so one
-        call returns only the chunks with the fewest. An item is not returned again until `done`, `failed` or `requeue`
-        is called for it.
-        """
-        with self._in_progress_lock:
-            self._handle_clock_set_back(now)
-            for copies in self._copy_counts(least, most):
-                with self._file.reading() as connection:
-                    rows = connection.execute(
-                        "SELECT address, holder FROM resync WHERE copies = ? AND due_at <= ?"
-                        " ORDER BY due_at, address, holder LIMIT ?",
-                        (copies, now, limit + len(self._in_progress)),
-                    ).fetchall()
-                due = [(Address(address), NodeId(holder)) for address, holder in rows]
-                found = [item for item in due if item not in self._in_progress][:limit]
-                if found:
-                    self._in_progress.update(found)
-                    return found
-            return []
-
-    def done(self, items: Sequence[Item]) -> None:
-        """Remove these chunk copies from the resync queue, because they now exist or are no longer needed.
-        Idempotent.
-        """
-        deltas: Counter[int] = Counter()
-        self._counts()
-        with self._file.writing() as connection:
-            for address, holder in items:
-                key = (address.digest, holder.digest)
-                row = connection.execute("SELECT copies FROM resync WHERE address = ? AND holder = ?", key).fetchone()
-                if row is not None:
-                    connection.execute("DELETE FROM resync WHERE address = ? AND holder = ?", key)
-                    deltas[row[0]] -= 1
-        self._update_counts(deltas)
-        self.requeue(items)
-
-    def forget(self, addresses: Sequence[Address]) -> None:
-        """Remove these chunks from the resync queue, whichever nodes they were to be copied to."""
-        with self._file.reading() as connection:
-            items = [
-                (address, NodeId(holder))
-                for address in addresses
-                for (holder,) in connection.execute("SELECT holder FROM resync WHERE address = ?", (address.digest,))
-            ]
-        if items:
-            self.done(items)
-
-    def failed(
-        self, address: Address, holder: NodeId, now: float, error: str, longest_s: float = RESYNC_BACKOFF_S_MAX
-    ) -> None:
-        """Record that copying a chunk to `holder` failed, and double the delay before a retry, up to `longest_s`."""
-        key = (address.digest, holder.digest)
-        with self._file.writing() as connection:
-            row = connection.execute("SELECT attempts FROM resync WHERE address = ? AND holder = ?", key).fetchone()
-            if row is not None:
-                wait_s = min(RESYNC_BACKOFF_S_MIN * 2 ** min(row[0], _DOUBLINGS_MAX), longest_s)
-                connection.execute(
-                    "UPDATE resync SET attempts = attempts + 1, tried_at = ?, due_at = ?, error = ?"
-                    " WHERE address = ? AND holder = ?",
-                    (now, now + wait_s, error[:_ERROR_CHARACTERS_MAX], *key),
-                )
-        self.requeue([(address, holder)])
-
-    def postpone(self, holder: NodeId, now: float, error: str) -> None:
-        """Record a failed attempt, in one transaction, for all due copies to the unreachable node `holder`."""
-        wait = (now, RESYNC_BACKOFF_S_MAX, RESYNC_BACKOFF_S_MIN, _DOUBLINGS_MAX)
-        values = (now, *wait, error[:_ERROR_CHARACTERS_MAX], now, holder.digest)
-        copy_counts = self._copy_counts(0, COPIES_MAX)
-        with self._file.writing() as connection:
-            connection.executemany(
-                "UPDATE resync SET attempts = attempts + 1, tried_at = ?,"
-                " due_at = ? + min(?, ? * (1 << min(attempts, ?))), error = ?"
-                " WHERE due_at <= ? AND holder = ? AND copies = ?",
-                [(*values, copies) for copies in copy_counts],
-            )
-
-    def requeue(self, items: Sequence[Item]) -> None:
-        """Put items that are in progress back in the queue. Writes nothing, so it works on a full disk."""
-        with self._in_progress_lock:
-            self._in_progress.difference_update(items)
-
-    def retry_now(self, holder: NodeId | None, now: float) -> None:
-        """Make the items for the node `holder` due immediately, or all items if `holder` is None.
-
-        Call this when that node, or a node that has the chunks, becomes reachable again.
-        """
-        with self._file.writing() as connection:
-            if holder is None:
-                connection.execute("UPDATE resync SET due_at = ? WHERE due_at > ?", (now, now))
-            else:
-                connection.execute(
-                    "UPDATE resync SET due_at = ? WHERE holder = ? AND due_at > ?", (now, holder.digest, now)
-                )
-
-    def length(self, least: int = 0, most: int = COPIES_MAX) -> int:
-        """Return the length of the resync queue, counting only chunks that currently have `least` to `most` copies.
-
-        Items in progress are included.
-        """
-        return sum(count for copies, count in self._counts().items() if least <= copies <= most)
-
-    def oldest(self, now: float, least: int = 0, most: int = COPIES_MAX) -> float | None:
-        """Return the age in seconds of the oldest queued item whose chunk has `least` to `most` copies, or None."""
-        ages: list[float] = []
-        for copies in self._copy_counts(least, most):
-            with self._file.reading() as connection:
-                (added_at,) = connection.execute(
-                    "SELECT MIN(added_at) FROM resync WHERE copies = ?", (copies,)
-                ).fetchone()
-            if added_at is not None:
-                ages.append(max(0.0, now - added_at))
-        return max(ages, default=None)
-
-    def _counts(self) -> dict[int, int]:
-        with self._counts_lock:
-            if self._cached_counts is None:
-                with self._file.reading() as connection:
-                    self._cached_counts = dict(
-                        connection.execute("SELECT copies, COUNT(*) FROM resync GROUP BY copies")
-                    )
-            return dict(self._cached_counts)
-
-    def _update_counts(self, deltas: Mapping[int, int]) -> None:
-        """Update the cached lengths of the resync queue, which are kept separately for each number of existing copies.
-
-        `deltas` maps a number of copies to the change in the count of queued chunks with that many copies.
-        """
-        with self._counts_lock:
-            assert self._cached_counts is not None, "internal error: the resync queue changed before it was counted"
-            for copies, count in deltas.items():
-                self._cached_counts[copies] = self._cached_counts.get(copies, 0) + count
-
-    def _copy_counts(self, least: int, most: int) -> list[int]:
-        """Return the distinct numbers of copies that queued chunks have, in ascending order, from `least` to `most`."""
-        return sorted(copies for copies, count in self._counts().items() if count and least <= copies <= most)
-
-    def _handle_clock_set_back(self, now: float) -> None:
-        with self._file.reading() as connection:
-            ahead = connection.execute("SELECT 1 FROM resync WHERE tried_at > ? LIMIT 1", (now,)).fetchone()
-        if ahead is None:
-            return
-        with self._file.writing() as connection:
-            connection.execute(
-                "UPDATE resync SET due_at = ? + (due_at - tried_at), tried_at = ? WHERE tried_at > ?", (now, now, now)
-            )
-
-
 # -- The file
 #
 #     kept             small named documents
@@ -525,7 +318,7 @@ class ResyncQueue:
 #     life             one row: the incarnation and the total running time
 #     invitation       this node's open invitations, by hash
 #     address_record   the newest signed addresses of each node
-#     resync           the resync queue: one row per chunk and holder
+#     resync           unused; releases up to 0.10 need it for their queue of missing copies
 #
 # Every change is one fsynced transaction (WAL, `synchronous=FULL`). One connection is enough: nothing here is large or
 # used often.
@@ -558,7 +351,7 @@ _WAL_PAGES = 256  # a write-ahead log never shrinks, and SQLite's default would 
 
 
 class StateFile(SharedDatabase):
-    """The connection to state.sqlite, shared by `NodeState` and `ResyncQueue`."""
+    """The connection to state.sqlite."""
 
     def __init__(self, path: Path) -> None:
         """Open or create the file. Raises FileDamaged if it is damaged, and StoreError if it is otherwise unusable."""

@@ -12,6 +12,7 @@ from dfs_core.model.ids import Address
 from dfs_core.model.layout import LEVEL_FOLDER_COPIES
 from dfs_core.replication.files.previous_version import CopyCounter
 from dfs_core.replication.workers import resync
+from dfs_core.replication.workers.repair_requests import Schedule
 from tests.cluster.gc_scenarios import ProposalGate, RaceSteps, run_race
 from tests.simulation.gc_simulation import ChunkLost, run
 
@@ -43,8 +44,10 @@ async def with_two_surplus_copies(steps: RaceSteps) -> None:
     await steps.cluster.until(lambda: steps.copies(NEW, *steps.cluster.nodes) == 3, "all copies are made", 30.0)
     await set_copies(steps, "one", 1)
     chunks = len(steps.addresses[NEW])
-    known = [node.ready.chunk_service.surplus for node in steps.cluster.nodes]
-    await steps.cluster.until(lambda: sum(each.length for each in known) == 2 * chunks, "two nodes have surplus", 60.0)
+    told = [node.ready.chunk_service.repair_requests for node in steps.cluster.nodes]
+    await steps.cluster.until(lambda: sum(each.surplus for each in told) == 2 * chunks, "two nodes have surplus", 60.0)
+    for node, requests in zip(steps.cluster.nodes, told, strict=True):
+        await steps.cluster.ask(node, requests.request_surplus(Schedule(due_at=0.0)))
 
 
 async def resume_rebalancing(steps: RaceSteps, least: int = 1) -> None:

@@ -194,7 +194,6 @@ def test_pending_repairs_of_a_damaged_chunk_in_a_deletion_hold_are_dropped():
             for node, holder in ((first, second), (first, vault), (vault, vault), (vault, first)):
                 node.ready.chunk_service.pending_copies.add(address, holder.node_id)
         for node in (first, vault):
-            await node.ready.chunk_service.pending_copies.flush()
             assert node.ready.chunk_service.pending_copies.length()
         await steps.cluster.until(
             lambda: not any(node.ready.chunk_service.pending_copies.length() for node in steps.cluster.nodes),

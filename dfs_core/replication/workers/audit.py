@@ -4,7 +4,7 @@ For each partition, the catalog and the layout determine which chunks each node 
 has a checksum of the chunks that it does hold. If the checksums differ, the chunk lists are compared
 (`model/health.py`). No list is requested from a node whose checksum still matches an earlier layout. A partition is
 checked when its references, an inventory, the layout or the set of reachable nodes changes, after a leader change, and
-some time after nodes were notified about it. An idle cluster therefore costs one small request per node and second, and
+when a node requests its repair work there. An idle cluster therefore costs one small request per node and second, and
 a dead node costs one pass over all references, in steps of `STEP_CHUNKS`.
 
 The audit is only advisory. Nodes fetch missing chunks themselves, and delete a misplaced copy only after all holders
@@ -21,16 +21,13 @@ size; a partition that did not fit is checked again when there is space.
 from __future__ import annotations
 
 import asyncio
-from collections import OrderedDict
-from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from itertools import islice
-from typing import NamedTuple
 
 from dfs_core.encoding.control_messages import Repair
-from dfs_core.encoding.message_base import Message
-from dfs_core.encoding.peer_messages import OweChunks, ReleaseChunks
-from dfs_core.errors import DfsError
-from dfs_core.limits import OWE_CHUNKS_MAX, UNSYNCED_S
+from dfs_core.encoding.peer_messages import AskRepairs, RepairsListed
+from dfs_core.errors import DfsError, NotLeader
+from dfs_core.limits import UNSYNCED_S
 from dfs_core.model.health import (
     NO_EXPECTED_COPIES,
     ExpectedCopies,
@@ -47,151 +44,12 @@ from dfs_core.model.layout import Layout
 from dfs_core.model.storage_state import Storage
 from dfs_core.model.surplus_copies import GracePeriod, why_surplus_waits
 from dfs_core.replication.chunks.inventory_checksums import InventoryReports
-from dfs_core.replication.log.node_context import FullContext, NodeContext
+from dfs_core.replication.log.node_context import FullContext
+from dfs_core.replication.workers.repair_backlog import RepairBacklog
+from dfs_core.replication.workers.repair_requests import check_revision
 from dfs_core.replication.workers.worker import WorkerStats
 from dfs_core.util.format import escaped
 from dfs_core.util.rate_estimator import Rate
-
-AGAIN_S = 8.0  # the delay before a notice is first repeated; it doubles each time
-
-REPEAT_S = 60.0  # the longest delay between repeats
-
-SENT_MAX = 131_072  # sent notices that are remembered: about 30 MB
-
-NOTIFY_TIMEOUT_S = 5.0
-
-_COPIES_MAX = 255
-
-
-Own = Callable[[Message], Awaitable[None]]
-
-_MISSING = -1
-# The node, the chunk, and either _MISSING or, for a surplus copy, the chunk's target number of copies.
-_NoticeKey = tuple[NodeId, bytes, int]
-
-
-class _SentNotice(NamedTuple):
-    """The record of a repair notice that was sent to a node.
-
-    `at` is when it was sent, and `wait_s` is the delay before it is repeated. `nonce` changes when the node restarts,
-    and `revision` when the layout changes.
-    """
-
-    at: float
-    nonce: bytes
-    revision: int
-    wait_s: float
-
-
-class RepairNotices:
-    """Notifies nodes of the chunks that they should fetch and of the surplus copies that they may delete.
-
-    Nodes save missing chunks on disk, so one notice is usually enough. It is repeated after `AGAIN_S`, then at growing
-    intervals. It is repeated immediately after the node restarts or the layout changes, because a node with an older
-    layout may bring a deleted copy back. At most `SENT_MAX` sent notices are remembered.
-    """
-
-    def __init__(
-        self,
-        context: NodeContext,
-        *,
-        own: Own,
-        nonce: Callable[[NodeId], bytes],
-        condemned_at: Callable[[], int],
-        has_folder_copies: Callable[[], bool] = bool,
-    ) -> None:
-        """Create the sender of repair notices.
-
-        - `own` handles the notices that are addressed to this node.
-        - `nonce(node)` returns a value that changes when `node` restarts.
-        - `condemned_at()` returns the log index of the newest garbage collection entry that this node has applied. A
-          holder that has carried out the deletions of that entry has carried out all earlier ones.
-        - `has_folder_copies()` returns whether any folder overrides the cluster's number of copies.
-        """
-        self._node, self._peers, self._clock = context.node, context.peers, context.clock
-        self._own, self._nonce, self._condemned_at = own, nonce, condemned_at
-        self.has_folder_copies = has_folder_copies
-        self._sent: OrderedDict[_NoticeKey, _SentNotice] = OrderedDict()
-        self._revision = 0
-
-    def clear(self) -> None:
-        """Forget which notices were sent, so that all are sent again. Call it when this node becomes leader."""
-        self._sent.clear()
-
-    async def send(self, advice: Sequence[RepairAdvice], revision: int) -> frozenset[NodeId]:
-        """Send the notices in `advice` that are new or due for a repeat. Return the nodes that did not respond."""
-        missing: dict[NodeId, dict[bytes, int]] = {}
-        released: dict[NodeId, list[tuple[bytes, int]]] = {}
-        for each in advice:
-            for node, chunks in each.to_fetch.items():
-                missing.setdefault(node, {}).update(chunks)
-            for node, surplus in each.to_release.items():
-                released.setdefault(node, []).extend(surplus)
-        self._revision = revision
-        results = await asyncio.gather(
-            *(self._send_missing(node, missing[node]) for node in sorted(missing)),
-            *(self._send_surplus(node, released[node]) for node in sorted(released)),
-        )
-        return frozenset(
-            node for node, ok in zip((*sorted(missing), *sorted(released)), results, strict=True) if not ok
-        )
-
-    async def _send_missing(self, node: NodeId, chunks: dict[bytes, int]) -> bool:
-        fresh = [address for address in chunks if self._is_new((node, address, _MISSING))]
-        fresh.sort(key=lambda address: (chunks[address], address))  # fewest copies first
-        for start in range(0, len(fresh), OWE_CHUNKS_MAX):
-            part = fresh[start : start + OWE_CHUNKS_MAX]
-            copies = bytes(min(chunks[address], _COPIES_MAX) for address in part)
-            if not await self._deliver(node, OweChunks(b"".join(part), copies, self._revision)):
-                return False
-            self._record_sent((node, address, _MISSING) for address in part)
-        return True
-
-    async def _send_surplus(self, node: NodeId, chunks: Sequence[tuple[bytes, int]]) -> bool:
-        fresh = [chunk for chunk in chunks if self._is_new((node, *chunk))]
-        for start in range(0, len(fresh), OWE_CHUNKS_MAX):
-            part = fresh[start : start + OWE_CHUNKS_MAX]
-            copies = bytes(each for _, each in part) if self.has_folder_copies() else b""
-            addresses = b"".join(address for address, _ in part)
-            if not await self._deliver(node, ReleaseChunks(addresses, self._revision, self._condemned_at(), copies)):
-                return False
-            self._record_sent((node, *chunk) for chunk in part)
-        return True
-
-    async def _deliver(self, node: NodeId, message: Message) -> bool:
-        try:
-            if node == self._node:
-                await self._own(message)
-                return True
-            await self._peers.call(node, message, timeout_s=NOTIFY_TIMEOUT_S)
-        except DfsError:
-            return False
-        return True
-
-    def _is_new(self, key: _NoticeKey) -> bool:
-        known = self._sent.get(key)
-        if known is None or known[1:3] != (self._nonce(key[0]), self._revision):
-            return True
-        return self._clock.now() - known.at >= known.wait_s
-
-    def next_repeat_s(self, advice: RepairAdvice) -> float:
-        """Return the number of seconds until the first of the notices in `advice` is due for a repeat."""
-        keys = [(node, address, _MISSING) for node, chunks in advice.to_fetch.items() for address, _ in chunks]
-        keys += [(node, *chunk) for node, chunks in advice.to_release.items() for chunk in chunks]
-        known = [self._sent[each] for each in keys if each in self._sent]
-        return min((max(0.0, each.at + each.wait_s - self._clock.now()) for each in known), default=AGAIN_S)
-
-    def _record_sent(self, notices: Iterable[_NoticeKey]) -> None:
-        now = self._clock.now()
-        for key in notices:
-            before, nonce = self._sent.pop(key, None), self._nonce(key[0])
-            wait_s = AGAIN_S
-            if before is not None and before[1:3] == (nonce, self._revision) and now - before.at < 2 * before.wait_s:
-                wait_s = min(2 * before.wait_s, REPEAT_S)
-            self._sent[key] = _SentNotice(now, nonce, self._revision, wait_s)
-        while len(self._sent) > SENT_MAX:
-            self._sent.popitem(last=False)
-
 
 _ALL = frozenset(range(PARTITION_COUNT))
 
@@ -199,8 +57,6 @@ _ALL = frozenset(range(PARTITION_COUNT))
 PULL_S = 1.0
 
 IDLE_PULL_S = 15.0  # while nothing is left to audit, and the nodes' reports show no change in their chunks
-
-RETRY_S = 5.0  # the delay before retrying a node that did not respond
 
 SETTLE_S = 2.0  # the delay before a changed partition is checked: an upload's last copies may follow its commit
 
@@ -233,7 +89,7 @@ class Audit:
         *,
         touched: Callable[[], set[int]],
         reports: InventoryReports,
-        notices: RepairNotices,
+        backlog: RepairBacklog,
         audited: Callable[[Audit], None],
         without_space: Callable[[], Collection[NodeId]] = tuple,
         grace: Callable[[], GracePeriod] = GracePeriod,
@@ -247,11 +103,12 @@ class Audit:
         self._members, self._peers, self._clock = context.members, context.peers, context.clock
         self._node_reports, self._failed_nodes = context.reports, context.failed_nodes
         self._log_writes = context.storage.log
-        self._touched, self._reports, self._notices = touched, reports, notices
+        self._touched, self._reports, self._backlog = touched, reports, backlog
         self._audited, self._without_space = audited, without_space
         self._current_grace, self._grace = grace, grace()
         self.stats = WorkerStats()
         self.on_orphans: Callable[[int], None] = lambda _: None  # gets each checked partition that has or had orphans
+        self._checking = asyncio.Lock()
         self._term = 0  # the Raft term that the results belong to; 0 if there are none
         self._reset()
 
@@ -279,7 +136,7 @@ class Audit:
         self._cursor = 0
         self._copies_in_use: Mapping[str, int] = {}
         self._reports.clear()
-        self._notices.clear()
+        self._backlog.clear()
 
     # -- the worker
 
@@ -289,17 +146,19 @@ class Audit:
             self._term = 0
             self.stats.waiting, self.stats.detail = 0, "runs on the leader"
             return False
-        if self._term != self._consensus.term:
-            self._term = self._consensus.term
-            self._reset()
-            self._touched()
-        if self._clock.now() >= self._next_pull:
-            self._next_pull = self._clock.now() + PULL_S
-            await self._pull()
-        before, self._grace = self._grace, self._current_grace()
-        if before.keepers - self._grace.keepers or before.returned - self._grace.returned:
-            self.recheck_all()
-        worked = await self._check_due()
+        async with self._checking:
+            if self._term != self._consensus.term:
+                self._term = self._consensus.term
+                self._reset()
+                self._touched()
+            if self._clock.now() >= self._next_pull:
+                self._next_pull = self._clock.now() + PULL_S
+                await self._pull()
+            before, self._grace = self._grace, self._current_grace()
+            if before.keepers - self._grace.keepers or before.returned - self._grace.returned:
+                self.recheck_all()
+            worked = await self._check_due()
+        await self._backlog.announce(self._counting, self._term, self._layout.revision, self._examine)
         now = self._clock.now()
         self.stats.waiting = sum(due <= now for due in self._due.values())
         self.stats.detail = f"{len(self._unchecked):,} partitions of chunks not audited yet" if self._unchecked else ""
@@ -395,17 +254,22 @@ class Audit:
         due = sorted(partition for partition, at in self._due.items() if at <= now)
         if not due:
             return False
-        layout = self._layout
         start = next((position for position, partition in enumerate(due) if partition >= self._cursor), 0)
-        batch, expected = await asyncio.to_thread(self._read_references, due[start:] + due[:start], layout)
+        await self._check(due[start:] + due[:start])
+        return True
+
+    async def _check(self, due: Sequence[int]) -> dict[int, RepairAdvice]:
+        """Check the first few partitions in `due`. Return the repair work in each one that could be checked."""
+        layout = self._layout
+        batch, expected = await asyncio.to_thread(self._read_references, due, layout)
         held, later = await self._lists(batch, expected)
-        advice: dict[int, RepairAdvice] = {}
         storing = sum(each.listed and each.stores_chunks for each in layout.members)
         done = [partition for partition in batch if partition not in later] if later else batch
+        advice = dict.fromkeys(done, RepairAdvice())
         for partition in done:
-            del self._due[partition]
+            self._due.pop(partition, None)
             self._postponed.pop(partition, None)
-        self._postponed = {partition: self._due[partition] for partition in later} | self._postponed
+        self._postponed = {partition: self._due.get(partition, at) for partition, at in later.items()} | self._postponed
         self._due |= later
         self._unchecked.difference_update(done)
         self.stats.done += len(done)
@@ -426,8 +290,8 @@ class Audit:
                 self._schedule(partition, self._stored_at[partition] + LATE_S)
             else:
                 self._store_finding(partition, finding)
-        await self._notify(advice, layout)
-        return True
+        self._backlog.record(advice)
+        return advice
 
     def _awaits_copies(self, partition: int, finding: Finding) -> bool:
         """Return whether the copies missing in `partition` may be from a recent upload and merely not fsynced yet.
@@ -449,17 +313,23 @@ class Audit:
             and missing <= sum(lack.copies for lack in finding.missing_on.values())  # none is on an unreachable node
         )
 
-    async def _notify(self, advice: dict[int, RepairAdvice], layout: Layout) -> None:
-        """Notify nodes of the chunks that they should fetch or may delete, and schedule these partitions for a recheck.
+    async def repairs_for(self, node: NodeId, request: AskRepairs) -> RepairsListed:
+        """Return the next batch of repair work for `node`.
 
-        The recheck is needed because a node with an older layout may ignore the notice.
+        Raises NotLeader if this node does not lead, and StaleLayout if `node` has another layout than the audit.
         """
-        unreached = await self._notices.send(list(advice.values()), layout.revision)
-        now = self._clock.now()
-        for partition, each in advice.items():
-            if each.nodes:
-                again_s = RETRY_S if each.nodes & unreached else max(PULL_S, self._notices.next_repeat_s(each))
-                self._schedule(partition, now + again_s)
+        if not self._consensus.leads or self._term != self._consensus.term:
+            raise NotLeader(str(self._consensus.leader or ""))
+        check_revision(request.revision, self._layout.revision)
+        return await self._backlog.hand_out(node, request, self._examine)
+
+    async def _examine(self, partitions: Sequence[int]) -> dict[int, RepairAdvice]:
+        """Check the first few of `partitions` now, ahead of the others that are due."""
+        async with self._checking:
+            cursor = self._cursor
+            advice = await self._check(partitions)
+            self._cursor = cursor
+            return advice
 
     def _read_references(self, due: Sequence[int], layout: Layout) -> tuple[list[int], dict[int, ExpectedCopies]]:
         """Read the references of the first few partitions in `due`.
@@ -489,7 +359,7 @@ class Audit:
     def _expected(self, rows: Sequence[tuple[bytes, int]], layout: Layout) -> dict[int, ExpectedCopies]:
         """Group the references in `rows` by partition, and compute which nodes should hold each chunk."""
         copies = (
-            self._catalog.chunk_copies(rows[0][0], rows[-1][0]) if rows and self._notices.has_folder_copies() else {}
+            self._catalog.chunk_copies(rows[0][0], rows[-1][0]) if rows and self._backlog.has_folder_copies() else {}
         )
         by_partition: dict[int, list[tuple[bytes, int]]] = {}
         for row in rows:
@@ -658,7 +528,7 @@ class Audit:
             self._grace,
             kept=totals.surplus_kept if self._grace.returned else 0,
             unconfirmed=totals.surplus_unconfirmed,
-            has_folder_copies=self._notices.has_folder_copies(),
+            has_folder_copies=self._backlog.has_folder_copies(),
         )
 
     def _arrived(self, partition: int, node: NodeId) -> int:

@@ -1,10 +1,11 @@
 """Repair: create missing copies, move copies after layout changes, and delete misplaced ones.
 
-The leader's audit compares the inventories of all nodes with the catalog and notifies each node of the chunks that it
-lacks. The node fetches them itself, because it knows its own free space and bandwidth. Uploads and downloads also
-report missing copies; a copy for an unreachable holder is sent when that holder returns.
+The leader's audit compares the inventories of all nodes with the catalog. A node that lacks chunks requests their
+addresses a few partitions at a time (`repair_requests.py`) and fetches them itself, because it knows its own free space
+and bandwidth. Uploads and downloads also report missing copies; a copy for an unreachable holder is sent when that
+holder returns.
 
-Two workers share one on-disk queue, which is sorted by the number of existing copies. `Resync` handles under-replicated
+Two workers share one queue, which is sorted by the number of existing copies. `Resync` handles under-replicated
 chunks and is not throttled. `Rebalance` handles chunks that have enough copies but on the wrong nodes, and then deletes
 the misplaced copies. Each can be paused and throttled, and both share the cluster's limit `repair_bytes_s`. A failed
 item is retried after 1 s to 15 min, or when a peer returns. Vaults do all of this too, since it needs no secrets.
@@ -17,8 +18,9 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
-from contextlib import asynccontextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass
 
 from dfs_core.encoding.peer_messages import (
@@ -46,7 +48,6 @@ from dfs_core.limits import (
     MIB,
     REPAIR_WINDOW_BYTES,
     RESYNC_BACKOFF_S_MAX,
-    RESYNC_BACKOFF_S_MIN,
 )
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.layout import Layout
@@ -57,191 +58,13 @@ from dfs_core.replication.chunks.chunk_transfer import ChunkManager
 from dfs_core.replication.chunks.pins import DELETION_WAIT_S, approve_on_all_nodes
 from dfs_core.replication.chunks.transfer_limits import Bandwidth, Budget
 from dfs_core.replication.chunks.verify import AddressLocks
-from dfs_core.replication.log.member_list import MemberList
 from dfs_core.replication.log.node_context import NodeContext
-from dfs_core.replication.workers.worker import WorkerStats
+from dfs_core.replication.workers.repair_queue import Item, PendingCopies, backoff_s
+from dfs_core.replication.workers.repair_requests import RepairRequests, check_revision
+from dfs_core.replication.workers.worker import WorkerStats, sleep_until
 from dfs_core.store.base import Buffer, ChunkStore, intact
-from dfs_core.store.node_state import COPIES_UNKNOWN, Item, ResyncQueue
 
 _log = logging.getLogger(__name__)
-
-
-BUFFERED_MAX = 65_536  # items not written to disk yet; any excess is dropped, and the audit finds it again
-
-POLL_S = 0.5  # how often to check the queue while no item is due
-
-
-class PendingCopies:
-    """The repair queue of missing copies: the on-disk queue and an in-memory buffer in front of it.
-
-    An item is a chunk address and the node that lacks the chunk. Uploads and downloads add items without waiting, and
-    these are written to disk shortly afterwards. Items from the leader's audit are acknowledged only once they are on
-    disk.
-    """
-
-    def __init__(self, context: NodeContext, queue: ResyncQueue, length: Callable[[int], None]) -> None:
-        """Wrap the on-disk repair `queue`. `length` is called with the number of queued items after each change."""
-        self._node, self._clock, self._queue, self._length = context.node, context.clock, queue, length
-        self._buffered: dict[Item, int] = {}  # each item's number of known copies; ordered for simulations
-        self._returned: dict[NodeId | None, None] = {None: None}  # holders to retry now; None means all, as at startup
-        self._sourceless: dict[NodeId, None] = {}  # holders waiting for a chunk that no reachable node had
-        self._wakes: list[asyncio.Event] = []
-        self._flushing = asyncio.Lock()
-        self.returns = 0  # counts peer returns, so that attempts which began before one are retried
-
-    # -- events
-
-    def add(self, address: Address, holder: NodeId, copies: int = COPIES_UNKNOWN) -> None:
-        """Queue a repair because `holder` lacks its copy of a chunk. `copies` is the number of other known copies.
-
-        The item is written to disk later.
-        """
-        if len(self._buffered) < BUFFERED_MAX:
-            self._buffered[address, holder] = copies
-        self._wake()
-
-    async def add_local(self, addresses: Sequence[Address], copies: Sequence[int]) -> None:
-        """Durably queue repairs for chunks that this node lacks. `copies` has each chunk's number of known copies.
-
-        Raises StoreError if some repairs cannot be written to the queue, for example because the disk is full.
-        """
-        for number in sorted(set(copies)):
-            items = [(address, self._node) for address, known in zip(addresses, copies, strict=True) if known == number]
-            await asyncio.to_thread(self._queue.add_all, items, self._clock.wall(), min(number, COPIES_MAX))
-        self._report_length()
-        self._wake()
-
-    def peer_returned(self, peer: NodeId) -> None:
-        """Retry the repairs that may succeed now that `peer` is reachable again.
-
-        These are the repairs of copies that `peer` or this node lacks, and the repairs that failed because no reachable
-        node had the chunk.
-        """
-        self._returned |= dict.fromkeys((peer, self._node, *self._sourceless))
-        self._sourceless.clear()
-        self.returns += 1
-        self._wake()
-
-    def retry_now(self) -> None:
-        """Make all items due now, regardless of their backoff."""
-        self._returned[None] = None
-        self.returns += 1
-        self._wake()
-
-    # -- for the workers
-
-    def listen(self) -> asyncio.Event:
-        """Return a new event for one worker, which is set whenever there may be new work."""
-        event = asyncio.Event()
-        self._wakes.append(event)
-        return event
-
-    async def wait(self, event: asyncio.Event) -> None:
-        """Wait until `event` signals new repairs, but for at most `POLL_S`, since failed repairs also become due
-        again.
-        """
-        with suppress(TimeoutError):
-            async with asyncio.timeout(POLL_S):
-                await event.wait()
-
-    async def flush(self) -> None:
-        """Write the buffered items to the on-disk queue. If that raises StoreError, they stay buffered for the next
-        call.
-        """
-        async with self._flushing:
-            while self._returned:
-                returned = next(iter(self._returned))
-                del self._returned[returned]  # before the write, since the same peer can return again during it
-                try:
-                    await asyncio.to_thread(self._queue.retry_now, returned, self._clock.wall())
-                except BaseException:
-                    self._returned[returned] = None
-                    raise
-            for copies in sorted(set(self._buffered.values())):
-                items = [item for item, known in self._buffered.items() if known == copies]
-                await asyncio.to_thread(self._queue.add_all, items, self._clock.wall(), copies)
-                for item in items:  # only after the write, so that a full disk loses nothing
-                    self._buffered.pop(item, None)
-            self._report_length()
-
-    async def take(self, limit: int, least: int, most: int) -> list[Item]:
-        """Take up to `limit` due items whose chunks have between `least` and `most` copies.
-
-        The caller must hand each item back with `done`, `failed` or `requeue`.
-        """
-        if not self.length(least, most):  # the usual case: an idle node should need no threads or queries
-            return []
-        return await asyncio.to_thread(self._queue.take, self._clock.wall(), limit, least, most)
-
-    async def done(self, items: Sequence[Item]) -> None:
-        """Remove completed items from the queue."""
-        await asyncio.to_thread(self._queue.done, items)
-        self._report_length()
-
-    async def failed(self, item: Item, error: DfsError, returns: int) -> None:
-        """Record that the repair `item` failed, and schedule a retry.
-
-        If no reachable node had the chunk, it is retried as soon as any peer reconnects. `returns` is the count of
-        reconnections (`self.returns`) when the attempt began. If it has changed, the retry is immediate.
-        """
-        address, holder = item
-        if _is_sourceless(error, item):
-            self._sourceless[holder] = None
-        _log.debug("cannot copy chunk %s to %s, will retry: %s", address.short, holder.short, error)
-        # The other transfer may break off, and the copy must not then wait out the backoff of an earlier outage.
-        longest_s = CLAIM_S if isinstance(error, _AlreadyArriving) else RESYNC_BACKOFF_S_MAX
-        await asyncio.to_thread(self._queue.failed, address, holder, self._clock.wall(), str(error), longest_s)
-        if returns != self.returns:  # a peer returned during the attempt, possibly before a flush: retry now
-            self._returned[holder] = None
-            self._wake()
-
-    async def postpone(self, holder: NodeId, error: str, returns: int) -> None:
-        """Postpone all repairs for `holder`, which is unreachable or full, so that they do not hold up others.
-
-        `returns` is the count of reconnections (`self.returns`) when the failed attempt began.
-        """
-        _log.debug("postponing the repair of missing copies on node %s: %s", holder.short, error)
-        await asyncio.to_thread(self._queue.postpone, holder, self._clock.wall(), error)
-        if returns != self.returns:
-            self._returned[holder] = None
-            self._wake()
-
-    async def discard(self, addresses: Sequence[Address]) -> None:
-        """Drop the items of chunks that garbage collection has deleted.
-
-        Otherwise repair would fetch them back from a node that is slower to delete, or that has a deletion hold.
-        """
-        gone = frozenset(addresses)
-        for item in [item for item in self._buffered if item[0] in gone]:
-            del self._buffered[item]
-        if self.length():
-            await asyncio.to_thread(self._queue.forget, addresses)
-            self._report_length()
-
-    def requeue(self, items: Sequence[Item]) -> None:
-        """Return taken items to the queue unprocessed. Items that are already done are ignored."""
-        self._queue.requeue(items)
-
-    async def oldest_s(self, least: int, most: int) -> float:
-        """Return the age of the oldest queued repair, or -1 if there is none.
-
-        Only chunks with `least` to `most` existing copies are considered.
-        """
-        if not self.length(least, most):
-            return -1.0
-        oldest = await asyncio.to_thread(self._queue.oldest, self._clock.wall(), least, most)
-        return -1.0 if oldest is None else oldest
-
-    def length(self, least: int = 0, most: int = COPIES_MAX) -> int:
-        """Return the number of queued items whose chunks have between `least` and `most` copies."""
-        return self._queue.length(least, most)
-
-    def _report_length(self) -> None:
-        self._length(self._queue.length())
-
-    def _wake(self) -> None:
-        for event in self._wakes:
-            event.set()
 
 
 class ChunkMover:
@@ -438,6 +261,11 @@ class ChunkMover:
                 self._least_free[node] = 0
         return found
 
+    @property
+    def awaits_space(self) -> bool:
+        """Whether a node had no room for a chunk, and has not reported more since."""
+        return bool(self._least_free)
+
     def any_is_full(self, nodes: Iterable[NodeId]) -> bool:
         return not self._space.full_nodes().isdisjoint(nodes)
 
@@ -545,15 +373,26 @@ UNBATCHED_S = 60.0
 MORE_SPACE_BYTES = 64 * KIB  # the free space of a disk also changes a little when nothing was deleted
 
 
+SPACE_CHECK_S = 1.0  # how often the reports of nodes that had no room are read again
+
+
 class Resync:
     """The worker that creates the missing copies of under-replicated chunks."""
 
     name = "resync"
 
-    def __init__(self, *, pending: PendingCopies, mover: ChunkMover, members: MemberList) -> None:
-        self._pending, self._mover, self._members = pending, mover, members
-        self.stats = WorkerStats()
-        self._wake = pending.listen()
+    def __init__(
+        self, context: NodeContext, *, pending: PendingCopies, requests: RepairRequests, mover: ChunkMover
+    ) -> None:
+        self._pending, self._requests, self._mover = pending, requests, mover
+        self._members, self._clock = context.members, context.clock
+        self._stats = WorkerStats()
+        self._wake, self._schedule = pending.listen(), requests.new_schedule()
+
+    @property
+    def stats(self) -> WorkerStats:
+        self._count()  # also while the worker is paused
+        return self._stats
 
     def _copies(self) -> tuple[int, int]:
         """Return the lowest and highest number of existing copies that a chunk may have for this worker to handle
@@ -562,33 +401,37 @@ class Resync:
         return 0, self._members.layout.target_copies() - 1
 
     async def step(self) -> bool:
-        """Write new items to the queue, then process the next few that are due. Return whether there were any."""
+        """Request more items if they are needed, then process the next few that are due. Return whether there were
+        any.
+        """
         self._wake.clear()
         for node in self._mover.take_nodes_with_more_space():
             self._pending.peer_returned(node)
-        await self._pending.flush()
-        await self._count()
-        items = await self._pending.take(BATCH_CHUNKS, *self._copies())
+            self._requests.retry_now()
+        await self._requests.request_missing(self._schedule, *self._copies())
+        items = self._pending.take(BATCH_CHUNKS, *self._copies())
         if items:
-            await process_items(items, self._pending, self._mover, self.stats)
-            await self._count()
+            await process_items(items, self._pending, self._mover, self._stats)
         return bool(items)
 
     async def wait(self) -> None:
-        """Wait briefly for new items or for a peer to return."""
-        await self._pending.wait(self._wake)
+        """Sleep until an item or a request is due, or a peer returns."""
+        await sleep_until(self._clock, self._due_at(), self._wake)
 
-    async def _count(self) -> None:
-        self.stats.waiting = self._pending.length(*self._copies())
-        self.stats.oldest_s = await self._pending.oldest_s(*self._copies())
-        self.stats.detail = self._mover.limit_text()
+    def _due_at(self) -> float:
+        space_at = self._clock.now() + SPACE_CHECK_S if self._mover.awaits_space else math.inf
+        return min(self._pending.next_due_at, self._requests.wake_at(self._schedule), space_at)
+
+    def _count(self) -> None:
+        self._stats.waiting = self._pending.length(*self._copies())
+        self._stats.oldest_s = self._pending.oldest_s(*self._copies())
+        self._stats.detail = self._mover.limit_text()
 
 
 async def process_items(items: list[Item], pending: PendingCopies, mover: ChunkMover, stats: WorkerStats) -> None:
     """Process `items`: small chunks in batches, then up to `CONCURRENCY` others individually.
 
-    Failed and unprocessed items stay in the queue. Raises StoreError if results cannot be written to the queue; those
-    items are then repeated.
+    Failed and unprocessed items stay in the queue.
     """
     returns = pending.returns
     try:
@@ -598,39 +441,27 @@ async def process_items(items: list[Item], pending: PendingCopies, mover: ChunkM
             completed = {(address, mover.node): size for address, size in restored.items()}
             completed |= await mover.send_small(items)
         if completed:
-            await pending.done(list(completed))
+            pending.done(completed)
             stats.done += len(completed)
             stats.done_bytes += sum(completed.values())
-        others = [item for item in items if item not in completed]
-        pending.requeue(others[CONCURRENCY:])
-        others = others[:CONCURRENCY]
+        others = [item for item in items if item not in completed][:CONCURRENCY]
         outcomes = await asyncio.gather(*(_try_copy(item, mover) for item in others))
-        done = [item for item, outcome in zip(others, outcomes, strict=True) if isinstance(outcome, int)]
-        if done:
-            await pending.done(done)
-        waiting: dict[NodeId, str] = {}  # holders that can take no chunk now
+        waiting: dict[NodeId, DfsError] = {}  # holders that can take no chunk now
         for item, outcome in zip(others, outcomes, strict=True):
             if isinstance(outcome, int):
+                pending.done([item])
                 stats.done += 1
                 stats.done_bytes += outcome
             elif mover.is_unreachable(item[1]) or isinstance(outcome, StoreFull):
-                waiting[item[1]] = str(outcome)
+                waiting[item[1]] = outcome
             else:
-                await pending.failed(item, outcome, returns)
-        for holder, error in waiting.items():
-            await pending.postpone(holder, error, returns)
-        pending.requeue([item for item in others if item[1] in waiting])
-    except BaseException:
+                # The other transfer may break off, and the copy must not then wait out the backoff of an outage.
+                longest_s = CLAIM_S if isinstance(outcome, _AlreadyArriving) else RESYNC_BACKOFF_S_MAX
+                pending.failed(item, outcome, returns, longest_s)
+    finally:
         pending.requeue(items)
-        raise
-
-
-def _is_sourceless(error: DfsError, item: Item) -> bool:
-    """Return whether the repair `item` failed because no node could supply the chunk.
-
-    Returns False if it failed for another reason, such as a problem of the node that should receive the copy.
-    """
-    return isinstance(error, ChunkNotFound) or (isinstance(error, PeerError) and error.node != str(item[1]))
+    for holder, error in waiting.items():
+        pending.postpone(holder, error, returns)
 
 
 async def _try_copy(item: Item, mover: ChunkMover) -> int | DfsError:
@@ -640,21 +471,15 @@ async def _try_copy(item: Item, mover: ChunkMover) -> int | DfsError:
         return error
 
 
-KNOWN_MAX = 131_072  # surplus copies that are tracked; the audit reports any others again
+KNOWN_MAX = 5000  # surplus copies that are tracked; any others are requested again later
+
+DELETE_CHUNKS = 256  # in one step, and with one fsync if they are packed; the limit of AskRelied
+
+DELETE_FILES = 64  # unpacked ones among them, which the other holders take longer to read
 
 CONFIRM_TIMEOUT_S = 30.0  # enough to read CONFIRM_CHUNKS_MAX chunks from a slow disk
 
 UNRESPONSIVE_S = 3600.0  # how long a full node that does not respond can block a deletion
-
-_DOUBLINGS_MAX = 16
-
-
-def check_revision(asked: int, own: int) -> None:
-    """Raise StaleLayout if the layout revision in a request (`asked`) differs from this node's (`own`)."""
-    if asked != own:
-        raise StaleLayout(
-            f"the cluster layout is changing: the sender has revision {asked} and this node has {own}; try again soon"
-        )
 
 
 @dataclass(slots=True)
@@ -679,7 +504,7 @@ class SurplusCopies:
 
     Intermittent nodes that are offline need not confirm.
 
-    The leader's audit reports misplaced copies (ReleaseChunks). Before one is deleted, each proper holder reads its own
+    The leader's audit finds the misplaced copies. Before one is deleted, each proper holder reads its own
     copy from disk and confirms it for this node's layout revision. Then, while holding the chunk's lock, this node
     checks that its revision has not changed. Without this check, two nodes with different revisions could each rely on
     the other and both delete their copies.
@@ -725,6 +550,9 @@ class SurplusCopies:
         (0 for the cluster's setting). It is empty if no folder overrides the setting.
         """
         now = self._clock.now()
+        if (excess := len(self._known) + len(addresses) - KNOWN_MAX) > 0:
+            for address in [address for address, known in self._known.items() if known.due > now][:excess]:
+                del self._known[address]  # it has failed, and must not hold up the others
         for address, wanted in zip(addresses, copies or bytes(len(addresses)), strict=True):
             known = self._known.get(address)
             if known is not None:
@@ -749,6 +577,11 @@ class SurplusCopies:
         return -1.0 if first is None else self._clock.now() - first.since
 
     @property
+    def due_at(self) -> float:
+        """The time of the next deletion attempt, which is infinite if no copy is queued."""
+        return min((known.due for known in self._known.values()), default=math.inf)
+
+    @property
     def is_due(self) -> bool:
         """Whether any queued copy is due for a deletion attempt."""
         now = self._clock.now()
@@ -760,7 +593,7 @@ class SurplusCopies:
         Raises StoreError if this node's chunk store fails.
         """
         now, layout = self._clock.now(), self._members.layout
-        batch = [address for address, known in self._known.items() if known.due <= now][:CONFIRM_CHUNKS_MAX]
+        batch = await self._limited([address for address, known in self._known.items() if known.due <= now])
         batch = await self._still_surplus(batch, layout)
         if not batch:
             return []
@@ -768,15 +601,18 @@ class SurplusCopies:
         found = await self._confirm(placed, layout.revision)
         safe = [address for address in batch if self._is_safe(address, placed[address], found, layout)]
         until = self._clock.now() + DELETION_WAIT_S / 2
-        unneeded = await self._unneeded(safe)
-        deleted = []
+        deleted = await self._delete(sorted(await self._unneeded(safe)), layout, until)
+        for address in deleted:
+            self._known.pop(address, None)
         for address in batch:
-            if address in unneeded and await self._delete(address, layout, until):
-                deleted.append(address)
-                self._known.pop(address, None)
-            else:
-                self._back_off(address)
+            self._back_off(address)
         return deleted
+
+    async def _limited(self, due: Sequence[Address]) -> Sequence[Address]:
+        """Return as many of the first chunks in `due` as one step deletes."""
+        due = due[:DELETE_CHUNKS]
+        files = [at for at, is_packed in enumerate(await self._store.which_packed(due)) if not is_packed]
+        return due[: files[DELETE_FILES]] if len(files) > DELETE_FILES else due
 
     async def _unneeded(self, addresses: Sequence[Address]) -> set[Address]:
         """Ask all full nodes whether this node's copies of these chunks may be deleted, and return the approved chunks.
@@ -827,18 +663,20 @@ class SurplusCopies:
             for node in nodes:
                 asked.setdefault(node, []).append(address)
         found: dict[tuple[NodeId, Address], int] = {}
-        for node, addresses in sorted(asked.items()):
-            known = [self._known[address] for address in addresses]
-            as_of = max([self._newest(), *(each.as_of for each in known)])
-            copies = bytes(each.copies for each in known) if any(each.copies for each in known) else b""
-            request = ConfirmChunks(b"".join(address.digest for address in addresses), revision, as_of, copies)
-            try:
-                reply = await self._peers.call(node, request, timeout_s=CONFIRM_TIMEOUT_S)
-            except DfsError:
-                continue
-            assert isinstance(reply, ChunksConfirmed)
-            for address, state in zip(addresses, reply.found, strict=False):
-                found[node, address] = state
+        for node, of_node in sorted(asked.items()):
+            for start in range(0, len(of_node), CONFIRM_CHUNKS_MAX):
+                addresses = of_node[start : start + CONFIRM_CHUNKS_MAX]
+                known = [self._known[address] for address in addresses]
+                as_of = max([self._newest(), *(each.as_of for each in known)])
+                copies = bytes(each.copies for each in known) if any(each.copies for each in known) else b""
+                request = ConfirmChunks(b"".join(address.digest for address in addresses), revision, as_of, copies)
+                try:
+                    reply = await self._peers.call(node, request, timeout_s=CONFIRM_TIMEOUT_S)
+                except DfsError:
+                    break
+                assert isinstance(reply, ChunksConfirmed)
+                for address, state in zip(addresses, reply.found, strict=False):
+                    found[node, address] = state
         return found
 
     def _is_safe(
@@ -866,27 +704,29 @@ class SurplusCopies:
             return False
         return True
 
-    async def _delete(self, address: Address, layout: Layout, until: float) -> bool:
-        """Delete this node's surplus copy of a chunk, and return whether it was deleted.
+    async def _delete(self, addresses: Sequence[Address], layout: Layout, until: float) -> list[Address]:
+        """Delete this node's surplus copies of these chunks, and return those that were deleted.
 
-        The copy stays if the layout has changed. It also stays after the time `until`, when the full nodes' approval
-        expires and a new upload may rely on the copy.
+        The copies stay if the layout has changed. They also stay after the time `until`, when the full nodes' approval
+        expires and a new upload may rely on them.
         """
-        async with self._locks.hold(address):
+        async with AsyncExitStack() as locks:
+            for address in addresses:
+                await locks.enter_async_context(self._locks.hold(address))
             try:
                 check_revision(layout.revision, self._members.revision)
             except StaleLayout:
-                return False
-            known = self._known.get(address)
-            is_late = known is None or (known.chosen and self._clock.now() > until)
-            return not is_late and await self._store.delete(address)
+                return []
+            is_late = self._clock.now() > until
+            timely = [each for each in addresses if each in self._known and not (is_late and self._known[each].chosen)]
+            were_here = await self._store.delete_many(timely) if timely else []
+        return [address for address, was_here in zip(timely, were_here, strict=True) if was_here]
 
     def _back_off(self, address: Address) -> None:
         known = self._known.get(address)
         if known is not None:
-            wait_s = min(RESYNC_BACKOFF_S_MIN * 2 ** min(known.attempts, _DOUBLINGS_MAX), RESYNC_BACKOFF_S_MAX)
+            known.due = self._clock.now() + backoff_s(known.attempts)
             known.attempts += 1
-            known.due = self._clock.now() + wait_s
 
 
 class Rebalance(Resync):
@@ -897,10 +737,16 @@ class Rebalance(Resync):
     name = "rebalance"
 
     def __init__(
-        self, *, pending: PendingCopies, mover: ChunkMover, surplus: SurplusCopies, members: MemberList
+        self,
+        context: NodeContext,
+        *,
+        pending: PendingCopies,
+        requests: RepairRequests,
+        mover: ChunkMover,
+        surplus: SurplusCopies,
     ) -> None:
-        super().__init__(pending=pending, mover=mover, members=members)
-        self._surplus = surplus
+        super().__init__(context, pending=pending, requests=requests, mover=mover)
+        self._surplus, self._surplus_schedule = surplus, requests.new_schedule()
 
     def _copies(self) -> tuple[int, int]:
         return self._members.layout.target_copies(), COPIES_MAX
@@ -912,25 +758,25 @@ class Rebalance(Resync):
         if await super().step():
             return True
         if not self._surplus.is_due:
+            await self._requests.request_surplus(self._surplus_schedule)
+        if not self._surplus.is_due:
             return False
         deleted = await self._surplus.step()
-        self.stats.done += len(deleted)
+        self._stats.done += len(deleted)
         if deleted:
             _log.info(
                 "deleted %d surplus copies of chunks after the other nodes confirmed their own copies", len(deleted)
             )
-        await self._count()
         return True
 
-    def wake(self) -> None:
-        """Wake the worker, because there may be new misplaced copies to delete."""
-        self._wake.set()
+    def _due_at(self) -> float:
+        return min(super()._due_at(), self._surplus.due_at, self._surplus_schedule.due_at)
 
-    async def _count(self) -> None:
-        await super()._count()
-        stats, surplus = self.stats, self._surplus
-        stats.waiting += surplus.length
-        stats.oldest_s = max(stats.oldest_s, surplus.oldest_s)
-        if surplus.length:
-            waits = f"{surplus.length:,} surplus copies to delete once the other copies are confirmed"
+    def _count(self) -> None:
+        super()._count()
+        stats, surplus = self._stats, max(self._surplus.length, self._requests.surplus)
+        stats.waiting += surplus
+        stats.oldest_s = max(stats.oldest_s, self._surplus.oldest_s)
+        if surplus:
+            waits = f"{surplus:,} surplus copies to delete once the other copies are confirmed"
             stats.detail = "; ".join(filter(None, (stats.detail, waits)))

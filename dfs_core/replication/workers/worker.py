@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 import datetime
 import logging
+import math
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import NamedTuple, Protocol
@@ -104,6 +105,19 @@ class Worker(Protocol):
     async def wait(self) -> None:
         """Wait until there may be work. May be cancelled at any time."""
         ...
+
+
+async def sleep_until(clock: Clock, due_at: float, woken: asyncio.Event) -> None:
+    """Sleep until the time `due_at`, which may be infinite, or until `woken` is set."""
+    if due_at == math.inf or woken.is_set():
+        await woken.wait()
+        return
+    waits = [asyncio.ensure_future(each) for each in (woken.wait(), clock.sleep(max(0.0, due_at - clock.now())))]
+    try:
+        await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        for each in waits:
+            each.cancel()
 
 
 class WorkerRunner:

@@ -11,6 +11,7 @@ from collections.abc import Callable, Collection, Mapping
 from dfs_core.catalog.apply import Applier
 from dfs_core.encoding.admin_messages import AskItems, ItemsListed, ListItems
 from dfs_core.encoding.control_messages import Drilled
+from dfs_core.encoding.peer_messages import AskRepairs
 from dfs_core.errors import InvalidInput, NotLeader
 from dfs_core.limits import LIST_PAGE_MAX
 from dfs_core.model.health import LatestSnapshot
@@ -19,7 +20,8 @@ from dfs_core.model.surplus_copies import GracePeriod
 from dfs_core.replication.chunks.inventory_checksums import InventoryReports
 from dfs_core.replication.files.under_replicated import under_replicated_versions
 from dfs_core.replication.log.node_context import FullContext
-from dfs_core.replication.workers.audit import Audit, RepairNotices
+from dfs_core.replication.workers.audit import Audit
+from dfs_core.replication.workers.repair_backlog import RepairBacklog
 from dfs_core.server.api.catching_up import catch_up_or_fail
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.maintenance.chunk_worker_setup import ChunkService
@@ -76,9 +78,9 @@ class AuditService:
             add_command=add_command,
             chunk_bytes=lambda: chunk_service.agreed.chunk_bytes,
         )
-        notices = RepairNotices(
+        backlog = RepairBacklog(
             context,
-            own=chunk_service.receive_notice,
+            own=chunk_service.repair_requests.announced,
             nonce=reports.nonce_of,
             condemned_at=lambda: applier.condemned_at,
             has_folder_copies=lambda: applier.chooses_copies,
@@ -87,11 +89,12 @@ class AuditService:
             context,
             touched=applier.take_touched,
             reports=reports,
-            notices=notices,
+            backlog=backlog,
             audited=sharer.share,
             without_space=chunk_service.without_space,
             grace=grace,
         )
+        chunk_service.repair_requests.own_backlog = self.audit.repairs_for
 
     def has_all(self, node: NodeId) -> bool:
         """Return whether `node` has all chunks that belong on it, as far as the leader's audit knows."""
@@ -99,6 +102,11 @@ class AuditService:
             return False
         totals = self.audit.totals()
         return not totals.uncounted_partitions and node not in totals.left_on
+
+    @answers(AskRepairs)
+    async def _ask_repairs(self, exchange: Exchange, request: AskRepairs) -> None:
+        assert exchange.link.peer is not None, "only nodes send this request"
+        await exchange.respond(await self.audit.repairs_for(exchange.link.peer, request))
 
     @answers(AskItems)
     async def _ask_items(self, exchange: Exchange, request: AskItems) -> None:

@@ -24,7 +24,9 @@ from dfs_core.replication.chunks.verify import AddressLocks, Verifier
 from dfs_core.replication.log.member_list import MemberList
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.replication.log.waiting_voters import why_voters_wait
-from dfs_core.replication.workers.resync import ChunkMover, PendingCopies, Rebalance, Resync, SurplusCopies
+from dfs_core.replication.workers.repair_queue import PendingCopies
+from dfs_core.replication.workers.repair_requests import RepairRequests
+from dfs_core.replication.workers.resync import ChunkMover, Rebalance, Resync, SurplusCopies
 from dfs_core.replication.workers.scrub import Scrub
 from dfs_core.replication.workers.worker import WorkerPool
 from dfs_core.server.api.settings import SharedSettings
@@ -36,7 +38,7 @@ from dfs_core.server.maintenance.repair_api import WorkersApi
 from dfs_core.server.peer_api import CopiesApi
 from dfs_core.store.base import ChunkStore
 from dfs_core.store.durable_io import DiskReserve
-from dfs_core.store.node_state import NodeState, ResyncQueue
+from dfs_core.store.node_state import NodeState
 
 SCRUB_PACE = 2.0  # at most a third of one core or disk, even after `scrub --now`
 
@@ -94,7 +96,7 @@ class ChunkService:
             replica.consensus.why_unavailable if replica else None,
             voters_wait=self._why_voters_wait,
         )
-        self.pending_copies = PendingCopies(context, ResyncQueue(state), self._set_resync_length)
+        self.pending_copies = PendingCopies(context, self._set_resync_length)
         self.fence = GcFence(
             store=store,
             state=state,
@@ -122,9 +124,7 @@ class ChunkService:
         )
         self.worker_pool = WorkerPool(context, state)
         self._add_workers()
-        repair = self._repair_api()
-        self.receive_notice = repair.handle_notice  # receives the repair notices that the leader addresses to itself
-        self.handlers = (self.health_board, self._workers_api(), repair)
+        self.handlers = (self.health_board, self._workers_api(), self._repair_api())
         self.disk_space = (
             None
             if reserve is None
@@ -180,8 +180,7 @@ class ChunkService:
             store=self.store,
             inventory=self.inventory,
             locks=self.locks,
-            pending_copies=self.pending_copies,
-            release=self._release,
+            requests=self.repair_requests,
             report_damage=self.damaged_here,
             fence=self.fence.wait_for,
             hurry=self.hurry,
@@ -192,6 +191,7 @@ class ChunkService:
 
     def _layout_changed(self, known: MembersKnown) -> None:
         """Update the chunk store's capacity if the layout has changed it."""
+        self.pending_copies.wake()  # the number of copies decides which worker makes a copy
         member = self._members.member(self._info.node)
         if member is not None and member.capacity != self._capacity_bytes:
             self._capacity_bytes = member.capacity
@@ -215,10 +215,11 @@ class ChunkService:
             referenced=self._referenced,
             chunks=self.chunks,
         )
-        self.resync = Resync(pending=self.pending_copies, mover=mover, members=self._members)
-        self.rebalance = Rebalance(
-            pending=self.pending_copies, mover=mover, surplus=self.surplus, members=self._members
-        )
+        pending = self.pending_copies
+        requests = RepairRequests(self._context, store=self.store, pending=pending, release=self.surplus.release)
+        self.repair_requests = requests
+        self.resync = Resync(self._context, pending=pending, requests=requests, mover=mover)
+        self.rebalance = Rebalance(self._context, pending=pending, requests=requests, mover=mover, surplus=self.surplus)
         self.worker_pool.add(self.resync, pace=0.0)  # missing copies are the most urgent work
         self.scrub = Scrub(
             self._context,
@@ -269,10 +270,17 @@ class ChunkService:
                 if node not in (sender, self._info.node):
                     self._queue_missing_copy(address, node)
 
+    def peer_returned(self, node: NodeId) -> None:
+        """Retry the repairs and deletions that may have waited for `node`."""
+        self.pending_copies.peer_returned(node)
+        self.surplus.retry_now()
+        self.repair_requests.retry_now()
+
     async def hurry(self) -> None:
         """Start all pending repairs now. On the leader, also start a full audit."""
         self.pending_copies.retry_now()
         self.surplus.retry_now()
+        self.repair_requests.retry_now()
         for worker in (self.resync, self.rebalance):
             self.worker_pool.run_now(worker.name)
         for callback in self._on_hurry:
@@ -281,10 +289,6 @@ class ChunkService:
     async def close(self) -> None:
         """Stop the background work."""
         await self.chunks.close()
-
-    def _release(self, addresses: list[Address], as_of: int, copies: bytes) -> None:
-        self.surplus.release(addresses, as_of, copies)
-        self.rebalance.wake()
 
     async def _referenced(self, addresses: Sequence[Address]) -> list[bool]:
         if self._catalog is None:

@@ -5,16 +5,25 @@ from random import Random
 
 from dfs_core.clock import SystemClock
 from dfs_core.encoding.message_base import Done, Message
-from dfs_core.encoding.peer_messages import AskBucket, AskInventory, OweChunks, ReleaseChunks
+from dfs_core.encoding.peer_messages import (
+    SURPLUS,
+    AskBucket,
+    AskInventory,
+    AskRepairs,
+    OweChunks,
+    ReleaseChunks,
+    RepairsDue,
+)
 from dfs_core.errors import PeerUnreachable, StaleLayout
 from dfs_core.limits import GIB
-from dfs_core.model.ids import PARTITION_COUNT, Address, NodeId
+from dfs_core.model.ids import PARTITION_COUNT, Address, NodeId, split_addresses
 from dfs_core.model.layout import Layout
 from dfs_core.model.member import Member, State
 from dfs_core.model.placement import holders
 from dfs_core.replication.chunks.inventory_checksums import InventoriedStore, Inventory, InventoryReports
 from dfs_core.replication.log.member_list import MemberList, known_members
-from dfs_core.replication.workers.audit import Audit, RepairNotices
+from dfs_core.replication.workers.audit import Audit
+from dfs_core.replication.workers.repair_backlog import RepairBacklog
 from dfs_core.store.memory import MemoryChunkStore
 from tests.support.clock import ManualClock
 from tests.support.context import context
@@ -59,18 +68,27 @@ class Shelf:
         self.store = InventoriedStore(self.bare, self.inventory)
         self.owed: list[Address] = []
         self.released: list[Address] = []
-        self.behind = False  # at another layout: it refuses what it is told
+        self.backlog: dict[int, int] = {}
+        self.is_paused = False
+        self.is_old = False  # of a release that is sent notices
+        self.behind = False  # at another layout: it refuses notices
 
     async def count(self) -> None:
         async with beside(self.inventory.run(self.bare, SystemClock())):
             await settle()
 
-    async def take(self, notice: Message) -> None:
-        assert isinstance(notice, OweChunks | ReleaseChunks)
+    def take(self, notice: Message) -> None:
+        if isinstance(notice, RepairsDue):
+            self.backlog = {each.priority: each.chunks for each in notice.backlog}
+            return
+        assert isinstance(notice, OweChunks | ReleaseChunks) and self.is_old
         if self.behind:
             raise StaleLayout
-        found = [Address(notice.addresses[at : at + 32]) for at in range(0, len(notice.addresses), 32)]
-        (self.owed if isinstance(notice, OweChunks) else self.released).extend(found)
+        (self.owed if isinstance(notice, OweChunks) else self.released).extend(_addresses(notice.addresses))
+
+
+def _addresses(packed: bytes) -> list[Address]:
+    return [Address(each) for each in split_addresses(packed)]
 
 
 class AuditWorld:
@@ -80,20 +98,19 @@ class AuditWorld:
         self.nodes = [node_id(number) for number in range(1, nodes + 1)]
         self.shelves = {node: Shelf(node) for node in self.nodes}
         self.clock, self.catalog = ManualClock(now=1000.0), FakeCatalog()
-        self.leads, self.term = True, 3
+        self.leads, self.term, self.leader = True, 3, ME
         self.down: set[NodeId] = set()
         self.full: set[NodeId] = set()
         self.mute: set[NodeId] = set()  # alive, and silent about buckets
         self.asked: list[Message] = []
-        self.told: list[tuple[NodeId, Message]] = []  # the notices that somebody took
         self.audits, self.starts = list[Audit](), 1
         self.members = MemberList(known_members(1, 3, self._members({})))
         self.reports = InventoryReports(
             node=ME, inventory=self.shelves[ME].inventory, store=self.shelves[ME].store, peers=self
         )
-        self.notices = RepairNotices(
+        self.backlog = RepairBacklog(
             context(node=ME, peers=self, clock=self.clock),
-            own=lambda notice: self._tell(ME, notice),
+            own=lambda _, due: self.shelves[ME].take(due),
             condemned_at=lambda: 0,
             nonce=self.reports.nonce_of,
         )
@@ -101,7 +118,7 @@ class AuditWorld:
             context(node=ME, consensus=self, catalog=self.catalog, members=self.members, peers=self, clock=self.clock),
             touched=self.catalog.take_touched,
             reports=self.reports,
-            notices=self.notices,
+            backlog=self.backlog,
             audited=self.audits.append,
             without_space=lambda: self.full,
         )
@@ -137,12 +154,16 @@ class AuditWorld:
             return shelf.inventory.changes_since(request.nonce, request.since)
         if isinstance(request, AskBucket):
             return await shelf.inventory.list_partition(shelf.store, request)
-        await self._tell(node, request)
+        shelf.take(request)
         return Done()
 
-    async def _tell(self, node: NodeId, notice: Message) -> None:
-        await self.shelves[node].take(notice)
-        self.told.append((node, notice))
+    def supports(self, node: NodeId, kind: type[Message]) -> bool:
+        return not self.shelves[node].is_old
+
+    async def request(self, node: NodeId, least: int = 0, most: int = SURPLUS - 1, **flags: bool) -> list[Address]:
+        """Return the next batch of work for this node."""
+        listed = await self.audit.repairs_for(node, AskRepairs(self.members.revision, least, most, **flags))
+        return _addresses(listed.addresses)
 
     def address(self, number: int) -> Address:
         return Address(Random(f"chunk {number}").randbytes(32))
@@ -169,9 +190,15 @@ class AuditWorld:
             await shelf.count()
 
     async def rest(self, seconds: float = 1.0) -> None:
-        """So much time passes, and the audit works off what is due in each second of it."""
+        """So much time passes, and in each second the audit does what is due and the nodes request their work."""
         for _ in range(round(seconds)):
             self.clock.advance(1.0)
             for _ in range(10 * PARTITION_COUNT):
                 if not await self.audit.step():
                     break
+            for node, shelf in self.shelves.items():
+                if self.leads and shelf.backlog and not (shelf.is_paused or shelf.is_old) and node not in self.down:
+                    while found := await self.request(node, is_idle=True):
+                        shelf.owed += found
+                    while found := await self.request(node, SURPLUS, SURPLUS, is_idle=True):
+                        shelf.released += found

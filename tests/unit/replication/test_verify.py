@@ -19,8 +19,8 @@ ADDRESSES = [Address.of(data) for data in CHUNKS]
 class Bench:
     """Four nodes, three copies, everything in its place; the first node verifies."""
 
-    def __init__(self, folder):
-        self.cluster = Cluster(folder, nodes=4, copies=3)
+    def __init__(self):
+        self.cluster = Cluster(nodes=4, copies=3)
         self.here = next(iter(self.cluster.nodes.values()))
         self.owed: list[tuple[Address, NodeId]] = []
         self.told: list[int] = []
@@ -42,8 +42,8 @@ class Bench:
 
 
 @pytest.fixture
-async def bench(tmp_path):
-    made = Bench(tmp_path)
+async def bench():
+    made = Bench()
     for data in CHUNKS:
         for holder in made.cluster.placed(Address.of(data)):
             await holder.store.put(Address.of(data), data)

@@ -107,11 +107,9 @@ async def test_a_holder_forwards_chunks_on_request(world, store):
     for request in (StoreChunk(TEA.digest, 3), StoreChunk(TEA.digest, 3, pass_on=True)):
         before = owed.length()
         await ask(world, request, b"tea")
-        await owed.flush()
         assert (owed.length() > before) is request.pass_on
     before = owed.length()
     await ask(world, StoreChunks(MILK.digest, [4], 4, pass_on=True), b"milk")
-    await owed.flush()
     assert owed.length() > before
 
 
@@ -182,6 +180,7 @@ async def test_members_are_sent_to_nodes_with_an_older_list(world, peers):
 
 async def test_missing_and_misplaced_copies_are_noted_before_the_node_answers(world, store):
     healing, revision = world.node.chunk_service, world.node.full.context.members.revision
+    await healing.pending_copies.discard([TEA, MILK])
     before, released = healing.pending_copies.length(1, 1), healing.surplus.length
     assert await ask(world, OweChunks(BOTH, bytes([1, 2]), revision=0)) == Done()
     assert healing.pending_copies.length(1, 1) == before + 1

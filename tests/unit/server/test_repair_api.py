@@ -8,8 +8,9 @@ import pytest
 from dfs_core.client import MemberChange, root_of, store_roots
 from dfs_core.encoding.control_messages import ChunkDamaged
 from dfs_core.errors import InvalidInput, KeyNotFound, NotFound, StoreError, VersionNotFound
-from dfs_core.limits import GIB, MIB
+from dfs_core.limits import COPIES_MAX, GIB, MIB
 from dfs_core.model.ids import Address
+from dfs_core.replication.workers import repair_backlog, repair_requests
 from dfs_core.server.maintenance import disk_space
 from dfs_core.store.durable_io import DiskReserve
 from tests.support.virtual_time import advance, advance_until, settle
@@ -177,6 +178,32 @@ async def test_a_damaged_copy_is_quarantined_reported_and_replaced(own_world):
     assert (await advance_until(client.status, lambda status: not status.resync_length)).damaged == 1
 
 
+async def test_a_node_requests_a_long_repair_in_parts_and_shows_all_of_it_while_it_is_paused_or_full(
+    own_world, monkeypatch
+):
+    monkeypatch.setattr(repair_backlog, "BATCH_PARTITIONS", 3)
+    monkeypatch.setattr(repair_requests, "REPAIRS_LISTED_MAX", 6)
+    await own_world.client.store("a", Random(1).randbytes(30 * CHUNK))
+    wanted = set(own_world.chunks[own_world.node.node_id].chunks)
+    vault = await own_world.join()
+    client, store = await own_world.client_of(vault), own_world.chunks[vault.node_id]
+    queue = vault.chunk_service.pending_copies
+    await advance_until(client.status, lambda status: status.resync_length == len(wanted))
+    assert queue.oldest_s(0, COPIES_MAX) == -1, "a paused worker requests nothing"
+    assert sum(each.waiting for each in await client.workers()) == len(wanted)
+
+    store.set_capacity(1)
+    own_world.resume("resync")
+    await advance_until(lambda: queue.postponed)
+    await advance(10)
+    assert queue.postponed == 6
+    assert (await client.status()).resync_length == (await client.health()).report.repair.left == len(wanted)
+
+    store.set_capacity(GIB)
+    await advance_until(client.status, lambda status: not status.resync_length)
+    assert set(store.chunks) == wanted
+
+
 async def test_copies_for_an_intermittent_node_are_queued_only_while_it_is_online(own_world):
     client, laptop, owed = own_world.client, await own_world.join(), own_world.node.chunk_service.pending_copies
 
@@ -186,7 +213,6 @@ async def test_copies_for_an_intermittent_node_are_queued_only_while_it_is_onlin
 
     async def waiting(content: bytes) -> int:
         own_world.node.chunk_service.forward_chunks([Address.of(content)], None)
-        await owed.flush()
         return owed.length()
 
     await comes_and_goes(3600)
@@ -202,7 +228,7 @@ async def test_repair_forgets_what_is_deleted_everywhere(own_world):
     client, owed = own_world.client, own_world.node.chunk_service.pending_copies
     await client.store("a", bytes(CHUNK))
     (address,) = own_world.chunks[own_world.node.node_id].chunks
-    await owed.add_local([address], [0])
+    owed.add(address, own_world.node.node_id, 0)
     await client.remove("a", purge=True)
     await client.free("deleted")
     await advance_until(lambda: not own_world.chunks[own_world.node.node_id].chunks)

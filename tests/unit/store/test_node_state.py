@@ -3,13 +3,11 @@
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from hypothesis import HealthCheck, given, settings
-from hypothesis import strategies as st
 
 from dfs_core.errors import FileDamaged, InvalidInput, StoreError
-from dfs_core.limits import RESYNC_BACKOFF_S_MAX, RESYNC_BACKOFF_S_MIN, UPTIME_SAVE_PERIOD_S
-from dfs_core.model.ids import Address, NodeId
-from dfs_core.store.node_state import COPY_NAME, NodeState, ResyncQueue, StateFile, was_used_by_older_release
+from dfs_core.limits import UPTIME_SAVE_PERIOD_S
+from dfs_core.model.ids import NodeId
+from dfs_core.store.node_state import COPY_NAME, NodeState, StateFile, was_used_by_older_release
 from tests.support.odd_files import lengthen
 
 LINE, OTHER = b"l" * 32, b"o" * 32
@@ -133,165 +131,6 @@ def test_a_closed_state_raises_store_errors(path):
         connection.execute("SELECT 1")
     with pytest.raises(StoreError, match="closed"), file.writing():
         pass
-
-
-NOW = 1_700_000_000.0
-YEAR_S = 365 * 86400.0
-
-
-def item(chunk: int, node: int = 0) -> tuple[Address, NodeId]:
-    return Address(chunk.to_bytes(32, "big")), NodeId(node.to_bytes(32, "big"))
-
-
-@pytest.fixture
-def queue(state: NodeState) -> ResyncQueue:
-    return ResyncQueue(state)
-
-
-def fail(queue: ResyncQueue, which: tuple[Address, NodeId], now: float) -> None:
-    """Take the item, alone, and fail."""
-    assert queue.take(now, 10) == [which]
-    queue.failed(*which, now, "it is down")
-
-
-def test_chunks_with_the_fewest_copies_come_first(queue):
-    queue.add_all([item(3)], NOW, copies=3)
-    queue.add_all([item(2)], NOW + 1, copies=0)
-    queue.add_all([item(1)], NOW + 2, copies=2)
-    assert [queue.take(NOW + 3, 10) for _ in range(4)] == [[item(2)], [item(1)], [item(3)], []]
-
-
-def test_updating_the_number_of_copies_keeps_the_backoff(queue):
-    queue.add_all([item(1), item(2)], NOW, copies=2)
-    assert queue.take(NOW, 1) == [item(1)]
-    queue.failed(*item(1), NOW, "it is down")
-    queue.add_all([item(1)], NOW, copies=0)
-    assert queue.take(NOW, 10) == [item(2)]
-    assert queue.take(NOW + RESYNC_BACKOFF_S_MIN, 10) == [item(1)]
-    assert (queue.length(0, 1), queue.length(2, 2), queue.length()) == (1, 1, 2)
-
-
-def test_each_part_of_the_queue_is_taken_and_counted_separately(queue, state):
-    queue.add_all([item(1), item(2)], NOW, copies=1)
-    queue.add_all([item(3)], NOW + 5, copies=3)
-    assert queue.take(NOW + 5, 10, 3) == [item(3)]
-    assert queue.take(NOW + 5, 10, 0, 2) == [item(1), item(2)]
-    assert (queue.oldest(NOW + 7, 3), queue.oldest(NOW + 7), queue.oldest(NOW + 7, 5)) == (2.0, 7.0, None)
-    queue.done([item(1), item(3)])
-    assert (queue.length(0, 2), queue.length(3), ResyncQueue(state).length()) == (1, 0, 1)
-
-
-def test_the_tasks_of_an_absent_holder_wait_together_or_until_it_returns(queue):
-    away, here = item(0, node=1)[1], item(0, node=2)[1]
-    queue.add_all([item(chunk, node=1) for chunk in range(5)], NOW, copies=1)
-    queue.add_all([item(9, node=1), item(9, node=2)], NOW, copies=2)
-    queue.requeue(queue.take(NOW, 2))
-    queue.postpone(away, NOW, "it is down")
-    assert queue.take(NOW, 10) == [(item(9)[0], here)]
-    queue.postpone(away, NOW + RESYNC_BACKOFF_S_MIN, "it is still down")
-    assert queue.take(NOW + 2 * RESYNC_BACKOFF_S_MIN, 10) == [], "each pause is twice as long"
-    queue.retry_now(away, NOW)
-    assert len(queue.take(NOW, 10)) == 5
-    assert queue.take(NOW, 10) == [item(9, node=1)]
-    for node in (1, 2):
-        queue.failed(*item(9, node), NOW, "it is down")
-    queue.retry_now(None, NOW)
-    assert len(queue.take(NOW, 10)) == 2, "those of all holders"
-
-
-def test_threads_take_different_tasks(queue):
-    queue.add_all([item(number) for number in range(100)], NOW)
-    with ThreadPoolExecutor(4) as pool:
-        taken = [found for batch in pool.map(lambda _: queue.take(NOW, 7), range(20)) for found in batch]
-    assert sorted(taken) == [item(number) for number in range(100)]
-
-
-def test_the_pause_doubles_with_each_failure_up_to_its_limit(queue):
-    queue.add_all([item(1)], NOW)
-    now, wait_s = NOW, RESYNC_BACKOFF_S_MIN
-    for _ in range(80):
-        fail(queue, item(1), now)
-        assert queue.take(now + wait_s - 0.01, 1) == []
-        now += wait_s
-        wait_s = min(2 * wait_s, RESYNC_BACKOFF_S_MAX)
-    assert wait_s == RESYNC_BACKOFF_S_MAX
-
-
-def test_the_task_that_waited_longest_comes_first(queue):
-    queue.add_all([item(1)], NOW)
-    fail(queue, item(1), NOW)
-    queue.add_all([item(2)], NOW + RESYNC_BACKOFF_S_MIN / 2)
-    queue.add_all([item(0)], NOW + RESYNC_BACKOFF_S_MIN * 2)
-    assert queue.take(NOW + 10, 3) == [item(2), item(1), item(0)]
-
-
-def test_a_long_error_text_is_shortened(queue, state):
-    queue.add_all([item(1)], NOW)
-    queue.take(NOW, 1)
-    queue.failed(*item(1), NOW, "no! " * 10_000)
-    with state.file.reading() as connection:
-        assert connection.execute("SELECT length(error) FROM resync").fetchone() == (500,)
-
-
-def test_a_clock_set_back_delays_a_task_by_at_most_its_backoff(queue):
-    queue.add_all([item(1)], NOW)
-    fail(queue, item(1), NOW)
-    queue.add_all([item(2)], NOW)
-    back = NOW - YEAR_S
-    assert queue.take(back, 10) == [item(2)], "what was due is due"
-    assert queue.take(back + RESYNC_BACKOFF_S_MIN, 10) == [item(1)]
-
-
-def test_the_age_of_the_oldest_task_counts_from_its_addition(queue):
-    assert queue.oldest(NOW) is None
-    queue.add_all([item(1)], NOW)
-    queue.add_all([item(2)], NOW + 50)
-    fail_at = NOW + 60
-    assert queue.take(fail_at, 1) == [item(1)]
-    queue.failed(*item(1), fail_at, "it is down")
-    assert queue.oldest(NOW + 100) == 100.0
-    assert queue.oldest(NOW - YEAR_S) == 0.0, "a clock set back does not make it negative"
-    queue.take(NOW + 100, 10)
-    queue.done([item(1)])
-    assert queue.oldest(NOW + 100) == 50.0
-
-
-STEPS = st.lists(
-    st.tuples(st.sampled_from(["add", "take", "done", "failed", "restart"]), st.integers(0, 3), st.floats(-900, 900)),
-    max_size=40,
-)
-
-
-@given(steps=STEPS)
-@settings(max_examples=40, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
-def test_after_any_sequence_exactly_the_unfinished_tasks_are_returned(steps, tmp_path_factory):
-    state = NodeState(tmp_path_factory.mktemp("state") / "state.sqlite")
-    queue, now = ResyncQueue(state), NOW
-    owed: set[tuple[Address, NodeId]] = set()
-    working: set[tuple[Address, NodeId]] = set()
-    for what, number, moved_s in steps:
-        which, now = item(number), now + moved_s
-        if what == "add":
-            queue.add_all([which], now)
-            owed.add(which)
-        elif what == "take":
-            taken = queue.take(now, 2)
-            assert set(taken) <= owed - working
-            working.update(taken)
-        elif what == "restart":
-            queue, working = ResyncQueue(state), set()
-        elif which in working:
-            working.remove(which)
-            if what == "done":
-                queue.done([which])
-                owed.remove(which)
-            else:
-                queue.failed(*which, now, "it is down")
-        assert queue.length() == len(owed)
-    queue.take(now, 10)  # notices a clock that was set back
-    found = set(ResyncQueue(state).take(now + RESYNC_BACKOFF_S_MAX, 10))
-    assert found == owed
-    state.close()
 
 
 def test_a_lost_or_older_state_continues_with_the_copy(tmp_path):

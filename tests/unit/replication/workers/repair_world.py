@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
-from pathlib import Path
 from unittest.mock import AsyncMock
 
 from dfs_core.encoding.message_base import Message
@@ -24,12 +23,13 @@ from dfs_core.replication.chunks.pins import approve_locally
 from dfs_core.replication.chunks.transfer_limits import Bandwidth
 from dfs_core.replication.chunks.verify import AddressLocks
 from dfs_core.replication.log.member_list import MemberList, known_members
-from dfs_core.replication.workers.resync import ChunkMover, PendingCopies, Rebalance, Resync, SurplusCopies
+from dfs_core.replication.workers.repair_queue import PendingCopies
+from dfs_core.replication.workers.repair_requests import RepairRequests
+from dfs_core.replication.workers.resync import ChunkMover, Rebalance, Resync, SurplusCopies
 from dfs_core.server.api.dispatch import handlers_of
 from dfs_core.server.peer_api import CopiesApi, addresses_in
 from dfs_core.store.base import ChunkStore
 from dfs_core.store.memory import MemoryChunkStore
-from dfs_core.store.node_state import NodeState, ResyncQueue
 from tests.support.clock import ManualClock
 from tests.support.context import context
 
@@ -40,7 +40,7 @@ from ..chunk_world import Peers, make_fence
 class RepairNode:
     """One node: its store, its member list, and what it does about copies."""
 
-    def __init__(self, cluster: Cluster, node: NodeId, folder: Path) -> None:
+    def __init__(self, cluster: Cluster, node: NodeId) -> None:
         self.node, self._cluster = node, cluster
         self.store = cluster.stores[node] = MemoryChunkStore()
         self.members = MemberList(known_members(1, cluster.layout.copies, cluster.layout.members))
@@ -52,8 +52,7 @@ class RepairNode:
         self.limit = 0  # of bytes moved in a second
         self.lengths: list[int] = []  # of the queue, after each change
         self.restored: list[Address] = []
-        self.state = NodeState(folder / f"{node}.sqlite")
-        self.owed = PendingCopies(context(node=node, clock=cluster.clock), ResyncQueue(self.state), self.lengths.append)
+        self.owed = PendingCopies(context(node=node, clock=cluster.clock), self.lengths.append)
         self.peers = Neighbours(cluster, node)
         locks = AddressLocks()
         self.chunks = ChunkManager(
@@ -73,15 +72,18 @@ class RepairNode:
             chunks=self.chunks,
         )
         self.mover = self.mover_over(self.store)
-        self.resync = Resync(pending=self.owed, mover=self.mover, members=self.members)
-        self.rebalance = Rebalance(pending=self.owed, mover=self.mover, surplus=self.surplus, members=self.members)
+        own = context(node=node, peers=self.peers, members=self.members, clock=cluster.clock)
+        self.requests = RepairRequests(own, store=self.store, pending=self.owed, release=self.surplus.release)
+        self.resync = Resync(own, pending=self.owed, requests=self.requests, mover=self.mover)
+        self.rebalance = Rebalance(
+            own, pending=self.owed, requests=self.requests, mover=self.mover, surplus=self.surplus
+        )
         self.api = CopiesApi(
             context(node=node, members=self.members),
             store=self.store,
             inventory=Inventory(b"n" * 16),
             locks=locks,
-            pending_copies=self.owed,
-            release=self.surplus.release,
+            requests=self.requests,
             report_damage=self.damaged_here,
             fence=self._fence,
             hurry=AsyncMock(),
@@ -135,7 +137,7 @@ class Neighbours(Peers):
 class Cluster:
     """Some nodes at one layout, until a test lets some of them read further than others."""
 
-    def __init__(self, folder: Path, *, nodes: int, copies: int) -> None:
+    def __init__(self, *, nodes: int, copies: int) -> None:
         ids = [NodeId(bytes([number]) * 32) for number in range(1, nodes + 1)]
         members = tuple(Member(node, b"", "full", "", 100 * GIB, "joined", (), 0) for node in ids)
         self.clock = ManualClock()
@@ -146,7 +148,7 @@ class Cluster:
         self.asked: list[tuple[NodeId, Message]] = []
         self.before_answer: Callable[[], None] = lambda: None
         self.after_answer: Callable[[], Awaitable[None]] = nothing_happens
-        self.nodes = {node: RepairNode(self, node, folder) for node in ids}
+        self.nodes = {node: RepairNode(self, node) for node in ids}
 
     def placed(self, address: Address) -> list[RepairNode]:
         return [self.nodes[node] for node in holders(address.digest, self.layout)]
@@ -190,7 +192,6 @@ class Cluster:
     async def close(self) -> None:
         for node in self.nodes.values():
             await node.chunks.close()
-            node.state.close()
 
 
 async def nothing_happens() -> None:

@@ -1,20 +1,16 @@
-"""The leader's audit: counts, notices to holders, and repair progress."""
-
-from itertools import pairwise
+"""The leader's audit: counts, the work that it hands out, and repair progress."""
 
 import pytest
 
 from dfs_core.encoding.admin_messages import Repair
-from dfs_core.encoding.peer_messages import AskBucket, AskInventory, OweChunks, ReleaseChunks
+from dfs_core.encoding.peer_messages import AskBucket, AskInventory, RepairsDue
 from dfs_core.errors import PeerUnreachable
-from dfs_core.limits import OWE_CHUNKS_MAX
-from dfs_core.model.health import RepairAdvice
 from dfs_core.model.ids import PARTITION_COUNT
 from dfs_core.replication.workers import audit
-from dfs_core.replication.workers.audit import AGAIN_S, AWAIT_S, LATE_S, REPEAT_S, RETRY_S, SETTLE_S, RepairProgress
+from dfs_core.replication.workers.audit import AWAIT_S, LATE_S, SETTLE_S, RepairProgress
+from dfs_core.replication.workers.repair_backlog import AGAIN_S, RETRY_S
 
 from ..audit_world import ME, AuditWorld
-from ..chunk_world import node_id
 
 MANY = range(50)
 
@@ -37,7 +33,7 @@ async def test_without_differences_each_node_gets_only_one_small_request_a_secon
         0,
         0,
     )
-    assert {type(request) for request in world.asked} == {AskInventory}
+    assert {type(request) for request in world.asked} == {AskInventory, RepairsDue}
     assert world.audit.under_replicated() == {} and world.audit.orphans(10) == []
     world.asked.clear()
     questions = world.catalog.questions
@@ -93,7 +89,7 @@ async def test_a_copy_for_a_full_node_counts_as_missing_unless_another_may_have_
 async def test_copies_that_a_higher_number_adds_count_as_missing_immediately(world):
     await world.rest(5)
     raised = world.address(1)
-    world.notices.has_folder_copies = lambda: True
+    world.backlog.has_folder_copies = lambda: True
     world.catalog.copies[raised.digest] = 4
     world.catalog.touched.add(raised.partition)
     await world.rest(SETTLE_S + 1)
@@ -166,16 +162,17 @@ async def test_the_copies_of_a_lost_node_are_replaced_once_it_is_out(world, monk
 
 
 async def test_a_surplus_copy_is_released_and_an_orphan_only_reported(world):
-    (elsewhere,) = set(world.nodes) - set(world.placed(0))
+    number = next(number for number in MANY if ME in world.placed(number))
+    (elsewhere,) = set(world.nodes) - set(world.placed(number))
     shelf = world.shelves[elsewhere]
-    shelf.behind = True
-    await world.put(elsewhere, world.address(0))
+    shelf.is_old = shelf.behind = True
+    await world.put(elsewhere, world.address(number))
     await world.put(elsewhere, world.address(999))
     await world.rest(SETTLE_S + 2)
     assert shelf.released == []
     shelf.behind = False
     await world.rest(RETRY_S + 1)
-    assert shelf.released == [world.address(0)]
+    assert shelf.released == [world.address(number)]
     assert world.audit.orphans(10) == world.audit.orphans(1) == [(world.address(999), 10)]
     totals = world.audit.totals()
     assert (totals.surplus, totals.orphan_chunks, totals.orphan_bytes) == (1, 1, 10)
@@ -352,91 +349,6 @@ async def test_every_partition_gets_its_turn_while_changes_arrive_faster_than_th
         world.clock.advance(1.0)
         await world.audit.step()
     assert len(world.audit.orphans(100)) == 20
-
-
-OTHER = node_id(2)
-CHUNKS = [bytes([number]) * 32 for number in range(10)]
-
-
-async def owe(desk, node=OTHER, revision=7):
-    """What is said when the node lacks two chunks."""
-    desk.told.clear()
-    await desk.notices.send([RepairAdvice(to_fetch={node: [(CHUNKS[1], 2), (CHUNKS[2], 1)]})], revision)
-    return list(desk.told)
-
-
-@pytest.fixture
-def desk():
-    """The test says itself what the audit has found."""
-    return AuditWorld()
-
-
-async def test_reminders_become_rarer_but_never_stop(desk):
-    told = []
-    while desk.clock.now() < 1000.0 + 20 * REPEAT_S:
-        told += [desk.clock.now()] if await owe(desk) else []
-        desk.clock.advance(1.0)
-    waits = [later - earlier for earlier, later in pairwise(told)]
-    assert waits[:4] == [8.0, 16.0, 32.0, 60.0] and set(waits[4:]) == {REPEAT_S}
-    desk.clock.advance(3 * REPEAT_S)  # it was done meanwhile; so this is another matter
-    assert await owe(desk)
-    desk.clock.advance(AGAIN_S)
-    assert await owe(desk)
-
-
-async def test_the_time_of_the_next_reminder_is_known(desk):
-    lacks = RepairAdvice(to_fetch={OTHER: [(CHUNKS[1], 2)]})
-    extra = RepairAdvice(to_release={OTHER: [(CHUNKS[2], 0)]})
-    await desk.notices.send([lacks], 7)
-    desk.clock.advance(3.0)
-    await desk.notices.send([extra], 7)
-    assert (desk.notices.next_repeat_s(lacks), desk.notices.next_repeat_s(extra)) == (AGAIN_S - 3.0, AGAIN_S)
-    desk.clock.advance(AGAIN_S)
-    assert (desk.notices.next_repeat_s(lacks), desk.notices.next_repeat_s(RepairAdvice())) == (0.0, AGAIN_S)
-
-
-@pytest.mark.parametrize("change", ["restarted", "another layout", "forgotten"])
-async def test_a_task_is_repeated_if_it_may_be_lost_or_has_changed(desk, change):
-    fewest_first = OweChunks(CHUNKS[2] + CHUNKS[1], b"\x01\x02", 7)
-    assert await owe(desk) == [(OTHER, fewest_first)]
-    if change == "restarted":
-        desk.restart(OTHER)
-        await desk.reports.pull([OTHER])
-    elif change == "forgotten":
-        desk.notices.clear()
-    assert await owe(desk, revision=8 if change == "another layout" else 7)
-
-
-async def test_a_task_without_an_answer_is_sent_again_next_time(desk):
-    for behind in (True, False):
-        desk.shelves[ME].behind = desk.shelves[OTHER].behind = behind
-        told = [node for asked in (OTHER, ME) for node, _ in await owe(desk, asked)]
-        assert told == ([] if behind else [OTHER, ME])
-
-
-async def test_a_notice_names_the_target_copies_and_a_changed_target_is_sent_immediately(desk):
-    desk.notices.has_folder_copies = lambda: True
-    for copies in (2, 2, 1):
-        buckets = [RepairAdvice(to_release={OTHER: [each]}) for each in ((CHUNKS[0], copies), (CHUNKS[1], 0))]
-        await desk.notices.send(buckets, 7)
-    both = b"".join(CHUNKS[:2])
-    assert desk.told == [
-        (OTHER, ReleaseChunks(both, 7, copies=b"\x02\x00")),
-        (OTHER, ReleaseChunks(CHUNKS[0], 7, copies=b"\x01")),
-    ]
-
-
-async def test_a_message_contains_a_limited_number_of_tasks(desk):
-    many = [number.to_bytes(32, "big") for number in range(OWE_CHUNKS_MAX + 1)]
-    await desk.notices.send([RepairAdvice(to_fetch={OTHER: [(address, 300) for address in many]})], 7)
-    await desk.notices.send([RepairAdvice(to_release={OTHER: [(address, 0) for address in many]})], 7)
-    assert [type(message) for _, message in desk.told] == [OweChunks] * 2 + [ReleaseChunks] * 2
-
-
-async def test_remembered_tasks_are_limited_and_the_oldest_is_sent_again(desk, monkeypatch):
-    monkeypatch.setattr(audit, "SENT_MAX", 1)
-    await owe(desk)
-    assert await owe(desk) == [(OTHER, OweChunks(CHUNKS[2], b"\x01", 7))]
 
 
 def test_progress_is_computed_from_the_remaining_missing_copies():

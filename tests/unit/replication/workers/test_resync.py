@@ -1,21 +1,19 @@
 """Repair of missing and misplaced copies: the queue, transfers, and priorities."""
 
 import asyncio
-from unittest.mock import Mock
 
 import pytest
 
 from dfs_core.encoding.peer_messages import AskChunks
-from dfs_core.errors import ChunkNotFound, PeerError, PeerUnreachable, RemoteProtocolError, StoreError, StoreFull
-from dfs_core.limits import GIB, RESYNC_BACKOFF_S_MAX
+from dfs_core.errors import ChunkNotFound, PeerError, PeerUnreachable, RemoteProtocolError, StoreFull
+from dfs_core.limits import GIB, RESYNC_BACKOFF_S_MAX, RESYNC_BACKOFF_S_MIN
 from dfs_core.model.ids import Address
 from dfs_core.replication.chunks.arrivals import CLAIM_S
-from dfs_core.replication.workers import resync as resync_module
-from dfs_core.replication.workers.resync import PendingCopies, process_items
+from dfs_core.replication.workers import repair_queue
+from dfs_core.replication.workers.repair_queue import Item
+from dfs_core.replication.workers.resync import process_items
 from dfs_core.replication.workers.worker import WorkerRunner, WorkerStats
 from dfs_core.store.local_backend import FileChunkStore
-from dfs_core.store.node_state import Item, ResyncQueue
-from tests.support.context import context
 from tests.support.virtual_time import advance, advance_until, settle
 
 from ..chunk_world import cancel, node_id
@@ -29,8 +27,8 @@ DOWN = PeerUnreachable(str(OTHER), "it was down")
 class Bench(Cluster):
     """Three nodes, the first of which repairs. The clock is the one that its backoff goes by."""
 
-    def __init__(self, folder):
-        super().__init__(folder, nodes=3, copies=3)
+    def __init__(self):
+        super().__init__(nodes=3, copies=3)
         self.me = self.nodes[ME]
         self.owed, self.lengths = self.me.owed, self.me.lengths
         self.start()
@@ -39,8 +37,7 @@ class Bench(Cluster):
         self.running = asyncio.create_task(WorkerRunner(self.me.resync, self.clock, pace=0.0).run())
 
     async def rest(self):
-        """Let the worker look at its queue twice more, so that what it was going to do it has done."""
-        await advance(3 * resync_module.POLL_S)
+        await settle()
 
     async def stop(self):
         await cancel(self.running)
@@ -51,8 +48,8 @@ class Bench(Cluster):
 
 
 @pytest.fixture
-async def bench(tmp_path):
-    made = Bench(tmp_path)
+async def bench():
+    made = Bench()
     yield made
     await made.close()
 
@@ -90,26 +87,6 @@ async def test_a_failed_copy_is_retried_later(bench, failure):
     bench.clock.advance(RESYNC_BACKOFF_S_MAX)
     await advance_until(lambda: TEA in bench.stores[OTHER].chunks)
     await advance_until(lambda: bench.lengths[-1] == 0)
-
-
-@pytest.mark.parametrize("write", ["done", "failed", "postpone"])
-async def test_tasks_that_a_full_disk_could_not_save_are_retried(bench, monkeypatch, write):
-    """Taken and never given back, it would wait until the next start, and the cluster would never be clean."""
-    await bench.stop()
-    await bench.stores[ME].put(TEA, b"tea")
-    bench.down.update([] if write == "failed" else [THIRD])
-    bench.failing[THIRD] = StoreError("its disk fails")
-    for holder in (OTHER, THIRD):
-        bench.owed.add(TEA, holder)
-    await bench.owed.flush()
-    items = await bench.owed.take(8, 0, 2)
-    with monkeypatch.context() as patched:
-        patched.setattr(ResyncQueue, write, Mock(side_effect=StoreFull("no room")))
-        with pytest.raises(StoreFull):
-            await process_items(items, bench.owed, bench.me.mover, WorkerStats())
-    left = await bench.owed.take(8, 0, 2)
-    assert (TEA, THIRD) in left
-    assert len(left) == (2 if write == "done" else 1)
 
 
 async def test_a_damaged_own_copy_is_quarantined_and_replaced_once_another_one_is_there(bench):
@@ -183,7 +160,8 @@ async def test_many_chunks_are_fetched_even_if_they_exceed_one_batch_or_one_hold
 async def test_a_full_disk_leaves_the_chunks_queued_and_they_are_not_moved_in_vain(bench, holder):
     bench.stores[holder].set_capacity(0)
     await owe_many(bench, holder, 40)
-    await advance_until(lambda: bench.lengths.count(40) > 20)
+    await bench.rest()
+    assert bench.lengths[-1] == 40
     assert len(bench.me.peers.messages) <= 2 + 40, "together once, then each once"
     bench.stores[holder].set_capacity(GIB)
     bench.clock.advance(RESYNC_BACKOFF_S_MAX)
@@ -193,7 +171,7 @@ async def test_a_full_disk_leaves_the_chunks_queued_and_they_are_not_moved_in_va
 
 async def test_chunks_with_all_copies_are_left_to_rebalance(bench):
     await bench.stores[OTHER].put(TEA, b"tea")
-    await bench.owed.add_local([TEA], bytes([3]))
+    await bench.me.requests.accept_missing([TEA], bytes([3]))
     await bench.rest()
     assert bench.lengths[-1] == 1
     assert TEA not in bench.stores[ME].chunks
@@ -218,18 +196,17 @@ async def test_transferred_bytes_are_counted_and_limited(bench):
 MILK = Address.of(b"milk")
 
 
-async def due(owed):
+def due(owed):
     """All tasks that are due; from now on, somebody works on them."""
-    await owed.flush()
     found: list[Item] = []
-    while some := await owed.take(10, 0, 10):
+    while some := owed.take(10, 0, 10):
         found += some
     return found
 
 
 @pytest.fixture
-async def cluster(tmp_path):
-    made = Cluster(tmp_path, nodes=4, copies=3)
+async def cluster():
+    made = Cluster(nodes=4, copies=3)
     yield made
     await made.close()
 
@@ -239,63 +216,60 @@ async def owed(cluster):
     return cluster.nodes[ME].owed
 
 
-async def test_tasks_of_the_audit_are_durable_when_they_are_acknowledged(owed):
-    await owed.add_local([TEA, MILK], bytes([2, 0]))
-    assert (owed.length(0, 0), owed.length(2, 2)) == (1, 1)
-    assert await due(owed) == [(MILK, ME), (TEA, ME)]
-    await owed.add_local([Address.of(b"many")], bytes([255]))
-    assert owed.length() == 3
+async def test_chunks_with_the_fewest_copies_come_first_and_a_new_number_keeps_the_backoff(cluster, owed):
+    sugar = Address.of(b"sugar")
+    for address, copies in ((TEA, 2), (sugar, 255), (MILK, 0)):
+        owed.add(address, ME, copies)
+        cluster.clock.advance(1.0)
+    assert (owed.length(0, 2), owed.oldest_s(0, 2), owed.oldest_s(3, 10), owed.oldest_s(1, 1)) == (2, 3.0, 2.0, -1.0)
+    assert due(owed) == [(MILK, ME), (TEA, ME), (sugar, ME)]
+    owed.failed((TEA, ME), DOWN, owed.returns)
+    owed.add(TEA, ME, 0)
+    assert (due(owed), owed.length(0, 0)) == ([], 2)
 
 
-async def test_no_task_is_lost_on_a_full_disk(owed, monkeypatch):
+async def test_a_full_queue_drops_tasks_that_wait_or_are_less_urgent(owed, monkeypatch):
+    monkeypatch.setattr(repair_queue, "ITEMS_MAX", 2)
+    owed.add(TEA, OTHER, 0)
+    owed.postpone(OTHER, DOWN, owed.returns)
+    for number, copies in enumerate((2, 2, 2, 1)):
+        owed.add(ADDRESSES[number], ME, copies)
+    owed.retry_now()
+    assert due(owed) == [(ADDRESSES[3], ME), (ADDRESSES[0], ME)]
+
+
+async def test_the_pause_doubles_with_each_failure_up_to_its_limit(cluster, owed):
     owed.add(TEA, OTHER)
-    owed.peer_returned(OTHER)
-    with monkeypatch.context() as patched:
-        patched.setattr(ResyncQueue, "add_all", Mock(side_effect=StoreFull("no room")))
-        with pytest.raises(StoreFull):
-            await owed.flush()
-    assert await due(owed) == [(TEA, OTHER)]
-
-
-async def test_the_number_of_unsaved_tasks_is_limited(owed, monkeypatch):
-    monkeypatch.setattr(resync_module, "BUFFERED_MAX", 2)
-    for number in range(5):
-        owed.add(Address.of(bytes([number])), OTHER)
-    assert len(await due(owed)) == 2
+    wait_s = RESYNC_BACKOFF_S_MIN
+    for _ in range(20):
+        (item,) = due(owed)
+        owed.failed(item, DOWN, owed.returns)
+        cluster.clock.advance(wait_s - 0.25)
+        assert due(owed) == []
+        cluster.clock.advance(0.25)
+        wait_s = min(2 * wait_s, RESYNC_BACKOFF_S_MAX)
 
 
 async def test_a_failed_task_waits_unless_a_peer_returned_meanwhile(owed):
     for back, due_again in ((False, []), (True, [(TEA, OTHER)])):
         owed.add(TEA, OTHER)
         owed.retry_now()
-        (item,) = await due(owed)
+        (item,) = due(owed)
         returns = owed.returns
         if back:
             owed.peer_returned(OTHER)
-        await owed.failed(item, DOWN, returns)
-        assert await due(owed) == due_again
-
-
-async def test_a_peer_that_returns_while_a_failure_is_saved_is_noticed(owed):
-    """Found by seed 29: a flush in between hurried the item before it waited."""
-    owed.add(TEA, OTHER)
-    (item,) = await due(owed)
-    returns = owed.returns
-    owed.peer_returned(OTHER)
-    failing = asyncio.ensure_future(owed.failed(item, DOWN, returns))
-    await owed.flush()
-    await failing
-    assert await due(owed) == [item]
+        owed.failed(item, DOWN, returns)
+        assert due(owed) == due_again
 
 
 async def test_a_chunk_without_any_copy_is_retried_when_any_peer_returns(owed):
     owed.add(TEA, OTHER)
-    (item,) = await due(owed)
+    (item,) = due(owed)
     for error, due_again in ((DOWN, []), (ChunkNotFound(str(TEA)), [item])):
-        await owed.failed(item, error, owed.returns)
-        assert await due(owed) == []
+        owed.failed(item, error, owed.returns)
+        assert due(owed) == []
         owed.peer_returned(THIRD)
-        assert await due(owed) == due_again
+        assert due(owed) == due_again
 
 
 async def test_a_chunk_that_was_arriving_does_not_wait_out_the_backoff_of_an_earlier_outage(cluster, owed):
@@ -303,23 +277,13 @@ async def test_a_chunk_that_was_arriving_does_not_wait_out_the_backoff_of_an_ear
     owed.add(TEA, ME)
     for _ in range(10):
         owed.retry_now()
-        (item,) = await due(owed)
-        await owed.failed(item, DOWN, owed.returns)
+        (item,) = due(owed)
+        owed.failed(item, DOWN, owed.returns)
     owed.retry_now()
     with here.chunks.arrivals.claimed([TEA], OTHER):
-        await process_items(await due(owed), owed, here.mover, WorkerStats())
+        await process_items(due(owed), owed, here.mover, WorkerStats())
     cluster.clock.advance(CLAIM_S)
-    assert await due(owed) == [item]
-
-
-async def test_after_a_start_all_tasks_are_due(cluster, owed):
-    owed.add(TEA, OTHER)
-    (item,) = await due(owed)
-    await owed.failed(item, DOWN, owed.returns)
-    restarted = PendingCopies(
-        context(node=ME, clock=cluster.clock), ResyncQueue(cluster.nodes[ME].state), lambda length: None
-    )
-    assert await due(restarted) == [item]
+    assert due(owed) == [item]
 
 
 async def test_fetching_for_repair_is_counted_once_and_creates_no_tasks_on_other_nodes(cluster):
@@ -327,7 +291,6 @@ async def test_fetching_for_repair_is_counted_once_and_creates_no_tasks_on_other
     await last.store.put(TEA, b"tea")
     assert await here.mover.ensure_copy(TEA, here.node) == 3
     assert await here.mover.ensure_copy(TEA, here.node) == 0
-    await here.owed.flush()
     assert (cluster.asked, here.owed.length(), here.store.quarantined) == ([], 0, [])
     assert TEA not in other.store.chunks
     assert await here.mover.ensure_copy(TEA, other.node) == 3
@@ -342,7 +305,6 @@ async def test_a_task_for_a_chunk_that_no_node_has_is_dropped_only_if_it_was_col
     assert await here.mover.ensure_copy(TEA, here.node) == 0
     assert await here.mover.ensure_copy(TEA, other.node) == 0
     await settle()
-    await here.owed.flush()
     assert here.owed.length() == 0, "the attempt to fetch it queued it again"
     cluster.down.add(cluster.misplaced(TEA).node)
     assert await here.mover.ensure_copy(TEA, here.node) == 0, "a node that never returns would keep it waiting"
@@ -356,9 +318,9 @@ ADDRESSES = [Address.of(data) for data in CHUNKS]
 
 
 @pytest.fixture
-async def settled(tmp_path):
+async def settled():
     """Five nodes, three copies, everything in its place."""
-    made = Cluster(tmp_path, nodes=5, copies=3)
+    made = Cluster(nodes=5, copies=3)
     for data in CHUNKS:
         for holder in made.placed(Address.of(data)):
             await holder.store.put(Address.of(data), data)
@@ -377,7 +339,7 @@ async def test_a_chunk_moves_to_its_new_holder_and_then_leaves_its_old_one(settl
     assert "to delete once" in leaving.rebalance.stats.detail
     for node in settled.nodes.values():
         lacking = [one for one in held if node in settled.placed(one) and one not in node.store.chunks]
-        await node.owed.add_local(lacking, bytes([3] * len(lacking)))
+        await node.requests.accept_missing(lacking, bytes([3] * len(lacking)))
         while await node.rebalance.step():
             pass
         assert not await node.resync.step(), "nothing was short of copies"
@@ -417,7 +379,7 @@ async def test_repairs_for_an_unreachable_node_do_not_hold_up_other_chunks(clust
     cluster.down.add(away)
     for number in range(1000):
         me.owed.add(Address.of(b"%d" % number), away)
-    await me.owed.add_local([TEA], [2])
+    await me.requests.accept_missing([TEA], [2])
     for _ in range(3):
         await me.resync.step()
     assert TEA in me.store.chunks

@@ -24,8 +24,8 @@ TEA = Address.of(b"tea")
 class Bench:
     """Four nodes, three copies: of each chunk one node has none to keep. It is that node's surplus."""
 
-    def __init__(self, folder):
-        self.cluster = Cluster(folder, nodes=4, copies=3)
+    def __init__(self):
+        self.cluster = Cluster(nodes=4, copies=3)
         self.me = self.cluster.misplaced(TEA)
         self.holders = self.cluster.placed(TEA)
 
@@ -51,8 +51,8 @@ class Bench:
 
 
 @pytest.fixture
-async def bench(tmp_path):
-    made = Bench(tmp_path)
+async def bench():
+    made = Bench()
     await made.put([made.me, *made.holders])
     yield made
     await made.cluster.close()
@@ -106,8 +106,8 @@ async def test_a_copy_that_cannot_be_deleted_waits_and_counts_as_kept(bench, mon
     assert await bench.again() == [TEA]
 
 
-async def test_deletion_does_not_wait_for_an_intermittent_holder(tmp_path):
-    cluster = Cluster(tmp_path, nodes=5, copies=3)
+async def test_deletion_does_not_wait_for_an_intermittent_holder():
+    cluster = Cluster(nodes=5, copies=3)
     laptop = cluster.placed(TEA)[0]
     cluster.change(laptop, away_ms=1)
     me, others = cluster.misplaced(TEA), [each for each in cluster.placed(TEA) if each is not laptop]
@@ -136,13 +136,13 @@ async def test_a_holder_without_an_intact_copy_prevents_the_deletion_and_gets_on
     assert await bench.again() == [TEA]
 
 
-async def copies_left_when_each_of_two_holds_the_other_ones_copy_for_the_one_that_stays(folder):
+async def copies_left_when_each_of_two_holds_the_other_ones_copy_for_the_one_that_stays():
     """One copy is wanted, there are two. While the answer to the first node is on its way, the layout changes places.
 
     The holder has confirmed under the older layout and has none to keep under the newer one; it asks the first node,
     which has read it as well.
     """
-    cluster = Cluster(folder, nodes=2, copies=1)
+    cluster = Cluster(nodes=2, copies=1)
     me, (holder,) = cluster.misplaced(TEA), cluster.placed(TEA)
     for node in (me, holder):
         await node.store.put(TEA, b"tea")
@@ -161,14 +161,14 @@ async def copies_left_when_each_of_two_holds_the_other_ones_copy_for_the_one_tha
     return sum(TEA in node.store.chunks for node in (me, holder))
 
 
-async def test_a_layout_change_that_swaps_holders_leaves_a_copy(tmp_path):
-    assert await copies_left_when_each_of_two_holds_the_other_ones_copy_for_the_one_that_stays(tmp_path) == 1
+async def test_a_layout_change_that_swaps_holders_leaves_a_copy():
+    assert await copies_left_when_each_of_two_holds_the_other_ones_copy_for_the_one_that_stays() == 1
 
 
-async def test_without_checking_the_own_revision_the_last_two_copies_are_deleted(tmp_path, monkeypatch):
+async def test_without_checking_the_own_revision_the_last_two_copies_are_deleted(monkeypatch):
     """Ablation: a copy is confirmed and deleted under one layout."""
     monkeypatch.setattr(resync, "check_revision", lambda asked, own: None)
-    assert await copies_left_when_each_of_two_holds_the_other_ones_copy_for_the_one_that_stays(tmp_path) == 0
+    assert await copies_left_when_each_of_two_holds_the_other_ones_copy_for_the_one_that_stays() == 0
 
 
 async def test_without_confirmation_the_last_copy_is_deleted(bench, monkeypatch):
@@ -207,8 +207,8 @@ def let_catalogs_say(cluster, copies):
 class Chosen(Bench):
     """A holder of the third copy has one too many."""
 
-    def __init__(self, folder):
-        super().__init__(folder)
+    def __init__(self):
+        super().__init__()
         there = holders(TEA.digest, self.cluster.layout, 2)
         self.me = next(holder for holder in self.holders if holder.node not in there)
         self.holders = [self.cluster.nodes[node] for node in there]
@@ -221,8 +221,8 @@ class Chosen(Bench):
 
 
 @pytest.fixture
-async def chosen(tmp_path):
-    made = Chosen(tmp_path)
+async def chosen():
+    made = Chosen()
     await made.put([made.me, *made.holders])
     yield made
     await made.cluster.close()
@@ -243,12 +243,12 @@ async def test_after_the_number_is_lowered_the_remaining_holders_confirm_and_a_p
     assert all(TEA in holder.store.chunks for holder in chosen.holders)
 
 
-async def copies_left_when_all_delete_what_is_too_many(folder):
+async def copies_left_when_all_delete_what_is_too_many():
     """Of three nodes, each was told that the chunk needs one copy or two, and that it has none to keep then.
 
     All read their copies for each other before the first one deletes its own.
     """
-    cluster = Cluster(folder, nodes=3, copies=3)
+    cluster = Cluster(nodes=3, copies=3)
     let_catalogs_say(cluster, lambda: 1)
     told: list[SurplusCopies] = []
     for node in cluster.nodes.values():
@@ -263,11 +263,11 @@ async def copies_left_when_all_delete_what_is_too_many(folder):
     return sum(TEA in node.store.chunks for node in cluster.nodes.values())
 
 
-async def test_nodes_with_different_numbers_leave_a_copy(tmp_path):
-    assert await copies_left_when_all_delete_what_is_too_many(tmp_path) > 0
+async def test_nodes_with_different_numbers_leave_a_copy():
+    assert await copies_left_when_all_delete_what_is_too_many() > 0
 
 
-async def test_without_one_order_for_all_numbers_they_delete_the_last_copy(tmp_path, monkeypatch):
+async def test_without_one_order_for_all_numbers_they_delete_the_last_copy(monkeypatch):
     """Ablation: each number has an order of its own."""
 
     def placed(address, layout, copies=0):
@@ -276,7 +276,7 @@ async def test_without_one_order_for_all_numbers_they_delete_the_last_copy(tmp_p
 
     monkeypatch.setattr(resync, "holders", placed)
     monkeypatch.setattr(peer_api, "holders", placed)
-    assert await copies_left_when_all_delete_what_is_too_many(tmp_path) == 0
+    assert await copies_left_when_all_delete_what_is_too_many() == 0
 
 
 async def test_a_full_node_that_does_not_respond_blocks_deletion_for_an_hour(chosen):
@@ -355,3 +355,19 @@ async def test_tasks_beyond_the_limit_are_left_for_later(bench, monkeypatch):
     monkeypatch.setattr(resync, "KNOWN_MAX", 2)
     bench.surplus.release([Address.of(bytes([number])) for number in range(5)], 1)
     assert bench.surplus.length == 2
+
+
+async def test_packed_copies_are_deleted_together(monkeypatch):
+    cluster = Cluster(nodes=2, copies=1)
+    node, holder = cluster.nodes.values()
+    cluster.change(node, state="draining")
+    contents = {Address.of(data): data for data in (b"%d" % number for number in range(2 * resync.DELETE_CHUNKS))}
+    for each in (node, holder):
+        await each.store.put_many([*contents.items()])
+    monkeypatch.setattr(node.store, "which_packed", AsyncMock(side_effect=lambda addresses: [True] * len(addresses)))
+    monkeypatch.setattr(node.store, "delete_many", deletions := AsyncMock(wraps=node.store.delete_many))
+    node.surplus.release([*contents], 0)
+    while await node.rebalance.step():
+        pass
+    assert (node.store.chunks, deletions.await_count) == ({}, 2)
+    await cluster.close()

@@ -1,0 +1,191 @@
+"""A node's requests for repair work, which it gets from the leader a few partitions at a time.
+
+The leader announces only how many chunks the node lacks or may delete (`repair_backlog.py`). A worker requests the next
+addresses when it has run out of work, or when the leader knows chunks that are more endangered than those in the queue.
+A paused worker therefore requests nothing, and neither does a full node once its queue has enough to try.
+
+A leader of release 0.10 or older sends all addresses without a request. They are accepted as far as they fit into the
+queue, and that leader repeats the others.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
+
+from dfs_core.encoding.peer_messages import SURPLUS, AskRepairs, RepairsDue, RepairsListed
+from dfs_core.errors import DfsError, NotLeader, RemoteProtocolError, StaleLayout
+from dfs_core.limits import COPIES_MAX, REPAIRS_LISTED_MAX
+from dfs_core.model.ids import Address, NodeId, split_addresses
+from dfs_core.replication.log.node_context import NodeContext
+from dfs_core.replication.workers.repair_queue import PendingCopies
+from dfs_core.store.base import ChunkStore
+
+_log = logging.getLogger(__name__)
+
+ASK_TIMEOUT_S = 30.0  # the leader has the partitions listed by their holders first
+
+RETRY_S = 2.0
+
+_NOTHING_DUE = RepairsDue(0, [])
+
+
+def check_revision(asked: int, own: int) -> None:
+    """Raise StaleLayout if the layout revision in a request (`asked`) differs from this node's (`own`)."""
+    if asked != own:
+        raise StaleLayout(
+            f"the cluster layout is changing: the sender has revision {asked} and this node has {own}; try again soon"
+        )
+
+
+@dataclass(slots=True)
+class Schedule:
+    """When one worker next requests one kind of work."""
+
+    due_at: float = math.inf
+    has_news: bool = False  # the leader may have work that it has never handed out
+    again: bool = False  # work that has failed may succeed now
+
+
+class RepairRequests:
+    """Requests this node's missing and surplus copies from the leader, and hands them to the workers."""
+
+    def __init__(
+        self,
+        context: NodeContext,
+        *,
+        store: ChunkStore,
+        pending: PendingCopies,
+        release: Callable[[Sequence[Address], int, bytes], None],
+    ) -> None:
+        """`release` is `SurplusCopies.release`."""
+        self._node, self._peers, self._members = context.node, context.peers, context.members
+        self._clock, self._store, self._pending, self._release = context.clock, store, pending, release
+        self._leader, self._due = context.node, _NOTHING_DUE
+        self._schedules: list[Schedule] = []
+        self.own_backlog: Callable[[NodeId, AskRepairs], Awaitable[RepairsListed]] | None = None  # on a full node
+
+    def new_schedule(self) -> Schedule:
+        self._schedules.append(Schedule())
+        return self._schedules[-1]
+
+    @property
+    def surplus(self) -> int:
+        """The number of surplus copies that this node may delete, according to the leader."""
+        return sum(each.chunks for each in self._due.backlog if each.priority == SURPLUS)
+
+    # -- events
+
+    def announced(self, leader: NodeId, due: RepairsDue) -> None:
+        """Record the work that `leader` has for this node, unless a later leader has announced its own."""
+        is_reachable = self._leader == self._node or self._leader in self._peers.alive()
+        if due.term >= self._due.term or leader == self._leader or not is_reachable:  # a restore may lower the term
+            self._leader = leader
+            self._set_due(due)
+
+    def forget_leader(self) -> None:
+        """Discard the last announcement, because its sender no longer leads."""
+        self._set_due(_NOTHING_DUE)
+
+    def _set_due(self, due: RepairsDue) -> None:
+        self._due = due
+        for schedule in self._schedules:
+            schedule.due_at, schedule.has_news = -math.inf, True
+        self._pending.set_backlog({each.priority: each.chunks for each in due.backlog if each.priority <= COPIES_MAX})
+
+    def retry_now(self) -> None:
+        """Request the work that has failed again, for example because a peer has returned."""
+        for schedule in self._schedules:
+            schedule.due_at, schedule.has_news, schedule.again = -math.inf, True, True
+        self._pending.wake()
+
+    # -- requesting
+
+    async def request_missing(self, schedule: Schedule, least: int, most: int) -> None:
+        """Queue the next chunks that this node lacks and that have `least` to `most` copies, if it can use them."""
+        urgent, postponed = self._pending.most_urgent(least, most), self._pending.postponed
+        if urgent is not None:
+            most = urgent - 1
+        if postponed >= REPAIRS_LISTED_MAX:
+            most = min(most, 0)  # only these may be under a deletion hold alone, and then need no space
+        is_idle = urgent is None and not postponed
+        if not self._pending.backlog(least, most):
+            if is_idle:
+                schedule.due_at = math.inf
+            return
+        listed = await self._request(schedule, least, most, is_idle=is_idle)
+        if listed is not None:
+            addresses = [Address(each) for each in split_addresses(listed.addresses)]
+            held = await self._store.which(addresses)  # the leader's view may be some seconds old
+            lacking = [at for at, is_held in enumerate(held) if not is_held]
+            await self.accept_missing([addresses[at] for at in lacking], [listed.copies[at] for at in lacking])
+
+    async def request_surplus(self, schedule: Schedule) -> None:
+        """Queue the next surplus copies of this node for deletion."""
+        if not self.surplus:
+            schedule.due_at = math.inf
+        elif (listed := await self._request(schedule, SURPLUS, SURPLUS, is_idle=True)) is not None:
+            addresses = [Address(each) for each in split_addresses(listed.addresses)]
+            self.accept_surplus(addresses, listed.as_of, listed.copies)
+
+    def wake_at(self, schedule: Schedule) -> float:
+        """Return when an idle worker should next call `request_missing`, unless the queue wakes it earlier."""
+        return math.inf if self._pending.postponed else schedule.due_at
+
+    async def _request(self, schedule: Schedule, least: int, most: int, *, is_idle: bool) -> RepairsListed | None:
+        """Send a request if `schedule` has one due. Returns None if none is due, or if it fails or yields no chunk.
+
+        Only an idle worker gets work that has failed before, since that could keep it from all other work.
+        """
+        if not (schedule.due_at <= self._clock.now() if is_idle else schedule.has_news):
+            return None
+        due, again = self._due, schedule.again and is_idle
+        schedule.has_news = False
+        if is_idle:
+            schedule.due_at, schedule.again = math.inf, False  # an event during the request sets these again
+        try:
+            listed = await self._call(AskRepairs(self._members.revision, least, most, is_idle, again))
+        except DfsError as error:
+            _log.debug("cannot get repair work from %s: %s", self._leader.short, error)
+            if isinstance(error, NotLeader) and due is self._due:
+                self.forget_leader()
+            schedule.due_at = min(schedule.due_at, self._clock.now() + RETRY_S)
+            schedule.again |= again
+            return None
+        if is_idle and listed.again_s >= 0:
+            schedule.due_at = min(schedule.due_at, self._clock.now() + listed.again_s)
+        if not listed.addresses:
+            return None
+        schedule.has_news = True
+        self._pending.wake()
+        return listed
+
+    async def _call(self, request: AskRepairs) -> RepairsListed:
+        if self._leader == self._node and self.own_backlog is not None:
+            return await self.own_backlog(self._node, request)
+        listed = await self._peers.call(self._leader, request, timeout_s=ASK_TIMEOUT_S)
+        assert isinstance(listed, RepairsListed)
+        count, rest = divmod(len(listed.addresses), Address.size)
+        is_complete = len(listed.copies) == count or (request.least == SURPLUS and not listed.copies)
+        if rest or count > REPAIRS_LISTED_MAX or not is_complete:
+            raise RemoteProtocolError("malformed reply: the chunk addresses and their copy counts do not match")
+        check_revision(request.revision, self._members.revision)
+        return listed
+
+    # -- accepting
+
+    async def accept_missing(self, addresses: Sequence[Address], copies: Sequence[int]) -> None:
+        """Queue chunks that this node lacks. `copies` has the number of existing copies of each."""
+        if self._members.layout.has_role(self._node, "vault"):
+            # Held chunks come first: their hold ends, and a full vault stops at the first chunk that needs space.
+            here = await self._store.which_here(addresses)
+            copies = [0 if is_held else max(1, known) for is_held, known in zip(here, copies, strict=True)]
+        for address, known in zip(addresses, copies, strict=True):
+            self._pending.add(address, self._node, known)
+
+    def accept_surplus(self, addresses: Sequence[Address], as_of: int, copies: bytes) -> None:
+        """Queue surplus copies for deletion. The arguments are those of `SurplusCopies.release`."""
+        self._release(addresses, as_of, copies)
+        self._pending.wake()
