@@ -50,7 +50,7 @@ help:
 	@echo "make build        install dfs-core and dfs-tui into .venv, and build a wheel in dist/"
 	@echo "make packages     build a .deb and an archive with their own Python in dist/; ARCH='amd64 arm64' builds both,"
 	@echo "                  FORMATS=archive only one format, and FAST=1 compresses less"
-	@echo "make test-packages  build the archive, install it outside the checkout and run nodes from it"
+	@echo "make test-packages  build the packages, install them outside the checkout and run nodes from them"
 	@echo "make bench        run the benchmarks; results are printed and saved in bench/results/"
 	@echo "make screenshots  take the manual's pictures of the dashboard; ALL=1 adds other views in screenshots/all/"
 
@@ -107,7 +107,7 @@ packages: $(INSTALLED)
 	@$(BIN)/python -m tools.packages $(if $(ARCH),--arch $(ARCH)) $(if $(FORMATS),--formats $(FORMATS)) $(if $(FAST),--fast)
 
 test-packages: $(INSTALLED_TEST)
-	$(BIN)/python -m tools.packages --formats archive --fast
+	$(BIN)/python -m tools.packages --formats archive $(if $(shell command -v dpkg-deb),deb) --fast
 	$(BIN)/python -m pytest tests/packages
 
 run: $(INSTALLED)

@@ -14,6 +14,7 @@ BENCHMARKS = (
     "startup",
     "transfers",
     "endpoint",
+    "drive",
     "mount",
     "growth",
     "unchanged_sync",

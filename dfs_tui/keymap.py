@@ -203,8 +203,9 @@ ACTIONS: tuple[Action, ...] = (
     ),
     *_group(
         "Sharing",
+        Action("share_folders", "L", "Share folders", "let a phone or a browser use folders", _GATEWAYS, 9),
         Action("add_access", "A", "Add access key", "create a new access key for an S3 client", _GATEWAYS, 10),
-        Action("revoke", "delete", "Delete", "revoke the key, or stop this dashboard's gateway", _GATEWAYS, 11),
+        Action("revoke", "delete", "Delete", "revoke the key, or stop the drive or gateway", _GATEWAYS, 11),
     ),
     *_group(
         "Log",
@@ -242,7 +243,7 @@ ACTIONS: tuple[Action, ...] = (
         ReadAction("view_keys", "4", "Files", "browse the stored files"),
         ReadAction("view_transfers", "5", "Transfers", "list the uploads and downloads"),
         ReadAction("view_logs", "6", "Log", "show the events of all nodes, incidents and your actions"),
-        ReadAction("view_gateways", "7 9", "Sharing", "list the S3 gateways and their access keys"),
+        ReadAction("view_gateways", "7 9", "Sharing", "list the drives, S3 gateways and access keys"),
         ReadAction("view_peers", "", "Peers", "list the connections between the nodes"),
         ReadAction("view_repair", "", "Repair", "show missing copies and the background workers"),
         ReadAction("view_space", "u", "Space", "show disk usage: files, old versions, deleted files, copies"),
@@ -300,7 +301,7 @@ FIRST_HINTS: dict[str, tuple[str, ...]] = {
     "transfers": ("hold", "cancel", "retry", "filter", "tab_after", "menu", "mark", "open", "transfer_detail"),
     **dict.fromkeys(("logs", "timeline", "activity"), ("filter", "kind_after", "level", "node_lines", "menu", "copy")),
     "folders": ("add_folder", "pause_folder", "run_folder", "menu", "filter", "sort", "command"),
-    "gateways": ("add_access", "revoke", "copy", "filter", "sort", "command"),
+    "gateways": ("share_folders", "add_access", "revoke", "copy", "filter", "sort", "command"),
 }
 _NAMES = {"slash": "/", "question_mark": "?", "escape": "esc", "asterisk": "*", "plus": "+", "underscore": "_"}
 _NAMES |= {"colon": ":", "at": "@", "minus": "-", "left_square_bracket": "[", "right_square_bracket": "]"}

@@ -99,7 +99,7 @@ SECTIONS: dict[str, dict[str, CommandEntry]] = {
         ),
         "local": CommandEntry("commands.local", "local", "Run a cluster of several nodes on this machine."),
         "completion": CommandEntry("completion", "completion", "Print a shell completion script."),
-        "serve": CommandEntry("commands.serve", "serve", "Run the S3 gateway."),
+        "serve": CommandEntry("commands.serve", "serve", "Run the drive (browsers, WebDAV) or the S3 gateway."),
     },
     "Help": {
         "help": CommandEntry("commands.help_version", "help_command", "List the commands, or describe one."),

@@ -118,6 +118,7 @@ if TYPE_CHECKING:  # `as` exports a name for type checkers
         VersionLock as VersionLock,
         VersionPage as VersionPage,
         WatchedFolder as WatchedFolder,
+        RunningDrive as RunningDrive,
     )
     from dfs_core.encoding.message_base import Message as Message
     from dfs_core.encoding.space_messages import (
@@ -196,7 +197,7 @@ _EXPORTS = {  # module → the public names that it defines
         "ChunkDamaged ChunkHolders CollectReported EventRecorded EventsDropped FileStored FileVersion Invited "
         "KeyChanged KeyDetail KeyEntry KeyPage KeysRemoved LevelPage Load NodeStatus OperatorStatus PeerConnected "
         "PeerLost PeerStatus PendingFree Repair SettingEntry SettingsListed SmallContent SmallFile StatusReported "
-        "StoreSettled Transfer TransferReported UnfinishedMove VersionLock VersionPage WatchedFolder"
+        "RunningDrive StoreSettled Transfer TransferReported UnfinishedMove VersionLock VersionPage WatchedFolder"
     ),
     "dfs_core.encoding.message_base": "Message",
     "dfs_core.encoding.space_messages": "CopiesListed FolderCopies Freeable FreeableFound",

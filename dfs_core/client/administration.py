@@ -15,7 +15,16 @@ from dfs_core.client.read_scope import confirmed_reads
 from dfs_core.client.version_history import wall_ms
 from dfs_core.encoding import admin_messages as messages
 from dfs_core.encoding import alert_messages
-from dfs_core.encoding.control_messages import ConfirmRecovery, Drilled, KeyDetail, KeyEntry, KeyPage, ListKeys, StatKey
+from dfs_core.encoding.control_messages import (
+    ConfirmRecovery,
+    Drilled,
+    KeyDetail,
+    KeyEntry,
+    KeyPage,
+    ListKeys,
+    RunningDrive,
+    StatKey,
+)
 from dfs_core.encoding.message_base import Done
 from dfs_core.encoding.space_messages import (
     ChooseCopies,
@@ -80,6 +89,13 @@ class AdministrationCalls(Calls):
         and PeerUnreachable if the node is not running.
         """
         await self._call(messages.RenameNode(node, name), Done)
+
+    async def set_drive(self, listen: str) -> RunningDrive:
+        """Make the connected node run a drive at `listen` (HOST:PORT), and return it. An empty `listen` stops it.
+
+        The node saves the address as its setting `drive`. Raises ConfigError if the drive cannot start.
+        """
+        return (await self._call(messages.SetDrive(listen), messages.DriveSet)).drive
 
     async def examine(self) -> list[MemberExamined]:
         """Test the connectivity between this node and the others, and measure clock skew. Takes a few seconds."""

@@ -88,6 +88,7 @@ from dfs_core.encoding.control_messages import (
     RemoveKeys,
     RemoveMember,
     RetrieveFile,
+    RunningDrive,
     SettingsListed,
     SettleStore,
     SmallContent,
@@ -467,6 +468,13 @@ class Client(HistoryCalls, AdministrationCalls):
         Raises PeerUnreachable if the connection is lost.
         """
         await self._announce(Watch(WATCH_S_MAX, WATCH_S_MAX, gateway=address))
+
+    async def announce_drive(self, drive: RunningDrive) -> None:
+        """Register a drive, so that the nodes list it until this call is cancelled.
+
+        Raises PeerUnreachable if the connection is lost.
+        """
+        await self._announce(Watch(WATCH_S_MAX, WATCH_S_MAX, drive=drive))
 
     async def announce_folder(self, folder: WatchedFolder) -> None:
         """Register a synced folder, so that the node lists it until this call is cancelled.

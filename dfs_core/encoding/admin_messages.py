@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import msgspec
 
-from dfs_core.encoding.control_messages import Drilled, KeyEntry, Repair, VaultCover
+from dfs_core.encoding.control_messages import Drilled, KeyEntry, Repair, RunningDrive, VaultCover
 from dfs_core.encoding.message_base import CLIENTS, FULL, LOCAL, ClientRequest, Done, Message
 from dfs_core.encoding.space_messages import Room
 from dfs_core.limits import BAN_S_DEFAULT
@@ -600,6 +600,21 @@ class RenameNode(ClientRequest, frozen=True, tag="rename_node"):
     name: str
     reply = Done
     protocol = 3
+
+
+class DriveSet(Message, frozen=True, tag="drive_set"):
+    """The response to SetDrive. `drive` is empty if the drive was stopped."""
+
+    drive: RunningDrive
+    protocol = 14
+
+
+class SetDrive(ClientRequest, frozen=True, tag="set_drive"):
+    """A request that the node run a drive at `listen` (HOST:PORT) from now on, or none if `listen` is empty."""
+
+    listen: str
+    reply = DriveSet
+    protocol = 14
 
 
 class DisconnectPeer(ClientRequest, frozen=True, tag="disconnect_peer"):

@@ -598,6 +598,14 @@ class PendingFree(msgspec.Struct, frozen=True):
     next_s: float = -1.0  # log time until the next chunk is deleted; -1 if none is waiting
 
 
+class RunningDrive(msgspec.Struct, frozen=True):
+    """A drive (`dfs-core serve drive`, or the setting `drive`) that uses a node."""
+
+    url: str = ""
+    fingerprint: str = ""  # SHA-256 of its generated certificate authority; empty if it has none
+    by_node: bool = False  # the node runs it because of its setting
+
+
 class Load(msgspec.Struct, frozen=True):
     """The load of a node's machine, rounded so coarsely that an idle machine always reports the same values.
 
@@ -651,6 +659,7 @@ class PeerStatus(msgspec.Struct, frozen=True):
     storage_reason: str = ""  # why its storage is not working
     proposed_zone: str = ""  # the zone of the other nodes on its machine, if it waits for the owner to accept it
     same_machine: list[str] = []  # these other nodes; empty without `proposed_zone`
+    drives: list[RunningDrive] = []
 
 
 class Transfer(msgspec.Struct, frozen=True):
@@ -917,6 +926,7 @@ class Watch(ClientRequest, frozen=True, tag="watch"):
     - `since` first replays a KeyChanged for each stored version with a higher number; 0 sends only new changes.
     - `recorded` first replays the EventRecorded messages that the node has kept since it started.
     - `jobs` adds JobReported events, beginning with the jobs that are not done. Older nodes send none.
+    - `drive` registers the client as a drive, which PeerStatus lists while it watches. Older nodes ignore it.
     """
 
     interval_s: float = 1.0
@@ -926,6 +936,7 @@ class Watch(ClientRequest, frozen=True, tag="watch"):
     since: int = 0
     recorded: bool = False
     jobs: bool = False
+    drive: RunningDrive = RunningDrive()
     reply = WatchStarted
     right = "read"
     field_protocols = {"since": 6}

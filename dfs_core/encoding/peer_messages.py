@@ -11,7 +11,7 @@ import struct
 
 import msgspec
 
-from dfs_core.encoding.control_messages import Load
+from dfs_core.encoding.control_messages import Load, RunningDrive
 from dfs_core.encoding.message_base import FULL, JOINER, NODES, OPERATOR, RECOVERY, Done, Message
 from dfs_core.encoding.space_messages import LeftOver, Reservation
 from dfs_core.model.receipt import Receipt
@@ -586,6 +586,7 @@ class NodeReport(msgspec.Struct, frozen=True):
     kernel: str = ""  # equal for running nodes on one machine (`model/machine_zones.py`); never sent to vaults
     automatic_zone: bool = False  # it is new enough to get the zone of its machine without the owner's consent
     restore_points: int = 0  # counts the changes to this vault's receipts since it started
+    drives: list[RunningDrive] = []
 
 
 class ReportNode(Message, frozen=True, tag="report_node"):

@@ -25,6 +25,7 @@ from dfs_core.model.member import check_listen, check_zone, split_host_port
 from dfs_core.model.quantities import parse_duration, parse_size
 from dfs_core.paths import expand_path
 from dfs_core.store.object_url import ObjectUrl
+from dfs_core.util.host_names import certified_host
 from dfs_core.util.typed_text import TypingMistake, decode, encoding_of
 from dfs_core.util.typed_toml import line_numbers, parse_toml
 
@@ -42,6 +43,8 @@ LEGACY_BACKUP_NAME = "node.toml.copy"
 PORT_DEFAULT = 7420
 
 HOLD_OFF = "off"
+
+_LISTS = {"advertise": "HOST:PORT", "bootstrap": "HOST:PORT", "s3_names": "host names", "drive_names": "host names"}
 
 
 def setting(default: object, meaning: str) -> Any:
@@ -89,10 +92,8 @@ class NodeConfig:
     s3_domain: str = setting("", "domain under which each bucket has its own host name, like 's3.example.org'")
     s3_certificate: str = setting(
         "",
-        (
-            "PEM file with the S3 gateway's certificate and private key; required unless the gateway listens on"
-            " loopback only"
-        ),
+        "PEM file with your own certificate and private key for the S3 gateway; without one, a gateway that other"
+        " machines can reach generates its certificate (certificates.md)",
     )
     map_port: Switch = setting("off", "'on' asks the router to forward the port (UPnP), so other nodes can connect")
     s3_events: str = setting("", "URL of a webhook that the S3 gateway notifies of each change (gateways.md)")
@@ -103,16 +104,24 @@ class NodeConfig:
             " reachable (gateways.md)"
         ),
     )
+    s3_names: tuple[str, ...] = setting(
+        (), "host names and addresses for the S3 gateway's generated certificate; by default those of the machine"
+    )
+    drive: str = setting("", "HOST:PORT of a drive for browsers and WebDAV that starts and stops with the node")
+    drive_certificate: str = setting("", "like s3_certificate, for the drive")
+    drive_names: tuple[str, ...] = setting((), "like s3_names, for the drive")
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "data_dir", expand_path(self.data_dir))
-        for name in ("advertise", "bootstrap"):
+        for name in _LISTS:
             object.__setattr__(self, name, tuple(as_list(getattr(self, name), str)))
         check_listen(self.listen)
         if self.metrics:
             check_listen(self.metrics if ":" in self.metrics else f"localhost:{self.metrics}")
-        if self.s3:
-            check_listen(self.s3)
+        for address in filter(None, (self.s3, self.drive)):
+            check_listen(address)
+        for host in (*self.s3_names, *self.drive_names):
+            certified_host(host)
         if self.s3_events and not self.s3_events.startswith(("http://", "https://")):
             raise InvalidInput("s3_events must be the URL of a webhook, like https://HOST/PATH")
         for address in (*self.advertise, *self.bootstrap):
@@ -195,6 +204,24 @@ def merged_config(data_dir: Path, values: Mapping[str, object]) -> str:
     return render_config({**_read(data_dir / CONFIG_NAME), **values})
 
 
+def edited_config(data_dir: Path, name: str, value: str) -> str:
+    """Return the text of node.toml with one setting changed, and with the owner's comments and other lines.
+
+    An empty `value` removes the setting, because an older release would refuse even its name.
+    """
+    path = data_dir / CONFIG_NAME
+    text = _read_text(path)
+    wanted = {key: old for key, old in _parse(path, text).items() if key != name} | ({name: value} if value else {})
+    lines = text.rstrip("\n").split("\n")
+    at = line_numbers(text).get((name,), len(lines) + 1) - 1
+    lines[at : at + 1] = [f"{name} = {_toml(value)}"] if value else []
+    edited = "\n".join(lines) + "\n"
+    with suppress(ConfigError):  # the old value may span several lines
+        if text.strip() and edited.strip() and _parse(path, edited) == wanted:
+            return edited
+    return render_config(wanted)
+
+
 def chunks_setting(data_dir: Path) -> str:
     """Return the setting `chunks` in the node.toml of another node, or "" if it is not set or cannot be read."""
     with suppress(ConfigError):
@@ -268,11 +295,11 @@ def _parse(path: Path, text: str) -> dict[str, object]:
 
 
 def _typed(name: str, value: object, source: str) -> object:
-    if name in ("advertise", "bootstrap"):
+    if name in _LISTS:
         items = value.split(",") if isinstance(value, str) else value
         if isinstance(items, list | tuple) and all(isinstance(item, str) for item in items):
             return tuple(item.strip() for item in items if item.strip())
-        raise ConfigError(f"{source}: {name} must be a list of HOST:PORT")
+        raise ConfigError(f"{source}: {name} must be a list of {_LISTS[name]}")
     if isinstance(value, bool) and name in ("mdns", "map_port", "s3_stale_reads"):
         raise ConfigError(f"""{source}: write {name} = "{"on" if value else "off"}", with the quotes""")
     if not isinstance(value, str):

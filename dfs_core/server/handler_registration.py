@@ -12,6 +12,7 @@ from dfs_core.server.api.access_keys import AccessApi
 from dfs_core.server.api.bucket_renames import BucketRenames
 from dfs_core.server.api.delta_uploads import BasesApi
 from dfs_core.server.api.dispatch import Dispatcher
+from dfs_core.server.api.drive_setting import DriveSettingApi
 from dfs_core.server.api.file_transfers import FilesApi
 from dfs_core.server.api.folder_moves import FolderMovesApi
 from dfs_core.server.api.forwarding import Forwarding
@@ -37,9 +38,12 @@ from dfs_core.server.node_parts import NodeParts
 from dfs_core.server.open_data_dir import LocalState
 from dfs_core.server.recovery.chunk_import import ChunkImportApi
 from dfs_core.server.recovery.secret_and_snapshot_upkeep import PointersApi
+from dfs_core.server.s3_process import GatewayProcess
 
 
-async def build_dispatcher(parts: NodeParts, forwarded: Callable[[], tuple[str, ...]]) -> Dispatcher:
+async def build_dispatcher(
+    parts: NodeParts, forwarded: Callable[[], tuple[str, ...]], gateway: GatewayProcess | None = None
+) -> Dispatcher:
     """Return a dispatcher with every handler of this node. `forwarded` is as for `build_node_parts`."""
     local, context, full, info = parts.local, parts.context, parts.full, parts.local.info
     operators = await asyncio.to_thread(
@@ -86,6 +90,7 @@ async def build_dispatcher(parts: NodeParts, forwarded: Callable[[], tuple[str, 
         HoldApi(local.backend, local.data_dir, context.events),
         *([parts.hold.points] if parts.hold else []),
         parts.compaction,
+        *([DriveSettingApi(local.data_dir, gateway)] if full else []),
         *parts.chunk_service.handlers,
         *(_file_handlers(parts, full) + _cluster_handlers(parts, full, meter) if full else ()),
     ):

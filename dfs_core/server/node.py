@@ -44,6 +44,7 @@ from dfs_core.server.node_dependencies import Environment
 from dfs_core.server.node_parts import NodeParts, build_node_parts
 from dfs_core.server.open_data_dir import open_local_state
 from dfs_core.server.peer_api import PeerApi
+from dfs_core.server.s3_process import GatewayProcess
 from dfs_core.server.shared_socket import listen_for_members, own_record
 from dfs_core.transport.control_socket import control_socket_path
 from dfs_core.transport.exchange import Handler
@@ -58,14 +59,16 @@ MODE_DEFAULT = 0o644  # the permissions of a file that is stored from memory
 class Node:
     """One node in this process. Call `start`, then `run` until it is cancelled or a part fails, and always `stop`."""
 
-    def __init__(self, config: NodeConfig, surroundings: Environment | None = None) -> None:
+    def __init__(
+        self, config: NodeConfig, surroundings: Environment | None = None, gateway: GatewayProcess | None = None
+    ) -> None:
         """Create the node without opening anything.
 
         `surroundings` is this machine by default; tests and simulations pass their own. The argument keeps the name
-        that it had in release 0.1.0.
+        that it had in release 0.1.0. `gateway` is the process in which clients may start a drive.
         """
         self._config, self._environment = config, surroundings or Environment()
-        self._clock = self._environment.clock
+        self._clock, self._gateway = self._environment.clock, gateway
         self._stack = AsyncExitStack()
         self._started: NodeParts | None = None
         self._mapping: PortMapping | None = None  # set if the node asks its router to forward a port
@@ -85,7 +88,7 @@ class Node:
             parts = self._started = await build_node_parts(
                 local, self._environment, self._stack, forwarded=self._forwarded, dispatcher=dispatcher
             )
-            dispatcher.set(await build_dispatcher(parts, self._forwarded))
+            dispatcher.set(await build_dispatcher(parts, self._forwarded, self._gateway))
             await self._go_online(parts, dispatcher.get(), host, port)
         except BaseException:
             await self.stop()
@@ -245,7 +248,7 @@ class Node:
         return self._parts.status.alarms()
 
     def set_gateway_alarm(self, text: str) -> None:
-        """Set the alarm that says why the node's own S3 gateway is not running. An empty `text` ends the alarm."""
+        """Set the alarm that says why the node's S3 gateway or drive is not running. An empty `text` ends it."""
         self._parts.local.info.gateway_alarm = text
 
     async def expelled(self) -> str:

@@ -23,7 +23,7 @@ from dfs_core.replication import event_bus
 from dfs_core.server.config import NodeConfig
 from dfs_core.server.db_repair import DatabaseRepairs, RestartRequired, restart_cause
 from dfs_core.server.node import Node
-from dfs_core.server.s3_process import s3_gateway
+from dfs_core.server.s3_process import GatewayProcess
 from dfs_core.store.durable_io import DiskReserve, using_reserve
 from dfs_core.util.log_format import stderr_formatter
 from dfs_core.util.malloc import trim_memory_when_idle, use_one_heap
@@ -92,9 +92,10 @@ async def _run(config: NodeConfig) -> int:
     for name in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(name, stop_requested.set)
     repairs, announced = DatabaseRepairs(config.data_dir.absolute()), False
+    gateway = GatewayProcess(config)
     while True:
         try:
-            node = await _start_node(config, stop_requested)
+            node = await _start_node(config, gateway, stop_requested)
             if node is None:
                 return 0
             _formatter.rewrite = node.in_text  # log the names of nodes instead of their ids
@@ -103,7 +104,7 @@ async def _run(config: NodeConfig) -> int:
                     line = json.dumps(node.ready_line)
                     print(with_priority(line, logging.INFO) if is_journal(sys.stdout) else line, flush=True)
                     announced = True
-                await _serve(config, node, stop_requested)
+                await _serve(config, node, gateway, stop_requested)
             finally:
                 await node.stop()
                 await asyncio.to_thread(DiskReserve(config.data_dir).refill)
@@ -116,23 +117,23 @@ async def _run(config: NodeConfig) -> int:
             await asyncio.to_thread(repairs.prepare, cause)
 
 
-async def _serve(config: NodeConfig, node: Node, stop_requested: asyncio.Event) -> None:
+async def _serve(config: NodeConfig, node: Node, gateway: GatewayProcess, stop_requested: asyncio.Event) -> None:
     with trim_memory_when_idle():
-        async with s3_gateway(config, node.set_gateway_alarm):
+        async with gateway.running(node.set_gateway_alarm):
             if config.metrics:
                 await _run_with_metrics(node, config.metrics, stop_requested)
             else:
                 await _run_until_stopped(node, stop_requested)
 
 
-async def _start_node(config: NodeConfig, stop_requested: asyncio.Event) -> Node | None:
+async def _start_node(config: NodeConfig, gateway: GatewayProcess, stop_requested: asyncio.Event) -> Node | None:
     """Start a node and return it. If the disk is full, wait until there is space.
 
     Returns None if `stop_requested` is set before the node could start.
     """
 
     async def start() -> Node:
-        node = Node(config)
+        node = Node(config, gateway=gateway)
         await node.start()
         return node
 

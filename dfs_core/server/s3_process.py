@@ -1,8 +1,10 @@
-"""Run the S3 gateway as a child process of the node, if the setting `s3` is set.
+"""Run the S3 gateway and the drive in a child process of the node, if the setting `s3` or `drive` is set.
 
 The gateway is a separate process because its work would stall the node. It exits whenever the node does, even after a
-crash: its standard input is a pipe from the node, and the operating system closes that pipe. On its standard
-output, the gateway reports that it is ready or why it has failed, so that the node can raise an alarm while it is down.
+crash: its standard input is a pipe from the node, and the operating system closes that pipe. The node writes the
+settings to that pipe, so they can change without a restart, and no other user sees a webhook's secret URL. On its
+standard output, the process reports that a service is ready or why it has failed, so that the node can raise an alarm.
+The other side is `cli/node_gateway.py`.
 """
 
 from __future__ import annotations
@@ -12,77 +14,157 @@ import contextlib
 import json
 import logging
 from collections.abc import AsyncIterator, Callable
+from dataclasses import replace
 from subprocess import PIPE
 
+from dfs_core.encoding.control_messages import RunningDrive
+from dfs_core.errors import ConfigError
 from dfs_core.server.config import NodeConfig
 from dfs_core.util.child_python import python_command, python_environment
 
 _log = logging.getLogger(__name__)
 _RESTART_DELAYS_S = (1.0, 5.0, 30.0)
+_START_TIMEOUT_S = 25.0  # less than a client waits for a response
 _STOP_TIMEOUT_S = 10.0
+_TITLES = {"s3": "the S3 gateway", "drive": "the drive"}  # by the setting that has the address
 
 
-@contextlib.asynccontextmanager
-async def s3_gateway(config: NodeConfig, set_alarm: Callable[[str], None]) -> AsyncIterator[None]:
-    """Run the S3 gateway, if one is configured, for the duration of the block. It is restarted whenever it exits.
+class GatewayProcess:
+    """The child process of one node. `config` has the settings that are in effect."""
 
-    `set_alarm` is called with the reason when the gateway exits, and with "" when it is ready.
-    """
-    if not config.s3:
-        yield
-        return
-    supervisor = asyncio.create_task(_supervise(config, set_alarm), name="s3-endpoint")
-    try:
-        yield
-    finally:
-        supervisor.cancel()
-        await asyncio.gather(supervisor, return_exceptions=True)
+    def __init__(self, config: NodeConfig) -> None:
+        self.config = config
+        self._set_alarm: Callable[[str], None] = lambda _: None
+        self._failures: dict[str, str] = {}
+        self._supervisor: asyncio.Task[None] | None = None
+        self._input: asyncio.StreamWriter | None = None
+        self._drive_started: asyncio.Future[RunningDrive | str] | None = None
 
+    @contextlib.asynccontextmanager
+    async def running(self, set_alarm: Callable[[str], None]) -> AsyncIterator[None]:
+        """Run the configured services for the duration of the block. The process is restarted whenever it exits.
 
-async def _supervise(config: NodeConfig, set_alarm: Callable[[str], None]) -> None:
-    command = python_command("dfs_core", "serve", "s3", "--data-dir", str(config.data_dir))
-    command += ["--listen", config.s3, "--until-input-ends"]
-    if config.s3_domain:
-        command += ["--domain", config.s3_domain]
-    if config.s3_certificate:
-        command += ["--certificate", config.s3_certificate]
-    if config.s3_stale_reads == "on":
-        command += ["--allow-stale-reads"]
-    # A webhook's URL is often a secret, and every user of the machine can read a process's command line.
-    environment = {**python_environment(), "DFS_S3_EVENTS": config.s3_events}
-    failures = 0
-    while True:
-        started = asyncio.get_running_loop().time()
-        # The gateway gets its own session, so Ctrl-C reaches only the node, which then stops the gateway.
+        `set_alarm` is called with the reasons why services are not running, or with "" if all are.
+        """
+        self._set_alarm = set_alarm
+        try:
+            await self._apply(self.config)
+            yield
+        finally:
+            await self._stop()
+
+    async def start_drive(self, listen: str) -> RunningDrive:
+        """Run the drive at `listen`, and wait until it is ready. S3 is not interrupted.
+
+        Raises InvalidInput for a malformed address, and ConfigError if the drive cannot start. The previous address
+        then stays in effect.
+        """
+        previous, wanted = self.config, replace(self.config, drive=listen)
+        started = self._drive_started = asyncio.get_running_loop().create_future()
+        outcome: RunningDrive | str = "it did not start in time; see the node's log"
+        try:
+            await self._apply(wanted)
+            with contextlib.suppress(TimeoutError):
+                outcome = await asyncio.wait_for(started, _START_TIMEOUT_S)
+        finally:
+            if isinstance(outcome, str):
+                await self._apply(previous)
+        if isinstance(outcome, str):
+            raise ConfigError(f"the drive cannot start: {outcome}")
+        return outcome
+
+    async def stop_drive(self) -> None:
+        await self._apply(replace(self.config, drive=""))
+
+    @property
+    def _services(self) -> list[str]:
+        return [name for name in _TITLES if getattr(self.config, name)]
+
+    async def _apply(self, config: NodeConfig) -> None:
+        self.config = config
+        if self._failures:
+            self._update_alarm()
+        if not self._services:
+            await self._stop()
+        elif self._supervisor is None:
+            self._supervisor = asyncio.create_task(self._supervise(), name="gateway")
+        else:
+            self._send_settings()
+
+    async def _stop(self) -> None:
+        if (supervisor := self._supervisor) is not None:
+            self._supervisor = None
+            supervisor.cancel()
+            await asyncio.gather(supervisor, return_exceptions=True)
+
+    def _send_settings(self) -> None:
+        config = self.config
+        s3 = {"listen": config.s3, "certificate": config.s3_certificate, "names": config.s3_names}
+        s3 |= {"domain": config.s3_domain, "events": config.s3_events, "stale_reads": config.s3_stale_reads}
+        drive = {"listen": config.drive, "certificate": config.drive_certificate, "names": config.drive_names}
+        if self._input is not None and not self._input.is_closing():
+            self._input.write(json.dumps({"s3": s3, "drive": drive}).encode() + b"\n")
+
+    async def _supervise(self) -> None:
+        command = python_command("dfs_core.cli.node_gateway", str(self.config.data_dir))
+        failures = 0
+        while True:
+            started = asyncio.get_running_loop().time()
+            code = await self._run_once(command)
+            for service in self._services:
+                self._note_failure(service, f"it exited with code {code}; see the node's log")
+            lasted = asyncio.get_running_loop().time() - started
+            failures = 0 if lasted > _RESTART_DELAYS_S[-1] else failures + 1
+            pause_s = _RESTART_DELAYS_S[min(failures, len(_RESTART_DELAYS_S)) - 1] if failures else 0.0
+            _log.error("the gateway's process exited with code %d; restarting it in %g s", code, pause_s)
+            await asyncio.sleep(pause_s)
+
+    async def _run_once(self, command: list[str]) -> int:
+        # The process gets its own session, so Ctrl-C reaches only the node, which then stops it.
         process = await asyncio.create_subprocess_exec(
-            *command, stdin=PIPE, stdout=PIPE, start_new_session=True, env=environment
+            *command, stdin=PIPE, stdout=PIPE, start_new_session=True, env=python_environment()
         )
         try:
             assert process.stdout is not None
-            reason = await _read_reports(process.stdout, lambda: set_alarm(""))
-            code = await process.wait()
+            self._input = process.stdin
+            self._send_settings()
+            while not process.stdout.at_eof():
+                with contextlib.suppress(ValueError):  # a line that is not a report must not end the supervision
+                    self._note_report(json.loads(await process.stdout.readline()))
+            return await process.wait()
         finally:
+            self._input = None
             if process.returncode is None:
                 process.terminate()
                 with contextlib.suppress(TimeoutError):
                     await asyncio.wait_for(process.wait(), _STOP_TIMEOUT_S)
-        reason = reason or f"it exited with code {code}; see the node's log"
-        set_alarm(f"the S3 gateway is not running: {reason}")
-        lasted = asyncio.get_running_loop().time() - started
-        failures = 0 if lasted > _RESTART_DELAYS_S[-1] else failures + 1
-        pause_s = _RESTART_DELAYS_S[min(failures, len(_RESTART_DELAYS_S)) - 1] if failures else 0.0
-        _log.error("the S3 gateway exited with code %d; restarting it in %g s", code, pause_s)
-        await asyncio.sleep(pause_s)
+
+    def _note_report(self, report: object) -> None:
+        """Apply a report of the process, unless it is about an address that is no longer in effect."""
+        match report:
+            case {"service": "s3" | "drive" as service, "listen": listen} if listen != getattr(self.config, service):
+                pass
+            case {"event": "ready", "service": str(service), "url": str(url), "fingerprint": str(fingerprint)}:
+                self._failures.pop(service, None)
+                self._update_alarm()
+                self._resolve(service, RunningDrive(url, fingerprint, by_node=True))
+            case {"event": "failed", "service": str(service), "error": str(error)}:
+                self._note_failure(service, error)
+
+    def _note_failure(self, service: str, reason: str) -> None:
+        self._failures[service] = reason
+        self._update_alarm()
+        self._resolve(service, reason)
+
+    def _resolve(self, service: str, outcome: RunningDrive | str) -> None:
+        if service == "drive" and self._drive_started is not None and not self._drive_started.done():
+            self._drive_started.set_result(outcome)
+
+    def _update_alarm(self) -> None:
+        self._failures = {name: self._failures[name] for name in self._services if name in self._failures}
+        self._set_alarm("; ".join(f"{_TITLES[name]} is not running: {why}" for name, why in self._failures.items()))
 
 
-async def _read_reports(output: asyncio.StreamReader, on_ready: Callable[[], None]) -> str:
-    """Read the gateway's standard output to its end. Return the error that the gateway has reported, or ""."""
-    reason = ""
-    while not output.at_eof():
-        with contextlib.suppress(ValueError):  # a line that is not a report must not end the supervision
-            match json.loads(await output.readline()):
-                case {"event": "ready"}:
-                    on_ready()
-                case {"event": "failed", "error": str(error)}:
-                    reason = error
-    return reason
+def s3_gateway(config: NodeConfig, set_alarm: Callable[[str], None]) -> contextlib.AbstractAsyncContextManager[None]:
+    """Return `GatewayProcess.running` for settings that never change. Releases up to 0.10.0 have this name."""
+    return GatewayProcess(config).running(set_alarm)

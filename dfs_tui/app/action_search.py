@@ -62,6 +62,7 @@ SYNONYMS: Mapping[str, str] = {
     "add_folder": "sync watch mirror",
     "free_space": "clean cleanup prune gc reclaim empty trash purge",
     "free_selected": "clean prune reclaim purge",
+    "share_folders": "drive webdav device mobile qr",
     "add_access": "new credentials token secret password login",
     "revoke": "revoke remove unshare link",
     "view_space": "du df usage quota capacity disk full",

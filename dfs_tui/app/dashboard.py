@@ -47,6 +47,7 @@ from dfs_tui.files.navigation import FolderNavigation
 from dfs_tui.files.organize import OrganizeActions
 from dfs_tui.files.view import KeysPane
 from dfs_tui.gateways.actions import AccessActions, AccessPoller
+from dfs_tui.gateways.device_actions import DeviceActions
 from dfs_tui.gateways.share_actions import ShareActions
 from dfs_tui.gateways.view import GatewaysPane
 from dfs_tui.keymap import (
@@ -151,6 +152,7 @@ class DfsApp(BaseApp):
         self.access = AccessPoller(self)
         self.space = SpaceActions(self)
         self.access_keys = AccessActions(self)
+        self.devices = DeviceActions(self)
         self.shares = ShareActions(self)
         self.synced = SyncedFolders(self)
         self.chaos = Chaos(self)

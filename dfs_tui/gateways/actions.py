@@ -70,6 +70,8 @@ class AccessActions(Controller):
         elif isinstance(row, Gateway) and row.own:
             stop = ("s", "Stop it", lambda: self.run(self._stop_gateway(row.address), "stop gateway"))
             self.confirm(f"Stop the gateway at {row.address}?", ["Its links will never work again."], stop)
+        elif isinstance(row, Gateway) and row.drive and row.drive.by_node:
+            self.app.devices.ask_to_stop(row)
         else:
             other = "This dashboard did not start this gateway. " * (row is not None)
             self.show_message(f"{other}Select an access key to revoke; tab switches lists.", Level.WARNING)

@@ -24,6 +24,16 @@ def selected_section(row: Gateway | AccessEntry | None, width: int) -> Section:
 
 
 def _gateway_fields(gateway: Gateway) -> list[tuple[str, str]]:
+    if drive := gateway.drive:
+        from dfs_core.gateway.endpoint import AUTHORITY_PATH  # imported here for a faster start
+
+        return [
+            ("address", drive.url),
+            ("runs on", gateway.name),
+            ("serves", "browsers and WebDAV clients; they sign in with an access key"),
+            ("authority", f"{drive.url}{AUTHORITY_PATH}" * bool(drive.fingerprint)),
+            ("SHA-256", drive.fingerprint.replace(":", " ")),
+        ]
     return [
         ("address", gateway.address),
         ("runs on", "this dashboard" if gateway.own else gateway.name),

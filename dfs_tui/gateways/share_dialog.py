@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Coroutine
 from typing import Any
 
-import segno
 from textual import events
 from textual.app import ComposeResult
 from textual.containers import Center
@@ -20,13 +19,11 @@ from dfs_tui.widgets.cells import Cell, Glyphs, cell
 from dfs_tui.widgets.dialog import MARGIN
 from dfs_tui.widgets.fields import Field
 from dfs_tui.widgets.plain_text import show_plain_text
-from dfs_tui.widgets.qr_code import Code, QrCode, size_of
+from dfs_tui.widgets.qr_code import Code, QrCode, code_within, size_of
 from dfs_tui.widgets.text_lines import Lines
 
 _BORDER, _PADDING = 2, 2  # lines that the frame takes
-_QUIET_ZONES = (4, 2)  # the standard's margin around a QR code, and one that scanners still accept
 _DURATION = "7d"
-_QR_BYTES_MAX = 2953
 _LATER_CONTENT = "The link serves whatever is stored under this name, and no other file."
 
 
@@ -143,13 +140,7 @@ class ShareDialog(FormDialog[Audience, SharedLink]):
 
     def _code_within(self, url: str, lines: int) -> Code:
         """Return the QR code of `url` if it fits into the dialog's width and `lines` lines, or else ()."""
-        if self.glyphs.box == "ascii" or len(url) > _QR_BYTES_MAX:
-            return ()
-        symbol = segno.make_qr(url, error="l")
-        for border in _QUIET_ZONES:
-            if symbol.symbol_size(border=border)[0] <= min(2 * lines, self.line_width):
-                return [[bool(module) for module in row] for row in symbol.matrix_iter(border=border)]
-        return ()
+        return () if self.glyphs.box == "ascii" else code_within(url, self.line_width, lines)
 
     def _why_no_code(self, url: str) -> list[Cell]:
         if self.glyphs.box == "ascii":

@@ -6,7 +6,7 @@ from enum import StrEnum
 
 import msgspec
 
-from dfs_core.client import AccessKey
+from dfs_core.client import AccessKey, RunningDrive
 from dfs_tui.cluster.state import ClusterView
 from dfs_tui.nodes.state import node_rows
 
@@ -14,7 +14,7 @@ LOOPBACK = "127.0.0.1"
 
 
 class Gateway(msgspec.Struct, frozen=True):
-    """An S3 gateway and the node that it uses. `node` is that node's row id in the Nodes view, and `name` its name.
+    """An S3 gateway or a `drive`, and its node. `node` is that node's row id in the Nodes view, and `name` its name.
 
     A gateway that runs inside this dashboard is `own`, and uses any node.
     """
@@ -24,6 +24,7 @@ class Gateway(msgspec.Struct, frozen=True):
     name: str = ""
     own: bool = False
     serves_s3: bool = True
+    drive: RunningDrive | None = None
 
     @property
     def id(self) -> str:
@@ -33,6 +34,18 @@ class Gateway(msgspec.Struct, frozen=True):
 def gateways(view: ClusterView) -> list[Gateway]:
     """Return all S3 gateways that the nodes report, in the order of the node table."""
     return [Gateway(address, row.id, row.name) for row in node_rows(view) for address in row.gateways]
+
+
+def drives(view: ClusterView) -> list[Gateway]:
+    """Return all drives that the nodes report, in the order of the node table."""
+    rows = node_rows(view)
+    return [Gateway(each.url, row.id, row.name, serves_s3=False, drive=each) for row in rows for each in row.drives]
+
+
+def link_to_node(view: ClusterView, row_id: str) -> str:
+    """Return the dashboard's open connection to the node with this row id, or "" if it has none."""
+    node = next((row.node for row in node_rows(view) if row.id == row_id), "")
+    return next((link for link, found in view.reports.items() if found.report.node == node and view.is_up(link)), "")
 
 
 class Audience(StrEnum):
@@ -92,3 +105,30 @@ class NewAccessKey(msgspec.Struct, frozen=True):
         entries = [each.strip().lstrip("/") for each in self.bucket.split(",")] if self.bucket else []
         entries = [each.rstrip("/") if each.find("/") == len(each) - 1 else each for each in entries]
         return [each for each in entries if each] or entries
+
+
+class DriveAudience(StrEnum):
+    """Who can connect to a drive. The values are the labels in the dialog."""
+
+    MACHINE = "only the node's machine"
+    NETWORK = "phones and other machines"
+
+
+class DriveRoute(msgspec.Struct, frozen=True):
+    """The drive for a device, on the node called `name`: a `running` one, or one to start at `host` and `port` through
+    the connection `link`. `problem` is the reason why neither is possible, or "".
+    """
+
+    name: str = ""
+    link: str = ""
+    host: str = ""
+    port: int = 0
+    running: RunningDrive | None = None
+    problem: str = ""
+
+
+class DeviceLogin(msgspec.Struct, frozen=True):
+    """The access key of a device, and the drive at which it signs in."""
+
+    created: CreatedKey
+    drive: RunningDrive

@@ -1,4 +1,4 @@
-"""The Sharing view (tab 7): the addresses of the S3 gateways, and the access keys for them."""
+"""The Sharing view (tab 7): the addresses of the drives and S3 gateways, and the access keys for them."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from dfs_core.client.change_preview_text import describe_access
 from dfs_tui.cluster.empty_view_placeholders import why_empty
 from dfs_tui.cluster.pane_base import Pane
 from dfs_tui.gateways.detail import client_section, links_section, selected_section
-from dfs_tui.gateways.state import Gateway, gateways
+from dfs_tui.gateways.state import Gateway, drives, gateways
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Column, Row, cell
 from dfs_tui.widgets.sections import SectionsBox
@@ -44,7 +44,7 @@ def gateway_cells(gateway: Gateway) -> Row:
     return {
         "address": cell(fmt.printable(gateway.address), "strong"),
         "node": cell("this dashboard" if gateway.own else fmt.printable(gateway.name)),
-        "kind": cell("S3, links" if gateway.serves_s3 else "links only", "dim"),
+        "kind": cell("drive" if gateway.drive else "S3, links" if gateway.serves_s3 else "links only", "dim"),
         "ends": cell("with this dashboard" if gateway.own else "", "warn"),
     }
 
@@ -62,9 +62,10 @@ def access_cells(key: AccessEntry) -> Row:
 
 
 def gateways_empty() -> list[Cell]:
-    """Return the placeholder text for when no S3 gateway is running."""
+    """Return the placeholder text for when no gateway is running."""
     return [
-        cell("No S3 gateway is running.", "strong"),
+        cell("No drive or S3 gateway is running.", "strong"),
+        cell("L here shares folders with a phone or a browser, and starts the drive."),
         cell("L on a file in Files (4) makes a link, and starts a gateway for it."),
         cell("Run 'dfs-core serve s3' on a node's machine for rclone, restic and others."),
     ]
@@ -122,14 +123,14 @@ class GatewaysPane(Pane):
         own = cast("DfsApp", self.app).shares.gateways
         listed = own.listed()
         addresses = {gateway.address for gateway in listed}
-        reported = gateways(view_model.view)
+        reported = drives(view_model.view) + gateways(view_model.view)
         return listed + [each for each in reported if each.address not in addresses and not own.has_ended(each.address)]
 
     def show(self, view_model: ViewModel) -> None:
         absent = why_empty(view_model, "Gateways")
         found = self._gateways = {gateway.id: gateway for gateway in self._listed(view_model)}
         self.nodes_by_row = {row: (gateway.node,) for row, gateway in found.items() if gateway.node}
-        self.table.set_title("Gateways", "for links and S3 clients")
+        self.table.set_title("Gateways", "for browsers, links and S3 clients")
         self.table.set_rows(list(found), lambda row: gateway_cells(found[row]), empty=absent or gateways_empty())
         listed = view_model.view.access
         keys = self._access = {key.access_key_id: key for key in listed} if isinstance(listed, tuple) else {}

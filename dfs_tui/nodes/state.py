@@ -8,7 +8,7 @@ from enum import StrEnum
 import msgspec
 from msgspec.structs import replace
 
-from dfs_core.client import Load, PeerStatus
+from dfs_core.client import Load, PeerStatus, RunningDrive
 from dfs_core.released_texts import without_subject
 from dfs_tui.cluster.shared_value_types import NOT_RUNNING, LocalNode, NewNode, ProcessState, address_of, with_defaults
 from dfs_tui.cluster.state import ClusterView, Connection, Link, ReceivedReport
@@ -60,6 +60,7 @@ class NodeRow(msgspec.Struct, frozen=True):
     pid: int = 0
     version: str = ""
     gateways: tuple[str, ...] = ()
+    drives: tuple[RunningDrive, ...] = ()
     load: Load = msgspec.field(default_factory=Load)
     note: str = ""
     safe: bool = False  # it is fully drained and safe to remove
@@ -298,6 +299,7 @@ def _with_numbers(
         peers_up=sum(p.liveness == "up" for p in others) if others is not None else -1,
         rtt_ms=peer.rtt_ms if peer is not None else -1.0,
         gateways=tuple(peer.gateways) if peer is not None and row.state not in GONE else (),
+        drives=tuple(peer.drives) if peer is not None and row.state not in GONE else (),
         load=peer.load if peer is not None and row.state not in GONE else row.load,
     )
 

@@ -11,6 +11,8 @@ from textual.widget import Widget
 
 Code = Sequence[Sequence[bool]]
 _QR_STYLE = Style(color="#000000", bgcolor="#ffffff")  # scanners need dark modules on a light background
+_QUIET_ZONES = (4, 2)  # the standard's margin around a QR code, and one that scanners still accept
+_BYTES_MAX = 2953
 _HALVES = {(False, False): " ", (True, False): "▀", (False, True): "▄", (True, True): "█"}
 
 
@@ -36,6 +38,19 @@ class QrCode(Widget):
             return Strip.blank(self.size.width, self.rich_style)
         below = rows[1] if len(rows) > 1 else [False] * len(rows[0])
         return Strip([Segment("".join(_HALVES[pair] for pair in zip(rows[0], below, strict=True)), _QR_STYLE)])
+
+
+def code_within(text: str, columns: int, lines: int) -> Code:
+    """Return the QR code of `text` if it fits into this much of the screen, or else ()."""
+    import segno  # imported late: most sessions show no code
+
+    if len(text) > _BYTES_MAX:
+        return ()
+    symbol = segno.make_qr(text, error="l")
+    for border in _QUIET_ZONES:
+        if symbol.symbol_size(border=border)[0] <= min(2 * lines, columns):
+            return [[bool(module) for module in row] for row in symbol.matrix_iter(border=border)]
+    return ()
 
 
 def size_of(code: Code) -> tuple[int, int]:

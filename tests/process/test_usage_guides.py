@@ -120,9 +120,9 @@ until {documented("gateways.md", "run to share")}; do sleep 0.3; done  # fails u
 
 
 def on_this_machine(script: str) -> str:
-    """Replace the addresses and the system-wide path in a script from the S3 guide with the test's own."""
+    """Replace the addresses in a script from the S3 guide with the test's own."""
     script = script.replace(":7480", f":{draw_base_port()}").replace("0.0.0.0", "127.0.0.1")
-    return re.sub(r"\bnas\b", "localhost", script).replace("/etc/dfs", "$PWD")
+    return re.sub(r"\bnas\b", "localhost", script)
 
 
 def test_restic_backs_up_to_the_gateway_of_a_node(restic, shell):
@@ -133,10 +133,10 @@ diff -r photos $(find restored -name photos)
     succeed(on_this_machine(script.replace("\nrestic ", f"\n{restic} ")), shell)
 
 
-@pytest.mark.needs("openssl")
-def test_restic_backs_up_over_https_with_a_self_signed_certificate(restic, shell):
-    script = f"""{documented("gateways.md", "run to create a certificate")}
-{gateway("HTTPS")}
+@pytest.mark.needs("openssl", "curl")
+def test_restic_backs_up_over_https_with_a_generated_certificate(restic, shell):
+    script = f"""{gateway("HTTPS")}
+{documented("gateways.md", "run to get the authority")} | cut -d= -f2 | grep -F -f - $DFS_HOME/local/n1/node.log
 {documented("gateways.md", "run with restic over HTTPS")}
 dfs-core ls backups/laptop/snapshots/ | grep .
 """

@@ -21,6 +21,8 @@ PROGRAMS = {  # what a test may need: how to get it
     "history": "run the tests in a full clone; 'git fetch --unshallow' completes a shallow one",
     "root": "run the tests as root",
     "git": "apt install git",
+    "dpkg-deb": "apt install dpkg",
+    "curl": "apt install curl",
     "openssl": "apt install openssl",
     "systemd-analyze": "apt install systemd",
     "chromium": "apt install chromium",

@@ -63,4 +63,3 @@ _GATEWAYS = ROOT / "docs/gateways.md"
 _HTTP, _HTTPS = section(_GATEWAYS, "Starting the gateway"), section(_GATEWAYS, "HTTPS for other machines")
 HTTP_SETTINGS, HTTPS_SETTINGS = settings(_HTTP), settings(_HTTPS)
 (RESTART_SYSTEM_NODE,) = scripts(_HTTP)
-CREATE_CERTIFICATE, INSTALL_CERTIFICATE = scripts(_HTTPS)

@@ -235,9 +235,10 @@ def test_the_gateway_of_a_system_node_serves_http_and_then_https(cluster):
 
     configure(manual.HTTP_SETTINGS)
     assert "AccessDenied" in nas.soon(f"exec 3<>/dev/tcp/127.0.0.1/7480; {request} >&3; cat <&3")
-    nas.login(f"{manual.CREATE_CERTIFICATE}\n{manual.INSTALL_CERTIFICATE}")
-    configure(manual.HTTPS_SETTINGS)
-    cluster.laptop.run(f"echo {shlex.quote(nas.login('cat gateway.crt'))} >gateway.crt", ADMIN)
+    configure(manual.HTTPS_SETTINGS + '\ndrive = "0.0.0.0:7443"')
+    authority = nas.soon(f"cat {ON_DISK}/certificates/1/authority.crt")
+    assert ":7443 on " in nas.soon("dfs-core doctor | grep 'ok  *drive'", ADMIN)
+    cluster.laptop.run(f"echo {shlex.quote(authority)} >gateway.crt", ADMIN)
     client = "openssl s_client -quiet -CAfile gateway.crt -verify_hostname nas -verify_return_error"
     cluster.laptop.soon(f"{request} | {client} -connect {nas.address}:7480 | grep AccessDenied", ADMIN)
 

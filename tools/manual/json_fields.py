@@ -44,6 +44,7 @@ from dfs_core.encoding.control_messages import (
     PeerStatus,
     PendingFree,
     Repair,
+    RunningDrive,
     SettingEntry,
     Transfer,
     UnfinishedMove,
@@ -346,8 +347,14 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "same_machine": "the ids of the other nodes on that machine; empty without `proposed_zone`",
         "name": "the member's name, which is unique in the cluster; the start of its id if it has none",
         "gateways": "addresses of the S3 gateways that use this member (`dfs-core serve s3`)",
+        "drives": "the drives that use this member (fields in a separate table)",
         "via": "id of the node that relays the connection, if neither side can connect to the other directly",
         "load": "the load on the member's machine, rounded coarsely (fields in a separate table)",
+    },
+    RunningDrive: {
+        "url": "the address for browsers and WebDAV clients",
+        "fingerprint": "SHA-256 of the drive's generated certificate authority; empty if it has none",
+        "by_node": "whether the node runs the drive because of its setting `drive`",
     },
     MountStatus: {
         "directory": "the mount point",

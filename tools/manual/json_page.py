@@ -49,6 +49,7 @@ from dfs_core.encoding.control_messages import (
     PeerStatus,
     PendingFree,
     Repair,
+    RunningDrive,
     SettingEntry,
     Transfer,
     UnfinishedMove,
@@ -119,6 +120,7 @@ PRINTED: list[tuple[str, type[msgspec.Struct], dict[str, str]]] = [
     ("An item of `unfinished_moves` in `status --json`", UnfinishedMove, {}),
     ("`peers --json`: one object per member", PeerStatus, {}),
     ("`load` of `peers --json`", Load, {}),
+    ("An item of `drives` in `peers --json`", RunningDrive, {}),
     ("`peers --operators --json`: one object per operator", OperatorStatus, {}),
     ("`invite --json`: one object", Invited, {}),
     ("`settings --json`: one object per setting", SettingEntry, {}),
@@ -231,6 +233,11 @@ PLAIN: dict[str, dict[str, str]] = {
         "pid": "the node's process id",
     },
     "`serve s3`: one object, when the gateway is ready": {**_READY, "url": "the URL of the S3 gateway"},
+    "`serve drive`: one object, when the drive is ready": {
+        **_READY,
+        "url": "the address for browsers and WebDAV clients",
+        "fingerprint": "SHA-256 of the generated certificate authority; empty if there is none",
+    },
 }
 
 

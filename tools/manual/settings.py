@@ -60,6 +60,7 @@ def document() -> str:
             continue
         default = item.default if item.default is not MISSING else ()
         meaning = item.metadata["meaning"].replace("(gateways.md)", "([S3 guide](../gateways.md))")
+        meaning = meaning.replace("(certificates.md)", "([certificates](../certificates.md))")
         text += f"| `{item.name}` | `DFS_{item.name.upper()}` | {shown(default)} | {meaning} |\n"
     text += CLUSTER
     for name, setting in SETTINGS.items():

@@ -144,6 +144,7 @@ def _findings(where: NodeSelector) -> list[Finding]:
     except NodeNotRunning as error:
         return [Finding("node", "wrong", _NOT_RUNNING, str(error)), *_check_stopped_node(where)]
     findings = [*_check_node(status), *_check_members(status, members), *_check_compression(settings)]
+    findings += _check_drives(status)
     if where.is_remote:
         return [_about_remote_node(finding, status.name) for finding in findings]
     return findings + _check_machine(Path(status.data_dir), status)
@@ -227,6 +228,14 @@ def _check_node(status: NodeStatus) -> Iterator[Finding]:
         text = "the sheet is in a safe place" if status.recovery_confirmed else "a practice cluster needs none"
         yield Finding("recovery sheet", "ok", text)
     yield from _check_snapshots(status)
+
+
+def _check_drives(status: NodeStatus) -> Iterator[Finding]:
+    """Yield the address of each running drive. A drive that cannot start is among the node's alarms."""
+    for peer in status.peers:
+        for drive in peer.drives if peer.liveness in ("self", "up") else ():
+            authority = f"; its certificate authority has the SHA-256 fingerprint {drive.fingerprint}"
+            yield Finding("drive", "ok", f"{drive.url} on {peer.name}{authority * bool(drive.fingerprint)}")
 
 
 def _check_compression(settings: Mapping[str, int]) -> Iterator[Finding]:

@@ -30,6 +30,7 @@ from dfs_core.encoding.control_messages import (
     PeersListed,
     PeerStatus,
     PendingFree,
+    RunningDrive,
     StatusReported,
     UnfinishedMove,
     Watch,
@@ -97,7 +98,8 @@ class NodeInfo:
     own_report: NodeReport | None = None  # the latest one, at most a second old
     names: NameRegistry = field(default_factory=NameRegistry)
     gateways: list[str] = field(default_factory=list)  # addresses of the S3 gateways that are registered here
-    gateway_alarm: str = ""  # why the S3 gateway of the setting `s3` is not running
+    drives: list[RunningDrive] = field(default_factory=list)  # the drives that are registered here
+    gateway_alarm: str = ""  # why the services of the settings `s3` and `drive` are not running
     past_ms: int = 0  # as in NodeReport
     restore_points: int = 0  # as in NodeReport
     alerts: str = ""  # as in NodeReport
@@ -135,6 +137,7 @@ class NodeInfo:
 
 _SUGGESTED_MAX = 3  # how many full nodes a redirection suggests
 GATEWAYS_MAX, ADDRESS_LENGTH_MAX, WAITING_MAX, OPERATORS_MAX = 256, 200, 32, 32  # limits for each node's report
+DRIVES_MAX = 16
 
 
 def redirect_to_full_node(info: NodeInfo, members: MemberList, has_no_catalog: bool = False) -> str:
@@ -271,6 +274,7 @@ class StatusSource:
             met=self._met_voters(consensus.configuration.voters) if consensus else [],
             level=FEATURE_LEVEL,
             gateways=info.gateways[:GATEWAYS_MAX],
+            drives=info.drives[:DRIVES_MAX],
             operators=[
                 OperatorSeen(node.digest, wall_s)
                 for node, wall_s in sorted(info.operators.items(), key=lambda seen: -seen[1])[:OPERATORS_MAX]
@@ -455,6 +459,14 @@ class StatusSource:
             error="" if own else info.names.in_text(link.error),
             banned_s=0.0 if own else link.banned_s,
             gateways=info.gateways[:GATEWAYS_MAX] if own else report.gateways if report else [],
+            # People send their secrets to these addresses, and a vault is not trusted.
+            drives=[]
+            if member.role != "full"
+            else info.drives[:DRIVES_MAX]
+            if own
+            else report.drives
+            if report
+            else [],
             unheard_by=[
                 str(receiver)
                 for gap in missing
@@ -524,7 +536,7 @@ class StatusApi:
 
     @staticmethod
     async def _register_client(exchange: Exchange, item: Item, registry: list[Item]) -> None:
-        """Keep `item`, a client's gateway address or synced folder, in `registry` until the client stops watching."""
+        """Keep `item`, a client's gateway, drive or synced folder, in `registry` until the client stops watching."""
         registry.append(item)
         try:
             await exchange.event(WatchStarted())
@@ -540,6 +552,9 @@ class StatusApi:
                     "warning", f"more than {GATEWAYS_MAX} gateways use this node; the rest are not listed"
                 )
             await self._register_client(exchange, request.gateway[:ADDRESS_LENGTH_MAX], self._info.gateways)
+        if (drive := request.drive).url:
+            drive = RunningDrive(drive.url[:ADDRESS_LENGTH_MAX], drive.fingerprint[:ADDRESS_LENGTH_MAX], drive.by_node)
+            await self._register_client(exchange, drive, self._info.drives)
         if request.folder.path:
             await self._register_client(exchange, request.folder, self._info.folders)
         # With the arguments in this order, NaN becomes the minimum.

@@ -116,7 +116,8 @@ async def _never(_: msgspec.Struct) -> bool:
 
 def needed_permission(request: msgspec.Struct) -> str:
     """Return the permission that an operator needs for `request`."""
-    if (isinstance(request, RemoveKeys) and request.purge) or (isinstance(request, Watch) and request.gateway):
+    is_gateway = isinstance(request, Watch) and (request.gateway or request.drive.url)
+    if is_gateway or (isinstance(request, RemoveKeys) and request.purge):
         return "manage"
     if isinstance(request, StoreFileWith | ComposeFile) and request.lock is not None:
         return "manage"

@@ -101,7 +101,7 @@ async def test_a_node_reports_why_its_gateway_fails_until_the_gateway_runs(make_
 @pytest.mark.parametrize(
     ("settings", "reason"),
     [
-        ({"s3": "0.0.0.0:7480"}, "listening on 0.0.0.0 needs the setting s3_certificate;"),
+        ({"s3": "", "drive": "127.0.0.1:0", "drive_certificate": "/"}, "drive is not running: the setting drive_cert"),
         ({"s3_certificate": "missing.pem"}, "the setting s3_certificate: missing.pem: cannot load"),
     ],
 )

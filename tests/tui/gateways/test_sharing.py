@@ -61,7 +61,7 @@ async def test_share_starts_a_gateway_on_loopback_and_its_link_ends_with_it(own_
         await drive.press("escape", "7")
         await drive.sees("this dashboard  S3, links")
         await drive.press("delete", "s")
-        await drive.sees("No S3 gateway is running.")
+        await drive.sees("No drive or S3 gateway is running.")
         with pytest.raises(aiohttp.ClientConnectionError):
             await fetch(link)
         assert link.split("/")[3] not in repr(events)

@@ -1,0 +1,216 @@
+"""Private certificate authorities that can vouch for the hosts of one gateway, and for no others.
+
+A device that installs an authority trusts it for every site, unless the authority has name constraints. Some TLS
+libraries ignore the constraints of a root, so the root signs one intermediate with the same constraints, and the root's
+private key is never stored. The hosts of an authority can therefore never change.
+
+Server certificates follow Apple's published rules: a P-256 key, `serverAuth`, and at most 398 days.
+
+All functions do blocking I/O.
+"""
+
+from __future__ import annotations
+
+import errno
+import logging
+import os
+import secrets
+import shutil
+import ssl
+import tempfile
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+from ipaddress import ip_address, ip_network
+from pathlib import Path
+
+from cryptography import x509
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.hashes import SHA256
+from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, load_pem_private_key
+from cryptography.x509.oid import ExtendedKeyUsageOID
+
+from dfs_core.disk.fsync import fsync_path
+from dfs_core.util.host_names import is_address
+
+AUTHORITY_LIFETIME = timedelta(days=20 * 365)
+SERVER_LIFETIME = timedelta(days=397)
+RENEWAL_MARGIN = timedelta(days=60)
+_BACKDATING = timedelta(days=1)  # for devices whose clock is behind
+
+_ROOT, _SIGNER, _HOSTS, _SERVER = "authority.crt", "signer.pem", "hosts", "server.pem"
+_SIGNS_CERTIFICATES = x509.KeyUsage(False, False, False, False, False, True, True, False, False)
+_SIGNS_HANDSHAKES = x509.KeyUsage(True, False, False, False, False, False, False, False, False)
+
+log = logging.getLogger("dfs.s3")
+
+
+@dataclass(frozen=True)
+class Authority:
+    """An authority in its directory. `hosts` are names, names like `*.example.org`, and IP addresses."""
+
+    directory: Path
+    hosts: tuple[str, ...]
+    root: x509.Certificate
+    signer: x509.Certificate
+    signer_key: ec.EllipticCurvePrivateKey
+
+    @property
+    def fingerprint(self) -> str:
+        """The SHA-256 of the root certificate, spelled as OpenSSL and Android show it."""
+        return self.root.fingerprint(SHA256()).hex(":").upper()
+
+    @property
+    def pem(self) -> bytes:
+        """The root certificate, which devices install."""
+        return self.root.public_bytes(Encoding.PEM)
+
+    def covers(self, host: str) -> bool:
+        return host in self.hosts or f"*.{host.partition('.')[2]}" in self.hosts
+
+    def server_file(self, now: datetime) -> Path:
+        """Return the PEM file with the server's private key and chain, after renewing it if that is due.
+
+        Raises OSError if there is no valid certificate, and a new one cannot be written.
+        """
+        path, left = self.directory / _SERVER, timedelta()
+        with suppress(OSError, ValueError):
+            ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(path, password="")
+            current = x509.load_pem_x509_certificate(path.read_bytes())
+            left = current.not_valid_after_utc - now if current.not_valid_before_utc <= now else left
+        if left < RENEWAL_MARGIN:
+            try:
+                _write(path, self._new_server_pem(now))
+            except OSError as error:
+                if left <= timedelta():
+                    raise
+                log.warning("could not renew %s, which is valid for %d more days: %s", path, left.days, error)
+        return path
+
+    def _new_server_pem(self, now: datetime) -> bytes:
+        key = _new_key()
+        names = [x509.IPAddress(ip_address(host)) if is_address(host) else x509.DNSName(host) for host in self.hosts]
+        builder = _builder(_named("dfs gateway"), key, self.signer.subject, self.signer_key, now, SERVER_LIFETIME)
+        builder = builder.add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
+        builder = builder.add_extension(_SIGNS_HANDSHAKES, critical=True)
+        builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
+        return _pem(key, builder.sign(self.signer_key, SHA256()), self.signer)
+
+
+def authorities_in(directory: Path, now: datetime) -> list[Authority]:
+    """Return the authorities in `directory` that can still sign, oldest first. Raises OSError if it is unreadable."""
+    found = []
+    for number in _numbers(directory):
+        try:
+            authority = _load(directory / str(number))
+        except (FileNotFoundError, ValueError, TypeError, x509.ExtensionNotFound) as error:
+            log.warning("the certificate authority in %s is damaged: %s", directory / str(number), error)
+        else:
+            if authority.signer.not_valid_after_utc > now + RENEWAL_MARGIN:
+                found.append(authority)
+    return found
+
+
+def create_authority(directory: Path, hosts: Sequence[str], now: datetime) -> None:
+    """Add an authority for `hosts` to `directory`, unless another process adds one at the same moment.
+
+    `hosts` must have a name and an address, because a kind of host that the constraints omit is not restricted.
+    """
+    assert {is_address(host) for host in hosts} == {False, True}
+    root_key, signer_key, constraints = _new_key(), _new_key(), _constraints(hosts)
+    title = f"dfs {secrets.token_hex(3)} for {hosts[0]}"[:56]  # devices find an authority by its name
+
+    def certify(name: str, key: ec.EllipticCurvePrivateKey, path_length: int) -> x509.Certificate:
+        builder = _builder(_named(name), key, _named(title), root_key, now, AUTHORITY_LIFETIME)
+        for extension in (x509.BasicConstraints(ca=True, path_length=path_length), _SIGNS_CERTIFICATES, constraints):
+            builder = builder.add_extension(extension, critical=True)
+        return builder.sign(root_key, SHA256())
+
+    directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+    target = directory / str(max(_numbers(directory), default=0) + 1)
+    draft = Path(tempfile.mkdtemp(dir=directory))
+    try:
+        _write(draft / _ROOT, certify(title, root_key, 1).public_bytes(Encoding.PEM))
+        _write(draft / _SIGNER, _pem(signer_key, certify(f"{title} signer", signer_key, 0)))
+        _write(draft / _HOSTS, "".join(f"{host}\n" for host in hosts).encode())
+        draft.rename(target)
+    except OSError as error:
+        shutil.rmtree(draft, ignore_errors=True)
+        if error.errno not in (errno.ENOTEMPTY, errno.EEXIST):
+            raise
+    fsync_path(directory)
+    fsync_path(directory.parent)
+
+
+def _numbers(directory: Path) -> list[int]:
+    try:
+        return sorted(int(path.name) for path in directory.iterdir() if path.name.isdecimal())
+    except FileNotFoundError:
+        return []
+
+
+def _load(directory: Path) -> Authority:
+    signer = (directory / _SIGNER).read_bytes()
+    key = load_pem_private_key(signer, None)
+    if not isinstance(key, ec.EllipticCurvePrivateKey):
+        raise TypeError("its key is of another kind")
+    root = x509.load_pem_x509_certificate((directory / _ROOT).read_bytes())
+    hosts = tuple((directory / _HOSTS).read_text(encoding="ascii").split())
+    if _constraints(hosts) != root.extensions.get_extension_for_class(x509.NameConstraints).value:
+        raise ValueError(f"the file {_HOSTS} was changed")
+    return Authority(directory, hosts, root, x509.load_pem_x509_certificate(signer), key)
+
+
+def _constraints(hosts: Sequence[str]) -> x509.NameConstraints:
+    """Return constraints that permit `hosts`.
+
+    A permitted name includes all names below it, so these are excluded: a machine may be called `dev` or `app`.
+    """
+    names = list(dict.fromkeys(host.removeprefix("*.") for host in hosts if not is_address(host)))
+    addresses = [x509.IPAddress(ip_network(host)) for host in hosts if is_address(host)]
+    below = [x509.DNSName(f".{name}") for name in names if not any(host.endswith(f".{name}") for host in hosts)]
+    return x509.NameConstraints([*map(x509.DNSName, names), *addresses], below or None)
+
+
+def _builder(
+    subject: x509.Name,
+    key: ec.EllipticCurvePrivateKey,
+    issuer: x509.Name,
+    issuer_key: ec.EllipticCurvePrivateKey,
+    now: datetime,
+    lifetime: timedelta,
+) -> x509.CertificateBuilder:
+    start = now - _BACKDATING
+    return (
+        x509.CertificateBuilder(issuer, subject, key.public_key(), x509.random_serial_number(), start, start + lifetime)
+        .add_extension(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH]), critical=False)
+        .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
+        .add_extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(issuer_key.public_key()), critical=False)
+    )
+
+
+def _named(name: str) -> x509.Name:
+    return x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, name)])
+
+
+def _new_key() -> ec.EllipticCurvePrivateKey:
+    return ec.generate_private_key(ec.SECP256R1())
+
+
+def _pem(key: ec.EllipticCurvePrivateKey, *chain: x509.Certificate) -> bytes:
+    private = key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
+    return private + b"".join(each.public_bytes(Encoding.PEM) for each in chain)
+
+
+def _write(path: Path, content: bytes) -> None:
+    """Replace a file atomically and durably. Only its owner can read it."""
+    descriptor, draft = tempfile.mkstemp(dir=path.parent)
+    try:
+        with os.fdopen(descriptor, "wb") as file:
+            file.write(content)
+        fsync_path(draft)
+        Path(draft).replace(path)
+    finally:
+        Path(draft).unlink(missing_ok=True)
+    fsync_path(path.parent)

@@ -1,0 +1,55 @@
+"""Where one port of the gateway listens, and whether it uses TLS.
+
+Only a port on a loopback address may do without TLS, so access keys and files never cross a network unencrypted.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from ipaddress import ip_address
+from pathlib import Path
+
+from dfs_core.client import InvalidInput
+from dfs_core.util.host_names import certified_host, is_address
+
+DRIVE_PORT = 7443
+AUTHORITY_PATH = "/.authority.crt"  # where a port with a generated certificate serves its authority
+
+
+@dataclass(frozen=True)
+class Endpoint:
+    """An address to listen on. TLS uses the owner's `certificate`, or else one that is generated for `names`.
+
+    Without `names`, the generated certificate has the names and addresses of this machine. Raises InvalidInput if a
+    name is malformed, or if the fields contradict each other.
+    """
+
+    host: str
+    port: int
+    certificate: Path | None = None
+    key: Path | None = None
+    names: tuple[str, ...] = ()
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "names", tuple(map(certified_host, self.names)))
+        if self.names and self.certificate:
+            raise InvalidInput("names are only for a generated certificate: leave out the names, or your certificate")
+        if self.key and not self.certificate and self.is_generated:
+            raise InvalidInput("--key needs --certificate")
+
+    @property
+    def is_generated(self) -> bool:
+        """Whether the port uses a generated certificate."""
+        return self.certificate is None and (bool(self.names) or not _is_loopback(self.host))
+
+
+def read_address(text: str) -> tuple[str, int]:
+    """Parse HOST:PORT into (host, port). Raises InvalidInput if it is malformed."""
+    host, _, port = text.rpartition(":")
+    if not host or not port.isascii() or not port.isdigit() or int(port) > 65535:
+        raise InvalidInput(f"expected HOST:PORT, not {text!r}")
+    return host.removeprefix("[").removesuffix("]"), int(port)
+
+
+def _is_loopback(host: str) -> bool:
+    return host == "localhost" or (is_address(host) and ip_address(host).is_loopback)

@@ -1,0 +1,117 @@
+"""The action that shares folders with a device: start the drive if necessary, and create the device's access key."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING
+from urllib.parse import urlsplit
+
+from dfs_core.client import InvalidInput, RunningDrive
+from dfs_core.client.filename_key_mapping import folder_key
+from dfs_core.util.format import shell_word
+from dfs_tui.cluster.controller_base import Controller
+from dfs_tui.cluster.shared_value_types import Level
+from dfs_tui.cluster.source import SourceError
+from dfs_tui.gateways.actions import create_access
+from dfs_tui.gateways.state import DeviceLogin, DriveAudience, DriveRoute, Gateway, NewAccessKey, drives, link_to_node
+from dfs_tui.gateways.view import GatewaysPane
+
+if TYPE_CHECKING:
+    from dfs_core.client import Client
+    from dfs_tui.app.event_bridge import Bridge
+    from dfs_tui.cluster.state import ClusterView
+
+
+class DeviceActions(Controller):
+    """The controller that gives a browser or a phone access to folders."""
+
+    def do_share_folders(self) -> None:
+        from dfs_tui.gateways.device_dialog import DeviceDialog  # imported on first use, for a faster start
+
+        bridge = self.bridge
+        dialog = DeviceDialog(partial(self._route, bridge), partial(self._add, bridge), bridge.wall, self.glyphs)
+        self.show_dialog(dialog)
+
+    def ask_to_stop(self, row: Gateway) -> None:
+        """Stop the drive that a node runs, after a confirmation."""
+        if link := link_to_node(self.bridge.view, row.node):
+            stop = ("s", "Stop it", lambda: self.run(set_drive(self.bridge, link, ""), "stop drive"))
+            effect = "Devices cannot reach their files until you start it again. Their access keys stay valid."
+            self.confirm(f"Stop the drive at {row.address}?", [effect], stop)
+        else:
+            self.show_message(f"Only a dashboard that is connected to {row.name} can stop its drive.", Level.WARNING)
+
+    @staticmethod
+    def _route(bridge: Bridge, audience: DriveAudience) -> DriveRoute:
+        return route_to_drive(bridge.view, audience)
+
+    async def _add(self, bridge: Bridge, new: NewAccessKey, route: DriveRoute) -> DeviceLogin | str:
+        login = await add_device(bridge, new, route)
+        if isinstance(login, DeviceLogin):
+            self.app.main_widget(GatewaysPane, "#gateways").select_key(login.created.key.access_key_id)
+            self.app.access.poll_now()
+        return login
+
+
+def route_to_drive(view: ClusterView, audience: DriveAudience) -> DriveRoute:
+    """Return the running drive that serves `audience`, or else the node that should start one.
+
+    A drive that other machines can reach is always used, because locks hold only within one drive.
+    """
+    from dfs_core.gateway.endpoint import DRIVE_PORT
+    from dfs_core.gateway.share_links import Reach, reach_of
+
+    running = [(row, row.drive, link_to_node(view, row.node)) for row in drives(view) if row.drive]
+    for row, drive, _ in running:
+        if reach_of(drive.url) is not Reach.THIS_MACHINE:
+            return DriveRoute(row.name, running=drive)
+    host = "0.0.0.0" if audience is DriveAudience.NETWORK else "127.0.0.1"
+    for row, drive, link in running:
+        if link and audience is DriveAudience.MACHINE:
+            return DriveRoute(row.name, running=drive)
+        if link and drive.by_node:
+            return DriveRoute(row.name, link, host, urlsplit(drive.url).port or DRIVE_PORT)
+    for link, found in sorted(view.reports.items()):
+        if view.is_up(link) and found.report.role == "full":
+            return DriveRoute(found.report.name, link, host, DRIVE_PORT)
+    return DriveRoute(problem="The drive needs a full node, and none answers this dashboard.")
+
+
+async def add_device(bridge: Bridge, new: NewAccessKey, route: DriveRoute) -> DeviceLogin | str:
+    """Create the folders, the drive and the access key, as far as they are missing. Returns a message on failure."""
+    problem = await bridge.result_or_error(bridge.source.call(partial(_prepare, new)))
+    if isinstance(problem, str):
+        return problem
+    drive = route.running or await set_drive(bridge, route.link, f"{route.host}:{route.port}")
+    if isinstance(drive, str):
+        return drive
+    created = await create_access(bridge, new)
+    return created if isinstance(created, str) else DeviceLogin(created, drive)
+
+
+async def _prepare(new: NewAccessKey, client: Client) -> None:
+    """Check the key's name, and create its top-level folders, which nobody can do through the drive."""
+    from dfs_core.client.tree import FOLDER_MODE  # imported here for a faster start
+
+    if any(key.name == new.name for key in await client.list_access()):
+        raise InvalidInput(f"There is already an access key called {new.name}. Give each device a name of its own.")
+    for bucket in dict.fromkeys(folder.partition("/")[0] for folder in new.buckets):
+        if not (await client.page_keys(f"{bucket}/", limit=1, folders=True)).entries:
+            if [entry.key for entry in (await client.page_keys(bucket, limit=1)).entries] == [bucket]:
+                raise InvalidInput(f"{bucket} is a file, not a folder.")
+            await client.store(folder_key(bucket), b"", mode=FOLDER_MODE)
+
+
+async def set_drive(bridge: Bridge, link: str, listen: str) -> RunningDrive | str:
+    """Make the node of the connection `link` run its drive at `listen`, or stop it. Returns a message on failure."""
+    line = f"dfs-core serve drive --listen {shell_word(listen)}" if listen else "# remove the setting drive"
+    failure = ""
+    with bridge.track_action(line, f"The drive was not {'started' if listen else 'stopped'}") as action:
+        try:
+            drive = await bridge.source.call(lambda client: client.set_drive(listen), link)
+        except SourceError as error:
+            failure = str(error)
+            raise
+        action.message = f"Started the drive at {drive.url}; it runs with its node" if listen else "Stopped the drive"
+        return drive
+    return failure

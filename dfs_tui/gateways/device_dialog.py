@@ -1,0 +1,198 @@
+"""The dialog that shares folders with a device, and then shows its login once, as text and as a QR code."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine
+from typing import Any
+
+from msgspec.structs import replace
+from textual import events
+from textual.app import ComposeResult
+from textual.containers import Horizontal
+
+from dfs_core.gateway.drive.login_token import LINK_S, login_link
+from dfs_core.gateway.endpoint import AUTHORITY_PATH
+from dfs_core.gateway.key_mapping import SIGNER
+from dfs_core.gateway.share_links import Reach, reach_of
+from dfs_tui.gateways.form_dialog import FormDialog
+from dfs_tui.gateways.render import unbroken
+from dfs_tui.gateways.state import DeviceLogin, DriveAudience, DriveRoute, NewAccessKey, Permission
+from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.cells import Cell, Glyphs, cell
+from dfs_tui.widgets.fields import Field
+from dfs_tui.widgets.qr_code import QrCode, code_within, size_of
+from dfs_tui.widgets.text_lines import Lines
+
+_BORDER, _GAP = 2, 1
+_TEXT_WIDTH_MIN, _TEXT_WIDTH_MAX = 28, 48
+_FINGERPRINT_WIDTH = 24  # eight bytes on a line
+
+
+class DeviceDialog(FormDialog[DriveAudience, DeviceLogin]):
+    """A dialog that asks for a device's name and folders, and who may connect to the drive.
+
+    `route_to(audience)` returns the drive that would be used, and `add` does the work or returns an error message.
+    """
+
+    heading = "Share folders with a device"
+
+    def __init__(
+        self,
+        route_to: Callable[[DriveAudience], DriveRoute],
+        add: Callable[[NewAccessKey, DriveRoute], Coroutine[Any, Any, DeviceLogin | str]],
+        now_s: Callable[[], float],
+        glyphs: Glyphs,
+    ) -> None:
+        is_open = route_to(DriveAudience.NETWORK).running is not None  # the user has made that choice before
+        choices = (DriveAudience.NETWORK,) if is_open else tuple(DriveAudience)
+        super().__init__(choices, choices[0], glyphs)
+        self._route_to, self._add, self._now_s = route_to, add, now_s
+        self._shown_route = DriveRoute()
+        self._key_name = Field(id="name", compact=True, placeholder="of the device, such as annas-phone")
+        self._folders = Field(id="folders", compact=True, placeholder="with commas, such as home/anna, family")
+        self._port = Field(id="port", compact=True)
+        self._rows = self.field("name", self._key_name), self.field("folders", self._folders)
+        self._port_row = self.field("port", self._port)
+        self._code, self._text = QrCode(), Lines("device-text")
+        self._link, self._expires_s = "", 0.0
+        self._shows_authority, self._hidden, self._copied = False, False, ""
+
+    def compose(self) -> ComposeResult:
+        beside = Horizontal(self._code, self._text)
+        beside.styles.height = "auto"
+        self._code.display, self._code.styles.margin = False, (0, _GAP, 0, 0)
+        self._text.styles.width = "1fr"
+        self._frame = self.frame(self.heading, *self._rows, self._port_row, beside)
+        yield self._frame
+
+    def on_unmount(self) -> None:
+        self.outcome, self._link = None, ""
+
+    def hide_secrets(self) -> None:
+        self._hidden = True
+        self.draw()
+
+    def draw(self) -> None:
+        for row in (*self._rows, self._port_row):
+            row.display = self.outcome is None
+        if self.outcome is None:
+            self._draw_form()
+        else:
+            self._draw_login(self.outcome)
+
+    # -- the form
+
+    def submit(self) -> Coroutine[Any, Any, DeviceLogin | str] | None:
+        name, port, route = self._key_name.value.strip(), self._port.value.strip(), self._shown_route
+        typed = (each.strip().strip("/") for each in self._folders.value.split(","))
+        folders = ",".join(f"{each}/" for each in typed if each)  # without the slash, home/an would cover home/anna
+        if not name or name == SIGNER:
+            self.error = f"The name {SIGNER} is reserved." if name else "Type a name."
+        elif not folders:
+            self.error = "Type the folders that the device may use."
+            self.set_focus(self._folders)
+        elif port and not (port.isascii() and port.isdigit() and 0 < int(port[:6]) < 65536):
+            self.error = "The port must be a number from 1 to 65535."
+        elif not route.problem:
+            new = NewAccessKey(name, Permission.OBJECTS, folders)
+            return self._add(new, replace(route, port=int(port or route.port)))
+        return None
+
+    def _draw_form(self) -> None:
+        if not self.is_working:
+            self._shown_route = self._route_to(self.choice)
+        route = self._shown_route
+        self._port_row.display, self._port.placeholder = bool(route.host), str(route.port)
+        keys = [("tab", "Next field"), *[("up down", "Who")] * (len(self._choices) > 1), ("esc", "Cancel")]
+        effect = self.paragraphs(_effect(route), self.line_width)
+        buttons = self.buttons([("enter", "Share"), *keys])
+        self._text.set_lines([*self.choice_lines("who"), (), *effect, *self.status_lines(route.problem), (), buttons])
+
+    # -- the login
+
+    def on_key(self, event: events.Key) -> None:
+        if self.outcome is None or event.key not in ("c", "l", "s", "tab"):
+            return
+        event.stop()
+        event.prevent_default()
+        self._copied = ""
+        if event.key == "s":
+            self._hidden = False
+        elif event.key == "tab":
+            self._shows_authority = not self._shows_authority and bool(self.outcome.drive.fingerprint)
+        else:
+            self.app.copy_to_clipboard(self._link if event.key == "l" else self.outcome.created.key.secret_access_key)
+            self._copied = "Copied, if the terminal allows it."
+        self.draw()
+
+    def _draw_login(self, login: DeviceLogin) -> None:
+        if not self._link:
+            self._link, self._expires_s = login_link(login.drive.url, login.created.key), self._now_s() + LINK_S
+        columns, lines = self.app.size.width - _BORDER - 2 * _GAP, self.app.size.height - _BORDER
+        url = login.drive.url + AUTHORITY_PATH if self._shows_authority else self._link
+        is_drawn = self.glyphs.box != "ascii" and (self._shows_authority or not self._hidden)
+        code = code_within(url, columns - _GAP - _TEXT_WIDTH_MIN, lines) if is_drawn else ()
+        beside = size_of(code)[0] + _GAP if code else 0
+        width = min(columns - beside, _TEXT_WIDTH_MAX if code else self.line_width)
+        text = self._authority_lines(login, width) if self._shows_authority else self._login_lines(login, width)
+        if is_drawn and not code:
+            text.insert(0, cell("Enlarge the window to see the QR code.", "warn"))
+        self._code.set_code(code)
+        self._text.set_lines(text)
+        styles = self._frame.styles
+        styles.padding, styles.max_width, styles.max_height = (0, _GAP), "100%", "100%"
+        styles.width = beside + width + _BORDER + 2 * _GAP
+
+    def _login_lines(self, login: DeviceLogin, width: int) -> list[Cell]:
+        key, notes = login.created.key, [cell(f"Note: {grant}.", "warn") for grant in login.created.grants[:1]]
+        if login.drive.fingerprint:
+            notes.append(cell("A new device first needs the certificate: press tab.", "warn"))
+        if reach_of(login.drive.url) is Reach.THIS_MACHINE:
+            notes.append(cell("This works only on the node's machine.", "warn"))
+        hidden = [cell("hidden for a screenshot: press s", "dim")]
+        until = fmt.when(self._expires_s).rpartition(" ")[2]
+        return [
+            *self.paragraphs([f"The code and the link sign in until {until}.", *notes], width),
+            (),
+            cell("address", "dim"),
+            *unbroken(fmt.printable(login.drive.url), width),
+            cell("name", "dim"),
+            *unbroken(fmt.printable(key.name), width),
+            cell("secret, shown only now", "dim"),
+            *(hidden if self._hidden else unbroken(key.secret_access_key, width)),
+            cell(self._copied, "dim"),
+            self.buttons([("l", "Copy the link")]),
+            self.buttons([("c", "Copy the secret")]),
+            self.buttons([*[("tab", "Certificate")] * bool(login.drive.fingerprint), ("esc", "Close")]),
+        ]
+
+    def _authority_lines(self, login: DeviceLogin, width: int) -> list[Cell]:
+        steps = [
+            "1. Scan the code, and continue past the browser's warning.",
+            "2. Install the download as a CA certificate in the settings.",
+            "3. On an iPhone, turn it on in Certificate Trust Settings.",
+        ]
+        return [
+            *self.paragraphs(steps, width),
+            (),
+            cell("address", "dim"),
+            *unbroken(fmt.printable(login.drive.url + AUTHORITY_PATH), width),
+            cell("its SHA-256 must be", "dim"),
+            *unbroken(fmt.printable(login.drive.fingerprint).replace(":", " "), _FINGERPRINT_WIDTH),
+            (),
+            self.buttons([("tab", "Login"), ("esc", "Close")]),
+        ]
+
+
+def _effect(route: DriveRoute) -> list[str | Cell]:
+    """Return the paragraphs that say what Enter will do."""
+    if route.problem:
+        return []
+    key = "The device gets an access key that reads, writes and deletes in these folders. Missing ones are created."
+    if route.running:
+        return [key, f"It uses the drive at {route.running.url}."]
+    starts = f"Enter starts the drive on {route.name}, where it keeps running with the node."
+    if route.host != "0.0.0.0":
+        return [key, f"{starts} Only programs on that machine can connect."]
+    reach = "Anybody who can reach that machine, maybe also from the internet, can try to sign in."
+    return [key, starts, cell(f"{reach} The drive uses HTTPS.", "warn")]

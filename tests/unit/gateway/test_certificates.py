@@ -1,0 +1,129 @@
+"""The generated certificates: what their authority can vouch for, and that devices install it only once."""
+
+import asyncio
+import contextlib
+import ssl
+import time
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+
+import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives.serialization import Encoding
+
+from dfs_core.client import ConfigError
+from dfs_core.gateway import certificates
+from dfs_core.gateway.certificates import ADDRESS_POLL_S, GeneratedCertificates, tls_context
+from dfs_core.gateway.endpoint import Endpoint
+from tests.support.virtual_time import advance
+
+ALL_ADDRESSES = Endpoint("0.0.0.0", 7443)  # never bound: the handshakes are in memory
+DAY_S = 86_400
+
+
+@pytest.fixture(autouse=True)
+def addresses(monkeypatch) -> list[str]:
+    """The addresses of the machine, whose name is also a top-level domain."""
+    found = ["192.168.1.10"]
+    monkeypatch.setattr(certificates, "machine_addresses", lambda _: list(found))
+    monkeypatch.setattr(certificates.socket, "gethostname", lambda: "Dev")
+    return found
+
+
+def connect(server: ssl.SSLContext, host: str, trusted: bytes) -> x509.Certificate:
+    """Shake hands as a device that trusts one certificate, and return the server's. Raises SSLError if that fails."""
+    device = ssl.create_default_context(cadata=trusted.decode())
+    device.verify_flags |= ssl.VERIFY_X509_STRICT | ssl.VERIFY_X509_PARTIAL_CHAIN
+    there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
+    ends = device.wrap_bio(back, there, server_hostname=host), server.wrap_bio(there, back, server_side=True)
+    for end in ends * 2:
+        with contextlib.suppress(ssl.SSLWantReadError):
+            end.do_handshake()
+    return x509.load_der_x509_certificate(ends[0].getpeercert(binary_form=True))
+
+
+@contextlib.asynccontextmanager
+async def kept_current(generated: GeneratedCertificates):
+    task = asyncio.create_task(generated.keep_current(lambda: None))
+    try:
+        await advance(1)
+        yield
+    finally:
+        task.cancel()
+
+
+@pytest.mark.parametrize("host", ["192.168.1.10", "dev", "DEV.local", "localhost", "127.0.0.1", "box.s3.example.org"])
+def test_the_certificate_has_the_hosts_of_the_machine_and_follows_the_rules_of_apple(tmp_path, host):
+    generated = GeneratedCertificates(tmp_path, ALL_ADDRESSES, ["s3.example.org"])
+    shown = connect(generated.context, host, generated.authority_for(generated.host).pem)
+    assert shown.not_valid_after_utc - shown.not_valid_before_utc <= timedelta(days=398)
+    assert [*shown.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value] == [x509.OID_SERVER_AUTH]
+    assert {path.stat().st_mode & 0o077 for path in tmp_path.rglob("*")} == {0}
+
+
+@pytest.mark.parametrize("other", ["example.org", "bank.dev", "mydev", "tv.local", "192.168.1.1", "8.8.8.8", "fd00::1"])
+def test_a_stolen_key_cannot_vouch_for_another_host(tmp_path, other):
+    authority = GeneratedCertificates(tmp_path / "gateway", ALL_ADDRESSES).authority_for(None)
+    forged = tls_context(replace(authority, directory=tmp_path, hosts=(other,)).server_file(datetime.now(UTC)), None)
+    # Trusting the intermediate shows that it holds on a device which ignores the constraints of a root.
+    for trusted in (authority.pem, authority.signer.public_bytes(Encoding.PEM)):
+        with pytest.raises(ssl.SSLCertVerificationError, match="subtree violation"):
+            connect(forged, other, trusted)
+
+
+async def test_the_certificate_is_renewed_under_the_same_authority(tmp_path):
+    now = [time.time() - 400 * DAY_S]
+    generated = GeneratedCertificates(tmp_path, ALL_ADDRESSES, wall=lambda: now[0])
+    installed = generated.authority_for(None).pem
+    with pytest.raises(ssl.SSLCertVerificationError, match="expired"):
+        connect(generated.context, "192.168.1.10", installed)
+    async with kept_current(generated):
+        now[0] += 350 * DAY_S  # it has not expired yet
+        await advance(ADDRESS_POLL_S)
+    renewed = connect(generated.context, "192.168.1.10", installed)
+    assert connect(GeneratedCertificates(tmp_path, ALL_ADDRESSES).context, "dev", installed) == renewed
+    (tmp_path / "1/server.pem").write_text("damaged")
+    assert connect(GeneratedCertificates(tmp_path, ALL_ADDRESSES).context, "dev", installed) != renewed
+
+
+async def test_only_devices_that_use_a_lost_address_need_another_authority(tmp_path, addresses):
+    generated = GeneratedCertificates(tmp_path, ALL_ADDRESSES)
+    installed = generated.authority_for(None).pem
+    async with kept_current(generated):
+        for now, shown in (
+            (["10.8.0.2", "192.168.1.10"], "192.168.1.10"),  # a VPN takes the default route
+            ([], "dev.local"),
+            (["192.168.1.77"], "192.168.1.77"),
+            (["192.168.1.10"], "192.168.1.10"),
+        ):
+            addresses[:] = now
+            await advance(ADDRESS_POLL_S)
+            offered = generated.authority_for(shown).pem
+            assert (generated.host, offered == installed) == (shown, shown != "192.168.1.77")
+            connect(generated.context, shown, offered)
+            connect(generated.context, "dev.local", installed)
+
+
+def test_given_names_replace_those_of_the_machine_and_can_be_added_to(tmp_path):
+    first = GeneratedCertificates(tmp_path, Endpoint("0.0.0.0", 1, names=("Küche.example.org",)))
+    installed = first.authority_for(first.host)
+    assert installed.hosts == ("xn--kche-0ra.example.org", "localhost", "127.0.0.1")
+    more = GeneratedCertificates(tmp_path, Endpoint("0.0.0.0", 1, names=("10.0.0.5", "nas", first.host)))
+    connect(more.context, first.host, installed.pem)
+    for host in ("10.0.0.5", "nas"):
+        connect(more.context, host, more.authority_for(more.host).pem)
+
+
+def test_a_damaged_authority_is_replaced_and_an_unusable_directory_is_named(tmp_path, caplog):
+    GeneratedCertificates(tmp_path, ALL_ADDRESSES)
+    (tmp_path / "1/hosts").write_text("example.org")
+    generated = GeneratedCertificates(tmp_path, ALL_ADDRESSES)
+    assert "1 is damaged: the file hosts was changed" in caplog.text
+    connect(generated.context, "dev", generated.authority_for("dev").pem)
+    with pytest.raises(ConfigError, match=r"cannot keep the certificates in .*hosts"):
+        GeneratedCertificates(tmp_path / "1/hosts", ALL_ADDRESSES)
+
+
+@pytest.mark.parametrize("host", ["0.0.0.0", "::", "192.168.1.10", "nas", "localhost.example.org", "::ffff:10.0.0.1"])
+def test_a_port_that_other_machines_can_reach_always_has_tls(host):
+    assert Endpoint(host, 1).is_generated
