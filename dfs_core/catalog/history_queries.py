@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
+from itertools import takewhile
 from typing import NamedTuple
 
 from dfs_core.catalog.moves import AGE_COLUMNS, NEWEST, Moves, version_age
@@ -153,3 +154,51 @@ def histories(
 
 def _has_old_rows(file: FileHistory) -> bool:
     return len(file) > 1 or len(file[0].rows) > 1 or file[0].rows[0].removed
+
+
+class RowPosition(NamedTuple):
+    """The place of a version or tombstone in the order in which they were stored."""
+
+    log_index: int
+    number: int
+
+
+def last_row_until(connection: Connection, log_ms: int) -> RowPosition:
+    """Return the position of the last row that was stored at the log time `log_ms` or earlier."""
+    query = "SELECT log_index, number, log_ms FROM version WHERE log_index <= ?"
+    query += " ORDER BY log_index DESC, number DESC LIMIT 1"
+    found, low, high = RowPosition(-1, 0), 0, NEWEST
+    middle = high
+    while low <= high:
+        row = connection.execute(query, (middle,)).fetchone()
+        if row is not None and row[2] > log_ms:
+            high = row[0] - 1
+        else:
+            found, low = RowPosition(*row[:2]) if row else found, middle + 1
+        middle = (low + high) // 2
+    return found
+
+
+def rows_until(
+    connection: Connection, after: RowPosition, log_ms: int, limit: int
+) -> list[tuple[RowPosition, bool, str]]:
+    """Return up to `limit` rows that follow `after`, and were stored at the log time `log_ms` or earlier.
+
+    Each is its position, whether it is a tombstone, and the key that its file has now. The key is empty if the row is
+    the only one of its file and is no tombstone.
+    """
+    moves = Moves.reading(connection)
+    has_history = "EXISTS (SELECT 1 FROM version AS other WHERE key = version.key AND number != version.number)"
+    if moves.exist:
+        has_history += " OR EXISTS (SELECT 1 FROM move WHERE target = version.key)"
+    query = (
+        f"SELECT log_index, number, log_ms, removed, key, {has_history} FROM version"
+        " WHERE (log_index, number) > (?, ?) ORDER BY log_index, number LIMIT ?"
+    )
+    cursor = connection.execute(query, (*after, limit))
+    rows = [*takewhile(lambda row: row[2] <= log_ms, cursor)]
+    cursor.close()
+    return [
+        (RowPosition(index, number), removed == 1, moves.current_key(key, number) if removed or others else "")
+        for index, number, _, removed, key, others in rows
+    ]

@@ -24,6 +24,7 @@ from dfs_core.catalog import folder_target_copies as copies
 from dfs_core.catalog.apply_context import find_outcome
 from dfs_core.catalog.folder_copies_queries import chunked_versions_at, paths_with_files, sample_versions
 from dfs_core.catalog.folder_queries import FolderSum, changes, count_hidden, sum_folders
+from dfs_core.catalog.history_queries import RowPosition
 from dfs_core.catalog.listing import (
     key_range,
     prefix_upper_bound,
@@ -213,13 +214,17 @@ class CatalogReader:
             row = connection.execute("SELECT mode, until_ms, hold FROM locked WHERE number = ?", (number,)).fetchone()
         return (row[0], row[1], row[2] == 1) if row else ("", 0, False)
 
-    def locked(self) -> frozenset[int]:
-        """Return the numbers of the versions that Object Lock currently protects from deletion."""
+    def locked(self, among: Iterable[int] | None = None) -> frozenset[int]:
+        """Return the numbers of the versions that Object Lock currently protects from deletion, or those in `among`."""
         with self._borrowed() as connection:
             if not counter(connection, "locked"):
                 return frozenset()
-            query = "SELECT number FROM locked WHERE hold = 1 OR ends_ms > ?"
-            return frozenset(number for (number,) in connection.execute(query, (counter(connection, "log_ms"),)))
+            query = "SELECT number FROM locked WHERE (hold = 1 OR ends_ms > ?)"
+            log_ms = counter(connection, "log_ms")
+            if among is None:
+                return frozenset(number for (number,) in connection.execute(query, (log_ms,)))
+            query += " AND number = ?"
+            return frozenset(each for each in among if connection.execute(query, (log_ms, each)).fetchall())
 
     def last_locked(self, prefix: str, until: int = 0) -> LockedVersion | None:
         """Return the version that Object Lock protects longest among the keys that begin with `prefix`, or None.
@@ -627,6 +632,21 @@ class CatalogReader:
         """Return the histories of the next files, and the key to continue after (`history_queries.histories`)."""
         with self._borrowed() as connection:
             return history_queries.histories(connection, after, rows, renamed_after_ms)
+
+    def stretches(self, key: str) -> FileHistory:
+        """Return the history of the file at `key` under all its names, which is empty if there is none."""
+        with self._borrowed() as connection:
+            return Moves.reading(connection).file(key)
+
+    def last_row_until(self, log_ms: int) -> RowPosition:
+        """Return the position of the last version or tombstone that was stored at the log time `log_ms` or earlier."""
+        with self._borrowed() as connection:
+            return history_queries.last_row_until(connection, log_ms)
+
+    def rows_until(self, after: RowPosition, log_ms: int, limit: int) -> Sequence[tuple[RowPosition, bool, str]]:
+        """Return the next versions and tombstones in the order of their age (`history_queries.rows_until`)."""
+        with self._borrowed() as connection:
+            return history_queries.rows_until(connection, after, log_ms, limit)
 
     def counts(self) -> Counts:
         """Return the catalog's totals. They come from counters; only hidden keys have to be scanned."""

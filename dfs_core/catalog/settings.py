@@ -82,7 +82,7 @@ SETTINGS: Mapping[str, Setting] = {
         16 * KIB,
     ),
     "scrub_ms": Setting(
-        30 * _DAY_MS, 1_000, _YEARS_MS, "duration of a scrub pass, in which a node checks all its chunks", _MINUTE_MS
+        30 * _DAY_MS, 1_000, _YEARS_MS, "time between scrub passes, in which a node checks all its chunks", _MINUTE_MS
     ),
     "snapshot_ms": Setting(
         _DAY_MS,

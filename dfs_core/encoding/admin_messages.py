@@ -346,8 +346,8 @@ class WorkerReported(Message, frozen=True, tag="worker_reported"):
 class ScrubStatus(Message, frozen=True, tag="scrub_status"):
     """The progress of a node's current scrub pass, which checks all its chunks, and the result of the last pass.
 
-    `elapsed_s` counts only the time while the node runs. A pass should take at most `period_s`, and `late` is true if
-    it takes much longer. `hurried` is true if a user requested the pass, in which case it runs without long pauses.
+    `elapsed_s` is the time since the last pass ended. The next one should end after `period_s`, and `late` is true if
+    it is much later. `hurried` is true if a user requested the pass.
     """
 
     checked: int
@@ -362,6 +362,7 @@ class ScrubStatus(Message, frozen=True, tag="scrub_status"):
     last_checked: int = 0  # chunks checked in the last pass
     last_damaged: int = 0
     catalog: str = ""  # a problem with one of the node's databases, found at the end of the last pass; empty if none
+    begins_in_s: float = 0.0  # 0 while a pass is running or due
 
 
 class GetScrub(ClientRequest, frozen=True, tag="get_scrub"):

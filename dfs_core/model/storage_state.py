@@ -6,7 +6,8 @@
 
 The cluster treats a failed node like an offline one, so a single error must not cause this state: it may concern one
 damaged file. An error or a delay only makes the storage *suspect*. The node then *probes* it, by writing, flushing and
-reading a test file, and the probes decide. Storage that is not suspect is not probed, so that an idle disk may sleep.
+reading a test file, and the probes decide. Storage that is not suspect is probed only after `IDLE_PROBE_S` without
+use, so an idle disk may sleep, and yet the evidence that it works is never older than that.
 
 All times are sums of the ticks that the caller reports, and a late tick counts as a short one. The time in which the
 machine was suspended or the event loop stalled is therefore never blamed on the disk.
@@ -28,6 +29,7 @@ SLOW_TICKS, SLOW_WITHIN_S = 3, 30.0  # slow: so many ticks found the oldest oper
 HUNG_S = 60.0  # twice the spin-up of a slow disk
 HUNG_UNDER_LOAD_S = 300.0  # instead, if probes succeed meanwhile or all other nodes are slow too
 PROBE_INTERVAL_S = 5.0
+IDLE_PROBE_S = 12 * 3600.0
 FAILED_PROBES = 2  # in a row
 FAILED_CHUNKS = 3  # so many chunks that vanish, or fail in a row, are not an accident of single files
 RECOVERY_S = 10.0  # a failure ends with the first good probe that comes this long after its last sign
@@ -58,6 +60,7 @@ class Operations:
     failed_chunks: set[Hashable] = field(default_factory=set)
     failing_since: float = 0.0
     recovery_s: float = RECOVERY_S  # grows while these operations fail although probes succeed
+    has_succeeded: bool = False  # since the last tick
     _running: dict[object, None] = field(default_factory=dict)
     _oldest: object = None
 
@@ -77,7 +80,7 @@ class Operations:
     def record_success(self) -> None:
         """Record that a chunk was really read or written."""
         self.failed_chunks.clear()
-        self.recovery_s = RECOVERY_S
+        self.recovery_s, self.has_succeeded = RECOVERY_S, True
 
     def tick(self, elapsed_s: float) -> None:
         before, self._oldest = self._oldest, next(iter(self._running), None)
@@ -94,6 +97,7 @@ class StorageWatch:
         self.now = 0.0
         self.out_of_space = False  # writes are refused for lack of space, although the disk reports free space
         self._suspect = False
+        self._used_at = 0.0
         self._slow_ticks: deque[float] = deque(maxlen=SLOW_TICKS)
         self._failed_probes = 0
         self._probed_at = self._passed_at = -HUNG_S
@@ -120,7 +124,7 @@ class StorageWatch:
 
     def record_probe(self, error: str = "") -> None:
         """Record the end of a probe, with its error if it failed."""
-        self._probed_at = self.now
+        self._probed_at = self._used_at = self.now
         self._failed_probes = self._failed_probes + 1 if error else 0
         self._suspect = bool(error or self.writes.stalled_s)  # a slow probe is repeated
         if self._failed_probes >= FAILED_PROBES:
@@ -142,6 +146,7 @@ class StorageWatch:
     @property
     def is_probe_due(self) -> bool:
         wanted = self._suspect or self.out_of_space or self.current.state in (SLOW, FAILED)
+        wanted |= self.now - self._used_at >= IDLE_PROBE_S
         return wanted and self.now - self._probed_at >= PROBE_INTERVAL_S
 
     def tick(self, elapsed_s: float, *, why_full: str = "", others_are_slow: bool = False) -> None:
@@ -154,6 +159,8 @@ class StorageWatch:
         kinds = (self.log, self.reads, self.writes)
         for operations in kinds:
             operations.tick(elapsed_s)
+            if operations.has_succeeded and operations is not self.log:
+                self._used_at, operations.has_succeeded = self.now, False
             # A probe says nothing about the log, which may be on another disk than the chunks.
             busy = others_are_slow or (operations is not self.log and self.now - self._passed_at < HUNG_S)
             limit_s = HUNG_UNDER_LOAD_S if busy and not self._failure else HUNG_S

@@ -263,7 +263,8 @@ def build_full_parts(
     later_admission.set(version_admission)
     copy_space = CopySpace(context.catalog, chunks, info.all_reports, reservations.wait_for_space)
     added_copies = AddedCopies(writer, copy_space.check_file)
-    expiry = ExpiryWorker(context, reader, lambda: recovery.gc_pause_reason)
+    expiry = ExpiryWorker(context, reader, local.state, lambda: recovery.gc_pause_reason)
+    replica.observe(expiry)
     workers: list[Worker] = [audit.audit, expiry, MarkOutWorker(context), level_worker, gc.worker]
     for worker in (*workers, recovery.snapshot_worker, *([drill] if drill else [])):
         chunk_service.worker_pool.add(worker)

@@ -384,8 +384,8 @@ async def scrub(client: Client, now: bool, as_json: bool) -> int:
     """Show the progress of a node's scrub pass, or with --now, check all its chunks immediately.
 
     A scrub pass reads every chunk and verifies it against its hash, and finally verifies the catalog against its
-    digest. A pass lasts as long as the setting scrub_ms says; chunks that arrive meanwhile may have to wait for the
-    next pass. Damaged copies are quarantined, replaced from other nodes, and reported in the node's log. The exit code
+    digest. A pass runs in one stretch, as often as the setting scrub_ms says.
+    Damaged copies are quarantined, replaced from other nodes, and reported in the node's log. The exit code
     is 1 if --now found damage.
     """
     status = await client.start_scrub() if now else await client.scrub()
@@ -415,8 +415,9 @@ def _last_pass_text(status: ScrubStatus) -> str:
 
 def _scrub_fields(status: ScrubStatus) -> list[tuple[str, str]]:
     passed, period = format_duration(status.elapsed_s), format_duration(status.period_s)
+    checked = f"{status.checked:,} of {counted(status.total, 'chunk')}, {status.damaged:,} damaged"
     return [
-        ("checked", f"{status.checked:,} of {counted(status.total, 'chunk')}, {status.damaged:,} damaged"),
+        ("next pass", f"in {format_duration(status.begins_in_s)}") if status.begins_in_s else ("checked", checked),
         ("elapsed", f"{passed} of {period}{', behind schedule' if status.late else ''}"),
         ("last pass", _last_pass_text(status) if status.tours else "no scrub pass has been completed yet"),
     ]

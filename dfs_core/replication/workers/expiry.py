@@ -1,25 +1,36 @@
-"""The leader's worker for the expiry of old versions and of abandoned uploads."""
+"""The leader's worker for the expiry of old versions and of abandoned uploads.
+
+Ages are measured in log time, which advances only with new entries. The worker therefore sleeps until an entry was
+applied.
+"""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 
+import msgspec
+
+from dfs_core.catalog.apply_context import ApplyResult
 from dfs_core.catalog.query import ClusterInfo
 from dfs_core.encoding.commands import Abandon, AnyCommand, Expire, Outcome, Remove
-from dfs_core.limits import EXPIRE_VERSIONS_MAX, PARTS_KEPT_MS
-from dfs_core.model.file_history import deletable, names_kept_after
+from dfs_core.errors import StoreFull
+from dfs_core.limits import PARTS_KEPT_MS
 from dfs_core.model.version_retention import Policy
 from dfs_core.replication.files.reader import FileReader
 from dfs_core.replication.log.node_context import FullContext
-from dfs_core.replication.workers.s3_expiry_exemptions import BucketVersions
+from dfs_core.replication.workers.expiry_search import ExpirySearch, SearchState
 from dfs_core.replication.workers.worker import WorkerStats
+from dfs_core.store.node_state import NodeState
 
-STEP_S = 1.0
+STEP_S = 1.0  # the changes within this time are examined together
 
 ID_BYTES = 16
 
-STEP_VERSIONS = 1024  # read in one step, which takes a few milliseconds
+DOCUMENT = "expiry"
+
+SAVE_ROWS = 16_384  # a restart repeats the reading of about this many rows
 
 STEP_COMMANDS = 64  # proposed in one step; limited because applying them delays other proposals
 
@@ -29,7 +40,7 @@ PARTS_PERIOD_MS = 600_000  # the log time between searches for abandoned multipa
 class ExpiryWorker:
     """The leader's worker that deletes expired versions and abandoned uploads.
 
-    It scans the histories of all keys in key order, a few versions per step. Proposals name the versions explicitly,
+    It examines only the files that are due (`expiry_search.py`). Proposals name the versions explicitly,
     and applying them checks the retention policy again, so a wrong or repeated proposal deletes nothing that should
     stay. Ages are measured by the log's clock, which stands still while the cluster is off. In an S3 bucket with
     versioning, versions that S3 clients can see never expire.
@@ -37,41 +48,59 @@ class ExpiryWorker:
 
     name = "expire"
 
-    def __init__(self, context: FullContext, reader: FileReader, forbidden: Callable[[], str] = str) -> None:
+    def __init__(
+        self, context: FullContext, reader: FileReader, state: NodeState, forbidden: Callable[[], str] = str
+    ) -> None:
         """Create the worker. `forbidden()` returns why the expiry of old versions is paused, or "" if it is not."""
         self._consensus, self._catalog, self._forbidden = context.consensus, context.catalog, forbidden
-        self._reader = reader
+        self._reader, self._state = reader, state
         self._clock, self._token = context.clock, context.token
         self.stats = WorkerStats()
-        self._after = ""
+        self._search: SearchState | None = None
+        self._saved_rows = 0
+        self._changed = asyncio.Event()
         self._parts_due_ms = 0
 
-    async def step(self) -> bool:
-        """Check the next few versions and all uploads in progress. Return whether anything expired.
+    def applied(self, results: Sequence[ApplyResult]) -> None:
+        """Look for expired versions soon, after log entries were applied."""
+        self._changed.set()
 
-        Does nothing unless this node is the leader. If a proposal fails, the next step checks the same versions again.
+    def reload_soon(self) -> None:
+        """Look for expired versions soon, after a snapshot has replaced the catalog."""
+        self._changed.set()
+
+    async def step(self) -> bool:
+        """Check the next few files that are due, and all uploads in progress. Return whether more work may be due.
+
+        Does nothing unless this node is the leader. If a proposal fails, the next step checks the same files again.
         """
         self.stats.detail = self._forbidden()
         if not self._consensus.leads or self.stats.detail:
+            self._changed.set()  # either may end without a new entry
             return False
+        self._changed.clear()
         cluster = await asyncio.to_thread(self._catalog.cluster)
         if cluster is None:
             return False
-        commands = await asyncio.to_thread(self._abandon_idle_uploads, cluster)
-        commands += await asyncio.to_thread(self._purge_stale_parts, cluster)
-        due, after = await asyncio.to_thread(self._due, cluster)
-        commands += due
-        outcomes = await self._propose(commands[:STEP_COMMANDS])
-        if len(commands) <= STEP_COMMANDS:  # otherwise the next step reads the same versions again
-            self._after = after
+        commands, search, has_more = await asyncio.to_thread(self._due, cluster)
+        outcomes = await self._propose(commands)
+        for command, outcome in zip(commands, outcomes, strict=True):
+            if isinstance(command, Expire):
+                search.record_outcome(command.key, is_refused=bool(outcome.reason))
+        self._search = search.state
+        if abs(search.state.rows - self._saved_rows) >= SAVE_ROWS:
+            with suppress(StoreFull):  # expiry frees space
+                await asyncio.to_thread(self._state.put, DOCUMENT, msgspec.msgpack.encode(search.state))
+                self._saved_rows = search.state.rows
         ended = sum(not outcome.reason for outcome in outcomes)
         self.stats.done += ended
         self.stats.waiting = len(commands) - ended
-        return ended > 0
+        return ended > 0 or has_more
 
     async def wait(self) -> None:
-        """Sleep for a second between steps. At this rate, a million versions are checked in a quarter of an hour."""
+        """Sleep until the catalog has changed."""
         await self._clock.sleep(STEP_S)
+        await self._changed.wait()
 
     async def _propose(self, commands: Sequence[AnyCommand]) -> list[Outcome]:
         """Propose `commands` concurrently, so that they share a log entry, and return their outcomes."""
@@ -95,27 +124,14 @@ class ExpiryWorker:
         wall_ms = int(self._clock.wall() * 1000)
         return [Remove(self._token(ID_BYTES), part, wall_ms, purge=True) for part in parts]
 
-    def _due(self, cluster: ClusterInfo) -> tuple[list[AnyCommand], str]:
-        """Scan the next few keys for expired versions. Return the commands that delete them, and where to resume.
-
-        One command deletes at most the oldest `EXPIRE_VERSIONS_MAX` versions of a key. If the key has more, the next
-        scan starts with it again.
-        """
-        policy = Policy.of(cluster.settings)
-        locked, buckets = self._catalog.locked(), BucketVersions(self._reader)
-        histories, next_after = self._catalog.histories(
-            self._after, STEP_VERSIONS, names_kept_after(policy, cluster.log_ms)
-        )
-        commands: list[AnyCommand] = []
-        before = self._after
-        for file in histories:
-            key, numbers = (
-                file[0].key,
-                sorted(buckets.without_kept(file, deletable(file, policy, cluster.log_ms), locked)),
-            )
-            if numbers:
-                commands.append(Expire(self._token(ID_BYTES), key, numbers[:EXPIRE_VERSIONS_MAX]))
-            if len(numbers) > EXPIRE_VERSIONS_MAX or len(commands) >= STEP_COMMANDS:
-                return commands, before if len(numbers) > EXPIRE_VERSIONS_MAX else key
-            before = key
-        return commands, next_after
+    def _due(self, cluster: ClusterInfo) -> tuple[list[AnyCommand], ExpirySearch, bool]:
+        """Return the next commands, the search that found them, and whether it has more to read."""
+        if self._search is None and (saved := self._state.get(DOCUMENT)) is not None:
+            self._search = msgspec.msgpack.decode(saved, type=SearchState)
+            self._saved_rows = self._search.rows
+        commands = [*self._abandon_idle_uploads(cluster), *self._purge_stale_parts(cluster)][:STEP_COMMANDS]
+        search = ExpirySearch(self._reader, self._search, Policy.of(cluster.settings), cluster.log_ms)
+        room = STEP_COMMANDS - len(commands)
+        has_more = room > 0 and search.run(room)
+        commands += (Expire(self._token(ID_BYTES), key, numbers) for key, numbers in search.expired.items())
+        return commands, search, has_more

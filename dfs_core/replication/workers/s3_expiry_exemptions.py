@@ -20,6 +20,15 @@ class BucketVersions:
 
     def __init__(self, reader: FileReader) -> None:
         self._buckets = StoredBuckets(reader)
+        self._versioned: set[str] = set()
+
+    def settings_version(self, bucket: str) -> int:
+        """Return the number of the version that holds the settings of `bucket`, or 0 for a plain folder."""
+        return self._buckets.settings(bucket).entry
+
+    def versioned(self) -> dict[str, int]:
+        """Return the `settings_version` of each bucket whose versioning was applied so far."""
+        return {bucket: self.settings_version(bucket) for bucket in self._versioned}
 
     def without_kept(self, file: FileHistory, numbers: Collection[int], locked: Collection[int]) -> dict[int, str]:
         """Return those of the version `numbers` of `file` that may expire, each mapped to its key.
@@ -47,6 +56,7 @@ class BucketVersions:
         found = {self._buckets.settings(bucket).entry} if rest == FOLDER_PART else set()
         for name in {bucket, *self._later_names.get(bucket, ())}:
             if spans := self._buckets.settings(name).spans:
+                self._versioned.add(name)
                 history = self._buckets.history(f"{name}/{rest}")
                 shown = visible(spans, [(row.number, row.removed) for row in history.rows])
                 found |= shown | {row.number for number in shown for row in history.stand_ins.get(number, ())}

@@ -3,11 +3,11 @@
 Disks fail silently: a bad sector is noticed only when it is read. Without scrubbing, another copy may fail before the
 first failure is noticed.
 
-A scrub pass goes through all chunks in address order and saves its position, so it resumes after a restart. Addresses
-are evenly distributed, so the position also gives the share of chunks that are done, which lets the pass be spread over
-its period. Packed chunks are read in their order on disk, with a separate position. Time counts while the node runs,
-even if the worker is paused, and an overdue pass raises an alarm. `start_now` starts a pass that is not spread over
-time.
+A pass runs in one stretch, so that the disks can sleep between passes. It begins so that it should end one period after
+the last one, judging by how long that one took. It goes through all chunks in address order and saves its position, so
+it resumes after a restart. Packed chunks are read in their order on disk, with a separate position. An overdue pass
+raises an alarm, even if the worker is paused. The time in which the node is off counts until a pass is due, but never
+makes one overdue.
 
 A damaged copy is quarantined immediately and replaced, but never deleted, because it may be the last copy. A chunk that
 is unreadable for another reason, such as its permissions, is reported and skipped, provided that other chunks can be
@@ -22,7 +22,6 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import suppress
 from itertools import accumulate
 
 import msgspec
@@ -32,7 +31,7 @@ from dfs_core.errors import ChunkCorrupt, ChunkNotFound, FileDamaged, StoreError
 from dfs_core.limits import MIB
 from dfs_core.model.ids import EMPTY_SUM, PARTITION_COUNT, Address, PartitionSum
 from dfs_core.replication.log.node_context import NodeContext
-from dfs_core.replication.workers.worker import WorkerStats
+from dfs_core.replication.workers.worker import WorkerStats, sleep_until
 from dfs_core.store.base import ChunkStore, intact
 from dfs_core.store.node_state import NodeState
 from dfs_core.util.format import format_duration
@@ -43,8 +42,8 @@ DOCUMENT = "scrub"
 PAGE = 8  # unpacked chunks that are checked in one step
 PACKED_BYTES = 4 * MIB  # bytes of packed chunks that are checked in one step
 LISTED = 256  # chunks per listing request
-SAVE_S = 30.0  # how often the position is saved; this much work is repeated after a crash
-POLL_S = 30.0  # how often to check whether the next chunk is due
+SAVE_S = 120.0  # how often the position is saved; this much work is repeated after a crash
+POLL_S = 60.0  # how often to check, without I/O, whether the period was changed
 LATE = 1.25  # a pass is overdue after this many periods
 _END = b"\xff" * 32
 
@@ -52,8 +51,8 @@ _END = b"\xff" * 32
 class ScrubPass(msgspec.Struct):
     """The saved state of a scrub pass.
 
-    `tours` is the number of completed passes. `hurried` is true for a pass that was requested and is not spread over
-    time.
+    `tours` is the number of completed passes, and `elapsed_s` the time since the last of them ended. `hurried` is true
+    for a pass that was requested.
     """
 
     after: bytes = b""
@@ -67,6 +66,9 @@ class ScrubPass(msgspec.Struct):
     last_damaged: int = 0
     packed_after: bytes = b""  # the position among packed chunks
     held_after: bytes = b""  # the position among the chunks in the deletion hold
+    saved_at: float = 0.0  # by the wall clock
+    began_s: float = -1.0  # the value of `elapsed_s` when the pass began; -1 until then
+    last_took_s: float = -1.0  # -1 if unknown
 
 
 class Scrub:
@@ -112,9 +114,9 @@ class Scrub:
     # -- control
 
     async def start_now(self) -> ScrubStatus:
-        """Start a new scrub pass that runs without being spread over the scrub period, and return its status."""
+        """Start a new scrub pass now, and return its status."""
         scrub_pass = await self._loaded()
-        self._begin(ScrubPass(hurried=True, tours=scrub_pass.tours, missing=scrub_pass.missing))
+        self._begin(ScrubPass(hurried=True, began_s=0.0, tours=scrub_pass.tours, missing=scrub_pass.missing))
         await self._save()
         self._wake.set()
         return await self.status()
@@ -136,6 +138,7 @@ class Scrub:
             last_checked=scrub_pass.last_checked,
             last_damaged=scrub_pass.last_damaged,
             catalog=self._database_error,
+            begins_in_s=self._begins_in_s(scrub_pass),
         )
 
     def alarm(self) -> list[str]:
@@ -155,10 +158,15 @@ class Scrub:
         """Check the next few chunks if they are due. Return whether there were any."""
         self._wake.clear()
         scrub_pass = await self._loaded()
-        packed = self._is_due(scrub_pass, scrub_pass.packed_after) and await self._check_packed(scrub_pass)
-        if not self._is_due(scrub_pass, scrub_pass.after):
+        if self._begins_in_s(scrub_pass):
+            if not scrub_pass.saved_at:
+                await self._save()
             self._update_stats(scrub_pass)
-            return packed
+            return False
+        if scrub_pass.began_s < 0:
+            scrub_pass.began_s = self._elapsed_s(scrub_pass)
+            await self._save()
+        packed = await self._check_packed(scrub_pass)
         page = await self._store.list(Address(scrub_pass.after) if scrub_pass.after else None, LISTED)
         packed_flags = await self._store.which_packed([address for address, _ in page])
         unpacked = [at for at, is_packed in enumerate(packed_flags) if not is_packed]
@@ -170,7 +178,7 @@ class Scrub:
             return True
         self._finish_partitions(page)
         scrub_pass.after = page[-1][0].digest if page else _END
-        if not page and not packed and (scrub_pass.hurried or self._elapsed_s(scrub_pass) >= self._period_s):
+        if not page and not packed:
             if await self._check_held(scrub_pass):
                 return True
             await self._end(scrub_pass)
@@ -179,8 +187,12 @@ class Scrub:
         self._update_stats(self._pass or scrub_pass)
         return bool(page) or packed
 
-    def _is_due(self, scrub_pass: ScrubPass, position: bytes) -> bool:
-        return scrub_pass.hurried or _share(position) <= self._elapsed_s(scrub_pass) / self._period_s
+    def _begins_in_s(self, scrub_pass: ScrubPass) -> float:
+        """Return the seconds until the pass is due, or 0 if it is due or has begun."""
+        if scrub_pass.began_s >= 0 or scrub_pass.after:  # older releases save a position, but no beginning
+            return 0.0
+        takes_s = self._period_s / 2 if scrub_pass.last_took_s < 0 else scrub_pass.last_took_s
+        return max(0.0, self._period_s - takes_s - self._elapsed_s(scrub_pass))
 
     async def _check_packed(self, scrub_pass: ScrubPass) -> bool:
         """Check the next batch of packed chunks. Return False if there are no more."""
@@ -222,10 +234,9 @@ class Scrub:
         return bool(page)
 
     async def wait(self) -> None:
-        """Wait until `start_now` is called, but for at most `POLL_S` seconds."""
-        with suppress(TimeoutError):
-            async with asyncio.timeout(POLL_S):
-                await self._wake.wait()
+        """Sleep until the next pass is due or requested."""
+        begins_in_s = self._begins_in_s(self._pass) if self._pass else 0.0
+        await sleep_until(self._clock, self._clock.now() + min(begins_in_s, POLL_S), self._wake)
 
     async def _check(self, scrub_pass: ScrubPass, address: Address, size_bytes: int) -> None:
         try:
@@ -300,6 +311,7 @@ class Scrub:
             missing=missing,
             last_checked=scrub_pass.checked,
             last_damaged=scrub_pass.damaged,
+            last_took_s=self._elapsed_s(scrub_pass) - scrub_pass.began_s,
         )
         self._begin(ended)
         await self._save()
@@ -325,6 +337,9 @@ class Scrub:
             if self._pass is None:
                 self._pass = ScrubPass() if kept is None else msgspec.msgpack.decode(kept, type=ScrubPass)
                 self._begin(self._pass)
+                if self._pass.saved_at:  # nothing is saved between passes
+                    unsaved_s = max(0.0, self._clock.wall() - self._pass.saved_at)
+                    self._pass.elapsed_s += min(unsaved_s, self._begins_in_s(self._pass))
         return self._pass
 
     def _begin(self, scrub_pass: ScrubPass) -> None:
@@ -337,6 +352,7 @@ class Scrub:
         assert self._pass is not None
         now = self._clock.now()
         self._pass.elapsed_s, self._since, self._saved_at = self._elapsed_s(self._pass), now, now
+        self._pass.saved_at = self._clock.wall()
         self._total = (await self._store.usage()).chunks
         await asyncio.to_thread(self._state.put, DOCUMENT, msgspec.msgpack.encode(self._pass))
 
@@ -351,13 +367,12 @@ class Scrub:
         return self._elapsed_s(scrub_pass) > LATE * self._period_s
 
     def _update_stats(self, scrub_pass: ScrubPass) -> None:
-        share = _share(scrub_pass.after)
-        self.stats.waiting = max(0, self._total - scrub_pass.checked) if scrub_pass.hurried else 0
-        left_s = self._period_s - self._elapsed_s(scrub_pass)
-        if scrub_pass.after == _END and not scrub_pass.hurried and left_s > 0:
-            self.stats.detail = f"this pass ends in {format_duration(left_s)}"
+        if begins_in_s := self._begins_in_s(scrub_pass):
+            self.stats.waiting, self.stats.detail = 0, f"the next pass begins in {format_duration(begins_in_s)}"
         else:
-            self.stats.detail = f"{min(share, 0.99):.0%} of {'a requested pass' if scrub_pass.hurried else 'this pass'}"
+            share = min(_share(scrub_pass.after), 0.99)
+            self.stats.waiting = max(0, self._total - scrub_pass.checked)
+            self.stats.detail = f"{share:.0%} of {'a requested pass' if scrub_pass.hurried else 'this pass'}"
 
 
 def _share(after: bytes) -> float:

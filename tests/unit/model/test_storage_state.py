@@ -4,7 +4,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from dfs_core.model.storage_state import FAILED, SLOW, WORKING, StorageWatch
+from dfs_core.model.storage_state import FAILED, IDLE_PROBE_S, SLOW, WORKING, StorageWatch
 
 
 def states(watch: StorageWatch, seconds: int, *, probe: str | None = None, **others) -> list[str]:
@@ -18,9 +18,12 @@ def states(watch: StorageWatch, seconds: int, *, probe: str | None = None, **oth
     return list(dict.fromkeys(seen))
 
 
-def test_idle_storage_is_never_probed():
+def test_idle_storage_sleeps_for_hours_after_each_use_but_its_failure_is_noticed():
     watch = StorageWatch()
-    assert states(watch, 600, probe="a probe would fail") == [WORKING]
+    for _ in range(2):
+        watch.reads.record_success()
+        assert states(watch, int(IDLE_PROBE_S) - 10, probe="a probe would fail") == [WORKING]
+    assert states(watch, 30, probe="the disk has died") == [WORKING, FAILED]
 
 
 def test_a_spin_up_is_slow_and_then_forgotten():

@@ -171,7 +171,9 @@ class Both:
         short = {"history_versions": KEPT, "history_ms": 0} | ({"removed_ms": 1000} if deleted else {})
         for name, value in short.items():
             await self.client.change_setting(name, value)
-        worker = ExpiryWorker(self.world.node.full.context, self.world.node.full.reader)
+        worker = ExpiryWorker(
+            self.world.node.full.context, self.world.node.full.reader, self.world.node.chunk_service.state
+        )
         while await worker.step():
             pass
         for name in short:

@@ -86,24 +86,28 @@ def bench():
     return Bench()
 
 
-async def test_a_scrub_is_spread_over_its_period_and_reads_every_chunk_once(bench):
-    read = [await bench.work()]
-    for _ in range(10):
-        bench.clock.advance(PERIOD_S / 10)
-        read.append(await bench.work())
-    assert bench.read[: len(CHUNKS)] == sorted(bench.store.chunks)
-    assert (await bench.scrub.status()).tours == 1
-    assert max(read) < len(CHUNKS) / 10 * 2.5, "no tenth of the time has a quarter of the work"
+async def test_a_scrub_runs_in_one_stretch_so_that_it_ends_once_in_a_period(bench):
+    await bench.work()
+    bench.clock.advance(PERIOD_S / 2)
+    assert await bench.scrub.step()
+    bench.clock.advance(PERIOD_S / 10)
+    await bench.work()
+    assert bench.read == sorted(bench.store.chunks)
     assert bench.notes == [("info", "scrub: 200 chunks checked, 0 were damaged")]
+    bench.state.put = Mock(wraps=bench.state.put)
+    bench.clock.advance(0.9 * PERIOD_S - 30)
+    assert await bench.work() == bench.state.put.call_count == 0
+    assert (bench.scrub.stats.detail, (await bench.scrub.status()).begins_in_s) == ("the next pass begins in 30 s", 30)
+    bench.clock.advance(30)
+    assert await bench.work() == len(CHUNKS)
 
 
-async def test_a_pass_without_chunks_to_check_shows_when_it_ends(bench):
-    bench.store.chunks.clear()
-    await bench.work()
-    bench.clock.advance(PERIOD_S - 30)
-    await bench.work()
-    assert (await bench.scrub.status()).tours == 0
-    assert bench.scrub.stats.detail == "this pass ends in 30 s"
+async def test_a_node_that_never_runs_for_long_scrubs_too(bench):
+    for _ in range(6):
+        bench.restart()
+        await bench.work()
+        bench.clock.advance(PERIOD_S / 10)
+    assert (await bench.scrub.status()).tours == 1
 
 
 async def test_a_scrub_reads_the_deletion_hold_of_a_vault(bench, tmp_path):
@@ -122,17 +126,14 @@ async def test_a_scrub_reads_the_deletion_hold_of_a_vault(bench, tmp_path):
 
 
 async def test_a_scrub_continues_where_it_was_after_a_restart(bench):
-    for seconds in (0.0, PERIOD_S / 2, SAVE_S):
-        bench.clock.advance(seconds)
-        await bench.work()
-    seen, before = len(bench.read), await bench.scrub.status()
-    assert seen > len(CHUNKS) / 3
-    bench.restart()
-    assert (await bench.scrub.status()).elapsed_s == before.elapsed_s == PERIOD_S / 2 + SAVE_S
-    bench.clock.advance(PERIOD_S / 2)
     await bench.work()
-    again = set(bench.read[:seen]) & set(bench.read[seen : len(CHUNKS)])
-    assert len(again) <= PAGE, "at most what was not saved yet is read again"
+    for seconds in (PERIOD_S / 2, 0.0, SAVE_S, 0.0):
+        bench.clock.advance(seconds)
+        await bench.scrub.step()
+    bench.restart()
+    assert (await bench.scrub.status()).elapsed_s == PERIOD_S / 2 + SAVE_S
+    await bench.work()
+    assert len(set(bench.read)) == len(CHUNKS) == len(bench.read) - PAGE, "only what was not saved is read again"
 
 
 async def test_a_requested_scrub_does_not_wait_and_reports_each_partition(bench):
@@ -186,8 +187,8 @@ async def test_a_scrub_that_is_far_too_late_raises_an_alarm_unless_the_node_was_
     await bench.work()
     bench.clock.set_wall(bench.clock.wall() + 60 * 86_400)
     bench.restart()
-    await bench.work()
-    bench.clock.advance(PERIOD_S * LATE - 1)
+    await bench.scrub.status()
+    bench.clock.advance(PERIOD_S * (LATE - 0.5) - 1)
     assert bench.scrub.alarm() == []
     bench.clock.advance(2)  # the worker may be paused
     (alarm,) = bench.scrub.alarm()

@@ -1,6 +1,7 @@
 """The expiry of versions and uploads."""
 
 import os
+from unittest.mock import Mock
 
 import pytest
 
@@ -24,11 +25,12 @@ from dfs_core.model.ids import FOLDER_PART
 from dfs_core.model.layout import FEATURE_LEVEL
 from dfs_core.model.raft_types import COMMAND, LogEntry
 from dfs_core.replication.files.writer import BytesSource
-from dfs_core.replication.workers import expiry
+from dfs_core.replication.workers import expiry, expiry_search
 from dfs_core.replication.workers.expiry import ExpiryWorker
 from tests.support.clock import ManualClock
 from tests.support.context import context
 
+from ..chunk_world import KeptInMemory
 from ..file_world import Files
 
 DAY, MINUTE = 86_400_000, 60_000
@@ -40,8 +42,12 @@ class Bench:
     def __init__(self, folder):
         self.files, self.clock = Files(folder), ManualClock()
         self.log = self.files.log
+        self.state = KeptInMemory()
+        self.restart()
+
+    def restart(self):
         own = context(consensus=self.log, catalog=self.files.catalog, clock=self.clock, token=os.urandom)
-        self.expiry = ExpiryWorker(own, self.files.reader)
+        self.expiry = ExpiryWorker(own, self.files.reader, self.state)
 
     def pass_time(self, log_ms):
         """In entries of a minute each, the longest that an entry may count."""
@@ -55,10 +61,10 @@ class Bench:
         )
 
     async def expire(self):
-        """One step; returns how many commands were applied, which is also what the step says of itself."""
+        """One step; returns how many commands were applied."""
         before = self.expiry.stats.done
         worked = await self.expiry.step()
-        assert worked == (self.expiry.stats.done > before)
+        assert worked or self.expiry.stats.done == before
         return self.expiry.stats.done - before
 
     def store(self, key, count=1):
@@ -121,16 +127,48 @@ async def test_versions_do_not_age_while_the_cluster_is_off(expiring):
 
 
 async def test_steps_read_a_limited_number_of_keys_and_go_through_all_in_turn(expiring, monkeypatch):
-    monkeypatch.setattr(expiry, "STEP_VERSIONS", 7)
+    monkeypatch.setattr(expiry_search, "STEP_VERSIONS", 7)
     for number in range(20):
         expiring.store(f"k{number:02}", 3)
     expiring.pass_time(MINUTE)
     applied = [await expiring.expire() for _ in range(15)]
-    assert max(applied) <= 2
+    assert max(applied) <= 3
     assert sum(applied) == 20
     expiring.store("k00", 1)
     expiring.pass_time(MINUTE)
     assert sum([await expiring.expire() for _ in range(15)]) == 1
+
+
+async def test_only_files_that_are_due_are_examined_also_after_a_restart(expiring, monkeypatch):
+    monkeypatch.setattr(expiry, "SAVE_ROWS", 1)
+    for number in range(10):
+        expiring.store(f"old{number}", 2)
+    expiring.pass_time(MINUTE)
+    assert await expiring.expire() == 0
+    monkeypatch.setattr(expiry_search, "deletable", examined := Mock(wraps=expiry_search.deletable))
+    expiring.store("old0", 1)
+    expiring.store("single")
+    assert await expiring.expire() == 1
+    expiring.restart()
+    expiring.pass_time(MINUTE)
+    assert await expiring.expire() == 0
+    assert {call.args[0][0].key for call in examined.call_args_list} == {"old0"}
+    expiring.keep(history_versions=1)
+    assert await expiring.expire() == 10
+
+
+@pytest.mark.parametrize(("history_ms", "removed_ms"), [(MINUTE, 3 * MINUTE), (3 * MINUTE, MINUTE)])
+async def test_each_row_expires_when_it_is_due_without_a_pass(expiring, history_ms, removed_ms):
+    expiring.keep(history_ms=history_ms, removed_ms=removed_ms)
+    await expiring.expire()
+    expiring.store("edited", 3)
+    expiring.store("removed")
+    expiring.remove("removed")
+    for passed_ms in range(0, 4 * MINUTE, MINUTE):
+        await expiring.expire()
+        assert len(expiring.numbers("edited")) == (3 if passed_ms < history_ms else 2)
+        assert len(expiring.numbers("removed")) == (2 if passed_ms < removed_ms else 0)
+        expiring.pass_time(MINUTE)
 
 
 async def test_a_step_proposes_a_limited_number_of_versions_and_again_if_there_was_no_majority(expiring, monkeypatch):
@@ -145,15 +183,15 @@ async def test_a_step_proposes_a_limited_number_of_versions_and_again_if_there_w
     assert [await expiring.expire() for _ in range(4)] == [3, 3, 2, 0]
 
 
-async def test_a_key_with_many_versions_is_finished_before_the_next(expiring):
+async def test_a_key_with_many_versions_is_finished_in_consecutive_steps(expiring):
     surplus = 2 * EXPIRE_VERSIONS_MAX + 5
     expiring.store("busy", surplus + 2)
     expiring.store("other", 3)
     expiring.pass_time(MINUTE)
-    assert [await expiring.expire() for _ in range(4)] == [1, 1, 2, 0]
+    assert [await expiring.expire() for _ in range(4)] == [2, 1, 1, 0]
     assert (len(expiring.numbers("busy")), len(expiring.numbers("other"))) == (2, 2)
     sizes = [len(command.numbers) for command in expiring.log.commands if isinstance(command, Expire)]
-    assert sizes == [EXPIRE_VERSIONS_MAX, EXPIRE_VERSIONS_MAX, 5, 1]
+    assert sizes == [EXPIRE_VERSIONS_MAX, 1, EXPIRE_VERSIONS_MAX, 5]
 
 
 async def test_an_upload_without_activity_is_abandoned_and_versions_that_this_delays_come_next(expiring, monkeypatch):
