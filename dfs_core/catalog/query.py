@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 import threading
 from bisect import bisect_right
-from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Container, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 from itertools import islice
@@ -428,6 +428,18 @@ class CatalogReader:
         """Return whether a version may have `size` bytes (`size_index.may_have_size`)."""
         with self._borrowed() as connection:
             return size_index.may_have_size(connection, size)
+
+    def largest_beginning_with(self, addresses: Collection[bytes], above: int) -> int:
+        """Return the largest size of a version whose first chunk is one of `addresses`, but at least `above`.
+
+        Scans all versions.
+        """
+        query = (
+            "SELECT coalesce(max(size), ?1) FROM version CROSS JOIN page ON page.version_id = version.version_id"
+            f" WHERE size > ?1 AND page.number = 1 AND substr(addresses, 1, 32) IN ({', '.join('?' * len(addresses))})"
+        )
+        with self._borrowed() as connection:
+            return int(connection.execute(query, (above, *addresses)).fetchone()[0])
 
     def _version(self, query: str, *values: Any) -> Version | None:
         with self._borrowed() as connection:

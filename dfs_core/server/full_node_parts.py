@@ -27,6 +27,7 @@ from dfs_core.replication.chunks.transfer_limits import WindowSizes
 from dfs_core.replication.files.compression import Compression
 from dfs_core.replication.files.copy_durability import AddedCopies
 from dfs_core.replication.files.reader import FileReader
+from dfs_core.replication.files.stored_content import StoredContent
 from dfs_core.replication.files.version_operations import FileCopier
 from dfs_core.replication.files.writer import FileWriter
 from dfs_core.replication.log.consensus import Consensus
@@ -247,7 +248,12 @@ def build_full_parts(
     later_audit.set(audit)
     audit.audit.on_orphans = gc.worker.orphans_changed
     reservations = SpaceReservations(
-        context, info.all_reports, writer, replica.admission, gc.make_room, aborted_uploads.left_over_bytes
+        context,
+        info.all_reports,
+        StoredContent(writer, context.catalog),
+        replica.admission,
+        gc.make_room,
+        aborted_uploads.left_over_bytes,
     )
     bucket_settings = BucketSettings(context.consensus, reader)
     object_lock = ObjectLockApi(context, reader=reader, writer=writer, levels=levels)

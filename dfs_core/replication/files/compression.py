@@ -43,12 +43,12 @@ class Compression:
     """
 
     def __init__(self, is_enabled: Callable[[], bool], levels: FeatureLevels, reader: FileReader) -> None:
-        self._is_enabled, self._levels, self._reader = is_enabled, levels, reader
+        self.is_enabled, self._levels, self._reader = is_enabled, levels, reader
         self._memory = Budget(CANDIDATES_WINDOW_BYTES)
 
     async def default_encoding(self, contents: Iterable[memoryview]) -> Encoding:
         """Return the encoding for these contents if they have no previous version."""
-        if not self._is_enabled():
+        if not self.is_enabled():
             return PLAIN
         if self._levels.has_reached(LEVEL_COMPRESSION) or (any(map(may_compress, contents)) and await self._enable()):
             return COMPRESSED
@@ -56,7 +56,7 @@ class Compression:
 
     async def allows_deltas(self) -> bool:
         """Return whether deltas may be stored. Raises the feature level if the setting is on and all nodes know it."""
-        return self._is_enabled() and await self._enable()
+        return self.is_enabled() and await self._enable()
 
     async def encoder(self, writer: _Writer, key: str, size: int, epoch: int, needed: int, copies: int) -> FileEncoder:
         """Return the encoder for one upload. The arguments are as for `encoders`."""
@@ -71,7 +71,7 @@ class Compression:
         write quorum `needed` and the target number of copies `copies`.
         """
         large = [at for at, (_, size) in enumerate(files) if size < 0 or size >= REUSE_BYTES_MIN]
-        if not large or not self._is_enabled():
+        if not large or not self.is_enabled():
             return {}
         versions = await self._reader.current_versions([files[at][0] for at in large])
         usable = {at: version for at, version in zip(large, versions, strict=True) if version and version.page_count}
@@ -88,7 +88,7 @@ class Compression:
         self, sealer: Sealer, key: str, offset: int, content: memoryview, epoch: int
     ) -> bool:
         """Return whether an upload to `key` can reuse an unchanged chunk for the `content` at `offset`."""
-        if not self._is_enabled() or not content:
+        if not self.is_enabled() or not content:
             return False
         with suppress(DfsError):
             opened = await self._reader.find(key, 0, stale=False)

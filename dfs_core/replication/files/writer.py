@@ -71,7 +71,7 @@ from dfs_core.replication.chunks.chunk_transfer import ChunkManager
 from dfs_core.replication.chunks.gc_race_recovery import recount_copies
 from dfs_core.replication.chunks.transfer_limits import Budget, BudgetShare, BufferPool, WindowSizes, lazy_buffer
 from dfs_core.replication.files.chunk_batch import ChunkBatch, Progress, SendStats
-from dfs_core.replication.files.chunk_encoding import COMPRESSED, PLAIN, encode_chunk, sealed_size
+from dfs_core.replication.files.chunk_encoding import PLAIN, sealed_size
 from dfs_core.replication.files.compression import Compression, FileEncoder
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.store.blocking_io import finish_future, finish_in_thread
@@ -680,35 +680,6 @@ class FileWriter:
     def fingerprint(self, content: memoryview, epoch: int) -> bytes:
         """Return the fingerprint of a chunk's content. This is CPU-bound, so call it in a thread."""
         return content_fingerprint(content, secrets=self._secrets(), epoch=epoch, cluster_id=self._context.cluster)
-
-    async def is_in_current_version(self, key: str, offset: int, content: memoryview) -> bool:
-        """Return whether an upload to `key` can reuse an unchanged chunk for the `content` at `offset`."""
-        compression = self.compression
-        return compression is not None and await compression.is_in_current_version(
-            self, key, offset, content, self.epoch
-        )
-
-    async def new_bytes(self, contents: Sequence[memoryview], copies: int) -> int:
-        """Return how many bytes of these file contents the cluster does not store with `copies` copies yet.
-
-        `copies` is 0 for the cluster's setting. This encrypts all contents, so call it only if they do not fit.
-        """
-        return await asyncio.to_thread(self._new_bytes, contents, copies)
-
-    def _new_bytes(self, contents: Sequence[memoryview], copies: int) -> int:
-        encodings = (PLAIN, COMPRESSED) if self.compression is not None else (PLAIN,)
-        sizes: dict[frozenset[bytes], int] = {}  # by the addresses that a chunk may have
-        for content in contents:
-            chunk_bytes = self.chunk_size_for(len(content))
-            for start in range(0, len(content), chunk_bytes):
-                chunk = content[start : start + chunk_bytes]  # a slice, so that padding overwrites nothing
-                refs = (encode_chunk(self, chunk, len(chunk), self.epoch, encoding)[0] for encoding in encodings)
-                sizes[frozenset(ref.address for ref in refs)] = len(chunk)
-        catalog, target = self._context.catalog, self.chunks.layout().target_copies
-        addresses = list(frozenset[bytes]().union(*sizes))
-        counts, known = catalog.references(addresses), catalog.copies_of(addresses)
-        stored = {each for each in addresses if counts[each] and target(known.get(each, 0)) >= target(copies)}
-        return sum(size for possible, size in sizes.items() if possible.isdisjoint(stored))
 
     def finish_in_background(self, task: asyncio.Task[None]) -> None:
         """Keep `task` running after its upload has stopped waiting for it. `close` cancels it."""

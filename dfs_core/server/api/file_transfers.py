@@ -252,6 +252,10 @@ class PassedFileSource:
             await self._exchange.event(FileMoved(self._done))
         return count
 
+    async def read_at(self, buffer: memoryview, offset: int) -> int:
+        """Read ahead from `offset` into `buffer`, and return how many bytes were read."""
+        return await asyncio.to_thread(self._file.read_into, buffer[: self._size - offset], offset)
+
     def close(self) -> None:
         self._file.close()
 

@@ -39,13 +39,13 @@ from dfs_core.model.health import space_advice
 from dfs_core.model.ids import NodeId
 from dfs_core.model.member import Member
 from dfs_core.replication.crowded_nodes import crowded_nodes
+from dfs_core.replication.files.stored_content import StoredContent
 from dfs_core.replication.files.writer import ByteSource, UploadRequest
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.log.space_admission import LogAdmission
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.reserved_source import (
     ReservedSource,
-    StoredContent,
     largest_reservations,
     reported_reservations,
 )
@@ -216,6 +216,10 @@ class SpaceReservations:
             return size
         assert isinstance(answer, RoomPromised)
         return answer.size
+
+    async def room(self, copies: int, wanted: int = 0) -> int:
+        """Return how many bytes an upload could reserve, according to the reports that this node has."""
+        return max(0, (await self._estimate_capacity(copies, wanted)).stored_bytes - self._needed())
 
     async def _is_too_early(self, request: PromiseRoom) -> bool:
         """Return whether an upload should wait for the first reports or for a leader, as it must just after a start.

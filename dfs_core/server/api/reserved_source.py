@@ -3,13 +3,16 @@
 The whole size of an upload is checked when it starts. After `FULL_CLAIM_S`, it keeps only as much as it would use
 within `HORIZON_S` at its recent speed. Otherwise a client that announces a large file and sends next to nothing could
 keep all others from storing.
+
+An upload that does not fit as a whole, but begins with a stored chunk, reserves space for each new chunk instead. It is
+refused as soon as `growth_forecast.py` shows that the rest will not fit.
 """
 
 from __future__ import annotations
 
 import heapq
 from collections import deque
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping
 from typing import Protocol
 
 from dfs_core.clock import Clock
@@ -19,20 +22,15 @@ from dfs_core.errors import NotEnoughCopies
 from dfs_core.limits import CHUNK_BYTES_MAX, INLINE_BYTES_MAX, MIB
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.files.chunk_batch import Progress
+from dfs_core.replication.files.stored_content import StoredContent
 from dfs_core.replication.files.writer import ByteSource, UploadRequest
+from dfs_core.server.api.growth_forecast import GrowthForecast
 
 STREAM_RESERVATION_BYTES = 256 * MIB  # how much a stream of unknown size reserves at a time
 FULL_CLAIM_S = 15.0
 SPEED_WINDOW_S = 30.0
 HORIZON_S = 120.0
 NAMED_MAX = 3  # reservations that an error or a report names
-
-
-class StoredContent(Protocol):
-    """The methods of `FileWriter` that find out whether content is already stored, and so needs no space."""
-
-    async def new_bytes(self, contents: Sequence[memoryview], copies: int) -> int: ...
-    async def is_in_current_version(self, key: str, offset: int, content: memoryview) -> bool: ...
 
 
 class Reservations(Protocol):
@@ -42,6 +40,7 @@ class Reservations(Protocol):
 
     async def reserve(self, size: int, copies: int, wanted: int = 0) -> None: ...
     async def request(self, size: int, copies: int, least: int, wanted: int = 0, key: str = "") -> int: ...
+    async def room(self, copies: int, wanted: int = 0) -> int: ...
     def record_written(self, size: int) -> None: ...
 
 
@@ -63,7 +62,8 @@ class ReservedSource:
         self._reading = 0  # the size of the newest read
         self._began = clock.now()
         self._positions = deque([(self._began, 0)])  # the time and position of recent reads, and of the one before them
-        self._resembles_stored = False  # it did not fit as a whole, but its first chunk was already stored
+        self._forecast: GrowthForecast | None = None  # set if it did not fit as a whole, but begins with a stored chunk
+        self._room = 0  # the free space at that time, or as much as the leader has confirmed since
 
     @property
     def left(self) -> int:
@@ -86,7 +86,7 @@ class ReservedSource:
 
         def moved(durable: int, holders: Collection[NodeId], copied: int) -> None:
             self._durable += durable
-            if not self._resembles_stored:
+            if self._forecast is None:
                 self._reservations.record_written(durable)
             progress(durable, holders, copied)
 
@@ -97,30 +97,28 @@ class ReservedSource:
 
         Raises NotEnoughCopies if the rest of the upload does not fit.
         """
-        if self._size > INLINE_BYTES_MAX and not self._reserved and not self._resembles_stored:
+        if self._size > INLINE_BYTES_MAX and not self._reserved and self._forecast is None:
             try:
                 await self._reservations.reserve(self._size, self._copies, self._wanted)
             except NotEnoughCopies:  # content that is already stored needs no space
                 count = await self._read_next(buffer)
-                if await self._is_new(buffer[:count]):
+                forecast = GrowthForecast(self._reservations.stored, self._source, self.key, self._size, self._wanted)
+                if not count or await forecast.add(buffer[:count]):
                     raise
-                self._resembles_stored = True
+                self._forecast, self._room = forecast, await self._reservations.room(self._copies, self._wanted)
                 return count
             self._reserved = self._size
         count = await self._read_next(buffer)
         if self._size < 0 and self._read > max(self._reserved, INLINE_BYTES_MAX):
             await self._reserve_section(count)
-        elif self._resembles_stored and count and await self._is_new(buffer[:count]):
-            # As for a stream, the size of the rest is unknown: more of it may be stored already.
-            await self._reservations.request(2 * count, self._copies, count, self._wanted, self.key)
+        elif self._forecast is not None and count and (cost := await self._forecast.add(buffer[:count])):
+            if excess := await self._forecast.excess(self._room):
+                await self._reservations.request(excess, self._copies, excess, self._wanted, self.key)
+                self._room += excess  # space has become free
+            else:  # as for a stream, the size of the rest is unknown: more of it may be stored already
+                await self._reservations.request(2 * cost, self._copies, cost, self._wanted, self.key)
             self._reserved = self._read
         return count
-
-    async def _is_new(self, chunk: memoryview) -> bool:
-        """Return whether the `chunk` that was just read needs space."""
-        if await self._reservations.stored.is_in_current_version(self.key, self._read - len(chunk), chunk):
-            return False  # it may be stored as a delta, whose address cannot be computed from its content
-        return await self._reservations.stored.new_bytes([chunk], self._wanted) > 0
 
     async def _reserve_section(self, count: int) -> None:
         """Reserve space for the `count` bytes that a stream has just delivered, and more if possible."""

@@ -106,6 +106,46 @@ async def test_an_upload_that_begins_like_a_stored_file_takes_no_reserved_space(
     await asyncio.gather(other, return_exceptions=True)
 
 
+async def stream_of(content):
+    yield content
+
+
+async def store_as(world, way, key, content):
+    """Store `content` as the S3 gateway does, as a local file, or from another machine."""
+    if way == "stream":
+        return await world.client.store_stream(stream_of(content), key, size=len(content))
+    (path := world.place / "upload").write_bytes(content)
+    client = await world.operator() if way == "remote" else world.client
+    return await client.store_path(path, key)
+
+
+@pytest.mark.parametrize(("way", "key"), [("stream", "log"), ("file", "copy"), ("remote", "log")])
+async def test_a_file_that_has_outgrown_the_free_space_is_refused_early(own_world, way, key):
+    await fill(own_world)
+    log = os.urandom(3 * MIB)
+    await own_world.client.store("log", log)
+    held = own_world.chunks[own_world.node.node_id]
+    with patch.object(held, "put", wraps=held.put) as put, pytest.raises(NotEnoughCopies, match="MiB do not fit"):
+        await store_as(own_world, way, key, log + os.urandom(CAPACITY))
+    assert put.call_count <= (0 if way == "file" else 2)
+
+
+@pytest.mark.parametrize(
+    "change", ["new middle under another key", "grown by zeros", "shifted", "zeros after new data"]
+)
+async def test_a_changed_file_is_stored_if_its_new_chunks_fit(own_world, change):
+    await fill(own_world)
+    film, new = os.urandom(13 * MIB), os.urandom(3 * MIB)
+    await own_world.client.store("film", film)
+    way, key, content = {
+        "new middle under another key": ("stream", "copy", film[:MIB] + new + film[4 * MIB :]),
+        "grown by zeros": ("stream", "film", film + bytes(CAPACITY)),
+        "shifted": ("stream", "film", film[:MIB] + b"tag" + film[MIB:]),
+        "zeros after new data": ("file", "film", film + new + bytes(CAPACITY)),
+    }[change]
+    assert (await store_as(own_world, way, key, content)).size == len(content)
+
+
 async def test_a_slow_upload_is_named_and_then_keeps_only_what_it_can_use_soon(own_world):
     await fill(own_world)
     client, vault = own_world.client, await own_world.join("vault")
