@@ -152,6 +152,17 @@ def histories(
     return [file for file in files if file and _has_old_rows(file)], last if is_cut else ""
 
 
+def histories_of(connection: Connection, keys: Sequence[str]) -> Sequence[FileHistory]:
+    """Return the histories of the files at `keys`, which are in order. Files with a single row are omitted."""
+    moves = Moves.reading(connection)
+    if not keys:
+        return []
+    moved, vacated = moves.keys_between(keys[0], keys[-1]), moves.vacated(keys[0], keys[-1])
+    unmoved = Moves(connection.execute, 0)  # its queries are much simpler
+    files = ((moves if key in moved else unmoved).file(key) for key in keys if key not in vacated)
+    return [file for file in files if file and _has_old_rows(file)]
+
+
 def _has_old_rows(file: FileHistory) -> bool:
     return len(file) > 1 or len(file[0].rows) > 1 or file[0].rows[0].removed
 

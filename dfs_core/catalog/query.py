@@ -660,6 +660,29 @@ class CatalogReader:
         with self._borrowed() as connection:
             return history_queries.rows_until(connection, after, log_ms, limit)
 
+    def old_histories(self, after: str, files: int) -> tuple[Sequence[FileHistory], str]:
+        """Return histories like `histories`, but of all files with old rows, and without reading the other files."""
+        with self._borrowed() as connection:
+            keys = size_index.keys_with_history(connection, after, files)
+            if keys is None:
+                return history_queries.histories(connection, after, files, _NUMBER_MAX)
+            return history_queries.histories_of(connection, keys), keys[-1] if len(keys) == files else ""
+
+    def contents_of(self, wanted: Iterable[tuple[str, int]]) -> Iterator[tuple[tuple[str, int], int, bytes]]:
+        """Yield a row for each manifest page of these versions, and for each one whose content is in the catalog.
+
+        A row has the (key, number) pair, the size of the content that is in the catalog, and the page's addresses.
+        """
+        query = (
+            "SELECT iif(page_count, 0, size), coalesce(addresses, x'') FROM version"
+            " LEFT JOIN page ON page_count > 0 AND page.version_id = version.version_id"
+            " WHERE key = ? AND version.number = ? AND removed = 0"
+        )
+        with self._borrowed() as connection:
+            for version in wanted:
+                for inline, addresses in connection.execute(query, version):
+                    yield version, inline, addresses
+
     def counts(self) -> Counts:
         """Return the catalog's totals. They come from counters; only hidden keys have to be scanned."""
         with self._borrowed() as connection:

@@ -1,5 +1,7 @@
 """Keep the totals of each folder's current files, so that `du` and `status` need not read every version.
 
+The keys that have old versions or a tombstone are listed too, for `free`.
+
 As in the content index, new versions are counted in batches, and a query adds those that are not counted yet. A catalog
 that has no totals is counted in the same way, one batch with each transaction; until then, queries read the versions.
 
@@ -35,7 +37,12 @@ _TABLES = {
     " chunk_bytes INTEGER, inline_bytes INTEGER",
     "folder_chunk": "key TEXT, start BLOB, bytes INTEGER, uses INTEGER, PRIMARY KEY (key, start, bytes)",
     "large_size": "size INTEGER PRIMARY KEY",
+    "key_with_history": "key TEXT PRIMARY KEY",
 }
+_HAS_HISTORY = (
+    "(removed OR EXISTS (SELECT 1 FROM version AS older WHERE key = version.key AND number < version.number))"
+)
+_NEW_HISTORY = f"SELECT key FROM version INDEXED BY version_by_entry WHERE {_HAS_HISTORY} AND log_index > ?"
 _FILES = (
     f"SELECT key, NOT {IS_FOLDER}, size, page.number, addresses, chunk_bytes, tail_bytes, page.sealed"
     " FROM version {index} CROSS JOIN current USING (key, number)"
@@ -126,6 +133,7 @@ class SizeIndex:
 
     def __init__(self, rows: Rows) -> None:
         self._rows, self._changes = rows, Tally()
+        self._shortened: set[str] = set()  # keys that have lost a version
         query = "SELECT log_index, number, inline_bytes FROM size_upto"
         self._index, self._number, self._inline_bytes = rows.execute(query).fetchone()
 
@@ -142,6 +150,7 @@ class SizeIndex:
     def remove(self, version: Row) -> None:
         """Subtract a version that is about to be deleted."""
         self.count_current(version[0], version[_NUMBER], -1)
+        self._shortened.add(version[0])
         if version[_NUMBER] <= self._number and not version[_PAGE_COUNT]:
             self._inline_bytes -= version[_SIZE]
 
@@ -150,6 +159,13 @@ class SizeIndex:
         if self.is_behind:
             self._count_batch()
         changes, rows = self._changes, self._rows
+        if self._shortened:
+            remains = f"SELECT 1 FROM version WHERE key = ?1 AND {_HAS_HISTORY}"
+            rows.executemany(
+                f"DELETE FROM key_with_history WHERE key = ?1 AND NOT EXISTS ({remains})",
+                [(key,) for key in sorted(self._shortened)],
+            )
+            self._shortened.clear()
         if changes.totals:
             self._changes = Tally()
             sums = ", ".join(f"{name} = {name} + excluded.{name}" for name in Totals.__slots__)
@@ -185,6 +201,7 @@ class SizeIndex:
         self._inline_bytes += rows.execute(f"{_INLINE_AFTER} AND log_index <= ?", span).fetchone()[0]
         large = f"SELECT size FROM version WHERE size >= {LARGE_BYTES} AND log_index > ? AND log_index <= ?"
         rows.execute(f"INSERT OR IGNORE INTO large_size {large}", span)
+        rows.execute(f"INSERT OR IGNORE INTO key_with_history {_NEW_HISTORY} AND log_index <= ?", span)
         self._index, self._number = index, number
 
 
@@ -201,6 +218,21 @@ def may_have_size(connection: Connection, size: int) -> bool:
         return True
     query = "SELECT 1 FROM version WHERE size = ? AND log_index > ? LIMIT 1"
     return bool(connection.execute(query, (size, counted[0] if counted else 0)).fetchall())
+
+
+def keys_with_history(connection: Connection, after: str, limit: int) -> list[str] | None:
+    """Return the next keys after `after` that have an old version or a tombstone, or that a file was moved to.
+
+    Returns None if they are not known yet.
+    """
+    counted = _counted_upto(connection)
+    if counted is None or is_behind(connection):
+        return None
+    keys = {key for (key,) in connection.execute(f"{_NEW_HISTORY} AND key > ?", (counted[0], after))}
+    for table, column in (("key_with_history", "key"), ("move", "target")):
+        query = f"SELECT DISTINCT {column} FROM {table} WHERE {column} > ? ORDER BY 1 LIMIT ?"
+        keys.update(key for (key,) in connection.execute(query, (after, limit)))
+    return sorted(keys)[:limit]
 
 
 def subfolders(connection: Connection, prefix: str, *, sampled: bool = False) -> Tally | None:

@@ -112,13 +112,16 @@ class AdministrationCalls(Calls):
         request = messages.FindHeld(deleted_after_ms, arrived_after_ms, release)
         return await self._call(request, messages.HeldFound)
 
-    async def space(self) -> FreeableFound:
-        """Return how each node uses its space, and what `free` could delete. This is slow for millions of chunks.
+    async def space(self, *, progress: Callable[[str], None] | None = None) -> FreeableFound:
+        """Return how each node uses its space, and what `free` could delete.
 
-        If the node is older than release 0.10.0, the result's field `accounts` is empty.
+        This is slow for millions of old versions; `progress` then gets a line of text every few seconds. If the node is
+        older than release 0.10.0, the result's field `accounts` is empty.
         """
         try:
-            return await self._call(MeasureSpace(), FreeableFound, timeout_s=FREE_TIMEOUT_S)
+            return await self._call(
+                MeasureSpace(), FreeableFound, timeout_s=FREE_TIMEOUT_S, progress=progress or _ignore
+            )
         except PeerTooOld:
             return await self.free()
 
@@ -136,17 +139,24 @@ class AdministrationCalls(Calls):
                 raise
             return {}
 
-    async def free(self, kinds: str | Iterable[str] = (), *, as_of: int = -1, report: bool = True) -> FreeableFound:
+    async def free(
+        self,
+        kinds: str | Iterable[str] = (),
+        *,
+        as_of: int = -1,
+        report: bool = True,
+        progress: Callable[[str], None] | None = None,
+    ) -> FreeableFound:
         """Report what could be deleted to free up space, and delete the given `kinds` in the background.
 
         `kinds` are values of `Freeable.kind`. If the user has confirmed an earlier report, pass that report's field
         `as_of`. Files that were removed or changed after the report then keep their history. Counting millions of
         chunks takes a while; with `report=False`, the node skips the count, and the result may be empty. Raises
         InvalidInput if a kind is unknown, and Refused if a lock prevents the deletion or a member runs an older
-        release.
+        release. `progress` is as for `space`.
         """
         request = FreeSpace(as_list(kinds, str), as_of, report)
-        return await self._call(request, FreeableFound, timeout_s=FREE_TIMEOUT_S)
+        return await self._call(request, FreeableFound, timeout_s=FREE_TIMEOUT_S, progress=progress or _ignore)
 
     async def copies(self, path: str = "", *, sizes: bool = True) -> CopiesListed:
         """Return the number of copies of a folder or a single file, and the space that its files use.
@@ -528,3 +538,7 @@ class AdministrationCalls(Calls):
         Raises the same errors as an upload if too few nodes are available.
         """
         return await self._call(messages.TakeSnapshot(), messages.SnapshotsListed, timeout_s=SNAPSHOT_TIMEOUT_S)
+
+
+def _ignore(text: str) -> None:
+    return

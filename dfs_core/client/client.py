@@ -120,6 +120,7 @@ from dfs_core.limits import (
 )
 from dfs_core.model.ids import as_list, check_key, normal_forms
 from dfs_core.paths import SelectedNode, expand_path, meant_node
+from dfs_core.transport.progress import call_with_progress
 
 if TYPE_CHECKING:
     from datetime import datetime
@@ -128,7 +129,7 @@ if TYPE_CHECKING:
     from dfs_core.client.local_writer import Afterwards
     from dfs_core.client.upload import Progress, Source
     from dfs_core.encoding.admin_messages import FoldersSummed, FolderTotal
-    from dfs_core.transport.link import Link
+from dfs_core.transport.link import Link
 
 Result = TypeVar("Result")
 _UNMARKED_READS = (messages.FindAccess, messages.FindLock)  # the node responds without consulting a leader
@@ -287,15 +288,26 @@ class Client(HistoryCalls, AdministrationCalls):
 
         return await with_reconnect(once, until=lambda: self._closed)
 
-    async def _call(self, request: Message, kind: type[Reply], *, timeout_s: float = CLIENT_REPLY_TIMEOUT_S) -> Reply:
+    async def _call(
+        self,
+        request: Message,
+        kind: type[Reply],
+        *,
+        timeout_s: float = CLIENT_REPLY_TIMEOUT_S,
+        progress: Callable[[str], None] | None = None,
+    ) -> Reply:
         """Send `request` and return its reply, which must be of type `kind`.
 
-        Raises PeerTooOld if the node's release does not know the request.
+        With `progress`, the timeout begins again whenever the node reports progress. Raises PeerTooOld if the node's
+        release does not know the request.
         """
         check_str_fields(request)
 
         async def send(link: Link) -> Reply:
-            reply = await link.call(request, timeout_s=timeout_s)
+            if progress is None:
+                reply = await link.call(request, timeout_s=timeout_s)
+            else:
+                reply = await call_with_progress(link, request, progress, timeout_s=timeout_s)
             assert isinstance(reply, kind)
             return reply
 

@@ -45,7 +45,12 @@ class Calls(ABC):
 
     @abstractmethod
     async def _call(
-        self, request: Message, kind: type[Reply], *, timeout_s: float = CLIENT_REPLY_TIMEOUT_S
+        self,
+        request: Message,
+        kind: type[Reply],
+        *,
+        timeout_s: float = CLIENT_REPLY_TIMEOUT_S,
+        progress: Callable[[str], None] | None = None,
     ) -> Reply: ...
 
     @abstractmethod

@@ -188,6 +188,13 @@ class FreeableFound(Message, frozen=True, tag="freeable_found"):
     protocol = 9
 
 
+class WorkProgressed(Message, frozen=True, tag="work_progressed"):
+    """A progress message during MeasureSpace or FreeSpace. `text` says how far the work has come."""
+
+    text: str
+    protocol = 14
+
+
 class MeasureSpace(Message, frozen=True, tag="measure_space"):
     """A request for the space account of each node, and for the data that could be deleted.
 

@@ -36,6 +36,7 @@ from dfs_core.transport.exchange import Buffer, Handler
 from dfs_core.transport.hello import CODECS, Hello, HelloFields
 from dfs_core.transport.link import Link, Notified
 from dfs_core.transport.listener import LinkCallbacks, Network, TlsNetwork
+from dfs_core.transport.progress import call_with_progress
 from dfs_core.transport.relay import RelayServer, open_tunnel, supports_relay
 from dfs_core.transport.sender_authorization import RECOVERY
 from dfs_core.transport.sockets import open_socket
@@ -479,6 +480,12 @@ class Mesh:
         that the peer's handler raised. Raises PeerTooOld if the node's release does not know the request.
         """
         return await self._live(node).call(request, timeout_s=timeout_s)
+
+    async def call_with_progress(
+        self, node: NodeId, request: Message, progress: Callable[[str], None], *, timeout_s: float
+    ) -> Message:
+        """Send a request like `call`, but begin the timeout again with each report of progress."""
+        return await call_with_progress(self._live(node), request, progress, timeout_s=timeout_s)
 
     async def send_bytes(self, node: NodeId, request: Message, data: Buffer, *, timeout_s: float) -> Message:
         """Send a request with data, such as StoreChunk, and return the reply.

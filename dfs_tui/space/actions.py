@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 # A measurement reads all chunk references and walks all data directories. It is therefore repeated only after a
 # change, and only after a pause that is a multiple of its duration.
 PAUSE_S_MIN, PAUSE_FACTOR = 2.0, 5
-WAIT_S = 600.0  # millions of chunks take minutes
+WAIT_S = 86_400.0  # the client gives up by itself once the node stops making progress
 RETRY_S = 5.0  # after a failed measurement
 UNCHANGED_S = 60.0  # the pause after which it is repeated anyway, since some changes show in no report
 

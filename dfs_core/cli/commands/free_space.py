@@ -49,7 +49,7 @@ async def free(client: Client, kinds: tuple[str, ...], yes: bool, as_json: bool)
     versions) or 'all'. The default is deleted, unfinished and copies, which loses no file and no version. All of this
     is also freed automatically when it expires (see 'dfs-core settings').
     """
-    found = await with_wait_notice(client, client.space())
+    found = await with_wait_notice(client, client.space(progress=say))
     chosen = HARMLESS if not kinds else tuple(FREEABLE) if "all" in kinds else kinds
     to_free = [each for each in available(found) if each.kind in chosen]
     if found.paused and yes:
@@ -68,7 +68,7 @@ async def free(client: Client, kinds: tuple[str, ...], yes: bool, as_json: bool)
     described = [f"about to free {size} in the {'category' if len(to_free) == 1 else 'categories'} {names}"]
     if not confirm_with_yes(described, yes=yes, otherwise="nothing was deleted"):
         return 1
-    await client.free([each.kind for each in to_free], as_of=found.as_of, report=False)
+    await client.free([each.kind for each in to_free], as_of=found.as_of, report=False, progress=say)
     if as_json:
         out_json(found)
     else:

@@ -60,7 +60,7 @@ class ChunkCensus:
         """The size of the deletable versions whose content is in the catalog, by kind."""
         return self._noncurrent.inline_bytes
 
-    async def run(self, nodes: Collection[NodeId]) -> None:
+    async def run(self, nodes: Collection[NodeId], progress: Callable[[str], None]) -> None:
         """Count the chunks of `nodes`. A node that stops responding is left out of `listed`."""
         self.listed = set(await self._inventories.pull(nodes))
         copies = sum(report.chunks for node in self.listed if (report := self._inventories.of(node)))
@@ -72,6 +72,7 @@ class ChunkCensus:
                 self._noncurrent = await asyncio.to_thread(self._reclaimable.noncurrent_chunks, first)
             first, differing = await asyncio.to_thread(self._add_matching, range(first, self._noncurrent.end))
             for start in range(0, len(differing), width):
+                progress(f"counted the chunks of {differing[start]:,} of {PARTITION_COUNT:,} partitions")
                 await self._count(differing[start : start + width])
 
     def _add_matching(self, partitions: range) -> tuple[int, list[int]]:

@@ -11,6 +11,7 @@ import asyncio
 from collections.abc import Callable, Collection, Sequence
 
 from dfs_core.encoding.commands import AnyCommand, EndVersion, Remove
+from dfs_core.encoding.message_base import Message
 from dfs_core.encoding.space_messages import CompactPacks, FreeableFound, FreeSpace
 from dfs_core.errors import InvalidInput, PeerTooOld, Refused
 from dfs_core.limits import COMMIT_TIMEOUT_S, ENTRY_COMMANDS_MAX
@@ -26,6 +27,7 @@ from dfs_core.server.maintenance.reclaimable import Reclaimable
 from dfs_core.server.maintenance.space_survey import SpaceSurvey
 from dfs_core.server.members.surplus_copy_grace import ReturnGrace
 from dfs_core.transport.exchange import Exchange
+from dfs_core.transport.progress import WorkProgress, reporting_progress
 
 LEADER_TIMEOUT_S = 600.0
 
@@ -47,48 +49,59 @@ class ReclaimApi:
         """`forbidden()` returns why garbage collection is paused, or "" if it is not."""
         self._forbidden = forbidden
         self._context, self._catalog, self._levels = context, context.catalog, levels
-        self._reclaimable = Reclaimable(reader)
+        self._reader = reader
         self._gc, self._return_grace, self._survey = gc, return_grace, survey
 
     @answers(FreeSpace)
     async def _free(self, exchange: Exchange, request: FreeSpace) -> None:
         if unknown := [kind for kind in request.kinds if kind not in KINDS]:
             raise InvalidInput(f"unknown kind of data to free: {unknown[0]!r} is not one of {', '.join(KINDS)}")
-        consensus = self._context.consensus
+        async with reporting_progress(exchange) as progress:
+            found = await self._free_on_leader(request, progress)
+        await exchange.respond(found)
+
+    async def _free_on_leader(self, request: FreeSpace, progress: WorkProgress) -> Message:
+        consensus, peers = self._context.consensus, self._context.peers
         if not consensus.leads:
             if (leader := consensus.leader) is None:
                 raise consensus.no_majority()
             try:
-                answer = await self._context.peers.call(leader, request, timeout_s=LEADER_TIMEOUT_S)
+                answer = await peers.call_with_progress(leader, request, progress.set, timeout_s=LEADER_TIMEOUT_S)
             except PeerTooOld as error:
                 raise Refused(error.reason, f"only the leader can free space, but {error}") from error
-            if request.kinds and not self._context.peers.supports(leader, CompactPacks):
+            if request.kinds and not peers.supports(leader, CompactPacks):
                 await self._gc.free_now()  # an older leader leaves the deleted chunks in the packs
-            await exchange.respond(answer)
-            return
+            return answer
         if request.kinds and (why := self._forbidden()):
             raise Refused("held", why)
         if not request.kinds:
             await consensus.catch_up()
         elif not await consensus.catch_up(leader_wait_s=COMMIT_TIMEOUT_S):  # as patient as any other deletion
             raise consensus.no_majority()  # a deposed leader may take a current version for old
-        found = await self._survey.measure(directories=not request.kinds) if request.report else FreeableFound([], [])
+        found = FreeableFound([], [])
+        if request.report:
+            found = await self._survey.measure(progress, directories=not request.kinds)
         if request.kinds:
-            await self._delete(request.kinds, request.as_of)
-        await exchange.respond(found)
+            await self._delete(request.kinds, request.as_of, progress)
+        return found
 
-    async def _delete(self, kinds: Collection[str], as_of: int) -> None:
+    async def _delete(self, kinds: Collection[str], as_of: int, progress: WorkProgress) -> None:
+        reclaimable = Reclaimable(self._reader)
         if UNFINISHED in kinds:
             wall_ms = int(self._context.clock.wall() * 1000)
-            parts = await asyncio.to_thread(self._reclaimable.abandoned_parts)
+            parts = await asyncio.to_thread(reclaimable.abandoned_parts)
             await self._propose([Remove(self._context.token(ID_BYTES), part, wall_ms, purge=True) for part in parts])
         if REMOVED in kinds or VERSIONS in kinds:
             await self._levels.require(LEVEL_S3)
-            old = await asyncio.to_thread(
-                lambda: [each for each in self._reclaimable.old_versions(as_of) if each.kind in kinds]
-            )
-            numbers = [(each.keys[number], number) for each in old for number in sorted(each.keys)]
-            await self._propose([EndVersion(self._context.token(ID_BYTES), key, number) for key, number in numbers])
+            # Files that change from now on are spared too, because the listing continues while versions are deleted.
+            as_of = as_of if as_of >= 0 else await asyncio.to_thread(self._catalog.last_version)
+            pages, deleted = reclaimable.old_versions(as_of), 0
+            while (page := await asyncio.to_thread(next, pages, None)) is not None:
+                old = (each.keys for each in page if each.kind in kinds)
+                numbers = [(keys[number], number) for keys in old for number in sorted(keys)]
+                await self._propose([EndVersion(self._context.token(ID_BYTES), *version) for version in numbers])
+                deleted += len(numbers)
+                progress.set(f"deleted {deleted:,} old versions")
         if COPIES in kinds:
             self._return_grace.end_grace_period()
         await self._gc.free_now()

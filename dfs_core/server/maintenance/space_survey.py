@@ -13,6 +13,7 @@ from itertools import compress
 
 from msgspec.structs import replace
 
+from dfs_core.encoding.message_base import Message
 from dfs_core.encoding.space_messages import (
     AskNodeSpace,
     AskPinned,
@@ -54,6 +55,7 @@ from dfs_core.server.maintenance.node_space import NodeSpaceMeter, as_reported
 from dfs_core.server.maintenance.reclaimable import Reclaimable
 from dfs_core.server.peer_api import addresses_in
 from dfs_core.transport.exchange import Exchange
+from dfs_core.transport.progress import WorkProgress, reporting_progress
 from dfs_core.util.format import format_duration
 
 SURVEY_TIMEOUT_S = 570.0  # less than a client waits
@@ -90,28 +92,34 @@ class SpaceSurvey:
 
     @answers(MeasureSpace)
     async def _measure(self, exchange: Exchange, request: MeasureSpace) -> None:
+        async with reporting_progress(exchange) as progress:
+            found = await self._measure_on_leader(request, progress)
+        await exchange.respond(found)
+
+    async def _measure_on_leader(self, request: MeasureSpace, progress: WorkProgress) -> Message:
         context, leader = self._context, self._context.consensus.leader
         # Only the leader knows how long it keeps surplus copies. Any other full node can measure the rest.
         if leader is not None and leader != context.node and not request.forwarded:
             with suppress(DfsError):
                 forwarded = MeasureSpace(forwarded=True)
-                await exchange.respond(await context.peers.call(leader, forwarded, timeout_s=SURVEY_TIMEOUT_S))
-                return
+                return await context.peers.call_with_progress(
+                    leader, forwarded, progress.set, timeout_s=SURVEY_TIMEOUT_S
+                )
         is_current = await context.consensus.catch_up()
-        await exchange.respond(replace(await self.measure(directories=True), stale=not is_current))
+        return replace(await self.measure(progress, directories=True), stale=not is_current)
 
-    async def measure(self, *, directories: bool) -> FreeableFound:
+    async def measure(self, progress: WorkProgress, *, directories: bool) -> FreeableFound:
         """Return the accounts and the reclaimable data. Without `directories`, no data directory is walked."""
         context, layout = self._context, self._context.members.layout
         members = [each for each in layout.members if each.is_node and each.listed]
         alive = context.peers.alive() | {context.node}
         async with self._counting:
             as_of = await asyncio.to_thread(context.catalog.last_version)
-            reclaimable = Reclaimable(self._reader, await self._interrupted_uploads())
+            reclaimable = Reclaimable(self._reader, await self._interrupted_uploads(), progress.set)
             census = ChunkCensus(
                 context.catalog, layout, self._summaries, reclaimable, self._inventories.empty_copy(), self._pinned
             )
-            await census.run([each.node for each in members if each.node in alive])
+            await census.run([each.node for each in members if each.node in alive], progress.set)
         measured = await asyncio.gather(
             *(self._node_space(each.node, walk=directories and each.node in census.listed) for each in members)
         )

@@ -34,6 +34,11 @@ def check(ledger):
     for prefix in ("", "a/", "a/b/"):
         assert reader.folder_sums(prefix) == reader.folder_sums(prefix, at_ms=LATER_MS)
         assert reader.physical_folder_sizes(prefix) == reader.physical_folder_sizes(prefix, LATER_MS)
+    old, after = reader.old_histories("", 2)
+    while after:
+        more, after = reader.old_histories(after, 2)
+        old = [*old, *more]
+    assert old == reader.histories("", 1000)[0]
 
 
 def test_the_totals_follow_every_change(small_batches, monkeypatch, raised, drafts):
@@ -59,6 +64,8 @@ def test_the_totals_follow_every_change(small_batches, monkeypatch, raised, draf
             assert size_index.inline_bytes(connection) == inline
     raised.results(*(drafts.remove(key) for key in KEYS))
     assert raised.execute("SELECT key FROM folder_size UNION SELECT key FROM folder_chunk") == []
+    raised.results(*(drafts.remove(key, purge=True) for key in KEYS * 2))
+    assert raised.execute("SELECT key FROM key_with_history") == []
 
 
 def test_a_catalog_that_was_changed_without_the_totals_is_counted_again(small_batches, raised, drafts):

@@ -8,7 +8,7 @@ from unittest.mock import patch
 import pytest
 from msgspec.structs import replace
 
-from dfs_core.client import MemberChange
+from dfs_core.client import Client, MemberChange
 from dfs_core.encoding.commands import Abandon, Refer, SetMember
 from dfs_core.encoding.control_messages import SmallFile
 from dfs_core.encoding.space_messages import FreeSpace
@@ -20,6 +20,7 @@ from dfs_core.replication.files import writer
 from dfs_core.replication.log.consensus import Consensus
 from dfs_core.replication.workers import gc_candidates
 from dfs_core.server.api import reservations, reserved_source
+from dfs_core.server.cluster_join import join
 from dfs_core.server.maintenance import reclaimable
 from dfs_core.transport.mesh import Mesh
 from tests.support.virtual_time import advance, advance_until
@@ -115,8 +116,11 @@ async def store_as(world, way, key, content):
     if way == "stream":
         return await world.client.store_stream(stream_of(content), key, size=len(content))
     (path := world.place / "upload").write_bytes(content)
-    client = await world.operator() if way == "remote" else world.client
-    return await client.store_path(path, key)
+    if way == "file":
+        return await world.client.store_path(path, key)
+    await asyncio.to_thread(join, (await world.client.invite("operator")).line, world.place / "laptop", name="laptop")
+    async with Client.connect_tls(world.place / "laptop", str(world.node.ready_line["listen"])) as there:
+        return await there.store_path(path, key)
 
 
 @pytest.mark.parametrize(("way", "key"), [("stream", "log"), ("file", "copy"), ("remote", "log")])

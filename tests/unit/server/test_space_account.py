@@ -8,11 +8,12 @@ import subprocess
 import pytest
 from msgspec.structs import replace
 
-from dfs_core.client import Client, SpaceAccount
+from dfs_core.client import Client, SpaceAccount, administration
 from dfs_core.encoding.space_messages import MeasureSpace
 from dfs_core.limits import KIB, MIB, PACKED_BYTES_MAX
 from dfs_core.model.ids import UPLOADS, Address
-from dfs_core.server.maintenance import chunk_census, reclaimable
+from dfs_core.server.maintenance import chunk_census, reclaimable, space_survey
+from dfs_core.transport import progress
 from dfs_core.util.format import format_size
 from tests.support.virtual_time import advance, advance_until
 from tests.world import CHUNK, World
@@ -60,6 +61,24 @@ async def test_a_chunk_is_in_its_most_valuable_category(own_world, monkeypatch, 
     assert freed == {"deleted": 7, "removed": 4, "versions": 2}, "neither kind alone frees the chunk that both use"
 
 
+async def test_a_long_count_on_the_leader_shows_progress_instead_of_timing_out(own_world, monkeypatch):
+    client, run = await own_world.client_of(await own_world.join("full")), chunk_census.ChunkCensus.run
+
+    async def run_slowly(census, nodes, progress):
+        for number in range(4):
+            progress(f"step {number}")
+            await asyncio.sleep(0.5)
+        await run(census, nodes, progress)
+
+    monkeypatch.setattr(chunk_census.ChunkCensus, "run", run_slowly)
+    monkeypatch.setattr(progress, "INTERVAL_S", 0.1)
+    monkeypatch.setattr(administration, "FREE_TIMEOUT_S", 1.0)
+    monkeypatch.setattr(space_survey, "SURVEY_TIMEOUT_S", 1.0)
+    shown = []
+    assert len((await client.space(progress=shown.append)).accounts) == 2
+    assert shown[:4] == [f"step {number}" for number in range(4)] and shown.count("step 0") == 1
+
+
 async def test_free_spares_what_was_removed_or_replaced_while_its_question_was_open(own_world, monkeypatch):
     client = own_world.client
     for key in ("counted", "removed later", "replaced later"):
@@ -68,8 +87,8 @@ async def test_free_spares_what_was_removed_or_replaced_while_its_question_was_o
     await client.store("replaced later", b"second")
     measure = Client.space
 
-    async def measure_and_change(asking):
-        found = await measure(asking)
+    async def measure_and_change(asking, **options):
+        found = await measure(asking, **options)
         await client.remove("removed later")
         await client.store("replaced later", b"third")
         return found
