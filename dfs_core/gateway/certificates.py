@@ -28,6 +28,7 @@ from dfs_core.util.machine_addresses import machine_addresses
 
 CERTIFICATE_POLL_S = 3600.0  # hourly is enough: a certificate is renewed weeks before it expires
 ADDRESS_POLL_S = 30.0
+_ATTEMPTS = 4
 _LOOPBACK = ("localhost", "127.0.0.1")
 
 log = logging.getLogger("dfs.s3")
@@ -136,11 +137,12 @@ class GeneratedCertificates:
         """Create the authority and the certificates that are missing or due, and use them for new connections."""
         addresses, fixed, now = self._detect_addresses(), self._fixed_hosts(), self._now()
         try:
-            if not (used := _select(authorities_in(self._directory, now), addresses, fixed)):
+            for _ in range(_ATTEMPTS):  # the other port may create an authority at the same moment
+                if used := _select(authorities_in(self._directory, now), addresses, fixed):
+                    break
                 create_authority(self._directory, [*addresses, *fixed], now)
-                used = _select(authorities_in(self._directory, now), addresses, fixed)
-            if not used:
-                raise ConfigError(f"another gateway is creating a certificate in {self._directory}: try again")
+            else:
+                raise ConfigError(f"could not create a certificate authority in {self._directory}; see the log")
             contexts = [(each, tls_context(each.server_file(now), None)) for each in used[0]]
         except OSError as error:
             raise ConfigError(f"cannot keep the certificates in {self._directory}: {error.strerror or error}") from None

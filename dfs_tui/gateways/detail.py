@@ -29,10 +29,9 @@ def _gateway_fields(gateway: Gateway) -> list[tuple[str, str]]:
 
         return [
             ("address", drive.url),
-            ("runs on", gateway.name),
-            ("serves", "browsers and WebDAV clients; they sign in with an access key"),
             ("authority", f"{drive.url}{AUTHORITY_PATH}" * bool(drive.fingerprint)),
             ("SHA-256", drive.fingerprint.replace(":", " ")),
+            ("serves", "browsers and WebDAV clients"),
         ]
     return [
         ("address", gateway.address),

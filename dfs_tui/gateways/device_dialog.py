@@ -128,10 +128,11 @@ class DeviceDialog(FormDialog[DriveAudience, DeviceLogin]):
     def _draw_login(self, login: DeviceLogin) -> None:
         if not self._link:
             self._link, self._expires_s = login_link(login.drive.url, login.created.key), self._now_s() + LINK_S
-        columns, lines = self.app.size.width - _BORDER - 2 * _GAP, self.app.size.height - _BORDER
+        columns, lines = self.app.size.width - _BORDER - 2 * _GAP, self.app.size.height
         url = login.drive.url + AUTHORITY_PATH if self._shows_authority else self._link
         is_drawn = self.glyphs.box != "ascii" and (self._shows_authority or not self._hidden)
-        code = code_within(url, columns - _GAP - _TEXT_WIDTH_MIN, lines) if is_drawn else ()
+        room = columns - _GAP - _TEXT_WIDTH_MIN
+        code = (code_within(url, room, lines - _BORDER) or code_within(url, room, lines)) if is_drawn else ()
         beside = size_of(code)[0] + _GAP if code else 0
         width = min(columns - beside, _TEXT_WIDTH_MAX if code else self.line_width)
         text = self._authority_lines(login, width) if self._shows_authority else self._login_lines(login, width)
@@ -141,6 +142,8 @@ class DeviceDialog(FormDialog[DriveAudience, DeviceLogin]):
         self._text.set_lines(text)
         styles = self._frame.styles
         styles.padding, styles.max_width, styles.max_height = (0, _GAP), "100%", "100%"
+        # With a long host name, the code needs all 24 lines of a small terminal.
+        styles.border_top = styles.border_bottom = ("none", "black") if size_of(code)[1] > lines - _BORDER else None
         styles.width = beside + width + _BORDER + 2 * _GAP
 
     def _login_lines(self, login: DeviceLogin, width: int) -> list[Cell]:

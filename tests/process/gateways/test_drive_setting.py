@@ -106,7 +106,7 @@ async def test_one_action_of_the_dashboard_starts_the_drive_and_signs_a_device_i
         await screen.sees("There are no access keys")
         await screen.press("L")
         await screen.sees("(*) only the node's machine")
-        await screen.enter("phone")
+        await screen.enter(name := "a-name-so-long-that-the-code-needs-24-lines")
         await screen.sees("Type the folders")
         await screen.type("home/anna, family")
         await screen.press("tab")
@@ -123,7 +123,7 @@ async def test_one_action_of_the_dashboard_starts_the_drive_and_signs_a_device_i
         await screen.press("c")
         secret = screen.app.clipboard
         async with aiohttp.request(
-            "PUT", f"{url}home/anna/a".replace("//", f"//phone:{quote(secret, '')}@")
+            "PUT", f"{url}home/anna/a".replace("//", f"//{name}:{quote(secret, '')}@")
         ) as response:
             assert response.status == 201
         picture = screen.app.export_screenshot()
