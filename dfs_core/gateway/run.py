@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import logging
 import signal
+import threading
 from collections.abc import Callable, Coroutine, Sequence
 from pathlib import Path
 from typing import Any
@@ -102,7 +103,8 @@ def _log_authority(listener: Listener) -> None:
 async def until_signal(service: Coroutine[Any, Any, None]) -> None:
     """Run `service` until it ends, or until SIGTERM or SIGINT cancels it."""
     task = asyncio.create_task(service, name="service")
-    for each in (signal.SIGTERM, signal.SIGINT):
+    is_main = threading.current_thread() is threading.main_thread()  # other threads get no signals
+    for each in (signal.SIGTERM, signal.SIGINT) if is_main else ():
         asyncio.get_running_loop().add_signal_handler(each, lambda: task.cancelling() or task.cancel())
     try:
         await asyncio.wait([task])
