@@ -21,7 +21,7 @@ NEWEST = 2**63 - 1  # above every version number
 # The fields of `VersionAge`, from the table `version`.
 AGE_COLUMNS = (
     "number, log_ms, removed, content_token,"
-    " CASE WHEN (SELECT count(*) FROM secret_epoch) > 1 THEN size || ' ' || mtime_ns ELSE '' END"
+    " CASE WHEN (SELECT count(*) FROM secret_epoch) > 1 THEN size || ' ' || mtime_ns ELSE '' END, size = 0"
 )
 
 _ONLY_RENAMED = (
@@ -35,9 +35,11 @@ _ONLY_RENAMED = (
 )
 
 
-def version_age(number: int, log_ms: int, removed: int, content_token: bytes, size_and_mtime: str) -> VersionAge:
+def version_age(
+    number: int, log_ms: int, removed: int, content_token: bytes, size_and_mtime: str, is_empty: int
+) -> VersionAge:
     """Convert the AGE_COLUMNS of a version."""
-    return VersionAge(number, log_ms, removed == 1, content_token, size_and_mtime)
+    return VersionAge(number, log_ms, removed == 1, content_token, size_and_mtime, is_empty == 1)
 
 
 def not_moved(key: str, number: str) -> str:

@@ -11,10 +11,12 @@ The rules, in order of precedence:
 4. Versions younger than `age_ms` are kept. If a key has more than THINNED_ABOVE of them, the versions with the least
    time between their two neighbours are deleted, so that recent history is dense and old history is sparse.
 5. The version that was current `age_ms` ago is kept, so that every later point in time can be restored completely.
+6. The newest `versions` different contents are kept, whatever their age, and an empty one that was replaced does not
+   count. One save through a network drive can add an empty version, and others that only change the date or the name.
 
-Rule 4 never deletes the oldest version, the newest tombstone, or a version that rule 1 or 3 keeps. Rule 5 and the
-exception to rule 2 apply when deletions are proposed (`deletable`). They are not checked when a log entry is applied,
-since all nodes must apply the entry in the same way and older releases do not know them.
+Rule 4 never deletes the oldest version, the newest tombstone, or a version that rule 1 or 3 keeps. Rules 5 and 6 and
+the exception to rule 2 apply when deletions are proposed (`deletable`). They are not checked when a log entry is
+applied, since all nodes must apply the entry in the same way and older releases do not know them.
 """
 
 from __future__ import annotations
@@ -38,6 +40,7 @@ class VersionAge(NamedTuple):
     removed: bool
     content_token: bytes = b""
     size_and_mtime: str = ""
+    is_empty: bool = False
 
 
 class Restore(NamedTuple):
@@ -75,13 +78,13 @@ def deletable(
 ) -> list[int]:
     """Return the versions of a key to propose for deletion.
 
-    These are the `expired` versions, except for the one that was current `policy.age_ms` ago. That version is needed to
-    restore the key as it was at that time. Rule 2 does not apply to the tombstones in `undone`. They stay instead, or
-    listings of the past and S3 would show the version before them.
+    These are the `expired` versions, except for those that rules 5 and 6 keep. Rule 2 does not apply to the tombstones
+    in `undone`. They stay instead, or listings of the past and S3 would show the version before them.
     """
     rest = rows[_deleted_by_tombstone(rows, policy, now_ms, undone) :]
     kept = _kept(rest, policy, now_ms, pinned)
     kept.update([row.number for row in rest if now_ms - row.log_ms >= policy.age_ms][-1:])
+    kept.update(_newest_contents(rest, policy.versions))
     kept.update(row.number for row in rest if row.removed and now_ms - row.log_ms >= policy.removed_ms)
     return [number for number in expired(rows, policy, now_ms, pinned) if number not in kept]
 
@@ -130,6 +133,17 @@ def _always_kept(rows: Sequence[VersionAge], policy: Policy) -> set[int]:
     contents = [row.number for row in rows if not row.removed]
     tombstones = [row.number for row in rows if row.removed]
     return {*contents[-policy.versions :], *tombstones[-1:]}
+
+
+def _newest_contents(rows: Sequence[VersionAge], count: int) -> Collection[int]:
+    """Return the newest version of each of the `count` newest contents (rule 6)."""
+    found: dict[bytes, int] = {}
+    for row in reversed(rows):
+        if len(found) == count:
+            break
+        if not row.removed and not (row.is_empty and found):
+            found.setdefault(row.content_token, row.number)
+    return found.values()
 
 
 def _thinned(rows: Sequence[VersionAge], fixed: set[int]) -> list[VersionAge]:

@@ -110,14 +110,15 @@ def test_a_document_that_is_renamed_to_a_backup_and_written_again_shows_its_hist
 def test_a_restored_file_keeps_its_versions_like_any_other_and_a_new_file_does_not(request, drafts, level_is_raised):
     files = Files(request.getfixturevalue("raised" if level_is_raised else "ledger"), drafts)
     files.apply(SetSetting, "history_versions", 3)
-    _, older, last = (files.store("restored") for _ in range(3))
+    _, oldest, older, last = (files.store("restored") for _ in range(4))
     files.store("reused")
     for key in ("restored", "reused"):
         files.remove(key)
     tombstone, restored, new = files.history("restored")[0], files.restore("restored", last), files.store("reused")
     for _ in range(2):
         files.expire()
-        assert files.history("restored") == [restored, tombstone, last, older] and files.history("reused") == [new]
+        assert files.history("restored") == [restored, tombstone, last, older, oldest], "three different contents"
+        assert files.history("reused") == [new]
     files.remove("restored")
     files.expire()
     assert files.history("restored") == []

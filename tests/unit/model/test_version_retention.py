@@ -108,6 +108,16 @@ def test_a_version_that_was_replaced_lately_stays_although_it_is_old():
     assert deletable(rows, POLICY, 1_000 * DAY) == [1], "until five days ago, the second one was current"
 
 
+@pytest.mark.parametrize(
+    ("history", "versions", "left"),
+    [("a_bb_cc_dd", 3, "bc_dd"), ("abab", 3, "bab"), ("ab_", 1, "_"), ("aab__", 3, "ab__")],
+)
+def test_empty_and_repeated_versions_do_not_displace_older_contents(history, versions, left):
+    rows = [VersionAge(at, at, False, each.encode(), is_empty=each == "_") for at, each in enumerate(history)]
+    lost = deletable(rows, Policy(versions, 0, 1), DAY)
+    assert "".join(each for at, each in enumerate(history) if at not in lost) == left
+
+
 @given(st.lists(st.integers(0, 6), min_size=1, max_size=30), st.integers(1, 5), st.integers(0, 30), st.integers(1, 30))
 def test_a_restored_file_keeps_its_newest_versions_however_often_expiry_runs(history, versions, age_ms, removed_ms):
     """In `history`, 0 is a deletion, and other numbers are contents."""

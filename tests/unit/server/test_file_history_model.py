@@ -215,7 +215,10 @@ def is_kept(state, deletions_expire, undone):
     if deletions_expire and any(not each.content and each not in undone for each in (state, *state.later())):
         return False
     later = [each.content for each in state.later()]
-    return sum(map(bool, later)) < KEPT if state.content else deletions_expire or all(later)
+    if not state.content:
+        return deletions_expire or all(later)
+    newer = [*filter(None, later)]
+    return len(newer if state.content in newer else {*newer}) < KEPT
 
 
 @pytest.mark.model
