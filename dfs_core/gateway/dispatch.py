@@ -144,10 +144,8 @@ class S3Dispatcher:
 
         Returns the request with the permissions under which it must be executed. Raises S3Error if it is denied.
         """
-        set_scope(Scope())
-        allowed = await self._authorizer.authorize(request, "")
         set_scope(scope_of(request))
-        return allowed
+        return await self._authorizer.authorize(request, "")
 
     def visible_buckets(self, request: S3Request) -> Callable[[str], Awaitable[bool]]:
         """Return the test for the buckets that ListBuckets shows. Raises S3Error if the access key may not list any."""

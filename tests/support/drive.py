@@ -23,6 +23,16 @@ LOCK = (
 )
 
 
+def proppatch(properties: str, action: str = "set") -> bytes:
+    return f'<propertyupdate xmlns="DAV:"><{action}><prop>{properties}</prop></{action}></propertyupdate>'.encode()
+
+
+def windows_date(year: int) -> bytes:
+    """Return the body with which Explorer sets the date of a file to the start of `year`."""
+    name = "Win32LastModifiedTime"
+    return proppatch(f'<{name} xmlns="urn:schemas-microsoft-com:">01 Jan {year} 00:00:00 GMT</{name}>')
+
+
 @asynccontextmanager
 async def serving(client: Client, ssl=None) -> AsyncIterator[str]:
     """Serve the drive through `client`, and yield its URL."""

@@ -34,6 +34,7 @@ from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster.events import KeysListed
 from dfs_tui.cluster.source import SystemClock
 from dfs_tui.files.state import KeyIndex, PastListing
+from tests.support.drive import visiting
 from tests.tui.cluster.test_live_source import source_of
 from tests.tui.cluster.watched import hearing
 from tests.unit.cli.moments import now
@@ -86,6 +87,10 @@ class Case:
         async with hearing(source.watch) as heard:
             await heard.has(KeysListed)
             await use(Bridge(source, clock))
+
+    async def drive(self, *request, **more):
+        async with visiting(self.world) as visitor:
+            await visitor(await self.client.create_access(self.box, objects_only=True))(*request, **more)
 
     async def batch(self):
         return await self.client.store_files(SmallFile(self.key, os.urandom(16), 0, 0, self.content))
@@ -147,26 +152,31 @@ WAYS = [
     ("create", "S3 stream", "DescribeStore", lambda c: c.send("PUT", f"/{c.key}", c.content)),
     ("create", "S3", "", lambda c: c.send("PUT", f"/{c.key}", c.content)),
     ("create", "S3 multipart", "", Case.multipart),
+    ("create", "drive", "", lambda c: c.drive("PUT", c.key, c.content)),
     ("copy", "compose", "ComposeFile", lambda c: c.client.compose(c.key, FileVersion(c.source, 0))),
     ("copy", "client", "CopyKey", lambda c: c.client.copy(c.source, c.key)),
     ("copy", "cp -r", "", command("cp -r {c.src} {c.box}")),
     ("copy", "fsspec", "", lambda c: c.fsspec(lambda files: files.copy(f"{c.src}/", c.box, recursive=True))),
     ("copy", "dashboard", "", in_dashboard(moves=False)),
     ("copy", "S3", "", lambda c: c.send("PUT", f"/{c.key}", headers={"x-amz-copy-source": c.source})),
+    ("copy", "drive", "", lambda c: c.drive("COPY", c.source, to=c.key)),
     ("move", "client", "", lambda c: c.client.move(c.source, c.key)),
     ("move", "mv -r", "", command("mv -r {c.src} {c.box}")),
     ("move", "fsspec", "", lambda c: c.fsspec(lambda files: files.mv(f"{c.src}/", c.box, recursive=True))),
     ("move", "dashboard", "", in_dashboard(moves=True)),
+    ("move", "drive", "", lambda c: c.drive("MOVE", c.source, to=c.key)),
     ("restore", "client", "", lambda c: c.client.restore(c.key, c.first)),
     ("restore", "restore -r", "", command("restore -r {c.box} --at {then} --delete")),
     ("restore", "dashboard", "", lambda c: c.dashboard(c.past)),
     ("restore", "undo", "", lambda c: c.dashboard(c.undone_removal)),
+    ("restore", "drive", "", lambda c: c.drive("POST", c.key, query=f"restore={c.first}")),
     ("remove", "client", "RemoveKeys", lambda c: c.client.remove(c.key)),
     ("remove", "delete marker", "MarkKeyRemoved", lambda c: c.client.mark_removed(c.key)),
     ("remove", "rm -r", "", command("rm -r {c.box}/d")),
     ("remove", "fsspec", "", lambda c: c.fsspec(lambda files: files.rm(f"{c.box}/d", recursive=True))),
     ("remove", "dashboard", "", lambda c: c.dashboard(lambda bridge: bridge.files.remove([c.key]))),
     ("remove", "S3", "", lambda c: c.send("DELETE", f"/{c.key}")),
+    ("remove", "drive", "", lambda c: c.drive("DELETE", f"{c.box}/d")),
     ("purge", "client", "", lambda c: c.client.remove([f"{c.box}/public", c.key], purge=True)),
     ("purge", "one version", "ForgetVersion", lambda c: c.client.forget(c.key, c.locked)),
     ("purge", "rm -r", "", command("rm -r --purge {c.box}")),

@@ -29,7 +29,9 @@ _SAVE_FOLDER_KEYS_MAX = 8  # a larger folder is not an editor's temporary one
 
 
 class FileChanges:
-    def __init__(self, files: Files) -> None:
+    def __init__(self, files: Files, check: Callable[[], Awaitable[None]]) -> None:
+        """`check` is called once a change is authorized, and may refuse it because of a lock or a condition."""
+        self._check = check
         self._files, self._client, self._permissions = files, files.client, files.permissions
 
     async def delete(self, item: Item, *, is_conditional: bool = False) -> None:
@@ -38,6 +40,7 @@ class FileChanges:
         if item.entry is None:
             async for _ in self._deletable(item.path):
                 pass
+        await self._check()
         async with self._keeping_parent(item.path):
             if item.entry is None:
                 async for entries in self._deletable(item.path):
@@ -59,13 +62,13 @@ class FileChanges:
         if item.entry:
             await self._authorize(item.entry, target, move=move, overwrite=overwrite)
         else:
+            if move:
+                await self._permissions.require("DELETE", item.key)
             async for _ in self._steps(item.path, target, move=move):
                 pass
-        if replaced and not (move and not item.entry and await unfinished_move(self._client, item.path, target)):
-            if not overwrite:
-                raise DriveError(412)
-            if not (item.entry and replaced.entry):
-                await self.delete(replaced)
+        if move and replaced and not item.entry and await unfinished_move(self._client, item.path, target):
+            replaced = None
+        await self._make_way(replaced, overwrite=overwrite, is_atomic=bool(item.entry and replaced and replaced.entry))
         async with self._keeping_parent(item.path, is_needed=move and parent_of(item.path) != parent_of(target)):
             if item.entry:
                 pairs, version, may_replace = [Pair(item.path, target)], item.entry.version, [target] * overwrite
@@ -77,6 +80,16 @@ class FileChanges:
                 async for steps in self._steps(item.path, target, move=move):
                     page = Transfer(item.path, target, steps)
                     await self._execute(TransferPlan([page], move, {}, is_pinned=True, is_conditional=True))
+
+    async def copy_empty(self, target: str, replaced: Item | None, *, overwrite: bool) -> None:
+        """Copy a folder without its contents."""
+        await self._make_way(replaced, overwrite=overwrite, is_atomic=False)
+        await self._files.write(folder_key(target), {})
+
+    async def _make_way(self, replaced: Item | None, *, overwrite: bool, is_atomic: bool) -> None:
+        if replaced and not overwrite:
+            raise DriveError(412)
+        await (self.delete(replaced) if replaced and not is_atomic else self._check())
 
     async def _entries(self, folder: str) -> AsyncIterator[list[KeyEntry]]:
         if not await self._permissions.may_list(f"{folder}/", ""):

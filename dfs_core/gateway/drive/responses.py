@@ -47,7 +47,7 @@ _INLINE = {  # by extension; a table of its own, because that of `mimetypes` dif
     "ogv": "video/ogg",
     **dict.fromkeys(("conf", "csv", "ini", "json", "log", "md", "toml", "tsv", "txt", "yaml", "yml"), TEXT),
 }
-_FLUSH_CHARS = 128 * 1024
+PART_CHARS = 128 * 1024
 
 log = logging.getLogger("dfs.drive")
 
@@ -97,7 +97,7 @@ async def send_texts(request: web.BaseRequest, status: int, kind: str, texts: As
 
     async def next_part() -> str:
         parts, size = [], 0
-        while size < _FLUSH_CHARS and (text := await anext(texts, None)) is not None:
+        while size < PART_CHARS and (text := await anext(texts, None)) is not None:
             parts.append(text)
             size += len(text)
         return "".join(parts)
@@ -108,7 +108,7 @@ async def send_texts(request: web.BaseRequest, status: int, kind: str, texts: As
             part = await next_part()
 
     async with aclosing(texts):  # type: ignore[type-var]
-        if len(first := await next_part()) < _FLUSH_CHARS:
+        if len(first := await next_part()) < PART_CHARS:
             return reply(status, first, kind)
         response = web.StreamResponse(status=status, headers=PROTECTION | {"content-type": kind})
         return await _send_stream(request, response, blocks(first))

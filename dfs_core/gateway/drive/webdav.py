@@ -69,9 +69,9 @@ async def mkcol(request: DriveRequest) -> web.StreamResponse:
 async def delete(request: DriveRequest) -> web.StreamResponse:
     item = await request.existing()
     _refuse_top_level(item.path)
-    await request.permissions.require("DELETE", item.key)
-    await request.check(item, item.path)
-    await FileChanges(request.files).delete(item, is_conditional=request.tests_etag)
+    await FileChanges(request.files, partial(request.check, item, item.path)).delete(
+        item, is_conditional=request.tests_etag
+    )
     request.locks.forget(item.path)
     return reply(204)
 
@@ -84,20 +84,15 @@ async def transfer(request: DriveRequest, *, move: bool) -> web.StreamResponse:
     _refuse_top_level(target)
     if is_within(target, item.path) or is_within(item.path, target):
         raise DriveError(403, "The source and the target must not be the same, or contain each other.")
-    await request.permissions.require("DELETE" if move else "GET", item.key)
     await request.permissions.require("PUT", target if item.entry else folder_key(target))
     replaced = await files.find(target)
     target = replaced.path if replaced else await files.new_path(target)
-    await request.check(item, target, *[item.path] * move)
+    changes = FileChanges(files, partial(request.check, item, target, *[item.path] * move))
     overwrite = request.headers.get("overwrite", "T").upper() == "T"
-    if not (move or item.entry) and request.headers.get("depth") == "0":  # the folder without its contents
-        if replaced and not overwrite:
-            raise DriveError(412)
-        if replaced:
-            await FileChanges(files).delete(replaced)
-        await files.write(folder_key(target), {})
+    if not (move or item.entry) and request.headers.get("depth") == "0":
+        await changes.copy_empty(target, replaced, overwrite=overwrite)
     else:
-        await FileChanges(files).transfer(item, target, replaced, move=move, overwrite=overwrite)
+        await changes.transfer(item, target, replaced, move=move, overwrite=overwrite)
     if move:
         request.locks.forget(item.path)
     return reply(204 if replaced else 201)

@@ -1,9 +1,215 @@
-"""Files and folders through WebDAV, and the quirks of its clients. tests/process/drive runs litmus and real clients."""
+"""Files and folders through WebDAV, and the quirks of its clients. tests/process/test_drive.py runs real clients."""
+
+import asyncio
+import stat
+from functools import partial
+from unicodedata import normalize
+from unittest.mock import patch
+
+import aiohttp
+import pytest
+
+from dfs_core.encoding.control_messages import CopyKey, ListLevel
+from dfs_core.errors import NoMajority
+from dfs_core.gateway.drive import files, locks, responses
+from dfs_core.gateway.request import page_of
+from tests.support.drive import LOCK, proppatch, windows_date
+from tests.support.virtual_time import settle
+
+COLOUR = proppatch('<colour xmlns="urn:x">red</colour>')
+SPACE = b'<propfind xmlns="DAV:"><prop><quota-used-bytes/><quota-available-bytes/></prop></propfind>'
 
 
-async def test_a_folder_stays_when_its_last_file_leaves(dav, box):
-    assert await dav.status("PUT", f"{box}/d/a", b"1") == 409
-    assert await dav.status("MKCOL", f"{box}/d") == 201
-    assert await dav.status("MOVE", f"{box}/first", to=f"{box}/d/a") == 201
-    assert await dav.status("DELETE", f"{box}/d") == 204
-    assert (await dav("PROPFIND", box, depth="1")).paths == []
+async def paused_upload(dav, path, **headers):
+    """Begin an upload, and return a function that finishes it and returns its status."""
+    go_on = asyncio.Event()
+
+    async def body():
+        yield b"be"
+        await go_on.wait()
+        yield b"lated"
+
+    upload = asyncio.create_task(dav.status("PUT", path, body(), **headers))
+    await settle()
+    return lambda: go_on.set() or upload
+
+
+@pytest.fixture
+def small_pages():
+    with patch.object(files, "page_of", lambda *given, **more: page_of(*given, **{"limit": 2, **more})):
+        yield
+
+
+async def test_a_folder_stays_when_its_last_files_leave(world, dav, box):
+    for name in ("d/a", "d/b", "e/c"):
+        await world.client.store(f"{box}/{name}", b"1")
+    assert await dav.status("PUT", f"{box}/missing/a", b"1") == 409
+    assert await asyncio.gather(*(dav.status("DELETE", f"{box}/d/{name}") for name in "ab")) == [204, 204]
+    assert await dav.status("MOVE", f"{box}/e/c", to=f"{box}/c") == 201
+    assert (await dav("PROPFIND", box, depth="1")).paths[:2] == [f"/{box}/d/", f"/{box}/e/"]
+
+
+async def test_top_level_folders_cannot_be_created_renamed_or_deleted(world, visitor, box):
+    owner = visitor(await world.client.create_access(box))
+    await world.client.store("loose", b"1")
+    await world.client.store(f"{box}/d/a", b"1")
+    for method, path, to in (
+        *((method, "new", "") for method in ("MKCOL", "PUT")),
+        *((method, box, "new") for method in ("DELETE", "MOVE", "COPY")),
+        ("MOVE", f"{box}/d", "new"),
+    ):
+        assert await owner.status(method, path, to=to) == 403
+    assert await owner.status("COPY", f"{box}/first", to="new/a") == 409
+    assert await owner.status("GET", "loose") == 404
+    assert not (await world.client.page_keys("new", folders=True)).entries
+
+
+async def test_an_upload_keeps_the_properties_and_ignores_the_headers_of_s3(world, dav, box):
+    path = f"{box}/first"
+    await dav("PROPPATCH", path, COLOUR)
+    await dav("PUT", path, b"new", x_oc_mtime="1000", x_amz_acl="public-read", x_amz_copy_source=path)
+    assert b">red</" in (await dav("PROPFIND", path)).body
+    got = await dav("GET", path, range="bytes=1-")
+    assert (got.status, got.body, got.headers["last-modified"]) == (206, b"ew", "Thu, 01 Jan 1970 00:16:40 GMT")
+    assert "dfs-acl" not in (await world.client.find(path))[0].attributes
+
+
+@pytest.mark.parametrize("header", ["if_match", "If"])
+async def test_an_etag_is_checked_again_when_an_upload_is_committed(world, dav, box, header):
+    etag = (await dav("HEAD", path := f"{box}/first")).headers["etag"]
+    finish = await paused_upload(dav, path, **{header: etag if header == "if_match" else f"([{etag}])"})
+    await world.client.store(path, b"other")
+    assert (await finish(), await world.client.retrieve(path)) == (412, b"other")
+
+
+@pytest.mark.parametrize("method", ["DELETE", "MOVE"])
+async def test_a_conditional_removal_spares_a_version_that_arrives_after_the_check(world, dav, box, method):
+    etag = (await dav("HEAD", path := f"{box}/first")).headers["etag"]
+    world.meanwhile[ListLevel] = partial(world.client.store, path, b"other")
+    assert await dav.status(method, path, to=f"{box}/moved", if_match=etag) == 412
+    assert await world.client.retrieve(path) == b"other"
+
+
+async def test_a_lock_stops_an_upload_that_began_before_it_and_a_restore(world, dav, box):
+    version = (await world.client.find(path := f"{box}/first"))[0].version
+    finish = await paused_upload(dav, path)
+    assert await dav.status("LOCK", path, LOCK) == 200
+    assert (await finish(), await dav.status("POST", path, query=f"restore={version}")) == (423, 423)
+    assert (await world.client.find(path))[0].version == version
+
+
+async def test_a_lock_belongs_to_its_key_and_ends_by_itself(world, visitor, dav, box):
+    other, path = visitor(await world.client.create_access(box)), f"{box}/first"
+    token = (await dav("LOCK", path, LOCK)).headers["lock-token"]
+    assert await other.status("PUT", path, b"1", If=f"({token})") == 423
+    assert await other.status("UNLOCK", path, lock_token=token) == 409
+    assert await other.status("PROPPATCH", path, windows_date(2020)) == 423
+    with patch.object(locks, "LOCK_S", 0):
+        assert await dav.status("LOCK", path, If=f"({token})") == 200
+    assert await other.status("PUT", path, b"1") == 204
+
+
+async def test_explorer_and_office_upload_a_file_with_its_date(world, dav, box):
+    """They omit the brackets of the token, and the whole token when they set the date."""
+    path = f"{box}/a.docx"
+    assert await dav.status("PUT", path, b"") == 201
+    token = (await dav("LOCK", path, LOCK)).headers["lock-token"].strip("<>")
+    assert await dav.status("PUT", path, b"text", If=f"({token})") == 204
+    assert await dav.status("PROPPATCH", path, COLOUR) == 423
+    assert b"200 OK" in (await dav("PROPPATCH", path, windows_date(2020))).body
+    assert await dav.status("UNLOCK", path, lock_token=token) == 204
+    (version,) = (await dav("GET", path, query="versions")).json
+    assert (version["size"], version["modified_ms"], version["current"]) == (4, 1_577_836_800_000, True)
+
+
+async def test_finder_s_cancelled_upload_changes_nothing_and_its_own_files_are_hidden_in_the_page(dav, box):
+    async def chunks():
+        yield b"part"
+
+    cut = await dav("PUT", f"{box}/first", chunks(), x_expected_entity_length="9")
+    assert (cut.status, (await dav("GET", f"{box}/first")).body) == (400, b"first") and b"interrupted" in cut.body
+    for name in ("._a", ".DS_Store", "~$first"):
+        assert await dav.status("PUT", f"{box}/{name}", chunks(), x_expected_entity_length="4") == 201
+    await dav("DELETE", f"{box}/~$first")
+    assert len((await dav("PROPFIND", box, depth="1")).paths) == 3
+    assert [each["name"] for each in (await dav("GET", box, query="list")).json["entries"]] == ["first"]
+    assert (await dav("GET", box, query="deleted")).json == {"entries": [], "more": False}
+
+
+@pytest.mark.parametrize(("stored", "sent"), [("NFC", "NFD"), ("NFD", "NFC"), ("NFD", "NFD")])
+async def test_a_name_is_found_in_either_unicode_form_and_gets_no_twin(world, dav, box, stored, sent):
+    await world.client.store(normalize(stored, f"{box}/été/à"), b"old")
+    for name, status in (("à", 204), ("ü", 201)):
+        assert await dav.status("PUT", normalize(sent, f"{box}/été/{name}"), b"new") == status
+        assert (await dav("GET", normalize(sent, f"{box}/été/{name}"))).body == b"new"
+    listed = (await dav("PROPFIND", normalize(sent, f"{box}/été"), depth="1")).paths
+    assert listed == [normalize(stored, f"/{box}/été/{name}") for name in "àü"]
+
+
+async def test_names_that_other_programs_have_stored_are_usable_and_symlinks_are_hidden(world, dav, box):
+    names = ["<b>&\"'\r\n\x01%41#?", "First", "gr‛xF6‛xDFe", "‛folder‛"]
+    for name in names:
+        await world.client.store(f"{box}/d/{name}", b"1")
+    await world.client.store(f"{box}/d/link", b"target", mode=stat.S_IFLNK | 0o777)
+    assert await dav.status("MOVE", f"{box}/d", to=f"{box}/e") == 201
+    assert (await dav("PROPFIND", f"{box}/e", depth="1")).paths == [f"/{box}/e/{name}" for name in names]
+    assert [await dav.status("GET", f"{box}/e/{name}") for name in (*names, "link")] == [200] * 4 + [404]
+    assert await world.client.retrieve(f"{box}/e/link") == b"target"
+
+
+async def test_an_interrupted_folder_move_is_continued(world, dav, box, small_pages):
+    for name in "abcde":
+        await world.client.store(f"{box}/d/{name}", b"1")
+
+    def fail_at_c(request):
+        if request.source.endswith("/c"):
+            raise NoMajority([])
+
+    world.answers[CopyKey] = fail_at_c
+    assert await dav.status("MOVE", f"{box}/d", to=f"{box}/e") == 503
+    world.calm()
+    assert await dav.status("MOVE", f"{box}/d", to=f"{box}/e", overwrite="F") == 204
+    assert (await dav("PROPFIND", f"{box}/e", depth="1")).paths == [f"/{box}/e/{name}" for name in "abcde"]
+    assert not (await world.client.status()).unfinished_moves
+
+
+@pytest.mark.parametrize(("method", "query"), [("PROPFIND", ""), ("GET", "list")])
+async def test_a_listing_is_sent_page_by_page_and_never_looks_complete_if_it_is_not(
+    world, dav, box, small_pages, method, query
+):
+    for name in "abcd":
+        await world.client.store(f"{box}/{name}", b"1")
+
+    def fail_on_last_page(request):
+        if request.after.endswith("/d"):
+            raise NoMajority([])
+
+    with patch.object(responses, "PART_CHARS", 10):
+        whole = await dav(method, box, query=query, depth="1")
+        assert len(whole.json["entries"] if query else whole.paths) == 5
+        world.answers[ListLevel] = fail_on_last_page
+        with pytest.raises(aiohttp.ClientPayloadError):
+            await dav(method, box, query=query, depth="1")
+
+
+async def test_a_folder_has_a_fixed_date_and_the_size_of_the_key_s_own_files(world, visitor, box):
+    await world.client.store(f"{box}/own/‛folder", b"", mtime_ns=10**9)
+    await world.client.store(f"{box}/own/d/a", b"123")
+    own = visitor(await world.client.create_access(box, bucket=box, prefix="own/"))
+    assert b"01 Jan 1970 00:00:01" in (await own("PROPFIND", box, depth="1")).body
+    assert b"used-bytes>3<" in (await own("PROPFIND", "", SPACE, depth="0")).body
+
+
+async def test_large_or_nested_xml_and_unlimited_depth_are_refused_at_once(dav, box):
+    async def endless():
+        while True:
+            yield b" " * 65536
+
+    nested = b"<propfind>" + b"<a>" * 100 + b"</a>" * 100 + b"</propfind>"
+    entities = b'<!DOCTYPE a [<!ENTITY b "c">]><propfind xmlns="DAV:"/>'
+    names = f'<propfind xmlns="DAV:"><prop xmlns:a="{"n" * 5000}"><a:a/><a:b/></prop></propfind>'.encode()
+    bodies = (nested, entities, names, endless())
+    assert [await dav.status("PROPFIND", box, body, depth="0") for body in bodies] == [400, 400, 413, 413]
+    assert await dav.status("LOCK", box, b"<", content_length=str(2**40)) == 413
+    assert [await dav.status("PROPFIND", box, depth=depth) for depth in ("infinity", None)] == [403, 403]
+    assert b" 507 " in (await dav("PROPPATCH", f"{box}/first", proppatch(f'<a xmlns="x">{"a" * 9000}</a>'))).body

@@ -1,0 +1,155 @@
+"""For every kind of access key and policy, the drive allows what the S3 gateway allows, and nothing more."""
+
+from itertools import product
+from urllib.parse import quote
+
+import aiohttp
+import pytest
+import pytest_asyncio
+from aiohttp.test_utils import RawTestServer
+
+from dfs_core.client import KeyStatement
+from dfs_core.gateway.server import S3Gateway
+from tests.support.drive import LOCK, windows_date
+from tests.support.rights_model import signed
+from tests.unit.gateway.conftest import policy
+
+pytestmark = pytest.mark.integration
+
+FOLDERS = ("own", "own/denied", "own-old")
+TAGGED = {"x-amz-tagging": "secret=yes"}
+
+
+def imported(box):
+    return (
+        KeyStatement(True, ("listbucket",), (box,), {"StringLike": {"s3:prefix": ("own/*",)}}),
+        KeyStatement(True, ("getobject", "putobject", "deleteobject"), (f"{box}/own/*",)),
+        KeyStatement(False, ("putobject",), (f"{box}/own/denied/*",)),
+    )
+
+
+KEYS = {
+    "unlimited": lambda box: {},
+    "objects of a folder": lambda box: {"bucket": box, "prefix": "own/", "objects_only": True},
+    "start of a name": lambda box: {"bucket": box, "prefix": "own"},
+    "read-only": lambda box: {"read_only": True},
+    "add-only": lambda box: {"bucket": box, "deletes": False},
+    "write-only": lambda box: {"bucket": box, "write_only": True},
+    "other bucket": lambda box: {"bucket": "elsewhere"},
+    "imported": lambda box: {"policies": imported(box)},
+    "imported, not admitted": lambda box: {"policies": imported(box)},
+}
+
+
+def statements(kind, box, user):
+    deny, files = {"Effect": "Deny", "Principal": "*"}, f"arn:aws:s3:::{box}/own/denied/*"
+    named = {"Principal": {"AWS": f"arn:aws:iam::123456789012:user/{user}"}}
+    return {
+        "denied folder": [
+            deny | {"Action": ["s3:GetObject", "s3:DeleteObject"], "Resource": files},
+            deny
+            | {"Action": "s3:ListBucket", "Resource": f"arn:aws:s3:::{box}"}
+            | {"Condition": {"StringLike": {"s3:prefix": "own-old/*"}}},
+        ],
+        "conditions": [
+            deny | {"Resource": files, "Condition": {"StringEquals": {"s3:ExistingObjectTag/secret": "yes"}}},
+            deny
+            | {"Action": "s3:PutObject", "Resource": f"arn:aws:s3:::{box}/own-old/*"}
+            | {"Condition": {"Bool": {"aws:SecureTransport": "false"}}},
+        ],
+        "granted": [named | {"Action": ["s3:GetObject", "s3:PutObject"], "Resource": f"arn:aws:s3:::{box}/own-old/*"}],
+    }[kind]
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="module")
+async def s3(world_of_file, visitor):
+    """A function that returns whether the S3 gateway allows a request by an access key."""
+    async with RawTestServer(S3Gateway(world_of_file.client).handle) as gateway, aiohttp.ClientSession() as http:
+
+        async def allows(key, method, target, body=b"", headers=None):
+            headers = {"host": "localhost", **(headers or {})}
+            sent = signed(method, f"/{target}", body, headers, key.access_key_id, key.secret_access_key)
+            async with http.request(method, gateway.make_url(f"/{target}"), data=body, headers=sent) as got:
+                assert got.status in (200, 204, 403, 412), await got.read()
+                return got.status != 403
+
+        yield allows
+
+
+@pytest.mark.parametrize(("kind", "rules"), [*product(KEYS, ("denied folder", "conditions", "granted"))])
+async def test_the_drive_allows_exactly_what_s3_allows(world, visitor, s3, box, kind, rules):
+    client, owner = world.client, await world.client.create_access(f"{box}-owner")
+    key = await client.create_access(box, **KEYS[kind](box))
+    assert await s3(owner, "PUT", f"{box}?policy", policy(*statements(rules, box, box)))
+    if kind == "imported":
+        assert (await world.run("access", "allow", box, box))[0] == 0
+    dav, everything = visitor(key), {}
+    for folder in FOLDERS:
+        path = f"{box}/{folder}/a"
+        version = (await client.store(path, b"1", attributes=TAGGED)).version
+        lists = await s3(key, "GET", f"{box}?delimiter=%2F&prefix={quote(folder, safe='')}%2F")
+        reads, copies = await s3(key, "GET", path), await s3(key, "PUT", f"{path}2", b"", {"x-amz-copy-source": path})
+        tests = await s3(key, "PUT", path, b"", {"if-none-match": "*"})
+        writes, deletes = await s3(key, "PUT", path), await s3(key, "DELETE", path)
+        everything[folder] = reads and deletes
+        await client.store(path, b"1", attributes=TAGGED)
+        listing = await dav("PROPFIND", f"{box}/{folder}/", depth="1")
+        assert (listing.status == 207 and f"/{path}" in listing.paths) == lists, folder
+        for allowed, method, body, more in (
+            (reads, "GET", None, {}),
+            (copies, "COPY", None, {"to": f"{path}3"}),
+            (copies, "PROPPATCH", windows_date(2020), {}),
+            (copies and deletes, "MOVE", None, {"to": f"{path}4"}),
+            (writes, "PUT", b"2", {}),
+            (tests, "PUT", b"2", {"if_none_match": '"other"'}),
+        ):
+            await client.store(path, b"1", attributes=TAGGED)
+            assert (await dav.status(method, path, body, **more) in (200, 201, 204, 207, 412)) == allowed, (
+                folder,
+                method,
+            )
+        assert (await dav.status("LOCK", f"{path}5", LOCK) == 201) == tests, folder
+        assert await dav.status("GET", path, query=f"version={version}") != 200 or (reads and deletes), folder
+        assert await dav.status("DELETE", path) != 204 or deletes, folder
+        await client.store(path, b"1", attributes=TAGGED)
+        await client.remove(f"{path}5")
+    if not everything["own/denied"]:
+        before = (await client.status()).versions
+        assert await dav.status("MOVE", f"{box}/own", to=f"{box}/own2") in (403, 404)
+        assert (await client.status()).versions == before, "one denied file leaves the whole folder unchanged"
+
+
+async def test_a_denied_file_stops_the_removal_of_its_folder_and_public_access_does_not_count(world, visitor, s3, box):
+    owner = await world.client.create_access(box)
+    for name in ("own/a", "own/denied/b", "own/z"):
+        await world.client.store(f"{box}/{name}", b"1")
+    await s3(owner, "PUT", f"{box}?policy", policy(*statements("denied folder", box, "")))
+    await world.client.store(f"{box}/other/c", b"1")
+    before, dav = (await world.client.status()).versions, visitor(owner)
+    assert await dav.status("DELETE", f"{box}/own") == await dav.status("COPY", f"{box}/other", to=f"{box}/own") == 403
+    assert (await world.client.status()).versions == before
+    await s3(owner, "PUT", f"{box}?acl", b"", {"x-amz-acl": "public-read-write"})
+    stranger = await world.client.create_access(f"{box}-stranger", bucket="elsewhere")
+    assert await s3(stranger, "GET", f"{box}/first")
+    assert [await visitor(stranger).status(method, f"{box}/first") for method in ("GET", "PUT")] == [404, 403]
+
+
+@pytest.mark.parametrize(
+    ("kind", "shown"),
+    [
+        ("objects of a folder", ["own/"]),
+        ("start of a name", ["own-old/", "own/"]),
+        ("imported", ["own/"]),
+        ("imported, not admitted", None),
+        ("write-only", []),
+    ],
+)
+async def test_a_key_sees_the_way_to_its_folders(world, visitor, box, kind, shown):
+    for folder in FOLDERS:
+        await world.client.store(f"{box}/{folder}/a", b"1")
+    dav = visitor(await world.client.create_access(box, **KEYS[kind](box)))
+    if kind == "imported":
+        await world.run("access", "allow", box, box)
+    assert (await dav("PROPFIND", "", depth="1")).paths == [f"/{box}/"] * (shown is not None)
+    inside = await dav("PROPFIND", box, depth="1")
+    assert inside.status == 404 if shown is None else inside.paths == [f"/{box}/{name}" for name in shown]

@@ -1,0 +1,89 @@
+"""No listing, status, history or trash of the drive reveals the private files of another access key."""
+
+import pytest
+import pytest_asyncio
+
+from tests.support.drive import LOCK, proppatch
+
+
+@pytest_asyncio.fixture(loop_scope="module")
+async def people(world, visitor, box):
+    """Two visitors, each with a folder of its own in `box`/home, and both with `box`/shared."""
+    await world.client.store(f"{box}/shared/‛folder", b"")
+    scopes = {name: [f"{box}/home/{name}/", f"{box}/shared/"] for name in ("one", "two")}
+    return [visitor(await world.client.create_access(f"{box}-{name}", buckets=scopes[name])) for name in scopes]
+
+
+@pytest.mark.integration
+async def test_every_answer_is_the_same_whether_or_not_another_key_has_files(people, box):
+    (one, two), other = people, f"{box}/home/two"
+    await one("PUT", mine := f"{box}/home/one/a", b"mine")
+    space = b'<propfind xmlns="DAV:"><prop><quota-used-bytes/><lockdiscovery/><getlastmodified/></prop></propfind>'
+
+    async def answers():
+        found = []
+        for path in ("", box, f"{box}/home", other, f"{other}/file", f"{other}/gone", f"{other}/d"):
+            found += [await one("GET", path, query=query) for query in ("", "list", "deleted", "versions", "version=1")]
+            found += [await one(method, path, to=f"{mine}2") for method in ("PUT", "MKCOL", "DELETE", "MOVE", "COPY")]
+            found += [await one("PROPFIND", path, body, depth="1") for body in (None, space)]
+            found += [await one("LOCK", path, LOCK), await one("PROPPATCH", path, proppatch("<a/>"))]
+            found += [await one("POST", path, query="restore=1"), await one("COPY", mine, to=path, overwrite="F")]
+            found += [await one("PUT", mine, b"mine", If=f"</{path}> ([*])")]
+        return [(each.status, each.body) for each in found]
+
+    before = await answers()
+    for method, name in (("PUT", "file"), ("PUT", "gone"), ("DELETE", "gone"), ("MKCOL", "d"), ("LOCK", "file")):
+        assert await two.status(method, f"{other}/{name}", {"PUT": b"secret", "LOCK": LOCK}.get(method)) < 300
+    assert await answers() == before
+    assert (await one("PROPFIND", f"{box}/home", depth="1")).paths == [f"/{box}/home/one/"]
+
+
+async def test_a_file_that_moves_to_a_shared_folder_leaves_its_drafts_private(world, people, box):
+    (one, two), private, shared = people, f"{box}/home/two/a", f"{box}/shared/a"
+    draft = (await world.client.store(private, b"private draft")).version
+    await two("PUT", private, b"final")
+    await two("MOVE", private, to=shared)
+    for _ in ("existing", "deleted"):
+        assert [each["size"] for each in (await one("GET", shared, query="versions")).json] == [5]
+        assert await one.status("GET", shared, query=f"version={draft}") == 404
+        assert await one.status("POST", shared, query=f"restore={draft}") == 404
+        assert (await two("GET", shared, query=f"version={draft}")).body == b"private draft"
+        await one("DELETE", shared)
+    (deleted,) = (await one("GET", "", query="deleted")).json["entries"]
+    for status in (204, 412):
+        assert await one.status("POST", shared, query=f"restore={deleted['version']}", if_none_match="*") == status
+    assert (await one("GET", shared)).body == b"final"
+
+
+async def test_a_file_that_leaves_a_shared_folder_takes_its_later_versions_along(people, box):
+    (one, two), private, shared = people, f"{box}/home/two/a", f"{box}/shared/a"
+    await two("PUT", shared, b"open")
+    await two("MOVE", shared, to=private)
+    await two("PUT", private, b"secret")
+    await two("DELETE", private)
+    assert [each["size"] for each in (await one("GET", shared, query="versions")).json] == [4]
+    assert (await one("GET", "", query="deleted")).json["entries"] == []
+
+
+async def test_a_save_with_a_backup_in_a_shared_subfolder_keeps_the_new_content_private(world, visitor, people, box):
+    (one, _), backup, document = people, f"{box}/shared/a", f"{box}/a"
+    owner = visitor(await world.client.create_access(box))
+    await owner("PUT", document, b"open")
+    await owner("MOVE", document, to=backup)
+    await owner("PUT", document, b"secret")
+    await owner("DELETE", backup)
+    assert [each["size"] for each in (await owner("GET", document, query="versions")).json] == [6, 4]
+    assert [each["size"] for each in (await one("GET", backup, query="versions")).json] == [4]
+
+
+async def test_a_key_that_may_not_delete_gets_no_history(world, visitor, dav, box):
+    version = (await world.client.find(path := f"{box}/first"))[0].version
+    await dav("DELETE", path)
+    await dav("PUT", f"{box}/other", b"1")
+    for name, limits in (("reader", {"read_only": True}), ("adder", {"deletes": False})):
+        limited = visitor(await world.client.create_access(f"{box}-{name}", **limits))
+        assert [await limited.status("GET", path, query=query) for query in ("versions", f"version={version}")] == [
+            403
+        ] * 2
+        assert await limited.status("POST", path, query=f"restore={version}") == 403
+        assert (await limited("GET", box, query="deleted")).json["entries"] == []
