@@ -6,11 +6,11 @@ The second authorizes each page again before it changes it, because files may ha
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager, suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import asynccontextmanager, contextmanager, suppress
 from typing import TypeVar
 
-from dfs_core.client import KeyEntry, NotEnoughCopies, StoreFull, VersionChanged
+from dfs_core.client import DfsError, KeyEntry, NotEnoughCopies, StoreFull, VersionChanged
 from dfs_core.client.filename_key_mapping import folder_key
 from dfs_core.client.operations.conditional_removal import Remover
 from dfs_core.client.operations.execution import Outcome
@@ -18,9 +18,10 @@ from dfs_core.client.operations.folder_transfer import target_keys, transfer_fol
 from dfs_core.client.operations.removal import RemovalPlan, plan_removal
 from dfs_core.client.operations.transfer import KeyTransfer, Pair, Transfer, TransferPlan, plan_transfer
 from dfs_core.gateway.drive.editor_saves import merge_backup
-from dfs_core.gateway.drive.errors import DriveError
+from dfs_core.gateway.drive.errors import DriveError, drive_error
 from dfs_core.gateway.drive.files import Files, Item
 from dfs_core.gateway.drive.paths import parent_of
+from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.request import page_of
 
 T = TypeVar("T")
@@ -41,12 +42,11 @@ class FileChanges:
             async for _ in self._deletable(item.path):
                 pass
         await self._check()
-        async with self._keeping_parent(item.path):
+        async with self._keeping_parent(item):
             if item.entry is None:
-                async for entries in self._deletable(item.path):
-                    if len(entries) <= _SAVE_FOLDER_KEYS_MAX:
-                        entries = [each for each in entries if not await merge_backup(self._files, each)]  # noqa: PLW2901
-                    await self._execute(await plan_removal(self._client, [entry.key for entry in entries]))
+                with _in_steps("deleted"):
+                    async for entries in self._deletable(item.path):
+                        await self._delete_page(entries)
             elif await merge_backup(self._files, item.entry):
                 return
             elif is_conditional:
@@ -69,7 +69,7 @@ class FileChanges:
         if move and replaced and not item.entry and await unfinished_move(self._client, item.path, target):
             replaced = None
         await self._make_way(replaced, overwrite=overwrite, is_atomic=bool(item.entry and replaced and replaced.entry))
-        async with self._keeping_parent(item.path, is_needed=move and parent_of(item.path) != parent_of(target)):
+        async with self._keeping_parent(item, is_needed=move and parent_of(item.path) != parent_of(target)):
             if item.entry:
                 pairs, version, may_replace = [Pair(item.path, target)], item.entry.version, [target] * overwrite
                 await self._execute(
@@ -77,9 +77,10 @@ class FileChanges:
                 )
                 return
             async with transfer_folder(self._client, item.path, target, move=move):
-                async for steps in self._steps(item.path, target, move=move):
-                    page = Transfer(item.path, target, steps)
-                    await self._execute(TransferPlan([page], move, {}, is_pinned=True, is_conditional=True))
+                with _in_steps("moved" if move else "copied"):
+                    async for steps in self._steps(item.path, target, move=move):
+                        page = Transfer(item.path, target, steps)
+                        await self._execute(TransferPlan([page], move, {}, is_pinned=True, is_conditional=True))
 
     async def copy_empty(self, target: str, replaced: Item | None, *, overwrite: bool) -> None:
         """Copy a folder without its contents."""
@@ -90,6 +91,11 @@ class FileChanges:
         if replaced and not overwrite:
             raise DriveError(412)
         await (self.delete(replaced) if replaced and not is_atomic else self._check())
+
+    async def _delete_page(self, entries: list[KeyEntry]) -> None:
+        if len(entries) <= _SAVE_FOLDER_KEYS_MAX:
+            entries = [each for each in entries if not await merge_backup(self._files, each)]
+        await self._execute(await plan_removal(self._client, [entry.key for entry in entries]))
 
     async def _entries(self, folder: str) -> AsyncIterator[list[KeyEntry]]:
         if not await self._permissions.may_list(f"{folder}/", ""):
@@ -123,19 +129,30 @@ class FileChanges:
         outcome.raise_first_error()
 
     @asynccontextmanager
-    async def _keeping_parent(self, path: str, *, is_needed: bool = True) -> AsyncIterator[None]:
-        """Keep the folder of `path` while the block removes it. A folder without an entry ends with its last key."""
+    async def _keeping_parent(self, item: Item, *, is_needed: bool = True) -> AsyncIterator[None]:
+        """Keep the folder of `item` while the block removes it. A folder without an entry ends with its last key."""
         if is_needed:
-            await self._add_parent_entry(path, others=1)
+            await self._add_parent_entry(item, others=1)
         yield
         if is_needed:  # concurrent requests may have removed the other keys
-            await self._add_parent_entry(path, others=0)
+            await self._add_parent_entry(item, others=0)
 
-    async def _add_parent_entry(self, path: str, *, others: int) -> None:
-        parent = parent_of(path)
+    async def _add_parent_entry(self, item: Item, *, others: int) -> None:
+        parent = parent_of(item.path)
         page = await page_of(self._client, f"{parent}/", "/", limit=2)
         if len(page.entries) + len(page.folders) > others:
             return
-        if await self._permissions.may("PUT", folder_key(parent) if "/" in parent else path):
+        if await self._permissions.may("PUT", folder_key(parent) if "/" in parent else item.key):
             with suppress(VersionChanged, NotEnoughCopies, StoreFull):  # deleting must work in a full cluster
                 await self._client.store(folder_key(parent), b"", mode=_FOLDER_MODE, expects=0)
+
+
+@contextmanager
+def _in_steps(done: str) -> Iterator[None]:
+    """Reword an error in the second pass over a folder, since the usual texts say that nothing was changed."""
+    try:
+        yield
+    except (DriveError, S3Error, DfsError) as error:
+        known = drive_error(error)
+        why = "The cluster has no room for the rest." if known.status == 507 else "Try again."
+        raise DriveError(known.status, f"Not all files of the folder were {done}. {why}", known.headers) from error

@@ -84,8 +84,8 @@ class Drive:
                 response = await self._respond(request)
         except (DriveError, S3Error, DfsError) as error:
             known = drive_error(error)
-            if isinstance(error, DfsError) and known.status >= 500:
-                log.warning("%s %r: %s", request.method, request.path, error)
+            if isinstance(cause := error.__cause__ or error, DfsError) and known.status >= 500:
+                log.warning("%s %r: %s", request.method, request.path, cause)
             response = reply(known.status, known.text, headers=known.headers)
         except (ConnectionError, web.RequestPayloadError) as error:
             error.__traceback__ = None  # `request` holds the error, whose traceback would keep the buffers alive

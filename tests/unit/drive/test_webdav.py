@@ -11,6 +11,7 @@ import pytest
 
 from dfs_core.encoding.control_messages import CopyKey, ListLevel
 from dfs_core.errors import NoMajority
+from dfs_core.gateway import server
 from dfs_core.gateway.drive import files, locks, responses
 from dfs_core.gateway.request import page_of
 from tests.support.drive import LOCK, proppatch, windows_date
@@ -47,6 +48,12 @@ async def test_a_folder_stays_when_its_last_files_leave(world, dav, box):
     assert await asyncio.gather(*(dav.status("DELETE", f"{box}/d/{name}") for name in "ab")) == [204, 204]
     assert await dav.status("MOVE", f"{box}/e/c", to=f"{box}/c") == 201
     assert (await dav("PROPFIND", box, depth="1")).paths[:2] == [f"/{box}/d/", f"/{box}/e/"]
+
+
+async def test_a_top_level_folder_stays_when_a_key_deletes_its_own_folder(world, visitor):
+    await world.client.store("home/one/a", b"1")
+    one = visitor(await world.client.create_access("one", bucket="home", prefix="one/"))
+    assert (await one.status("DELETE", "home/one"), await one.status("PUT", "home/one/b", b"1")) == (204, 201)
 
 
 async def test_top_level_folders_cannot_be_created_renamed_or_deleted(world, visitor, box):
@@ -166,7 +173,8 @@ async def test_an_interrupted_folder_move_is_continued(world, dav, box, small_pa
             raise NoMajority([])
 
     world.answers[CopyKey] = fail_at_c
-    assert await dav.status("MOVE", f"{box}/d", to=f"{box}/e") == 503
+    failed = await dav("MOVE", f"{box}/d", to=f"{box}/e")
+    assert failed.status == 503 and b"Not all files" in failed.body
     world.calm()
     assert await dav.status("MOVE", f"{box}/d", to=f"{box}/e", overwrite="F") == 204
     assert (await dav("PROPFIND", f"{box}/e", depth="1")).paths == [f"/{box}/e/{name}" for name in "abcde"]
@@ -198,6 +206,15 @@ async def test_a_folder_has_a_fixed_date_and_the_size_of_the_key_s_own_files(wor
     own = visitor(await world.client.create_access(box, bucket=box, prefix="own/"))
     assert b"01 Jan 1970 00:00:01" in (await own("PROPFIND", box, depth="1")).body
     assert b"used-bytes>3<" in (await own("PROPFIND", "", SPACE, depth="0")).body
+
+
+async def test_a_busy_drive_and_one_without_a_majority_ask_to_try_again(world, dav, box):
+    finish = await paused_upload(dav, path := f"{box}/first")
+    with patch.object(server, "REQUESTS_MAX", 1):
+        assert await dav.status("GET", path) == 503
+    assert await finish() == 204
+    with world.without_leader():
+        assert [await dav.status(method, path) for method in ("GET", "PROPFIND", "DELETE")] == [503] * 3
 
 
 async def test_large_or_nested_xml_and_unlimited_depth_are_refused_at_once(dav, box):
