@@ -33,7 +33,7 @@ _log = logging.getLogger(__name__)
 
 RESUBMIT_S = 2.0  # a lost command is resubmitted after this time; its id prevents applying it twice
 
-TIMEOUTS_MAX = 4  # timeouts that a caller waits in all while other entries commit, as on a slow network
+TIMEOUTS_MAX = 4  # timeouts that a caller waits in all on a slow network, or while disks spin up
 
 EXTRA_SUBMITTERS = 3  # additional Propose requests that may be in flight to a distant leader
 
@@ -140,7 +140,9 @@ class Proposals:
                 with suppress(TimeoutError):
                     async with awake_timeout(timeout_s):
                         return [await shield(proposal.future) for _, proposal in proposals]
-                if committed == self._consensus.commit_index or not self._consensus.majority_alive():
+                is_accepted = self._consensus.leader is not None and any(each.place for _, each in proposals)
+                is_moving = is_accepted or committed != self._consensus.commit_index
+                if not (is_moving and self._consensus.majority_alive()):
                     break
             for command_id, proposal in proposals:
                 if proposal.submitted or proposal.waiting > 1:  # another caller may still get it submitted

@@ -21,7 +21,7 @@ from dfs_core.errors import (
     StaleLayout,
     StoreFull,
 )
-from dfs_core.limits import ENTRY_BYTES_MAX, ENTRY_COMMANDS_MAX, WAN_ENTRY_BYTES
+from dfs_core.limits import COMMIT_TIMEOUT_S, ENTRY_BYTES_MAX, ENTRY_COMMANDS_MAX, WAN_ENTRY_BYTES
 from dfs_core.model.ids import NodeId
 from dfs_core.model.raft_types import Configuration
 from dfs_core.replication.log import proposals as proposals_module
@@ -336,7 +336,19 @@ async def test_a_command_that_is_not_applied_in_time_is_sent_again_unless_the_le
     assert [outcome.version for outcome in await asyncio.gather(waiting, other)] == [1, 2]
 
 
+@pytest.mark.parametrize("majority", [True, False])
+async def test_a_caller_waits_for_disks_to_spin_up_as_long_as_a_majority_responds(world, majority):
+    waiting = world.propose(1, timeout_s=COMMIT_TIMEOUT_S)
+    await world.handed_over(1)
+    world.majority = majority
+    await advance(30 if majority else 10)
+    world.apply(1)
+    with contextlib.nullcontext() if majority else pytest.raises(OutcomeUnknown):
+        assert (await waiting).version == 1
+
+
 async def test_a_caller_waits_longer_while_other_entries_are_committed(world):
+    world.answer = PeerTimeout(str(LEADER), "late")
     waiting = world.propose(1, timeout_s=0.1)
     await world.handed_over(1)
     for _ in range(3):
