@@ -142,7 +142,14 @@ GET_CERTIFICATE = Advice("an operator certificate is needed: ask for 'dfs-core i
 MAKE_KEY = Advice("'dfs-core access create NAME --objects-only' creates one")
 
 # disks and files of this machine
-FREE_SPACE = Advice("'dfs-core free' shows what can be deleted; or add a disk, or a node ('dfs-core invite')")
+FREE_SPACE = Advice(
+    "'dfs-core free' shows what can be deleted; or add a disk ('dfs-core disk add PATH'), or a node ('dfs-core invite')"
+)
+ADD_DISK = Advice("first add another disk with 'dfs-core disk add PATH'")
+MOUNT_DISK = Advice(
+    "mount or repair it, and the node uses it again; to do without it, run 'dfs-core disk remove {path}'{where}",
+    where="",
+)
 MAKE_SPACE = Advice(
     "delete other data on that disk or enlarge it; or purge files ('dfs-core rm --purge'), then run 'dfs-core free'"
 )

@@ -94,6 +94,7 @@ SECTIONS: dict[str, dict[str, CommandEntry]] = {
         "join": CommandEntry("commands.node", "join", "Join a cluster with an invitation."),
         "node": CommandEntry("commands.node", "node", "Run this machine's node."),
         "service": CommandEntry("commands.service", "service_command", "Run this machine's node as a service."),
+        "disk": CommandEntry("commands.disks", "disk", "List, add or remove the disks of this machine's node."),
         "downgrade": CommandEntry(
             "commands.node", "downgrade_command", "Convert a node's data back for dfs 0.2.0 or 0.1.0."
         ),

@@ -204,15 +204,17 @@ def _default_user(managed: Service, data_dir: Path, kept: str) -> str:
 
 
 def with_directories(plan: ServicePlan, chunks: str | None = None) -> ServicePlan:
-    """Add the directory of the node's chunks and the mount points to `plan`. `chunks` is the option of a new node."""
+    """Add the directories of the node's chunks and the mount points to `plan`. `chunks` is the option of a new node."""
     from dfs_core.server.config import NodeConfig
+    from dfs_core.store.disk_list import added_disks
     from dfs_core.store.object_url import ObjectUrl
 
     chunks = NodeConfig.load(plan.data_dir, {"chunks": chunks}).chunks
     chunk_dir = ObjectUrl.parse(chunks).directory if chunks else None
     writes = (chunk_dir,) if chunk_dir else ()
     mounts = dict.fromkeys(point for directory in (plan.data_dir, *writes) for point in mount_points(directory))
-    return replace(plan, writes=writes, mounts=tuple(mounts))
+    disks = tuple(Path(each.path) for each in added_disks(plan.data_dir))
+    return replace(plan, writes=writes, mounts=tuple(mounts), disks=disks)
 
 
 def _merged_options(kept: Sequence[str], given: Sequence[str], dropped: set[str]) -> tuple[str, ...]:

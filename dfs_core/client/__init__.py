@@ -49,6 +49,8 @@ if TYPE_CHECKING:  # `as` exports a name for type checkers
         KeyPolicy as KeyPolicy,
         KeyStatement as KeyStatement,
     )
+    from dfs_core.encoding.disk_messages import DiskChanged as DiskChanged
+    from dfs_core.model.disk_report import DiskReport as DiskReport
     from dfs_core.encoding.admin_messages import (
         AccessEntry as AccessEntry,
         AccessKey as AccessKey,
@@ -186,6 +188,8 @@ _EXPORTS = {  # module → the public names that it defines
     "dfs_core.client.tree": "Found Problem Root Walked check_distinct is_unchanged path_below root_of walk",
     "dfs_core.client.upload": "Progress Source hash_file",
     "dfs_core.model.access_rules": "BucketScope KeyPolicy KeyStatement",
+    "dfs_core.model.disk_report": "DiskReport",
+    "dfs_core.encoding.disk_messages": "DiskChanged",
     "dfs_core.encoding.admin_messages": (
         "AccessEntry AccessKey ChangesListed FileMended FolderTotal FoldersSummed HealthChanged HealthFound "
         "HealthItem HealthReport HeldFound KeyChange KeyVerified LayoutFound LayoutNode LayoutPreviewed LockFound "

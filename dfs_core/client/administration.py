@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, cast
@@ -14,7 +15,7 @@ from dfs_core.client.connection import (
 from dfs_core.client.read_scope import confirmed_reads
 from dfs_core.client.version_history import wall_ms
 from dfs_core.encoding import admin_messages as messages
-from dfs_core.encoding import alert_messages
+from dfs_core.encoding import alert_messages, disk_messages
 from dfs_core.encoding.control_messages import (
     ConfirmRecovery,
     Drilled,
@@ -66,6 +67,8 @@ if TYPE_CHECKING:
         WorkerStatus,
     )
     from dfs_core.encoding.alert_messages import AlertsListed, AlertTried, Receiver
+    from dfs_core.encoding.disk_messages import DiskChanged
+    from dfs_core.model.disk_report import DiskReport
 
 FREE_TIMEOUT_S = 600.0  # the node reads, and may delete, every old version
 IMPORT_TIMEOUT_S = 600.0  # the chunks may have to cross a slow network link
@@ -75,6 +78,9 @@ SNAPSHOT_TIMEOUT_S = 3600.0  # storing a large catalog takes as long as uploadin
 def all_readable(report: messages.HealthReport) -> bool:
     """Return whether the health `report` shows a reachable copy of every chunk. False if its count is incomplete."""
     return bool(report.state) and not (report.absent_chunks or report.lost_chunks or report.uncounted_buckets)
+
+
+_DISK_TIMEOUT_S = 600.0  # the node may have to count the chunks on a disk, or to wait for one that hangs
 
 
 class AdministrationCalls(Calls):
@@ -111,6 +117,28 @@ class AdministrationCalls(Calls):
         """
         request = messages.FindHeld(deleted_after_ms, arrived_after_ms, release)
         return await self._call(request, messages.HeldFound)
+
+    async def disks(self) -> list[DiskReport]:
+        """Return the disks on which this node keeps chunks. The list is empty if they are in object storage."""
+        return (await self._call(disk_messages.ListDisks(), disk_messages.DisksListed)).disks
+
+    async def add_disk(self, path: str | os.PathLike[str], capacity: int | None = None) -> DiskChanged:
+        """Let this machine's node keep up to `capacity` bytes in `path`, by default 90% of the free space there.
+
+        Chunks move there in the background. Raises InvalidInput if the directory is neither new, nor empty, nor a disk
+        of this node, and StoreError if the node cannot write to it.
+        """
+        request = disk_messages.AddDisk(os.path.abspath(path), capacity)  # noqa: PTH100, ASYNC240 - no I/O
+        return await self._call(request, disk_messages.DiskChanged, timeout_s=_DISK_TIMEOUT_S)
+
+    async def remove_disk(self, path: str | os.PathLike[str]) -> DiskChanged:
+        """Start moving all chunks off a disk of this machine's node. `disks` lists it until they have moved.
+
+        A disk that has failed or is missing is dropped at once, and stays as it is. Raises NotFound if there is no such
+        disk, and Refused if its chunks do not fit on the node's other disks.
+        """
+        request = disk_messages.RemoveDisk(os.path.abspath(path))  # noqa: PTH100, ASYNC240 - no I/O
+        return await self._call(request, disk_messages.DiskChanged, timeout_s=_DISK_TIMEOUT_S)
 
     async def space(self, *, progress: Callable[[str], None] | None = None) -> FreeableFound:
         """Return how each node uses its space, and what `free` could delete.

@@ -14,6 +14,7 @@ import msgspec
 
 from dfs_core.encoding.message_base import CLIENTS, LOCAL, RECOVERY, ClientRequest, Done, Message
 from dfs_core.encoding.space_messages import DataSize, HeldHere, Reservation, Room
+from dfs_core.model.disk_report import DiskReport
 from dfs_core.model.file_version import VersionsLost
 from dfs_core.model.health_finding import HealthFinding
 
@@ -660,6 +661,7 @@ class PeerStatus(msgspec.Struct, frozen=True):
     proposed_zone: str = ""  # the zone of the other nodes on its machine, if it waits for the owner to accept it
     same_machine: list[str] = []  # these other nodes; empty without `proposed_zone`
     drives: list[RunningDrive] = []
+    disks: list[DiskReport] = []  # as last reported; empty if it uses only its data directory
 
 
 class Transfer(msgspec.Struct, frozen=True):

@@ -17,6 +17,7 @@ from dfs_core.encoding import (
     batch_lookup_messages,
     control_messages,
     delta_messages,
+    disk_messages,
     folder_move_messages,
     job_messages,
     peer_messages,
@@ -54,6 +55,7 @@ ALL_MESSAGES: tuple[type[msgspec.Struct], ...] = (
     *declared_in(sync_checkpoint_messages),
     *declared_in(delta_messages),
     *declared_in(job_messages),
+    *declared_in(disk_messages),
 )
 
 

@@ -14,6 +14,7 @@ import msgspec
 from dfs_core.encoding.control_messages import Load, RunningDrive
 from dfs_core.encoding.message_base import FULL, JOINER, NODES, OPERATOR, RECOVERY, Done, Message
 from dfs_core.encoding.space_messages import LeftOver, Reservation
+from dfs_core.model.disk_report import DiskReport
 from dfs_core.model.receipt import Receipt
 
 RawId = bytes  # for classes with a field called `bytes`
@@ -587,6 +588,8 @@ class NodeReport(msgspec.Struct, frozen=True):
     automatic_zone: bool = False  # it is new enough to get the zone of its machine without the owner's consent
     restore_points: int = 0  # counts the changes to this vault's receipts since it started
     drives: list[RunningDrive] = []
+    disks: list[DiskReport] = []  # empty if it uses only its data directory; never sent to vaults
+    wanted_capacity: int = 0  # the capacity that its changed disks call for, until the layout has it; otherwise 0
 
 
 class ReportNode(Message, frozen=True, tag="report_node"):

@@ -70,6 +70,15 @@ def has_service_manager() -> bool:
 
 
 def services_of(data_dir: Path) -> list[ServiceState]:
+    """Return the state of each of the `installed_services`."""
+    found = []
+    for known in installed_services(data_dir):
+        with suppress(OSError, DfsError):
+            found.append(known.state())
+    return found
+
+
+def installed_services(data_dir: Path) -> list[Service]:
     """Return the user and system services that run the node in `data_dir`: those named dfs, and the recorded ones."""
     found = []
     for system in (False, True):
@@ -81,7 +90,7 @@ def services_of(data_dir: Path) -> list[ServiceState]:
             with suppress(OSError, DfsError):
                 known = service(name, system=system)
                 if runs_node_in(known, data_dir):
-                    found.append(known.state())
+                    found.append(known)
     return found
 
 

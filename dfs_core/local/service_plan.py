@@ -76,6 +76,7 @@ class ServicePlan:
     writes: tuple[Path, ...] = ()
     executable: Path | None = None  # default: this installation's `dfs-core`
     mounts: tuple[Path, ...] = ()  # the mount points above `data_dir` and `writes`
+    disks: tuple[Path, ...] = ()  # added disks, which the node also writes to, but can start without
 
     @property
     def command(self) -> list[str]:

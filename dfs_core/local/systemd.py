@@ -8,11 +8,13 @@ from __future__ import annotations
 
 import os
 import pwd
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
 from dfs_core.errors import NodeFailed
+from dfs_core.local.data_disk import mount_points
 from dfs_core.local.service_host import (
     check_ours,
     delete_service_file,
@@ -27,6 +29,8 @@ from dfs_core.local.unit_file import (
     PACKAGE_PROGRAM,
     Plan,
     disk_holder_text,
+    disk_holder_unit,
+    disks_drop_in_text,
     drop_in_text,
     plan_in,
     required_files_in,
@@ -46,6 +50,7 @@ class SystemdUnit:
         self.name, self.system, self._of_node = name, system, of_node
         self._own = (folder or unit_directory(system)) / f"{name}.service"
         self._drop_in = self._own.with_name(f"{name}.service.d") / "10-options.conf"  # `systemctl edit` comes later
+        self._disks_drop_in = self._drop_in.with_name("20-disks.conf")
         self._disk_holder = self._own.with_name(f"{name}-disk@.service")
         packaged = system_path("/usr/lib/systemd/system") / self._own.name
         self._packaged = packaged if system and name == DEFAULT_SERVICE and not folder and packaged.exists() else None
@@ -105,16 +110,37 @@ class SystemdUnit:
                 write_service_file(self._drop_in, text.encode())
                 self._drop_in.parent.chmod(0o755)  # whatever root's umask is
             else:
-                self._delete_drop_in()
+                self._delete_drop_in(self._drop_in)
         else:
             write_service_file(self._own, self.text(plan).encode())
-            self._delete_drop_in()
-        if self.system and isinstance(plan, ServicePlan) and plan.mounts:
+            self._delete_drop_in(self._drop_in)
+        if self.system and isinstance(plan, ServicePlan):
+            self._write_disks(plan.disks, plan)
+        if self.system:
+            self._delete_links()
+
+    def _write_disks(self, disks: Sequence[Path], plan: ServicePlan | None) -> None:
+        if disks:
+            write_service_file(self._disks_drop_in, disks_drop_in_text(self.name, disks).encode())
+            self._disks_drop_in.parent.chmod(0o755)  # whatever root's umask is
+        else:
+            self._delete_drop_in(self._disks_drop_in)
+        if disks or (plan and plan.mounts):
             write_service_file(self._disk_holder, disk_holder_text(self.name).encode())
         else:
             _delete_ours(self._disk_holder)
-        if self.system:
-            self._delete_links()
+
+    def allow_disks(self, disks: Sequence[Path]) -> None:
+        """Let the system service write to these directories, besides those of its plan, from its next start on."""
+        self._write_disks(disks, self.installed_plan())
+        self._control("daemon-reload")
+
+    def attach_disk(self, disk: Path) -> bool:
+        """Let the running service write to a directory of `allow_disks`. Returns False if that needs a restart."""
+        done = run_program(self._command("bind", self._own.name, str(disk)))
+        for point in mount_points(disk):
+            run_program(self._command("start", disk_holder_unit(self.name, point)))
+        return done is not None and not done.returncode
 
     def install(self, plan: Plan) -> None:
         """Write the unit, enable the service and (re)start it. Raises like `prepare` and `restart`."""
@@ -148,7 +174,8 @@ class SystemdUnit:
         run_program(self._command("reset-failed", self._own.name))  # or systemd would list it until the next boot
         _delete_ours(self._own)
         _delete_ours(self._disk_holder)
-        self._delete_drop_in()
+        self._delete_drop_in(self._drop_in)
+        self._delete_drop_in(self._disks_drop_in)
         self._control("daemon-reload")
         return True
 
@@ -229,8 +256,8 @@ class SystemdUnit:
             if link.parent.name.endswith(("multi-user.target.wants", ".mount.wants")):
                 delete_service_file(link)
 
-    def _delete_drop_in(self) -> None:
-        _delete_ours(self._drop_in)
+    def _delete_drop_in(self, path: Path) -> None:
+        _delete_ours(path)
         with suppress(OSError):  # it is missing, or has the administrator's own drop-ins
             self._drop_in.parent.rmdir()
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -102,6 +102,21 @@ def drop_in_text(plan: ServicePlan) -> str:
     return "\n".join([*lines, ""]) if any("=" in line for line in lines) else ""
 
 
+def disks_drop_in_text(name: str, disks: Sequence[Path]) -> str:
+    """Return the drop-in that lets the system service `name` write to its added disks. It also starts without them."""
+    points = dict.fromkeys(point for disk in disks for point in mount_points(disk))
+    lines = [f"# {MADE_BY}"]
+    if points:
+        holders = " ".join(disk_holder_unit(name, point) for point in points)
+        lines += ["", "[Unit]", f"Wants={holders}", f"After={' '.join(map(mount_unit, points))}"]
+    return "\n".join([*lines, "", "[Service]", f"ReadWritePaths={_words(f'-{disk}' for disk in disks)}", ""])
+
+
+def disk_holder_unit(name: str, point: Path) -> str:
+    """Return the name of the unit that keeps a mount point busy for the system service `name`."""
+    return f"{name}-disk@{mount_unit(point).removesuffix('.mount')}.service"
+
+
 def disk_holder_text(name: str) -> str:
     """Return the template NAME-disk@.service, which keeps a mount point busy while the system service `name` runs.
 
@@ -186,7 +201,7 @@ def _unit(plan: ServicePlan, name: str, *, system: bool) -> list[str]:
         lines += [f"RequiresMountsFor={_words(map(str, dict.fromkeys((plan.data_dir, *plan.writes, *plan.mounts))))}"]
     if system and plan.mounts:
         units = [mount_unit(point) for point in plan.mounts]
-        holders = (f"{name}-disk@{unit.removesuffix('.mount')}.service" for unit in units)
+        holders = (disk_holder_unit(name, point) for point in plan.mounts)
         lines += [f"BindsTo={' '.join(units)}", f"Wants={' '.join(holders)}"]
     lines += ["", "[Service]"]
     if system:

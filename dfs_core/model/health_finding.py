@@ -25,9 +25,10 @@ class HealthFinding(msgspec.Struct, frozen=True):
     """One reason for the cluster's health state.
 
     `kind` is "unreachable" if the advice is to start nodes or to check the network, "storage_failed" if a node's disk
-    has failed, "copies" for a count of chunks that lack copies, "counting" if those counts are incomplete, "earlier"
-    for the reasons of an outdated report, "few_nodes" if the setting `copies` needs more nodes, and otherwise empty.
-    `nodes` are the short ids of the absent or failed nodes that it is about.
+    has failed, "disk_lost" if one of its several disks has, "copies" for a count of chunks that lack copies, "counting"
+    if those counts are incomplete, "earlier" for the reasons of an outdated report, "few_nodes" if the setting `copies`
+    needs more nodes, and otherwise empty. `nodes` are the short ids of the absent or failed nodes that it is
+    about.
     """
 
     problem: str

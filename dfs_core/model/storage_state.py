@@ -21,6 +21,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 
 WORKING, SLOW, FULL, FAILED = "working", "slow", "full", "failed"
+MISSING = "missing"  # only of one of several disks: it is not mounted
 UNKNOWN = ""  # the node has not reported, or runs a release that does not report its storage
 
 TICK_S = 1.0

@@ -59,6 +59,7 @@ from dfs_core.server.maintenance.chunk_worker_setup import ChunkService
 from dfs_core.server.maintenance.gc import GcService
 from dfs_core.server.maintenance.pack_compaction import PackCompaction
 from dfs_core.server.members.apply_listener import ApplyListener
+from dfs_core.server.members.disk_capacity import follow_disks
 from dfs_core.server.members.machine_zones import assign_zones
 from dfs_core.server.members.membership import RemovalCheck, current_addresses
 from dfs_core.server.members.surplus_copy_grace import ReturnGrace
@@ -97,6 +98,7 @@ class FullParts:
     recovery: RecoveryService
     repeat_lost_revocations: Callable[[], Coroutine[Any, Any, None]]
     assign_zones: Callable[[], Coroutine[Any, Any, None]]
+    follow_disks: Callable[[], Coroutine[Any, Any, None]]
     leader_transfer: LeaderTransfer
     catalog_check: CatalogComparison
     drill: DrillWorker | None  # None in a simulation
@@ -135,6 +137,7 @@ class FullParts:
             self.apply_listener.run(),
             VoterManager(self.context, self.apply_listener.reload).run(),
             self.assign_zones(),
+            self.follow_disks(),
             self.leader_transfer.run(),
             *([self.alerts.run()] if self.alerts else []),
             *self.recovery.tasks(),
@@ -307,6 +310,7 @@ def build_full_parts(
         recovery=recovery,
         repeat_lost_revocations=partial(repeat_lost_revocations, context, local.state, local.data_dir.path),
         assign_zones=partial(assign_zones, context, info),
+        follow_disks=partial(follow_disks, context, info),
         leader_transfer=LeaderTransfer(context, info.all_reports),
         catalog_check=CatalogComparison(context, replica.catalog_path, replica.applier, local.state),
         drill=drill,

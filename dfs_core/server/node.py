@@ -144,6 +144,7 @@ class Node:
         async with asyncio.TaskGroup() as group:
             group.create_task(parts.heartbeat.run(), name="heartbeat")
             group.create_task(parts.storage_monitor.run(), name="storage")
+            group.create_task(parts.disks.run(), name="disks")
             group.create_task(parts.announcer.run(), name="addresses")
             if self._mapping is not None:
                 group.create_task(self._mapping.run(), name="router")

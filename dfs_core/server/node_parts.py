@@ -30,6 +30,7 @@ from dfs_core.server.api.dispatch import Dispatcher
 from dfs_core.server.api.file_transfers import Transfers
 from dfs_core.server.api.status import LinksApi, StatusSource
 from dfs_core.server.db_repair import CatalogMissing, CatalogRenewal
+from dfs_core.server.disks_api import DisksApi
 from dfs_core.server.full_node_parts import FullParts, build_full_parts
 from dfs_core.server.log_replica import LogReplica
 from dfs_core.server.maintenance.chunk_worker_setup import ChunkService
@@ -67,6 +68,7 @@ class NodeParts:
     rollback_check: RollbackCheck
     chunk_service: ChunkService
     storage_monitor: StorageMonitor
+    disks: DisksApi
     compaction: PackCompaction
     hold: VaultHold | None  # None on a full node
     status: StatusSource
@@ -230,6 +232,7 @@ async def build_node_parts(
             backend=local.backend,
             on_recovered=chunk_service.hurry,
         ),
+        disks=DisksApi(context, local),
         compaction=compaction,
         hold=hold,
         status=status,

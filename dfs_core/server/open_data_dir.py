@@ -44,6 +44,7 @@ from dfs_core.server.node_dependencies import Environment
 from dfs_core.server.recovery.keyring import Keyring
 from dfs_core.store.base import ChunkStore
 from dfs_core.store.data_dir import DataDir
+from dfs_core.store.node_disks import NodeDisks
 from dfs_core.store.node_state import NodeState
 from dfs_core.store.open import open_objects
 from dfs_core.store.watched_store import WatchedStore
@@ -93,7 +94,8 @@ async def open_local_state(config: NodeConfig, environment: Environment, stack: 
 
     inventory = Inventory(environment.token(16))
     storage = StorageWatch()
-    watched_store = WatchedStore(await _open_chunks(data_dir, config, environment), storage)
+    chunks, disks = await _open_chunks(data_dir, config, environment)
+    watched_store = WatchedStore(chunks, storage)
     backend = await _held_or_closed(watched_store, data_dir, config, environment)
     chunk_store = InventoriedStore(backend, inventory)
     stack.push_async_callback(chunk_store.close)
@@ -126,6 +128,7 @@ async def open_local_state(config: NodeConfig, environment: Environment, stack: 
             pid=os.getpid(),
             names=names,
             storage=storage,
+            disks=disks,
             kernel=_reported_kernel(role, config, environment),
             automatic_zone=await asyncio.to_thread(has_automatic_zone, state, boot),
         ),
@@ -163,7 +166,8 @@ def read_identity(data_dir: DataDir) -> Identity:
 
 async def open_backend(data_dir: DataDir, config: NodeConfig, environment: Environment) -> ChunkStore:
     """Open the chunk store, and wrap it in the deletion hold if this node has one."""
-    return await _held_or_closed(await _open_chunks(data_dir, config, environment), data_dir, config, environment)
+    chunks, _ = await _open_chunks(data_dir, config, environment)
+    return await _held_or_closed(chunks, data_dir, config, environment)
 
 
 async def _held_or_closed(
@@ -177,14 +181,18 @@ async def _held_or_closed(
         raise
 
 
-async def _open_chunks(data_dir: DataDir, config: NodeConfig, environment: Environment) -> ChunkStore:
-    """Open the chunk store, on the local disk or in object storage.
+async def _open_chunks(
+    data_dir: DataDir, config: NodeConfig, environment: Environment
+) -> tuple[ChunkStore, NodeDisks | None]:
+    """Open the chunk store, on local disks or in object storage. Return it, and those disks.
 
     Raises ConfigError if the chunks are in object storage and the setting `chunks` is missing.
     """
     marker, index = data_dir.marker, data_dir.path / OBJECTS_NAME
+    if config.chunks and marker.has_added_disks:
+        raise ConfigError(f"{data_dir.path}: the chunks of this node are on its disks, so remove the setting 'chunks'")
     if config.chunks:
-        return await open_objects(
+        objects = await open_objects(
             config.chunks,
             index=index,
             node=str(marker.node),
@@ -192,11 +200,15 @@ async def _open_chunks(data_dir: DataDir, config: NodeConfig, environment: Envir
             durability=config.durability,
             cluster=str(marker.cluster),
         )
+        return objects, None
     if await asyncio.to_thread(presence.exists, index):  # with an empty local store, all chunks would look lost
         raise ConfigError(
             f"{data_dir.path}: the chunks of this node are in object storage, but the setting 'chunks' is missing"
         )
-    return await environment.open_store(data_dir.path, capacity_bytes=marker.capacity, durability=config.durability)
+    disks = await NodeDisks.open(
+        data_dir, lambda path, size: environment.open_store(path, capacity_bytes=size, durability=config.durability)
+    )
+    return disks.store, disks
 
 
 def _back_up_config(data_dir: DataDir) -> None:

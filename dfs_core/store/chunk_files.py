@@ -58,6 +58,7 @@ from dfs_core.store.base import (
 )
 from dfs_core.store.blocking_io import AddressLocks
 from dfs_core.store.durable_io import Disk
+from dfs_core.store.linked_directories import beside
 from dfs_core.store.partition_summaries import STAT_BLOCK_BYTES, FileSize, PartitionSummaries
 
 _PARTITION = re.compile(r"[0-9a-f]{3}")
@@ -113,6 +114,7 @@ class ChunkFiles:
         with translate_os_errors(self._data_dir):
             for directory in (self._chunks, self._tmp, self._quarantined):
                 self._disk.ensure_directory(directory)
+            self._tmp, self._quarantined = (beside(self._chunks, name, self._disk) for name in ("tmp", "quarantine"))
             for name in filter(_TEMPORARY.fullmatch, os.listdir(self._tmp)):  # left by a crash
                 try:
                     self._disk.unlink(f"{self._tmp}/{name}")
@@ -282,6 +284,27 @@ class ChunkFiles:
         with self._condition:
             self._has_lost_partition |= not self._partitions.isdisjoint(missing)
             self._partitions -= missing
+
+    def has_partition(self, partition: int) -> bool:
+        """Return whether there may be chunk files of `partition`. This does no I/O, and waits for none."""
+        return f"{partition:03x}" in self._partitions or any(each.partition == partition for each in [*self._unsynced])
+
+    def drop_partition_if_empty(self, partition: int) -> None:
+        """Delete the directory of `partition` if it is empty. The caller must keep writes out of that partition."""
+        name = f"{partition:03x}"
+        with contextlib.suppress(OSError):  # an empty directory only costs lookups
+            if name in self._partitions and not os.listdir(f"{self._chunks}/{name}"):
+                with self._condition:
+                    self._partitions.discard(name)
+                with self._summaries.changing(partition):
+                    os.rmdir(f"{self._chunks}/{name}")
+
+    def flush(self) -> None:
+        """Make all chunks durable, including packed ones, even if durability is relaxed."""
+        self.settle(list(self._unsynced))
+        if not self._durable:
+            with translate_os_errors(self._data_dir):
+                self._disk.fsync_tree(self._data_dir)
 
     def take_loss(self) -> bool:
         """Return whether the directory of a partition has vanished since the last call."""

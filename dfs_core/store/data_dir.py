@@ -5,6 +5,7 @@
     unfinished    empty                           the node is still being created and has never run
     rejected      the reason                      the cluster has rejected the node (`rejection_mark.py`)
     node.lock     process id                      locked (flock) while a process uses the directory
+    disks.json    JSON                            the disks with chunks, if any was added (`disk_list.py`)
     identity/  secrets/                           0600, written once
     chunks/  quarantine/  tmp/                    the chunk store; tmp/ is emptied at each start
 
@@ -48,11 +49,13 @@ from dfs_core.store.durable_io import Disk
 from dfs_core.util.format import shell_word
 
 _log = logging.getLogger(__name__)
+_changing_format = threading.Lock()  # the first pack must not undo a higher format
 
 MARKER_NAME = "marker"
 _MARKER_COPY = f"identity/{MARKER_NAME}"
 LOCK_NAME = "node.lock"
 UNFINISHED_NAME = "unfinished"
+DISKS_NAME = "disks.json"
 PACKS_NAME, DELETIONS_NAME = "packs", "deleted"  # the packs themselves are checked when they are opened
 SUBDIRECTORIES = ("chunks", "tmp", "quarantine", "identity", "secrets")
 _RECREATED = ("quarantine", "tmp")  # their content is not needed, so a missing one is recreated
@@ -70,6 +73,7 @@ _OWN = {LOCK_NAME, UNFINISHED_NAME, *SUBDIRECTORIES, *_DATABASES}
 _NAME = re.compile(r"[A-Za-z0-9_-][A-Za-z0-9._-]{0,63}")
 _FILE = re.compile(  # names that must be regular files, and that are recreated if missing
     r"unfinished|control\.path|reserve|chunks\.count|(log|witness)\.end|state\.(copy|new)|node\.toml(\.copy)?"
+    r"|disks\.json"
     r"|[a-z.]+\.sqlite(-wal|-shm|-journal)?"
 )
 
@@ -155,7 +159,7 @@ class DataDir:
                     disk.ensure_directory(str(path / name))
                 _repair_files(path)
                 for name in SUBDIRECTORIES:  # they existed, since the marker is written last
-                    if not presence.is_dir(path / name):
+                    if not (name == "chunks" and marker.has_added_disks) and not presence.is_dir(path / name):
                         raise StoreError(f"{path / name} is missing: restore it, or replace this node with a new one")
                 if presence.exists(path / UNFINISHED_NAME):  # a crash after the marker was written
                     (path / UNFINISHED_NAME).unlink()
@@ -189,10 +193,22 @@ class DataDir:
 
     def enable_deletion_hold(self) -> None:
         """Mark this node as a vault with a deletion hold, so that older releases refuse to open its directory."""
-        if self.marker.format < FORMAT_DELETION_HOLD:
-            with self._changing, translate_os_errors(self._path):
-                raise_format(self._path, FORMAT_DELETION_HOLD, self._disk)
-            self._marker = replace(self.marker, format=FORMAT_DELETION_HOLD)
+        if not self.marker.has_deletion_hold:
+            number = FORMAT_DISKS_AND_HOLD if self.marker.has_added_disks else FORMAT_DELETION_HOLD
+            self._rewrite_marker(replace(self.marker, format=number))
+
+    def record_disks(self, capacity: int, *, are_added: bool) -> None:
+        """Record the capacity of the node's disks, and whether older releases would miss chunks on added ones."""
+        if self.marker.has_deletion_hold:
+            number = FORMAT_DISKS_AND_HOLD if are_added else FORMAT_DELETION_HOLD
+        else:
+            number = FORMAT_DISKS if are_added else FORMAT_PACKED
+        if (marker := replace(self.marker, capacity=capacity, format=number)) != self.marker:
+            self._rewrite_marker(marker)
+
+    def _rewrite_marker(self, marker: Marker) -> None:
+        with _changing_format:
+            self.replace_marker(marker)
 
     def abort_create(self) -> None:
         """Undo `create`; call this instead of `commit`. Files that existed before `create` are kept.
@@ -335,9 +351,10 @@ def raise_format(data_dir: Path, number: int, disk: Disk) -> None:
     A higher version is left unchanged. Raises StoreError if the marker is damaged, and OSError if it cannot be written.
     """
     if presence.exists(data_dir / MARKER_NAME):  # otherwise this is not a node's data directory
-        marker = _read_marker(data_dir)[0]
-        if marker.format < number:
-            _set_format(data_dir, marker, number, disk)
+        with _changing_format:
+            marker = _read_marker(data_dir)[0]
+            if marker.format < number:
+                _set_format(data_dir, marker, number, disk)
 
 
 def mark_unpacked(data_dir: Path, disk: Disk) -> None:
@@ -576,8 +593,10 @@ def _delete_files_in(directory: Path) -> None:
 # Format 3 is used only by vaults with a deletion hold. An older release would carry out the cluster's deletions
 # immediately, even for chunks that are already held, so it must not run there. Never lower this format: that would
 # end the hold.
-FORMAT = 3
-FORMAT_PLAIN, FORMAT_PACKED, FORMAT_DELETION_HOLD = 1, 2, 3
+#
+# Formats 4 and 5 are 2 and 3 with chunks on added disks, which an older release would report as lost.
+FORMAT = 5
+FORMAT_PLAIN, FORMAT_PACKED, FORMAT_DELETION_HOLD, FORMAT_DISKS, FORMAT_DISKS_AND_HOLD = 1, 2, 3, 4, 5
 _PREFIX = b"dfsF"
 _CHECK_BYTES = 16
 
@@ -593,7 +612,8 @@ class _Document(msgspec.Struct):
 class Marker:
     """The content of the marker file, which identifies a data directory's node and cluster.
 
-    `role` and `capacity` (in bytes) are the values that the node had when it was admitted.
+    `role` and `capacity` (in bytes) are the values that the node had when it was admitted. The capacity also follows
+    changes of its disks.
     """
 
     cluster: ClusterId
@@ -601,6 +621,14 @@ class Marker:
     role: str
     capacity: int
     format: int = FORMAT_PLAIN
+
+    @property
+    def has_deletion_hold(self) -> bool:
+        return self.format in (FORMAT_DELETION_HOLD, FORMAT_DISKS_AND_HOLD)
+
+    @property
+    def has_added_disks(self) -> bool:
+        return self.format in (FORMAT_DISKS, FORMAT_DISKS_AND_HOLD)
 
     def encode(self) -> bytes:
         """Return the bytes of the marker file."""

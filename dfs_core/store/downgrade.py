@@ -7,7 +7,8 @@ from pathlib import Path
 from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.errors import ChunkCorrupt, InvalidInput
 from dfs_core.model.ids import Address
-from dfs_core.store.data_dir import FORMAT_DELETION_HOLD, DataDir, mark_unpacked
+from dfs_core.store.data_dir import DataDir, mark_unpacked
+from dfs_core.store.disk_list import added_disks
 from dfs_core.store.durable_io import Disk
 from dfs_core.store.local_backend import BlockingChunkStore
 
@@ -16,14 +17,20 @@ def downgrade(path: Path) -> int:
     """Make a stopped node's data directory usable by older releases. Return the number of chunks that were in packs.
 
     Damaged chunks are quarantined. An interrupted call can be repeated. Raises StoreError if the directory is in use or
-    there is not enough space, and InvalidInput if it belongs to a vault with a deletion hold.
+    there is not enough space, and InvalidInput if it has added disks or belongs to a vault with a deletion hold.
     """
     disk = Disk()
     with DataDir.open(path) as data_dir:
-        if data_dir.marker.format == FORMAT_DELETION_HOLD:
+        if data_dir.marker.has_deletion_hold:
             raise InvalidInput(
                 f"cannot downgrade {path}, a vault with a deletion hold: an older release would delete the held chunks"
                 " immediately. Join a new vault that runs that release instead"
+            )
+        if data_dir.marker.has_added_disks:
+            disks = ", ".join(each.path for each in added_disks(data_dir.path))
+            raise InvalidInput(
+                f"cannot downgrade {path}: an older release would not find the chunks on its other disks ({disks})."
+                " Start the node, and move them into the data directory with 'dfs-core disk remove PATH'"
             )
         chunks = BlockingChunkStore(
             data_dir.path, capacity_bytes=None, durability="relaxed", disk=disk

@@ -23,7 +23,7 @@ from dfs_core.errors import ChunkCorrupt, ChunkNotFound, StoreError, StoreFull
 from dfs_core.limits import MIB, PACKED_BYTES_MAX
 from dfs_core.model.ids import PARTITION_COUNT, Address, before_partition
 from dfs_core.store.base import Buffer, ChunkStore, Durability, Summaries, Usage, check_content, size_of
-from dfs_core.store.blocking_io import AddressLocks, finish_future, finish_in, finish_in_thread
+from dfs_core.store.blocking_io import AddressLocks, finish_future, finish_in
 from dfs_core.store.chunk_files import ChunkFiles
 from dfs_core.store.durable_io import Disk
 from dfs_core.store.pack_format import RECORD_BYTES
@@ -65,6 +65,7 @@ class FileChunkStore(ChunkStore):
         self._chunks, self._packed_bytes = chunks, packed_bytes
         # Writes that hang in the kernel must leave threads for reads, and both must leave threads for the log.
         self._readers, self._writers = own_threads("read chunks"), own_threads("write chunks")
+        self._meters = own_threads("measure chunks")  # the node's reports must not queue behind a disk that spins up
         self._waiting: list[_PutRequest] = []
         self._writer: asyncio.Task[None] | None = None
         self._compacting: asyncio.Task[None] | None = None
@@ -89,8 +90,8 @@ class FileChunkStore(ChunkStore):
         disables packs. Raises StoreError if the directory is missing or unusable.
         """
         chunks = BlockingChunkStore(data_dir, capacity_bytes=capacity_bytes, durability=durability, disk=disk or Disk())
-        await finish_in_thread(chunks.open)
         store = cls(chunks, packed_bytes)
+        await finish_in(store._writers, chunks.open)
         store.compact_soon()
         return store
 
@@ -217,7 +218,7 @@ class FileChunkStore(ChunkStore):
         self._chunks.files.set_capacity(capacity_bytes)
 
     async def usage(self) -> Usage:
-        found = await finish_in(self._readers, self._chunks.files.usage)
+        found = await finish_in(self._meters, self._chunks.files.usage)
         # Other nodes see this usage and send no chunks, so no write would trigger compaction.
         if self._chunks.is_low_on_space(found):
             self.compact_soon()
@@ -244,6 +245,18 @@ class FileChunkStore(ChunkStore):
         if self._compacting is not None:
             await asyncio.wait([self._compacting])
 
+    def has_partition(self, partition: int) -> bool:
+        """Return whether this store may have chunks of `partition`. This does no I/O."""
+        return self._chunks.files.has_partition(partition) or self._chunks.packs.has_partition(partition)
+
+    async def drop_empty_partitions(self, partitions: Sequence[int]) -> None:
+        """Let `has_partition` return False for those without chunks. The caller must keep writes out of them."""
+        await finish_in(self._writers, lambda: [*map(self._chunks.files.drop_partition_if_empty, partitions)])
+
+    async def flush(self) -> None:
+        """Make all chunks durable, even if durability is relaxed."""
+        await finish_in(self._writers, self._chunks.files.flush)
+
     async def compact(self) -> None:
         """Compact the packs that are due now, without pauses. Raises StoreError if a step fails."""
         while await self.compact_step():
@@ -258,9 +271,9 @@ class FileChunkStore(ChunkStore):
             self._compacting.cancel()
             await asyncio.wait([self._compacting])
         try:
-            await finish_in_thread(self._chunks.close)
+            await finish_in(self._meters, self._chunks.close)
         finally:
-            for threads in filter(None, (self._readers, self._writers)):
+            for threads in filter(None, (self._readers, self._writers, self._meters)):
                 threads.shutdown(wait=False)
 
     def compact_soon(self) -> None:
@@ -315,9 +328,11 @@ class BlockingChunkStore:
 
     def close(self) -> None:
         self._closed = True
-        self.files.close()
-        with translate_os_errors(self._data_dir):
-            self.packs.close()
+        try:
+            self.files.close()
+        finally:  # open packs would keep a lost disk from being unmounted
+            with translate_os_errors(self._data_dir):
+                self.packs.close()
 
     def _changing(self, *addresses: Address) -> contextlib.AbstractContextManager[None]:
         return self._locks.all_locked(set(addresses), self.check_open)

@@ -7,6 +7,7 @@ written or locked, and only the index of one pack is in memory at a time.
 
 from __future__ import annotations
 
+import errno
 import os
 import re
 from collections.abc import Callable, Iterator
@@ -15,9 +16,11 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
+from dfs_core.disk import presence
 from dfs_core.limits import SEALED_BYTES_MAX
 from dfs_core.model.ids import Address
 from dfs_core.store.data_dir import PACKS_NAME
+from dfs_core.store.disk_list import store_directories
 from dfs_core.store.object_url import ObjectUrl
 from dfs_core.store.pack_format import ENTRY, ID_BYTES, decode_index, read_readable, read_records
 from dfs_core.store.packs import PACK_BYTES
@@ -46,9 +49,16 @@ class FoundChunk(NamedTuple):
 
 
 def chunks_in_directory(data_dir: Path, unreadable: Callable[[Path, OSError], None]) -> Iterator[FoundChunk]:
-    """Yield the chunks in `data_dir`. `unreadable` is called for each directory or pack that has to be skipped."""
-    for name in CHUNK_DIRECTORIES:
-        yield from _chunks_below(data_dir / name, unreadable, depth=int(name == "chunks"))
+    """Yield the chunks in a data directory and on its added disks, or those on a single disk.
+
+    `unreadable` is called for each disk, directory or pack that has to be skipped.
+    """
+    for directory in store_directories(data_dir):
+        with _skipping_errors(directory, unreadable):
+            if not presence.is_dir(directory):
+                unreadable(directory.parent, OSError(errno.ENOENT, "the node's disk is not mounted there"))
+        for name in (*CHUNK_DIRECTORIES, "chunks/.quarantine"):  # see `linked_directories.py`
+            yield from _chunks_below(directory / name, unreadable, depth=int(name == "chunks"))
 
 
 def chunks_in_object_storage(url: ObjectUrl) -> Iterator[FoundChunk]:

@@ -58,6 +58,9 @@ class PackIndex:
         partition, at = self._entry(digest)
         return None if at < 0 else ChunkLocation(*_LOCATION.unpack_from(partition, at + _DIGEST_BYTES))
 
+    def has_partition(self, partition: int) -> bool:
+        return partition in self._partitions
+
     def remove(self, digest: bytes) -> ChunkLocation | None:
         """Remove a chunk from the index. Return its former location, or None if it was not indexed."""
         partition, at = self._entry(digest)

@@ -39,6 +39,7 @@ from dfs_core.model.ids import Address, PartitionSum
 from dfs_core.store.base import Buffer, Count, Summaries
 from dfs_core.store.data_dir import FORMAT_PACKED, PACKS_NAME, raise_format
 from dfs_core.store.durable_io import Disk
+from dfs_core.store.linked_directories import beside
 from dfs_core.store.pack_deletions import PackDeletions
 from dfs_core.store.pack_format import (
     BLOCK_BYTES,
@@ -137,6 +138,11 @@ class Packs:
             names = sorted(filter(_NAME.fullmatch, os.listdir(self._directory)))
         except FileNotFoundError:
             return
+        if not self._read_only and (tmp := beside(self._directory, "tmp", self._disk)) != self._tmp:
+            self._tmp, self._deletions = tmp, PackDeletions(self._directory, tmp, self._disk, durable=self._durable)
+            for name in os.listdir(tmp):  # left by a crash
+                with contextlib.suppress(OSError):
+                    self._disk.unlink(f"{tmp}/{name}")
         self._deletions.open({bytes.fromhex(name) for name in names}, read_only=self._read_only)
         if not self._read_only:
             self._cache.load({bytes.fromhex(name) for name in names})
@@ -357,6 +363,11 @@ class Packs:
         location = self.location_of(address)
         return None if location is None else location[2]
 
+    def has_partition(self, partition: int) -> bool:
+        """Return whether any chunk of `partition` is in a pack."""
+        with self._index_lock:
+            return self._index.has_partition(partition)
+
     def location_of(self, address: Address) -> tuple[str, int, int] | None:
         """Return the pack's path and the chunk's offset and size, or None if the chunk is not in any pack."""
         with self._index_lock:
@@ -551,7 +562,9 @@ class Packs:
                         self._add_to_count(pack, -1, -size)
                 self._remove(pack)
             self._deletions.close()
-            shutil.rmtree(self._directory)
+            shutil.rmtree(os.path.realpath(self._directory))
+            with contextlib.suppress(FileNotFoundError):  # a symlink to another disk
+                self._disk.unlink(self._directory)
             self._disk.fsync_directory(os.path.dirname(self._directory))
 
     # -- compaction

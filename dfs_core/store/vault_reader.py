@@ -10,6 +10,7 @@ at which the root arrived. Chunks are addressed by their hash, so nobody can hav
 
 from __future__ import annotations
 
+import logging
 import os
 import shutil
 import tempfile
@@ -33,10 +34,13 @@ from dfs_core.model.ids import Address
 from dfs_core.model.receipt import Receipt
 from dfs_core.store.base import check_content
 from dfs_core.store.deletion_hold_index import HELD_NAME, SnapshotRoot, read_roots
+from dfs_core.store.disk_list import store_directories
 from dfs_core.store.object_url import ObjectUrl
 from dfs_core.store.packs import open_packs_read_only
 from dfs_core.store.restore_point_index import read_receipts
 from dfs_core.store.snapshot_arrival_times import ArrivalFiles
+
+_log = logging.getLogger(__name__)
 
 _CONCURRENT_REQUESTS = 16
 _READ_ATTEMPTS = 3
@@ -96,14 +100,85 @@ def open_vault_reader(location: str | Path) -> VaultReader:
 
 
 class DirectoryVaultReader:
-    """The `VaultReader` for a vault's data directory."""
+    """The `VaultReader` for a vault's data directory with all its disks, or for a single one of these."""
 
     def __init__(self, data_dir: Path) -> None:
-        """Open the packs read-only. Raises StoreError if the directory has no `chunks/`."""
-        self._data_dir, self._chunks = data_dir, data_dir / "chunks"
-        if not presence.is_dir(self._chunks):
+        """Open the packs read-only. Raises StoreError if there is no `chunks/`. An unusable disk is left out."""
+        self._data_dir, self._disks = data_dir, list[_DiskReader]()
+        for directory in store_directories(data_dir):
+            try:
+                if directory != data_dir or presence.is_dir(directory / "chunks"):
+                    self._disks.append(_DiskReader(directory))
+            except StoreError as error:
+                if directory == data_dir:
+                    raise
+                _log.warning("the chunks on one disk of %s are left out: %s", data_dir, error)
+        if not self._disks:
             raise StoreError(f"{data_dir} has no 'chunks' directory: specify the data directory of a vault")
+
+    def _in_turn(self) -> Sequence[_DiskReader]:
+        """Return the disks to search. Several are searched twice, because a running vault may be moving a chunk."""
+        return self._disks * 2 if len(self._disks) > 1 else self._disks
+
+    def get(self, address: Address) -> bytes:
+        problem: Exception = ChunkNotFound(str(address), str(self._data_dir))
+        for disk in self._in_turn():
+            try:
+                return disk.get(address)
+            except ChunkNotFound:
+                continue
+            except (ChunkCorrupt, StoreError) as error:
+                problem = error
+        raise problem
+
+    def which(self, addresses: Sequence[Address]) -> list[bool]:
+        return [any(disk.has(address) for disk in self._in_turn()) for address in addresses]
+
+    def arrivals(self) -> list[SnapshotRoot]:
+        roots = self._recorded(read_roots)
+        if not roots or ArrivalFiles(self._data_dir).are_unfinished:
+            known = {root.address for root in roots}
+            roots += [root for root in self.scan_for_roots() if root and root.address not in known]
+        return sorted(roots, key=lambda root: root.age_s)
+
+    def restore_points(self) -> list[Receipt]:
+        return self._recorded(read_receipts)
+
+    def _recorded(self, read: Callable[[Path], list[Record]]) -> list[Record]:
+        """Return what `read` finds in `held.sqlite`, or an empty list if that file cannot be read."""
+        with suppress(StoreError), translate_os_errors(self._data_dir):
+            check_file_type(self._data_dir / HELD_NAME)
+            return read(self._data_dir / HELD_NAME)
+        # SQLite may need to create files next to the database, which this disk may not allow, so read a copy.
+        with (
+            suppress(StoreError, shutil.Error),
+            translate_os_errors(self._data_dir),
+            tempfile.TemporaryDirectory(prefix="dfs-past-") as name,
+        ):
+            for end in ("", "-wal"):
+                if presence.exists(source := self._data_dir / f"{HELD_NAME}{end}"):
+                    shutil.copy(source, Path(name, f"{HELD_NAME}{end}"))
+            return read(Path(name, HELD_NAME))
+        return []
+
+    def scan_for_roots(self) -> Iterator[SnapshotRoot | None]:
+        now, arrivals = SystemClock().wall(), ArrivalFiles(self._data_dir).read()
+
+        def root(address: Address, size_bytes: int, stored_s: float) -> SnapshotRoot:
+            stored_s = arrivals[address].wall_s if address in arrivals else stored_s
+            return SnapshotRoot(address, size_bytes, max(0.0, now - stored_s), stored_s)
+
+        for disk in self._disks:
+            yield from disk.scan_for_roots(root)
+
+
+class _DiskReader:
+    """Reads the chunk files and packs in one directory."""
+
+    def __init__(self, data_dir: Path) -> None:
+        self._data_dir, self._chunks = data_dir, data_dir / "chunks"
         with translate_os_errors(data_dir):
+            self._chunks.stat()
             self._packs = open_packs_read_only(data_dir)
 
     def _is_packed(self, address: Address) -> bool:
@@ -146,44 +221,12 @@ class DirectoryVaultReader:
         check_content(address, data, str(self._data_dir))
         return data
 
-    def which(self, addresses: Sequence[Address]) -> list[bool]:
+    def has(self, address: Address) -> bool:
         with translate_os_errors(self._chunks):
-            return [lexists(self._path(address)) or self._is_packed(address) for address in addresses]
+            return lexists(self._path(address)) or self._is_packed(address)
 
-    def arrivals(self) -> list[SnapshotRoot]:
-        roots = self._recorded(read_roots)
-        if not roots or ArrivalFiles(self._data_dir).are_unfinished:
-            known = {root.address for root in roots}
-            roots += [root for root in self.scan_for_roots() if root and root.address not in known]
-        return sorted(roots, key=lambda root: root.age_s)
-
-    def restore_points(self) -> list[Receipt]:
-        return self._recorded(read_receipts)
-
-    def _recorded(self, read: Callable[[Path], list[Record]]) -> list[Record]:
-        """Return what `read` finds in `held.sqlite`, or an empty list if that file cannot be read."""
-        with suppress(StoreError), translate_os_errors(self._data_dir):
-            check_file_type(self._data_dir / HELD_NAME)
-            return read(self._data_dir / HELD_NAME)
-        # SQLite may need to create files next to the database, which this disk may not allow, so read a copy.
-        with (
-            suppress(StoreError, shutil.Error),
-            translate_os_errors(self._data_dir),
-            tempfile.TemporaryDirectory(prefix="dfs-past-") as name,
-        ):
-            for end in ("", "-wal"):
-                if presence.exists(source := self._data_dir / f"{HELD_NAME}{end}"):
-                    shutil.copy(source, Path(name, f"{HELD_NAME}{end}"))
-            return read(Path(name, HELD_NAME))
-        return []
-
-    def scan_for_roots(self) -> Iterator[SnapshotRoot | None]:
-        now, arrivals = SystemClock().wall(), ArrivalFiles(self._data_dir).read()
-
-        def root(address: Address, size_bytes: int, stored_s: float) -> SnapshotRoot:
-            stored_s = arrivals[address].wall_s if address in arrivals else stored_s
-            return SnapshotRoot(address, size_bytes, max(0.0, now - stored_s), stored_s)
-
+    def scan_for_roots(self, root: Callable[[Address, int, float], SnapshotRoot]) -> Iterator[SnapshotRoot | None]:
+        """Yield the result of `root` for each root chunk, given its address, size and mtime."""
         with translate_os_errors(self._chunks):
             for partition in sorted(os.listdir(self._chunks)):  # noqa: PTH208 - only names
                 for entry in os.scandir(self._chunks / partition) if len(partition) == 3 else ():

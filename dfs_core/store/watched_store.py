@@ -127,6 +127,11 @@ class WatchedStore(ChunkStore):
                 if len(self._sample) < SAMPLE_CHUNKS:
                     self._sample[address] = None
 
+    def forget_sample(self) -> None:
+        """Forget the sample, because chunks have vanished with one of several disks. The node has not failed."""
+        self._sample.clear()
+        self._removals += 1
+
     async def count_vanished(self) -> int:
         """Return how many chunks of the sample are gone, although this node has not deleted them.
 

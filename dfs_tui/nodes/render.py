@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import msgspec
 from rich.cells import cell_len
 
-from dfs_core.client import LayoutPreviewed, NodeStatus, OperatorStatus
+from dfs_core.client import DiskReport, LayoutPreviewed, NodeStatus, OperatorStatus
 from dfs_core.client.change_preview_text import Effect, changed_shares, effects_of
 from dfs_tui.cluster.empty_view_placeholders import why_empty
 from dfs_tui.cluster.state import ClusterView, Connection
@@ -191,6 +191,8 @@ def node_detail(row: NodeRow, view_model: ViewModel, load: str = "") -> list[Cel
         lines.append((("used      ", "dim"), *used, (text, "")))
     if row.chunks >= 0:
         lines += _detail_line("chunks", fmt.count(row.chunks))
+    for disk in row.disks:
+        lines += _disk_lines(disk)
     lines += _detail_line("role", f"{row.role}{', Raft leader' if row.leader else ''}")
     lines += _detail_line("address", row.address)
     if row.pid and row.state not in GONE:
@@ -199,6 +201,16 @@ def node_detail(row: NodeRow, view_model: ViewModel, load: str = "") -> list[Cel
     lines += _detail_line("node id", row.node)
     lines += _detail_line("gateway", ", ".join(row.gateways))
     return lines + (_report_lines(report) if report is not None else [])
+
+
+def _disk_lines(disk: DiskReport) -> list[Cell]:
+    tone: Tone = "warn" if disk.is_lost or disk.reason or disk.state == "full" else ""
+    state = "" if disk.shown_state == "working" else f"  {disk.shown_state}"
+    sizes = "" if disk.is_lost else f"{fmt.size(disk.bytes)} of {fmt.size(disk.capacity)}, {fmt.size(disk.free)} free"
+    moving = f", {fmt.size(disk.moving_bytes)} to move" if disk.moving_bytes else ""
+    below = [*filter(None, [sizes + moving]), *(fmt.wrap(fmt.printable(disk.reason), _WIDTH) if disk.reason else ())]
+    first: Cell = (("disk      ", "dim"), (fmt.printable(disk.path), ""), (state, tone))
+    return [first, *((("          ", ""), (line, tone)) for line in below)]
 
 
 def _detail_line(name: str, value: str) -> list[Cell]:

@@ -8,7 +8,7 @@ from enum import StrEnum
 import msgspec
 from msgspec.structs import replace
 
-from dfs_core.client import Load, PeerStatus, RunningDrive
+from dfs_core.client import DiskReport, Load, PeerStatus, RunningDrive
 from dfs_core.released_texts import without_subject
 from dfs_tui.cluster.shared_value_types import NOT_RUNNING, LocalNode, NewNode, ProcessState, address_of, with_defaults
 from dfs_tui.cluster.state import ClusterView, Connection, Link, ReceivedReport
@@ -53,6 +53,7 @@ class NodeRow(msgspec.Struct, frozen=True):
     free_bytes: int = -1
     full: bool = False
     storage_failed: bool = False
+    disks: tuple[DiskReport, ...] = ()  # empty if it uses only its data directory
     peers_up: int = -1
     peers: int = -1
     rtt_ms: float = -1.0
@@ -277,6 +278,9 @@ def _with_numbers(
     itself = next((p for p in live.report.peers if p.liveness == "self"), None) if live is not None else peer
     if itself is not None and itself.storage == "failed":
         row = replace(row, storage_failed=True, note=f"storage failed: {itself.storage_reason}")
+    if itself is not None and itself.disks:
+        lost = [f"disk {disk.state}: {disk.path}" for disk in itself.disks if disk.is_lost]
+        row = replace(row, disks=tuple(itself.disks), note=row.note or ", ".join(lost))
     drain = view.drains.get(row.node) if row.state is NodeState.DRAINING else None
     if drain is not None:
         row = replace(row, note=row.note or drain.text, safe=drain.safe)

@@ -212,7 +212,7 @@ async def test_failed_storage_is_read_but_never_changed_and_its_node_still_votes
     await world.client.change_setting("out_ms", 600_000)
     held = await store.list(None, 100)
     with patch.object(cluster.disk, "error", errno.EROFS):
-        await cluster.store(2)
+        await cluster.store(8)  # so many that one surely belongs on that node
         await advance_until(cluster.storage, lambda found: found[0] == "failed")
         await advance(1)
         for remove in (store.delete, store.quarantine):

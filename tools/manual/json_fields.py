@@ -53,6 +53,7 @@ from dfs_core.encoding.control_messages import (
 from dfs_core.encoding.space_messages import DataSize, FolderCopies, Freeable, FreeableFound, Room
 from dfs_core.encoding.trash_messages import DeletedEntry
 from dfs_core.local import LocalNode
+from dfs_core.model.disk_report import DiskReport
 from dfs_core.model.file_version import VersionsLost
 from dfs_core.model.space_account import CATEGORIES, SpaceAccount
 from dfs_core.s3_import.minio_users import AccountOutcome
@@ -286,6 +287,18 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "complete": "true if the node has measured its data directory; false for an unreachable or older node",
         "object_storage": "true if the node keeps its chunks in object storage",
     },
+    DiskReport: {
+        "path": "the directory that was added as a disk, or the data directory",
+        "state": "`working`, `slow`, `full`, `failed` or `missing`",
+        "reason": "why the disk is not working, or why its chunks cannot be moved; otherwise empty",
+        "chunks": "number of chunks on the disk; -1 if it has failed or is missing",
+        "bytes": "total size of these chunks; -1 if the disk has failed or is missing",
+        "capacity": "bytes that the node may use on this disk",
+        "free": "bytes of chunks that the disk can still take",
+        "leaving": "true while the disk is being removed",
+        "moving_bytes": "an estimate of the bytes that are still to be moved from this disk to the node's others",
+        "is_data_dir": "true for the node's data directory",
+    },
     HeldFound: {
         "kept_chunks": "number of these chunks that a restore point needs, whose hold has not begun yet",
         "hold_s": "seconds for which the vault keeps chunks after the cluster has deleted them (the deletion hold)",
@@ -344,6 +357,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "storage": "state of the member's storage: `working`, `slow`, `full` or `failed`; empty if it is unknown",
         "storage_reason": "why the member's storage is not `working`",
         "proposed_zone": "the zone that `doctor` proposes because the member shares a machine; usually empty",
+        "disks": "the node's disks, as in `disk list --json`; empty if it uses only its data directory",
         "same_machine": "the ids of the other nodes on that machine; empty without `proposed_zone`",
         "name": "the member's name, which is unique in the cluster; the start of its id if it has none",
         "gateways": "addresses of the S3 gateways that use this member (`dfs-core serve s3`)",

@@ -58,6 +58,7 @@ from dfs_core.encoding.control_messages import (
 from dfs_core.encoding.space_messages import DataSize, FolderCopies, Freeable, FreeableFound, Room
 from dfs_core.encoding.trash_messages import DeletedEntry
 from dfs_core.local import LocalNode
+from dfs_core.model.disk_report import DiskReport
 from dfs_core.model.file_version import VersionsLost
 from dfs_core.model.space_account import SpaceAccount
 from dfs_core.s3_import.minio_users import AccountOutcome
@@ -134,6 +135,11 @@ PRINTED: list[tuple[str, type[msgspec.Struct], dict[str, str]]] = [
     ("`report` of `health --json`", HealthReport, {}),
     ("`health --items --json`, `lost --json`: one object per version", HealthItem, {}),
     ("`lost KEY --from FILE --json`: one object", FileMended, {}),
+    (
+        "`disk list --json`, `disk add --json`, `disk remove --json`: one object per disk",
+        DiskReport,
+        {"node_capacity": "the capacity of the node from now on; `disk list` does not print this field"},
+    ),
     ("`held --json`: one object", HeldFound, {}),
     ("An item of `days` in `held --json`", HeldDay, {}),
     (

@@ -17,6 +17,7 @@ from dfs_core.encoding import (
     batch_lookup_messages,
     control_messages,
     delta_messages,
+    disk_messages,
     folder_move_messages,
     job_messages,
     peer_messages,
@@ -45,6 +46,7 @@ SECTIONS: dict[str, tuple[type[msgspec.Struct], ...]] = {
     "Sync checkpoints": declared_in(sync_checkpoint_messages),
     "Delta uploads": declared_in(delta_messages),
     "Jobs": declared_in(job_messages),
+    "Disks": declared_in(disk_messages),
 }
 ROLES = ("full", "vault", "operator", "local", "joiner", "recovery")
 

@@ -34,6 +34,7 @@ from dfs_core.advice import (
     LET_VOTE,
     MAKE_VAULT_SPACE,
     MORE_COPIES,
+    MOUNT_DISK,
     MOUNT_WRITABLE,
     OPEN_PORT,
     REPAIR_SERVICE,
@@ -62,6 +63,7 @@ from dfs_core.cli.terminal import out, printable
 from dfs_core.client.practice_cluster import needs_recovery_sheet
 from dfs_core.errors import ConfigError, DfsError, NodeNotRunning, NotAdmitted, PeerError
 from dfs_core.limits import RESERVE_BYTES_MIN
+from dfs_core.model.disk_report import DISK_LOST
 from dfs_core.model.fullness import is_full
 from dfs_core.model.health_finding import findings_of
 from dfs_core.node_record import DEFAULT_SERVICE
@@ -74,7 +76,7 @@ from dfs_core.util.installation import how_to_install
 from dfs_core.util.sudo import with_sudo
 
 if TYPE_CHECKING:
-    from dfs_core.client import Client, MemberExamined, NodeStatus
+    from dfs_core.client import Client, MemberExamined, NodeStatus, PeerStatus
     from dfs_core.client.sync_service.state import FolderState
     from dfs_core.local.service import ServiceState
 
@@ -189,7 +191,7 @@ def _check_operator() -> list[Finding]:
 
 def _check_node(status: NodeStatus) -> Iterator[Finding]:
     yield Finding("node", "ok", f"{status.name}, {status.role}, running for {format_duration(status.up_s)}")
-    found = findings_of(status)
+    found = [each for each in findings_of(status) if each.kind != DISK_LOST]  # `_check_disks` names those
     causes, steps = [each.problem for each in found], [each.advice for each in found if each.advice]
     if status.under_chunks and status.role == "full":
         steps.append(SEE_HEALTH_ITEMS())
@@ -204,6 +206,7 @@ def _check_node(status: NodeStatus) -> Iterator[Finding]:
             yield Finding("storage", "wrong", f"{peer.name} has failed: {peer.storage_reason}", REPAIR_STORAGE())
         elif peer.storage == "slow":
             yield Finding("storage", "note", f"{peer.name} is slow: {peer.storage_reason}", FASTER_DISK())
+        yield from _check_disks(peer)
     for alarm in status.alarms:
         yield Finding("node", "wrong", alarm)
     if status.damaged:
@@ -236,6 +239,21 @@ def _check_drives(status: NodeStatus) -> Iterator[Finding]:
         for drive in peer.drives if peer.liveness in ("self", "up") else ():
             authority = f"; its certificate authority has the SHA-256 fingerprint {drive.fingerprint}"
             yield Finding("drive", "ok", f"{drive.url} on {peer.name}{authority * bool(drive.fingerprint)}")
+
+
+def _check_disks(peer: PeerStatus) -> Iterator[Finding]:
+    """Yield a finding for each disk of the examined node, and for the lost ones of another node."""
+    is_own = peer.liveness == "self"
+    for disk in peer.disks:
+        if disk.is_lost:
+            advice = MOUNT_DISK(path=shell_word(disk.path), where="" if is_own else f" on {peer.name}")
+            whose = "" if is_own else f" of {peer.name}"
+            yield Finding("disks", "wrong", f"{disk.path}{whose} cannot be used: {disk.reason}", advice)
+        elif is_own:
+            moving = f", {format_size(disk.moving_bytes)} to move" if disk.moving_bytes else ""
+            text = f"{disk.path}: {disk.shown_state}, {format_size(disk.bytes)} of {format_size(disk.capacity)}{moving}"
+            state: State = "ok" if disk.shown_state == "working" else "note"
+            yield Finding("disks", state, f"{text}; {disk.reason}" if disk.reason else text)
 
 
 def _check_compression(settings: Mapping[str, int]) -> Iterator[Finding]:
@@ -399,6 +417,7 @@ def _check_stopped_node(where: NodeSelector) -> list[Finding]:
     from dfs_core.server.config import NodeConfig
     from dfs_core.server.members.addresses import check_listening
     from dfs_core.store.data_dir import MARKER_NAME
+    from dfs_core.store.disk_list import added_disks
 
     if where.is_remote:
         return []
@@ -408,6 +427,10 @@ def _check_stopped_node(where: NodeSelector) -> list[Finding]:
     if not os.path.lexists(data_dir / MARKER_NAME):  # the disk is missing, or this user cannot look into it
         return list(_check_services(data_dir)) if system_node_in(data_dir) else []
     findings = _check_machine(data_dir.absolute(), None)
+    for disk in added_disks(data_dir):
+        is_there = os.path.isdir(disk.directory(data_dir))  # noqa: PTH112 - an error counts as absence
+        text, advice = ("is mounted", "") if is_there else ("is missing", MOUNT_DISK(path=shell_word(disk.path)))
+        findings.append(Finding("disks", _wrong_if(not is_there), f"{disk.path} {text}", advice))
     try:
         config = NodeConfig.load(data_dir)
         check_listening(config.listen)

@@ -43,6 +43,7 @@ from dfs_core.encoding.peer_messages import CatalogDigest, Met, NodeReport, Oper
 from dfs_core.encoding.space_messages import DataSize, HeldHere, LeftOver, Reservation, Room
 from dfs_core.errors import InvalidInput, NotFound, Refused
 from dfs_core.limits import BAN_S_MAX
+from dfs_core.model.disk_report import DISKS_MAX, DiskReport
 from dfs_core.model.fullness import is_full
 from dfs_core.model.ids import ClusterId, NodeId
 from dfs_core.model.layout import FEATURE_LEVEL
@@ -65,6 +66,7 @@ from dfs_core.server.cluster_space import cluster_capacity
 from dfs_core.server.config import NodeConfig
 from dfs_core.store.base import ChunkStore, Usage
 from dfs_core.store.directory_usage import metadata_bytes
+from dfs_core.store.node_disks import NodeDisks
 from dfs_core.transport.exchange import Exchange
 from dfs_core.util.last_known import LastKnown
 
@@ -110,6 +112,7 @@ class NodeInfo:
     log_room: int = -1  # as in NodeReport
     crowded: bool = False  # as in NodeReport
     storage: StorageWatch = field(default_factory=StorageWatch)
+    disks: NodeDisks | None = None  # None if the chunks are in object storage
     kernel: str = ""  # as in NodeReport
     automatic_zone: bool = False  # as in NodeReport
 
@@ -129,6 +132,10 @@ class NodeInfo:
     @property
     def name(self) -> str:
         return self.names.label(self.node)
+
+    def added_disks(self) -> list[DiskReport]:
+        """Describe the disks of this node. The list is empty if it uses only its data directory."""
+        return self.disks.reports() if self.disks and not self.disks.is_only_data_dir else []
 
     def all_reports(self) -> dict[NodeId, NodeReport]:
         """Return the newest report of each node, including this node and unreachable ones."""
@@ -311,6 +318,8 @@ class StatusSource:
             storage=storage.state,
             storage_reason=storage.reason,
             failed_s=storage.failed_s,
+            disks=info.added_disks(),
+            wanted_capacity=info.disks.wanted_capacity if info.disks else 0,
         )
         return info.own_report
 
@@ -477,6 +486,7 @@ class StatusSource:
             invited_by=str(member.invited_by or ""),
             via=str(link.via or ""),
             load=info.load if own else report.load if report else Load(),
+            disks=info.added_disks() if own else report.disks[:DISKS_MAX] if report else [],
         )
 
 
@@ -620,6 +630,7 @@ def comparable(status: NodeStatus) -> NodeStatus:
             received_bytes=0,
             free=0,
             load=Load(),
+            disks=[msgspec.structs.replace(disk, free=0) for disk in peer.disks],
         )
         for peer in status.peers
     ]

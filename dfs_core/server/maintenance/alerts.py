@@ -48,6 +48,7 @@ from dfs_core.model.ids import NodeId
 from dfs_core.replication.crowded_nodes import crowded_nodes
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.server.api.dispatch import answers
+from dfs_core.server.api.lost_disks import lost_disks
 from dfs_core.server.api.status import NodeInfo
 from dfs_core.server.maintenance.alert_delivery import TEXT_CHARS_MAX, checked_address, send, without_secrets
 from dfs_core.store.node_state import NodeState
@@ -206,6 +207,9 @@ class Alerts:
             text = self._info.names.in_text(failure_finding(node, storage).text)
             resolved = f"the storage of {label(node)} works again"
             found[f"storage {node}"] = Problem(text, min(out_s, AT_RISK_S), resolved, part_of="health")
+        for node, lost in lost_disks(self._info.all_reports(), self._members).items():  # also after the repair
+            text = self._info.names.in_text("; ".join(each.text for each in lost))
+            found[f"disk {node}"] = Problem(text, min(out_s, AT_RISK_S), f"all disks of {label(node)} work again")
         reports = (*self._info.reports.values(), *filter(None, [self._info.own_report]))
         with_report, crowded = (
             {report.node for report in reports},

@@ -29,6 +29,7 @@ from dfs_core.replication.workers.repair_requests import RepairRequests
 from dfs_core.replication.workers.resync import ChunkMover, Rebalance, Resync, SurplusCopies
 from dfs_core.replication.workers.scrub import Scrub
 from dfs_core.replication.workers.worker import WorkerPool
+from dfs_core.server.api.lost_disks import lost_disks
 from dfs_core.server.api.settings import SharedSettings
 from dfs_core.server.api.status import NodeInfo
 from dfs_core.server.log_replica import LogReplica
@@ -95,6 +96,7 @@ class ChunkService:
             context,
             replica.consensus.why_unavailable if replica else None,
             voters_wait=self._why_voters_wait,
+            lost_disks=lambda: lost_disks(info.all_reports(), context.members),
         )
         self.pending_copies = PendingCopies(context, self._set_resync_length)
         self.fence = GcFence(

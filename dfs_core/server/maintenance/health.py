@@ -7,7 +7,7 @@ together with its age.
 from __future__ import annotations
 
 import datetime
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 
 import msgspec
 
@@ -61,6 +61,7 @@ class HealthBoard:
         leaderless: Callable[[], Explanation] | None = None,
         *,
         voters_wait: Callable[[], Explanation] = Explanation,
+        lost_disks: Callable[[], Mapping[NodeId, list[HealthFinding]]] = dict,
     ) -> None:
         """On a full node, `leaderless()` returns why there is no leader, which is empty if there is one.
 
@@ -68,6 +69,7 @@ class HealthBoard:
         wait for other nodes, if any do.
         """
         self._context, self._clock, self._events = context, context.clock, context.events
+        self._lost_disks = lost_disks
         self._report, self._received_at = HealthReport(), context.clock.now()
         self._shown = ""
         self._leaderless, self._voters_wait = leaderless, voters_wait
@@ -87,6 +89,7 @@ class HealthBoard:
             report.state, findings_of(report), age_s, leaderless=self._leaderless_finding(silent_s)
         )
         state, reasons = with_storage_reasons(state, reasons, self._context.failed_nodes(), self._slow_nodes())
+        reasons += [each for found in self._lost_disks().values() for each in found]
         reasons = [reason.map(self._events.name_nodes) for reason in reasons]
         if report.vaults.restorable and (why := self._why_vaults_are_unknown(age_s)):
             vaults = msgspec.structs.replace(

@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
+from contextlib import suppress
 
 from dfs_core.db.unused_space import UnusedBytes
 from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.encoding.space_messages import AskNodeSpace, NodeSpaceKnown
+from dfs_core.errors import StoreError
 from dfs_core.model.space_account import DEAD, HELD, METADATA, OTHER, UNLISTED, UNUSED_PAGES, SpaceAccount, in_order
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.status import NodeInfo
 from dfs_core.server.log_space import LogSpace
 from dfs_core.store.base import ChunkStore
 from dfs_core.store.directory_usage import DirectoryWalk
+from dfs_core.store.node_disk import NodeDisk
 from dfs_core.transport.exchange import Exchange
 
 
@@ -34,6 +38,9 @@ class NodeSpaceMeter:
             walk = DirectoryWalk(info.config.data_dir)
             while await asyncio.to_thread(walk.step):
                 pass
+            for disk in info.disks.store.disks if info.disks else ():
+                if disk.entry.id:
+                    walk.used.update(await _used_on(disk))
         usage = await self._store.usage()
         other = usage.header_bytes + usage.slack_bytes
         walk.used.update({UNLISTED: usage.stored_bytes, HELD: usage.held_bytes, DEAD: usage.dead_bytes, OTHER: other})
@@ -53,6 +60,14 @@ class NodeSpaceMeter:
         return NodeSpaceKnown(
             account, holds_deleted=info.hold_s > 0, releasable=min(unused.releasable_bytes, unused_bytes)
         )
+
+
+async def _used_on(disk: NodeDisk) -> Counter[str]:
+    walk = DirectoryWalk(disk.directory)
+    with suppress(StoreError):  # the disk has failed
+        while await disk.call(lambda _: asyncio.to_thread(walk.step)):
+            pass
+    return walk.used
 
 
 def as_reported(node: str, report: NodeReport | None) -> NodeSpaceKnown:

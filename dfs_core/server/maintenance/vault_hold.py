@@ -26,7 +26,7 @@ from dfs_core.server.api.status import NodeInfo
 from dfs_core.server.config import NodeConfig
 from dfs_core.server.maintenance.restore_points import RestorePoints
 from dfs_core.store.base import ChunkStore
-from dfs_core.store.data_dir import FORMAT_DELETION_HOLD, DataDir
+from dfs_core.store.data_dir import DataDir
 from dfs_core.store.deletion_hold import DeletionHoldStore
 from dfs_core.store.deletion_hold_index import HELD_NAME, DeletionHoldIndex, SnapshotRoot, open_hold_index, read_roots
 from dfs_core.store.snapshot_arrival_times import RootArrival
@@ -58,7 +58,7 @@ async def with_hold(store: ChunkStore, data_dir: DataDir, config: NodeConfig, cl
                 f"{data_dir.path}: the setting 'hold' is only for vaults, and this is a {marker.role} node"
             )
         return store
-    has_hold = marker.format >= FORMAT_DELETION_HOLD or bool(config.hold_s)
+    has_hold = marker.has_deletion_hold or bool(config.hold_s)
     if has_hold:
         await asyncio.to_thread(data_dir.enable_deletion_hold)
     index = await asyncio.to_thread(open_hold_index, data_dir.path / HELD_NAME)

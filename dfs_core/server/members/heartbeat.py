@@ -23,6 +23,7 @@ from dfs_core.encoding.control_messages import Load
 from dfs_core.encoding.peer_messages import AskMembers, MembersKnown, NodeReport, ShareAddresses, Silence
 from dfs_core.errors import DfsError
 from dfs_core.limits import COPIES_DEFAULT, DOWN_AFTER_S, MIB, PING_INTERVAL_S, RESERVE_BYTES_MIN
+from dfs_core.model.disk_report import DiskReport
 from dfs_core.model.fullness import is_full
 from dfs_core.model.ids import NodeId
 from dfs_core.model.storage_state import FAILED
@@ -83,7 +84,7 @@ class Heartbeat:
 
     def _send(self, node: NodeId, report: NodeReport) -> None:
         if not self._members.layout.has_role(node, "full"):  # a vault must not learn keys, or pose as a neighbour
-            report = msgspec.structs.replace(report, reservations=[], kernel="")
+            report = msgspec.structs.replace(report, reservations=[], kernel="", disks=[])
         if (link := self._peers.link(node)) is not None:
             self.sender.send(link, report)
 
@@ -155,6 +156,7 @@ def _relevant(report: NodeReport) -> NodeReport:
         resync_length=min(report.resync_length, 1),
         operators=[],
         load=Load(),
+        disks=[DiskReport(disk.path, disk.state, leaving=disk.leaving) for disk in report.disks],
         silences=[Silence(each.node, float(each.silent_s >= DOWN_AFTER_S)) for each in report.silences],
     )
 

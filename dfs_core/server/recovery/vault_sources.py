@@ -17,6 +17,7 @@ from dfs_core.model.receipt import Receipt
 from dfs_core.paths import expand_path
 from dfs_core.server.config import CONFIG_NAME, OBJECTS_NAME, chunks_setting
 from dfs_core.store.data_dir import marker_of
+from dfs_core.store.disk_list import read_owner, store_directories
 from dfs_core.store.object_url import ObjectUrl
 from dfs_core.store.offline_chunk_scan import (
     CHUNK_DIRECTORIES,
@@ -106,6 +107,13 @@ def _wrong_cluster(location: str, owner: str, cluster: ClusterId) -> InvalidInpu
     return InvalidInput(f"{location} belongs to cluster {owner}, but this recovery sheet is for cluster {cluster}")
 
 
+def _cluster_of(directory: Path) -> str:
+    """Return the id of the cluster that a data directory or a disk belongs to, or "" if that record is damaged."""
+    with contextlib.suppress(StoreError):
+        return str(marker_of(directory).cluster)
+    return next((owner.cluster for owner in map(read_owner, store_directories(directory)) if owner), "")
+
+
 def check_data_dir(directory: Path, cluster: ClusterId) -> None:
     """Check that `directory` is the readable data directory of a node of `cluster`, and contains its chunks.
 
@@ -118,15 +126,14 @@ def check_data_dir(directory: Path, cluster: ClusterId) -> None:
             f"the account of the new node may not read {directory}: copy it to a place that this account can reach, and"
             f" give it the copy with 'sudo chown -R {os.geteuid()} COPY'"
         )
-    with contextlib.suppress(StoreError):  # a damaged marker does not matter
-        if (owner := marker_of(directory).cluster) != cluster:
-            raise _wrong_cluster(str(directory), str(owner), cluster)
+    if (owner := _cluster_of(directory)) not in ("", str(cluster)):
+        raise _wrong_cluster(str(directory), owner, cluster)
     if presence.exists(directory / OBJECTS_NAME):
         raise InvalidInput(
             "the chunks of this vault are in object storage: instead of its directory, pass their URL in quotes. It is"
             f" the setting 'chunks' in {directory / CONFIG_NAME}"
         )
-    if not presence.is_dir(directory / "chunks"):
+    if not any(presence.is_dir(each / "chunks") for each in store_directories(directory)):
         raise InvalidInput(
             f"{directory} is not a node's data directory: it has no subdirectory 'chunks'. Is its disk mounted? The"
             " usual location is .local/share/dfs/node in the home directory of the user who runs the vault"
@@ -145,9 +152,8 @@ def chunks_to_import(
         raise InvalidInput(f"there is no directory {directory}: mount its disk, or check the path")
     if not os.access(directory, os.R_OK | os.X_OK):
         raise InvalidInput(f"no permission to read {directory}: run this as the user who ran that node, or with sudo")
-    with contextlib.suppress(StoreError):  # a damaged marker does not matter
-        if (owner := str(marker_of(directory).cluster)) != cluster:
-            raise InvalidInput(f"{directory} belongs to cluster {owner}, but the node is in cluster {cluster}")
+    if (owner := _cluster_of(directory)) not in ("", cluster):
+        raise InvalidInput(f"{directory} belongs to cluster {owner}, but the node is in cluster {cluster}")
     if url := chunks_setting(directory):
         return chunks_in_object_storage(ObjectUrl.parse(url))
     if presence.exists(directory / OBJECTS_NAME):
@@ -156,6 +162,6 @@ def chunks_to_import(
             f' empty directory, write chunks = "URL" with the URL of that object storage into a {CONFIG_NAME} there,'
             " and import that directory"
         )
-    if not any(presence.is_dir(directory / name) for name in CHUNK_DIRECTORIES):
+    if not any(presence.is_dir(each / name) for each in store_directories(directory) for name in CHUNK_DIRECTORIES):
         raise InvalidInput(f"{directory} is not a node's data directory: it has no subdirectory 'chunks' or 'packs'")
     return chunks_in_directory(directory, unreadable)

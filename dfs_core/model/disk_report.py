@@ -1,0 +1,33 @@
+"""What a node reports about each disk on which it keeps chunks."""
+
+from __future__ import annotations
+
+import msgspec
+
+DISKS_MAX = 64  # of one node
+DISK_LOST = "disk_lost"  # the kind of a `HealthFinding`
+
+
+class DiskReport(msgspec.Struct, frozen=True):
+    """One disk of a node: a directory that was added with `dfs-core disk add`, or the data directory."""
+
+    path: str
+    state: str  # working | slow | full | failed | missing
+    reason: str = ""  # why it is not working, or why its chunks cannot be moved
+    chunks: int = -1  # -1, like `bytes`, if it has failed or is missing
+    bytes: int = -1
+    capacity: int = 0
+    free: int = 0
+    leaving: bool = False  # it is being removed
+    moving_bytes: int = 0  # about so much is still to be moved to the node's other disks
+    is_data_dir: bool = False
+
+    @property
+    def shown_state(self) -> str:
+        """The state in one word for users, which is "leaving" while a working disk is being removed."""
+        return "leaving" if self.leaving and not self.is_lost else self.state
+
+    @property
+    def is_lost(self) -> bool:
+        """Whether the disk has failed or is missing, so that its chunks do not count."""
+        return self.state in ("failed", "missing")

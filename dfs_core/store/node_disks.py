@@ -1,0 +1,369 @@
+"""Open the disks of a node, add and remove them while it runs, and keep their chunks where they belong.
+
+A disk is in the saved list before its first chunk is written, and leaves it after its last chunk has gone.
+
+The node's capacity in the layout is divided among the disks in proportion to their own. After the list has changed, the
+disks keep their own capacities until the layout has taken over their sum (`wanted_capacity`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+import secrets
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from dfs_core.advice import ADD_DISK, with_advice
+from dfs_core.disk.io_error_classification import translate_os_errors
+from dfs_core.errors import InvalidInput, NotFound, Refused, StoreError
+from dfs_core.model.disk_report import DISKS_MAX, DiskReport
+from dfs_core.model.fullness import is_full
+from dfs_core.model.storage_state import FULL, HUNG_S, TICK_S, WORKING
+from dfs_core.store import disk_list
+from dfs_core.store.blocking_io import finish_in_thread
+from dfs_core.store.data_dir import DataDir
+from dfs_core.store.disk_list import DiskEntry, DiskList, DiskOwner
+from dfs_core.store.disk_mover import DiskMover
+from dfs_core.store.multi_disk_store import MultiDiskStore
+from dfs_core.store.node_disk import NodeDisk, OpenStore
+from dfs_core.util.format import format_size
+
+_log = logging.getLogger(__name__)
+
+RETRY_S = 30.0  # after chunks could not be moved
+_PAUSE_FACTOR = 0.25  # each step of a move is followed by a pause of this multiple of its duration
+
+
+class NodeDisks:
+    """The disks of a node, which together are the chunk store `store`. Closing that store closes them."""
+
+    def __init__(self, data_dir: DataDir, disks: DiskList, open_store: OpenStore) -> None:
+        """Do not call this directly; use `open`."""
+        self._data_dir, self._list, self._open_store = data_dir, disks, open_store
+        self._owner = DiskOwner(str(data_dir.marker.cluster), str(data_dir.marker.node))
+        self._layout_capacity = data_dir.marker.capacity
+        self._listeners: list[Callable[[], None]] = []
+        self._editing = asyncio.Lock()
+        self._movers: dict[NodeDisk, DiskMover] = {}
+        self._must_plan = asyncio.Event()
+        self._has_other_disks = asyncio.Event()
+        self.store = MultiDiskStore(self._set_capacity)
+        self.store.disks = [self._new_disk(entry) for entry in disks.disks]
+
+    @classmethod
+    async def open(cls, data_dir: DataDir, open_store: OpenStore) -> NodeDisks:
+        """Open all disks that work. Raises StoreError only if the data directory is unusable."""
+        with translate_os_errors(data_dir.path):
+            saved = await asyncio.to_thread(disk_list.read_disk_list, data_dir.path)
+        if saved is None and data_dir.marker.has_added_disks:
+            _log.warning("the list of this node's disks is lost: add each of them again with 'dfs-core disk add'")
+        disks = cls(data_dir, saved or DiskList.of_data_dir(data_dir.marker.capacity), open_store)
+        disks._set_capacity(data_dir.marker.capacity)
+        if disks._list.is_only_data_dir:
+            await disks.store.disks[0].open_alone()
+        elif opening := [disk.open_soon() for disk in disks.store.disks]:
+            await asyncio.wait(opening, timeout=HUNG_S)
+        disks._list_changed()
+        return disks
+
+    def _new_disk(self, entry: DiskEntry) -> NodeDisk:
+        return NodeDisk(entry, self._data_dir.path, self._owner, self._open_store, self._chunks_changed)
+
+    def listen(self, callback: Callable[[], None]) -> None:
+        """Call `callback` whenever chunks have vanished or appeared, as when a disk fails or returns."""
+        self._listeners.append(callback)
+
+    def _chunks_changed(self) -> None:
+        self._must_plan.set()
+        for callback in self._listeners:
+            callback()
+
+    def _list_changed(self) -> None:
+        self._set_capacity(self._layout_capacity)
+        self._must_plan.set()
+        if not self._list.is_only_data_dir:
+            self._has_other_disks.set()
+
+    # -- capacity
+
+    @property
+    def capacity(self) -> int:
+        """The sum of the capacities of the disks that stay."""
+        return self._list.capacity
+
+    @property
+    def wanted_capacity(self) -> int:
+        """The capacity that the layout should give this node because its disks have changed, or else 0."""
+        return 0 if self._list.is_in_layout else self.capacity
+
+    async def _confirm_capacity(self, in_layout: Callable[[], int]) -> None:
+        while True:
+            await asyncio.sleep(TICK_S)
+            async with self._editing:
+                if self.wanted_capacity and self.wanted_capacity == in_layout():
+                    with suppress(StoreError):  # the data directory is full
+                        await self._save(replace(self._list, is_in_layout=True))
+                        self._set_capacity(self._layout_capacity)
+
+    def _scaled(self, size_bytes: int) -> int:
+        if not self._list.is_in_layout:
+            return size_bytes
+        return size_bytes * self._layout_capacity // self.capacity if self.capacity else self._layout_capacity
+
+    def _set_capacity(self, capacity_bytes: int) -> None:
+        self._layout_capacity = capacity_bytes
+        shares = 0
+        for disk in self.store.disks:  # running totals, so that rounding loses nothing
+            before, shares = shares, shares + (0 if disk.entry.leaving else disk.entry.share)
+            limit = self._scaled(shares) - self._scaled(before) if self.capacity else self._scaled(disk.entry.share)
+            disk.set_limit(disk.entry.share if disk.entry.leaving else limit)
+
+    # -- changing the list
+
+    def _entries(self) -> dict[NodeDisk, DiskEntry]:
+        """Return the entry of each disk, with the capacity that the layout has given it."""
+        return {disk: replace(disk.entry, capacity=self._scaled(disk.entry.capacity)) for disk in self.store.disks}
+
+    def _find(self, path: Path) -> NodeDisk | None:
+        """Return the disk at `path`. Does blocking I/O, but touches no disk if `path` is spelled as in the list."""
+        for disk in self.store.disks:
+            if path == disk.path:
+                return disk
+        real = Path(os.path.realpath(path))
+        own = Path(os.path.realpath(self._data_dir.path))
+        return next((disk for disk in self.store.disks if real == disk.entry.location(own)), None)
+
+    async def add(self, path: Path, capacity: int | None, offer: Callable[[Path], int]) -> NodeDisk:
+        """Start using the disk at `path`: a new one, one that was this node's, or one that is being removed.
+
+        `offer` returns the default capacity of a directory. Raises InvalidInput or StoreError, and changes nothing, if
+        the directory cannot be used.
+        """
+        async with self._editing:
+            if any(disk.works and not disk.can_move_chunks for disk in self.store.disks):
+                raise InvalidInput("this node does not keep its chunks on a disk")
+            await self.store.usage()
+            entries, disk = self._entries(), await asyncio.to_thread(self._find, path)
+            if disk is not None and disk.works:
+                if capacity is None and not disk.entry.leaving:
+                    raise InvalidInput(f"{disk.path} is already a disk of this node; --capacity changes its capacity")
+                entries[disk] = replace(entries[disk], capacity=capacity or entries[disk].capacity, leaving=False)
+                await self._replace_list(entries)
+                return disk
+            if disk is not None:
+                raise InvalidInput(
+                    f"{disk.path} is already a disk of this node, but {disk.storage.reason}. The node uses it again as"
+                    " soon as it works. To put another disk in its place, first remove it with 'dfs-core disk remove'"
+                )
+            disk = self._new_disk(await finish_in_thread(self._prepare, path, capacity, offer))
+            await asyncio.wait([disk.open_soon()])
+            try:
+                if not disk.works:
+                    raise StoreError(f"cannot use {disk.path}: {disk.storage.reason}")
+                usage = await disk.usage()
+                former = next((each for each in entries if each.entry.id == disk.entry.id), None)  # at another path
+                usual = entries.pop(former).capacity if former else disk.entry.capacity + usage.stored_bytes
+                await self._replace_list({**entries, disk: replace(disk.entry, capacity=capacity or usual)})
+            except BaseException:
+                if disk not in self.store.disks:
+                    await disk.close()
+                raise
+            if usage.chunks or former:
+                self._chunks_changed()
+            return disk
+
+    def _prepare(self, path: Path, capacity: int | None, offer: Callable[[Path], int]) -> DiskEntry:
+        """Check the directory `path`, create the disk's directory in it if there is none, and return its entry."""
+        path, own = Path(os.path.realpath(path)), Path(os.path.realpath(self._data_dir.path))
+        if path == own:
+            return DiskEntry("", "", size := capacity or offer(path), size)
+        if not str(path).isprintable():
+            raise InvalidInput(f"the path of a disk must be printable, which {str(path)!r} is not")
+        if len(self.store.disks) >= DISKS_MAX:
+            raise InvalidInput(f"a node can have at most {DISKS_MAX} disks")
+        disk_list.check_not_nested(path, [own, *(disk.path for disk in self.store.disks if disk.entry.id)])
+        disk_id = disk_list.find_own_disk(path, self._owner, [each.id for each in self._list.disks])
+        for disk in self.store.disks:
+            if disk_id and disk.entry.id == disk_id and disk.works:
+                raise InvalidInput(f"{path} is the same disk as {disk.path}, or a copy of it; nothing was changed")
+        size = capacity or (_offer_or_nothing(offer, path) if disk_id else offer(path))
+        entry = DiskEntry(disk_id or secrets.token_hex(disk_list.ID_BYTES), str(path), size, size)
+        if not disk_id:
+            disk_list.create_disk_directory(entry.directory(own), self._owner)
+        return entry
+
+    async def remove(self, path: Path) -> NodeDisk:
+        """Start moving the chunks off the disk at `path`. A disk that does not work is dropped at once, untouched.
+
+        Raises NotFound if there is no such disk, and Refused if its chunks do not fit on the others.
+        """
+        async with self._editing:
+            await self.store.usage()
+            entries, disk = self._entries(), await asyncio.to_thread(self._find, path)
+            if disk is None:
+                raise NotFound(f"{path} is not a disk of this node; 'dfs-core disk list' shows them")
+            if not disk.works:
+                del entries[disk]
+            elif disk.entry.leaving:
+                return disk
+            else:
+                entries[disk] = replace(entries[disk], leaving=True)
+                _check_room(disk, _with_shares(entries))
+            await self._replace_list(entries)
+            return disk
+
+    async def _replace_list(self, entries: dict[NodeDisk, DiskEntry]) -> None:
+        entries = _with_shares(entries)
+        is_unchanged = DiskList([*entries.values()]).capacity == self._layout_capacity
+        await self._use(entries, is_in_layout=self._list.is_in_layout and is_unchanged)
+
+    async def _use(self, entries: dict[NodeDisk, DiskEntry], *, is_in_layout: bool) -> None:
+        """Save a new list, use its disks from now on, and close the others."""
+        await self._save(disks := DiskList([*entries.values()], is_in_layout))
+        dropped = [disk for disk in self.store.disks if disk not in entries]
+        for disk, entry in entries.items():
+            disk.entry, disk.is_watched = entry, not disks.is_only_data_dir or not disk.works
+        self.store.disks = [*entries]
+        self._list_changed()
+        await self.store.wait_for_calls()
+        for disk in dropped:
+            await disk.close()
+
+    async def _save(self, disks: DiskList) -> None:
+        await finish_in_thread(disk_list.save_disk_list, self._data_dir, disks)
+        self._list = disks
+
+    # -- background work
+
+    async def run(self, capacity_in_layout: Callable[[], int]) -> None:
+        """Watch the disks and move chunks until cancelled. This touches no disk that works while nothing is due."""
+        await self._has_other_disks.wait()
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._move_when_due(), name="move chunks")
+            group.create_task(self._confirm_capacity(capacity_in_layout), name="capacity of disks")
+            loop = asyncio.get_running_loop()
+            while True:
+                began = loop.time()
+                await asyncio.sleep(TICK_S)
+                for disk in self.store.disks:
+                    disk.tick(loop.time() - began)
+
+    async def _move_when_due(self) -> None:
+        while True:
+            is_done = await self.move_chunks()
+            with suppress(TimeoutError):
+                async with asyncio.timeout(None if is_done else RETRY_S):
+                    await self._must_plan.wait()
+
+    async def move_chunks(self) -> bool:
+        """Move misplaced chunks until the disks change, and drop emptied disks. Return whether all are in place."""
+        self._must_plan.clear()
+        if self._list.is_only_data_dir:
+            self._movers = {}
+            return True
+        loop = asyncio.get_running_loop()
+        await self.store.usage()
+        sources = sorted((disk for disk in self.store.disks if disk.works), key=lambda disk: not disk.entry.leaving)
+        self._movers = {disk: DiskMover(self.store, disk, self._chunks_changed) for disk in sources}
+        for disk, mover in self._movers.items():
+            try:
+                while mover.has_work and not self._must_plan.is_set():
+                    began = loop.time()
+                    await mover.step()
+                    await asyncio.sleep(_PAUSE_FACTOR * (loop.time() - began))
+                if disk.entry.leaving and not self._must_plan.is_set():
+                    await self._drop_if_empty(disk, mover)
+            except StoreError as error:
+                mover.problem = str(error)
+        return not any(mover.problem for mover in self._movers.values())
+
+    async def _drop_if_empty(self, disk: NodeDisk, mover: DiskMover) -> None:
+        await disk.call_unwatched(lambda store: store.reclaim())
+        async with self._editing:
+            if not disk.entry.leaving or disk not in self.store.disks or not await mover.is_source_empty():
+                return
+            others = {each: each.entry for each in self.store.disks if each is not disk}
+            await self._use(others, is_in_layout=self._list.is_in_layout)
+            if disk.entry.id:
+                try:
+                    await finish_in_thread(disk_list.delete_disk_directory, disk.directory, self._data_dir.path)
+                except OSError as error:
+                    _log.warning("cannot delete %s, which is no longer used: %s", disk.directory, error)
+
+    # -- reporting
+
+    @property
+    def is_only_data_dir(self) -> bool:
+        return self._list.is_only_data_dir
+
+    def reports(self) -> list[DiskReport]:
+        """Describe each disk, as of the last call of `store.usage`. This does no I/O."""
+        return [self.report(disk) for disk in self.store.disks]
+
+    def report(self, disk: NodeDisk) -> DiskReport:
+        usage, storage, mover = disk.last_usage, disk.storage, self._movers.get(disk) if disk.works else None
+        is_used_up = storage.state == WORKING and is_full(usage.free_bytes, usage.capacity_bytes)
+        moving_bytes = min(mover.remaining_bytes, usage.stored_bytes) if mover else 0
+        return DiskReport(
+            path=str(disk.path),
+            state=FULL if is_used_up and not disk.entry.leaving else storage.state,
+            reason=storage.reason or (mover.problem if mover and disk.entry.leaving and not mover.has_work else ""),
+            chunks=usage.chunks if disk.works else -1,
+            bytes=usage.stored_bytes if disk.works else -1,
+            capacity=disk.limit_bytes,
+            free=usage.free_bytes if disk.takes_chunks else 0,
+            leaving=disk.entry.leaving,
+            moving_bytes=usage.stored_bytes if disk.entry.leaving and disk.works else moving_bytes,
+            is_data_dir=not disk.entry.id,
+        )
+
+    def beside(self, disk: NodeDisk) -> Sequence[NodeDisk]:
+        """Return the other disks of this node that are on the same file system as `disk`."""
+        return [each for each in _on_one_file_system(disk, self.store.disks) if each is not disk]
+
+
+def _offer_or_nothing(offer: Callable[[Path], int], path: Path) -> int:
+    with suppress(StoreError):  # the node's own chunks have filled the disk
+        return offer(path)
+    return 0
+
+
+def _on_one_file_system(disk: NodeDisk, disks: Sequence[NodeDisk]) -> list[NodeDisk]:
+    return [each for each in disks if each is disk or (each.works and disk.works and _same_space(each, disk))]
+
+
+def _same_space(one: NodeDisk, other: NodeDisk) -> bool:
+    return one.last_usage.disk == other.last_usage.disk
+
+
+def _with_shares(entries: dict[NodeDisk, DiskEntry]) -> dict[NodeDisk, DiskEntry]:
+    """Set the share of each disk, so that those on one file system do not offer its space several times."""
+    shared = {}
+    for disk, entry in entries.items():
+        group = _on_one_file_system(disk, [*entries])
+        capacities = [entries[each].capacity for each in group if not entries[each].leaving]
+        room = disk.last_usage.disk_free_bytes + sum(each.last_usage.stored_bytes for each in group)
+        total = min(sum(capacities), max([room, *capacities]))
+        shared[disk] = replace(entry, share=entry.capacity * total // sum(capacities) if total else entry.capacity)
+    return shared
+
+
+def _check_room(disk: NodeDisk, entries: dict[NodeDisk, DiskEntry]) -> None:
+    """Raise Refused unless the disks that stay have room for the chunks of those that leave."""
+    staying = [each for each, entry in entries.items() if each.works and not entry.leaving]
+    if not staying:
+        raise Refused("room", with_advice(f"{disk.path} is the only working disk of this node", ADD_DISK()))
+    needed = sum(each.last_usage.stored_bytes for each, entry in entries.items() if each.works and entry.leaving)
+    room = sum(
+        max(0, min(entries[each].share - usage.stored_bytes, usage.disk_free_bytes + needed * _same_space(each, disk)))
+        for each in staying
+        for usage in [each.last_usage]
+    )
+    if needed > room:
+        problem = f"the other disks of this node have room for {format_size(room)}, but {format_size(needed)} must move"
+        raise Refused("room", with_advice(problem, ADD_DISK()))

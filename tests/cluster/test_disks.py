@@ -1,0 +1,55 @@
+"""`dfs-core disk` on running nodes: their capacity follows, and the chunks of a lost disk are repaired."""
+
+import json
+from random import Random
+
+import pytest
+
+from dfs_core.limits import GIB, MIB
+from tests.support.virtual_time import advance_until
+from tests.world import CHUNK
+
+
+@pytest.mark.model
+@pytest.mark.parametrize("role", ["vault", "full"])
+async def test_a_node_gets_disks_loses_one_and_is_repaired(own_world, role):
+    world, one, two = own_world, own_world.place / "one", own_world.place / "two"
+    world.on_disk.add("n2")
+    world.resume("resync")
+    node = await world.join(role)
+    client = await world.client_of(node)
+    for number in range(12):
+        await world.client.store(f"file {number}", Random(number).randbytes(CHUNK))
+    await advance_until(client.disks, lambda disks: disks[0].chunks == 12)
+
+    async def disk(*words: object) -> list[dict]:
+        code, text = await world.run("disk", *map(str, words), "--json", node=node)
+        assert code == 0, text
+        return [json.loads(line) for line in text.splitlines() if line.startswith("{")]
+
+    async def until_capacity(expected: int) -> None:
+        await advance_until(lambda: world.node.context.members.member(node.node_id).capacity == expected)
+        await advance_until(client.disks, lambda disks: sum(each.capacity for each in disks) == expected)
+
+    assert (await disk("add", one, "--capacity", "20M"))[0]["node_capacity"] == GIB + 20 * MIB
+    await until_capacity(GIB + 20 * MIB)
+    await disk("add", two, "--capacity", "20M")
+    await client.remove_disk(node.data_dir)
+    await until_capacity(40 * MIB)
+    await advance_until(client.disks, lambda disks: len(disks) == 2 and sum(each.chunks for each in disks) == 12)
+    lost, kept = (one, two) if (await disk("list"))[0]["chunks"] else (two, one)
+
+    lost.rename(world.place / "away")
+    lost.mkdir()
+    await advance_until(client.disks, lambda disks: sorted(each.chunks for each in disks) == [-1, 12])
+    await advance_until(lambda: f"'dfs-core disk remove {lost}' on" in "".join(world.node.health.reasons))
+    assert {peer.storage for peer in await world.client.peers()} == {"working"}
+    _, report = await world.run("doctor", node=node)
+    assert f"{lost} cannot be used" in report and f"{kept}: working" in report
+
+    assert (await disk("remove", lost))[0]["state"] == "missing"
+    await until_capacity(20 * MIB)
+    assert not [*lost.iterdir()]
+    await world.stop(node)
+    code, text = await world.run("downgrade", folder="n2")
+    assert code == 2 and ("deletion hold" if role == "vault" else str(kept)) in text
