@@ -209,13 +209,23 @@ class AdministrationCalls(Calls):
         """Return each node's zone, capacity, state and stored bytes, and how much more the cluster can store."""
         return await self._call(messages.GetLayout(), messages.LayoutFound)
 
-    async def preview_layout(self, changes: MemberChange | Iterable[MemberChange], copies: int = 0) -> LayoutPreviewed:
+    async def preview_layout(
+        self,
+        changes: MemberChange | Iterable[MemberChange],
+        copies: int = 0,
+        *,
+        on_progress: Callable[[str], None] | None = None,
+    ) -> LayoutPreviewed:
         """Return how much data the layout changes would move or put at risk, without applying them.
 
-        If `copies` is not 0, the preview assumes that target number of copies.
+        If `copies` is not 0, the preview assumes that target number of copies. While the search for the files that a
+        removal would lose takes long, `on_progress` is called with a line of text every few seconds.
         """
         request = messages.PreviewLayout(as_list(changes, messages.MemberChange), copies)
-        return await self._call(request, messages.LayoutPreviewed)
+        while (preview := await self._call(request, messages.LayoutPreviewed)).is_searching:
+            if on_progress is not None:
+                on_progress(preview.lost_unknown)
+        return preview
 
     async def change_layout(self, changes: MemberChange | Iterable[MemberChange], revision: int = 0) -> None:
         """Apply changes to the layout.

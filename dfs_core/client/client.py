@@ -56,7 +56,7 @@ from dfs_core.client.read_confirmation import Dials, OtherNodes, is_confirmed, u
 from dfs_core.client.read_scope import Demand, confirmed_if, current_demand, is_tracked, record_stale_read
 from dfs_core.client.version_history import HistoryCalls, wall_ms
 from dfs_core.encoding import admin_messages as messages
-from dfs_core.encoding.admin_messages import LockKeyVersion
+from dfs_core.encoding.admin_messages import SEARCHING, LockKeyVersion
 from dfs_core.encoding.batch_lookup_messages import FilesFound, FindFiles
 from dfs_core.encoding.control_messages import (
     NODE_LOCKS_PROTOCOL,
@@ -108,6 +108,7 @@ from dfs_core.errors import (
     Cancelled,
     DfsError,
     NotFound,
+    Refused,
 )
 from dfs_core.limits import (
     BATCH_BYTES_MAX,
@@ -413,12 +414,23 @@ class Client(HistoryCalls, AdministrationCalls):
         """
         return await self._call(Invite(role, expires_s, addresses, can), Invited, timeout_s=REQUEST_TIMEOUT_S)
 
-    async def remove_member(self, node: str, force: bool = False) -> None:
+    async def remove_member(
+        self, node: str, force: bool = False, *, on_progress: Callable[[str], None] | None = None
+    ) -> None:
         """Remove a node from the cluster permanently. `node` is its id or a prefix of the id.
 
-        Raises Refused if files would lose their last copies, unless `force` is set.
+        Raises Refused if files would lose their last copies, unless `force` is set. While that check takes long,
+        `on_progress` is called with a line of text every few seconds.
         """
-        await self._call(RemoveMember(node, force), Done)
+        while True:
+            try:
+                await self._call(RemoveMember(node, force), Done)
+                return
+            except Refused as error:
+                if error.reason != SEARCHING:
+                    raise
+                if on_progress is not None:
+                    on_progress(error.problem)
 
     async def settings(self) -> SettingsListed:
         """Return the cluster's settings with their allowed ranges and descriptions."""

@@ -161,6 +161,9 @@ class ItemsListed(Message, frozen=True, tag="items_listed"):
     wanted: int  # target number of copies
 
 
+SEARCHING = "searching"  # the reason of a refusal that reports progress; repeating the request continues the work
+
+
 class AskItems(Message, frozen=True, tag="ask_items"):
     """A request to the leader for the under-replicated versions after this `key` and `version`.
 
@@ -531,6 +534,7 @@ class LayoutPreviewed(Message, frozen=True, tag="layout_previewed"):
     removal_refused: str = ""
     folder_copies: int = 0  # the highest number of a folder with files, as far as there were enough nodes for it
     removal_refusal_kind: str = ""  # the `reason` of the error in `removal_refused`; empty from an older node
+    is_searching: bool = False  # `lost_unknown` is the progress of a search, which the same request continues
 
 
 class PreviewLayout(ClientRequest, frozen=True, tag="preview_layout"):

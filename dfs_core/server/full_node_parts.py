@@ -243,6 +243,7 @@ def build_full_parts(
         context,
         chunk_service=chunk_service,
         applier=replica.applier,
+        summaries=replica.expected,
         add_command=local_add_command(local.data_dir.path) or INVITE,
         sealed=partial(_snapshot_on_vaults, context, recovery, level_worker),
         drilled=lambda: drill.last if drill else Drilled(),

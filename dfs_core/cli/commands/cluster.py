@@ -728,7 +728,8 @@ def remove(node: str, force: bool, yes: bool, where: NodeSelector) -> int:
         member, label = (chosen.node, label_of(chosen)) if chosen else (node, node)
         aftermath = "all nodes now reject it"
         if chosen:
-            preview = await with_wait_notice(client, client.preview_layout([_member_change(member, state="removed")]))
+            change = _member_change(member, state="removed")
+            preview = await with_wait_notice(client, client.preview_layout([change], on_progress=say))
             show_preview(preview, await names_of(client))
             kind = preview.removal_refusal_kind or decode_removal_refusal(preview.removal_refused)
             if preview.removal_refused and (not force or kind == "majority"):
@@ -745,7 +746,7 @@ def remove(node: str, force: bool, yes: bool, where: NodeSelector) -> int:
         if not yes and not confirmed(f"Remove {label} from the cluster permanently?"):
             out("not confirmed: nothing was changed")
             return 0
-        await with_wait_notice(client, client.remove_member(member, force))
+        await with_wait_notice(client, client.remove_member(member, force, on_progress=say))
         out(f"removed {label}; {aftermath}")
         return 0
 

@@ -1,11 +1,13 @@
 """The leader's audit (anti-entropy): compare every node's inventory with the catalog, and report missing copies.
 
-For each partition, the catalog and the layout determine which chunks each node should hold, and the node's inventory
-has a checksum of the chunks that it does hold. If the checksums differ, the chunk lists are compared
+For each partition, the expected summary says which checksum each node should have (`model/expected_summary.py`), and
+the node's inventory has the actual one. Only if they differ are the references read and the chunk lists compared
 (`model/health.py`). No list is requested from a node whose checksum still matches an earlier layout. A partition is
 checked when its references, an inventory, the layout or the set of reachable nodes changes, after a leader change, and
 when a node requests its repair work there. An idle cluster therefore costs one small request per node and second, and
-a dead node costs one pass over all references, in steps of `STEP_CHUNKS`.
+an absence or an election costs one pass over the summaries.
+
+A partition that a reachable node is still counting is unknown, and has no result until that node reports it.
 
 The audit is only advisory. Nodes fetch missing chunks themselves, and delete a misplaced copy only after all holders
 have confirmed theirs. It is therefore safe for the audit to be wrong or late, or to run on two nodes. The copies of an
@@ -21,13 +23,17 @@ size; a partition that did not fit is checked again when there is space.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from itertools import islice
+from collections.abc import Callable, Collection, Mapping, Sequence
+from itertools import islice, takewhile
+from typing import NamedTuple
 
+from dfs_core.advice import RETRY_SOON, explained
+from dfs_core.encoding.admin_messages import SEARCHING
 from dfs_core.encoding.control_messages import Repair
 from dfs_core.encoding.peer_messages import AskRepairs, RepairsListed
-from dfs_core.errors import DfsError, NotLeader
+from dfs_core.errors import DfsError, NotLeader, Refused
 from dfs_core.limits import UNSYNCED_S
+from dfs_core.model.expected_summary import NOTHING_EXPECTED, ExpectedSummary, audit_summary
 from dfs_core.model.health import (
     NO_EXPECTED_COPIES,
     ExpectedCopies,
@@ -39,10 +45,20 @@ from dfs_core.model.health import (
     keep_surplus,
     not_placed_on,
 )
-from dfs_core.model.ids import PARTITION_COUNT, Address, NodeId, partition_bounds, partition_of
+from dfs_core.model.ids import (
+    PARTITION_COUNT,
+    Address,
+    NodeId,
+    PartitionSum,
+    partition_bounds,
+    partition_of,
+    runs_of,
+    sum_of,
+)
 from dfs_core.model.layout import Layout
 from dfs_core.model.storage_state import Storage
 from dfs_core.model.surplus_copies import GracePeriod, why_surplus_waits
+from dfs_core.replication.chunks.expected_summaries import SummarySource
 from dfs_core.replication.chunks.inventory_checksums import InventoryReports
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.workers.repair_backlog import RepairBacklog
@@ -64,6 +80,12 @@ LATE_S = 2 * UNSYNCED_S  # the grace period for deferred fsyncs, which holders s
 
 AWAIT_S = 10.0  # how long to wait for the inventory of a node that came up, before checking without it
 
+COUNTING_S = 60.0  # the same for the next partition from a node that has begun to report
+
+SEARCH_S = 5.0  # `only_on` reports its progress after this long …
+
+RESUME_S = 30.0  # … and continues if it is called again within this time
+
 UNLISTED_S = 5.0  # a node whose listings have failed for this long counts as offline …
 
 RELIST_S = 30.0  # … and is asked again this often
@@ -78,6 +100,23 @@ STEP_LISTS = 64  # partitions whose chunk lists are requested in one step
 ITEMS_MAX = 65_536
 
 
+class _Listed(NamedTuple):
+    """The checksums of a partition's references and nodes when its lists were compared, and the fewest copies found."""
+
+    total: PartitionSum
+    sums: Mapping[NodeId, PartitionSum]
+    fewest: int
+
+
+class _Search(NamedTuple):
+    """An unfinished call of `only_on`. The partitions before `first` are done."""
+
+    others: Sequence[NodeId]
+    first: int
+    found: list[Address]
+    until: float
+
+
 class Audit:
     """The worker that compares the nodes' inventories with the catalog. It has results only on the leader."""
 
@@ -87,23 +126,22 @@ class Audit:
         self,
         context: FullContext,
         *,
-        touched: Callable[[], set[int]],
+        summaries: SummarySource,
         reports: InventoryReports,
         backlog: RepairBacklog,
         audited: Callable[[Audit], None],
         without_space: Callable[[], Collection[NodeId]] = tuple,
         grace: Callable[[], GracePeriod] = GracePeriod,
     ) -> None:
-        """`touched()` returns the partitions whose references have changed since it was last called.
+        """`audited` is called after each step. `without_space()` returns the nodes that have no free space for chunks.
 
-        `audited` is called after each step. `without_space()` returns the nodes that have no free space for chunks.
         `grace()` returns the grace period of surplus copies.
         """
         self._node, self._consensus, self._catalog = context.node, context.consensus, context.catalog
         self._members, self._peers, self._clock = context.members, context.peers, context.clock
         self._node_reports, self._failed_nodes = context.reports, context.failed_nodes
         self._log_writes = context.storage.log
-        self._touched, self._reports, self._backlog = touched, reports, backlog
+        self._summaries, self._reports, self._backlog = summaries, reports, backlog
         self._audited, self._without_space = audited, without_space
         self._current_grace, self._grace = grace, grace()
         self.stats = WorkerStats()
@@ -123,6 +161,12 @@ class Audit:
         self._awaited: set[int] = set()  # partitions whose missing copies are not reported yet (`_awaits_copies`)
         self._full: frozenset[NodeId] = frozenset()  # the nodes without space, as of the last pull
         self._unchecked = set(range(PARTITION_COUNT))
+        self._uncounted: set[int] = set()  # those of them that wait for a node's count
+        self._counted_at: dict[NodeId, float] = {}  # when each node last reported a partition
+        self._differing: dict[int, ExpectedSummary | None] = {}  # due partitions whose lists must be compared
+        self._summarized: set[int] = set()  # partitions whose under-replicated chunks are not listed by address
+        self._listed: dict[int, _Listed] = {}
+        self._searches: dict[frozenset[NodeId], _Search] = {}
         self._complete: dict[int, Layout] = {}  # the last layout under which each partition was complete
         self._truncated: set[int] = set()  # partitions whose chunk lists were truncated
         self._items = self._copyless = 0  # chunks listed by address, with and without any copy
@@ -150,7 +194,7 @@ class Audit:
             if self._term != self._consensus.term:
                 self._term = self._consensus.term
                 self._reset()
-                self._touched()
+                self._summaries.take_touched()
             if self._clock.now() >= self._next_pull:
                 self._next_pull = self._clock.now() + PULL_S
                 await self._pull()
@@ -168,6 +212,7 @@ class Audit:
 
     def recheck_all(self) -> None:
         """Schedule every partition to be checked again now."""
+        self._differing = {}
         now = self._clock.now()
         self._due = dict.fromkeys(range(PARTITION_COUNT), now) | {
             each: at for each, at in self._due.items() if at < now
@@ -192,7 +237,12 @@ class Audit:
             each.node for each in layout.members if each.node in changed and each.state in ("joined", "draining")
         )
         now = self._clock.now()
-        for partition in self._touched():
+        self._counted_at |= {node: now for node, partitions in changed.items() if partitions}
+        awaited = self._still_counting()
+        for partition in [each for each in self._uncounted if all(self._reports.knows(node, each) for node in awaited)]:
+            self._uncounted.remove(partition)
+            self._schedule(partition, now)
+        for partition in self._summaries.take_touched():
             self._stored_at[partition] = now
             self._schedule(partition, now + SETTLE_S)
         full_before, self._full = self._full, frozenset(self._without_space())
@@ -260,29 +310,112 @@ class Audit:
 
     async def _check(self, due: Sequence[int]) -> dict[int, RepairAdvice]:
         """Check the first few partitions in `due`. Return the repair work in each one that could be checked."""
+        due, uncounted = self._without_uncounted(due)
+        advice = dict.fromkeys(uncounted, RepairAdvice())
+        if differing := list(takewhile(self._differing.__contains__, due)):
+            advice |= await self._check_lists(differing)
+        elif due:
+            advice |= await self._check_summaries(due)
+        self._backlog.record(advice)
+        return advice
+
+    def _still_counting(self) -> list[NodeId]:
+        """Return the reachable nodes that have not reported all partitions yet, except those that make no progress."""
+        now = self._clock.now()
+        return [
+            node
+            for node, seen_at in self._seen_at.items()
+            if not self._reports.all_counted([node])
+            and now < max(seen_at + AWAIT_S, self._counted_at.get(node, -COUNTING_S) + COUNTING_S)
+        ]
+
+    def _without_uncounted(self, due: Sequence[int]) -> tuple[Sequence[int], list[int]]:
+        """Set aside the partitions in `due` that a node is still counting. Return the others, and these."""
+        awaited = self._still_counting()
+        uncounted = [each for each in due if not all(self._reports.knows(n, each) for n in awaited)] if awaited else []
+        if not uncounted:
+            return due, []
+        aside = set(uncounted)
+        self._finish(uncounted)
+        self._unchecked.update(uncounted)
+        self._uncounted.update(uncounted)
+        for partition in self._findings.keys() & uncounted:
+            if self._findings[partition].under_chunks:  # that node may have the missing copies
+                self._store_finding(partition, Finding())
+        return [partition for partition in due if partition not in aside], uncounted
+
+    def _finish(self, partitions: Sequence[int]) -> None:
+        for pending in (self._due, self._postponed, self._differing):
+            for partition in pending.keys() & partitions:
+                del pending[partition]
+        for waiting in (self._unchecked, self._uncounted, self._awaited):
+            waiting.difference_update(partitions)
+
+    def _all_count(self, counting: Collection[NodeId]) -> bool:
+        """Return whether no other node than those in `counting` can have a copy."""
+        return len(counting) == len(self._layout.possible_holders)
+
+    async def _check_summaries(self, due: Sequence[int]) -> dict[int, RepairAdvice]:
+        """Compare the checksums of the first few partitions in `due`, and then the lists of some that differ."""
+        passed, findings, differing = await asyncio.to_thread(self._compare_summaries, due)
+        done = [partition for partition in passed if partition not in differing]
+        self._finish(done)
+        self.stats.done += len(done)
+        self._cursor = passed[-1] + 1
+        for partition in findings.keys() | (self._findings.keys() & done):
+            self._complete[partition] = self._layout
+            self._listed.pop(partition, None)
+            self._store_finding(partition, findings.get(partition) or Finding())
+            if partition in findings and findings[partition].under_chunks:
+                self._summarized.add(partition)
+        self._differing |= differing
+        return dict.fromkeys(done, RepairAdvice()) | (await self._check_lists([*differing]) if differing else {})
+
+    def _compare_summaries(
+        self, due: Sequence[int]
+    ) -> tuple[Sequence[int], dict[int, Finding], dict[int, ExpectedSummary | None]]:
+        """Return the first few partitions of `due`, the results of those that match, and the others' summaries."""
+        page, nonempty = self._summaries.page(due, self._layout), self._reports.nonempty(self._counting)
+        findings: dict[int, Finding] = {}
+        differing: dict[int, ExpectedSummary | None] = {}
+        for partition in [each for each in page.partitions if each in page.summaries or each in nonempty]:
+            summary, finding = page.summaries.get(partition, NOTHING_EXPECTED), None
+            reported = self._reports.sums_in(partition, self._counting)
+            if summary is not None and len((match := summary.match(reported)).exact) == len(reported):
+                all_count = self._all_count(match.exact)
+                finding = audit_summary(summary, match, self._layout, all_count=all_count, without_space=self._full)
+            if finding is None:
+                differing[partition] = summary
+            else:
+                findings[partition] = finding
+        return page.partitions, findings, differing
+
+    async def _check_lists(self, due: Sequence[int]) -> dict[int, RepairAdvice]:
+        """Check the first few partitions in `due` chunk by chunk."""
         layout = self._layout
         batch, expected = await asyncio.to_thread(self._read_references, due, layout)
         held, later = await self._lists(batch, expected)
-        storing = sum(each.listed and each.stores_chunks for each in layout.members)
         done = [partition for partition in batch if partition not in later] if later else batch
         advice = dict.fromkeys(done, RepairAdvice())
-        for partition in done:
-            self._due.pop(partition, None)
-            self._postponed.pop(partition, None)
+        summaries = {partition: self._differing.get(partition) for partition in done}
+        self._finish(done)
         self._postponed = {partition: self._due.get(partition, at) for partition, at in later.items()} | self._postponed
         self._due |= later
-        self._unchecked.difference_update(done)
         self.stats.done += len(done)
-        not_empty = expected.keys() | held.keys() | self._findings.keys()  # all others are and were empty
-        self._awaited.difference_update(done)
         while_offline = self._grace.while_offline(layout) if self._grace.keepers else layout
-        for partition in [partition for partition in done if partition in not_empty]:
-            counting = self._counting_in(partition)
-            all_count = len(counting) == storing  # no unreachable node can have a copy
+        for partition, summary in summaries.items():
+            counting, lists = self._counting_in(partition), held.get(partition, {})
             each = expected.get(partition, NO_EXPECTED_COPIES)
+            if summary is None and not each.chunks and not lists and partition not in self._findings:
+                continue
+            if summary is not None and any(summary.sum_of(node) != each.sum_of(node) for node in counting):
+                self._summaries.distrust(partition)
             finding, advice[partition] = audit_partition(
-                each, layout, counting, held.get(partition, {}), all_count=all_count, without_space=self._full
+                each, layout, counting, lists, all_count=self._all_count(counting), without_space=self._full
             )
+            sums = {node: sum_of(lists[node]) if node in lists else each.sum_of(node) for node in counting}
+            total = sum_of(address for address, _ in each.chunks)
+            self._listed[partition] = _Listed(total, sums, min(finding.by_copies, default=0))
             if self._grace.keepers:
                 keep_surplus(finding, advice[partition], self._grace, while_offline)
             if self._awaits_copies(partition, finding):
@@ -290,7 +423,6 @@ class Audit:
                 self._schedule(partition, self._stored_at[partition] + LATE_S)
             else:
                 self._store_finding(partition, finding)
-        self._backlog.record(advice)
         return advice
 
     def _awaits_copies(self, partition: int, finding: Finding) -> bool:
@@ -340,7 +472,7 @@ class Audit:
         batch: list[int] = []
         gathered: dict[int, ExpectedCopies] = {}
         budget = STEP_CHUNKS
-        for run in islice(_runs(due), STEP_RUNS):
+        for run in islice(runs_of(due), STEP_RUNS):
             rows = self._catalog.referenced(partition_bounds(run[0])[0], partition_bounds(run[-1])[1], budget + 1)
             end = run.stop
             if len(rows) > budget:  # the last partition may be incomplete, so it is checked later
@@ -376,13 +508,9 @@ class Audit:
         """
         now = self._clock.now()
         later: dict[int, float] = {}
-        awaited = [node for node, seen_at in self._seen_at.items() if now - seen_at < AWAIT_S]
-        if awaited := [node for node in awaited if not self._reports.all_counted([node])]:
-            known = (all(self._reports.knows(node, partition) for node in awaited) for partition in batch)
-            later = {partition: now + PULL_S for partition, all_know in zip(batch, known, strict=True) if not all_know}
         not_empty = expected.keys() | self._reports.nonempty(self._counting)
         differing: dict[int, list[NodeId]] = {}
-        for partition in [partition for partition in batch if partition in not_empty and partition not in later]:
+        for partition in [partition for partition in batch if partition in not_empty]:
             each = expected.get(partition, NO_EXPECTED_COPIES)
             if nodes := [node for node in self._counting_in(partition) if self._differs(node, partition, each)]:
                 differing[partition] = nodes
@@ -461,6 +589,7 @@ class Audit:
             for node in before.missing_on:
                 self._reported_at.pop((partition, node), None)
         self._truncated.discard(partition)
+        self._summarized.discard(partition)
         if finding.is_empty:
             return
         if self._truncate_lists(finding):
@@ -540,13 +669,26 @@ class Audit:
         """Return the nodes whose copies count: the joined or draining ones that have reported their inventory."""
         return self._counting
 
-    def under_replicated(self) -> dict[bytes, int]:
-        """Return the number of copies of each under-replicated chunk, by address, for at most 3 × ITEMS_MAX chunks."""
+    async def under_replicated(self) -> dict[bytes, int]:
+        """Return the number of copies of each under-replicated chunk, by address, for at most 3 × ITEMS_MAX chunks.
+
+        The addresses in partitions that match their summaries are read now, beginning with the fewest copies.
+        """
+        async with self._checking:
+            due = sorted(self._summarized, key=lambda partition: (min(self._findings[partition].by_copies), partition))
+            cursor = self._cursor
+            while due := [each for each in due if each in self._summarized and self._has_room_for(each)]:
+                self._backlog.record(advice := await self._check_lists(due))
+                due = [partition for partition in due if partition not in advice] if advice else []
+            self._cursor = cursor
         return {
             address: copies
             for finding in self._findings.values()
             for address, copies in finding.under_replicated.items()
         }
+
+    def _has_room_for(self, partition: int) -> bool:
+        return (self._copyless if self._findings[partition].absent else self._items) < ITEMS_MAX
 
     def lost(self) -> frozenset[bytes]:
         """Return the addresses of the lost chunks: no reachable node has a copy, and no unreachable node could have
@@ -586,39 +728,68 @@ class Audit:
         """Return up to `limit` referenced chunks that have no reachable copy without `nodes`, in address order.
 
         The audit's own results are up to seconds old, and would miss a node that has just connected or chunks that were
-        just imported. So all reachable nodes are queried again, and all references are read, which takes a few seconds
-        per million. Raises PeerError if a node that may have such a chunk does not respond.
+        just imported. So all reachable nodes are queried again. References are read only where their checksums leave a
+        doubt. Raises PeerError if a node that may have such a chunk does not respond.
+
+        Raises Refused("searching") with the progress after `SEARCH_S`. The next call then continues the search.
         """
         layout, reports = self._members.layout, self._reports.empty_copy()
         others = [node for node in self._reachable_holders(layout) if node not in nodes]
         await reports.pull(others)
-        found: list[Address] = []
-        due = list(range(PARTITION_COUNT))
-        while due and len(found) < limit:
-            batch, expected = await asyncio.to_thread(self._read_references, due, layout)
-            due = due[len(batch) :]
-            for partition, each in expected.items():
-                matching = [node for node in others if reports.matches(node, partition, each.sum_of(node))]
-                missing = not_placed_on(each, matching)
-                for node in others:
-                    if missing and node not in matching:
-                        held = await reports.list_partition(node, partition)
-                        missing = [address for address in missing if address.digest not in held]
-                found += missing
+        began, paused = self._clock.now(), self._searches.pop(frozenset(nodes), None)
+        first, found = paused[1:3] if paused and paused.others == others and began < paused.until else (0, [])
+        while first < PARTITION_COUNT and len(found) < limit:
+            due = range(first, PARTITION_COUNT)
+            first, doubtful = await asyncio.to_thread(self._doubtful, due, layout, reports, others)
+            while doubtful and len(found) < limit:
+                batch, expected = await asyncio.to_thread(self._read_references, doubtful, layout)
+                doubtful = doubtful[len(batch) :]
+                for partition, each in expected.items():
+                    found += await _held_by_none(partition, each, reports, others)
+                if doubtful and self._clock.now() - began >= SEARCH_S:
+                    first = doubtful[0]
+                    break
+            if first < PARTITION_COUNT and len(found) < limit and self._clock.now() - began >= SEARCH_S:
+                self._searches[frozenset(nodes)] = _Search(others, first, found, self._clock.now() + RESUME_S)
+                done = f"{first:,} of {PARTITION_COUNT:,} partitions are done"
+                problem = f"the copies on the other nodes are being checked: {done}"
+                raise Refused(SEARCHING, explained(problem, RETRY_SOON()))
         return found[:limit]
 
+    def _doubtful(
+        self, due: range, layout: Layout, reports: InventoryReports, others: Sequence[NodeId]
+    ) -> tuple[int, list[int]]:
+        """Find out for the first few partitions in `due` whether the checksums show a copy of each chunk on `others`.
 
-def _runs(partitions: Sequence[int]) -> Iterator[range]:
-    """Group consecutive partition numbers into ranges."""
-    start = 0
-    while start < len(partitions):
-        end = start + 1
-        if partitions[-1] - partitions[start] == len(partitions) - 1 - start:
-            end = len(partitions)  # the usual case: all the remaining ones are consecutive
-        while end < len(partitions) and partitions[end] == partitions[end - 1] + 1:
-            end += 1
-        yield range(partitions[start], partitions[end - 1] + 1)
-        start = end
+        Returns the next partition, and those for which they do not.
+        """
+        page, doubtful = self._summaries.page(due, layout), []
+        for partition, summary in page.summaries.items():
+            reported = dict(reports.sums_in(partition, others))
+            if summary is not None:
+                exact = summary.match(reported.items()).exact
+                if not any(exact.isdisjoint(group.holders) for group in summary.referenced):
+                    continue
+                listed = self._listed.get(partition)  # during a repair, most nodes differ from their summaries
+                if listed is not None and listed.total == summary.total:
+                    changed = sum(reported.get(node) != found for node, found in listed.sums.items())
+                    if changed < listed.fewest:
+                        continue
+            doubtful.append(partition)
+        return due.start + len(page.partitions), doubtful
+
+
+async def _held_by_none(
+    partition: int, expected: ExpectedCopies, reports: InventoryReports, nodes: Sequence[NodeId]
+) -> list[Address]:
+    """Return the chunks in `expected` of which none of `nodes` has a copy."""
+    matching = [node for node in nodes if reports.matches(node, partition, expected.sum_of(node))]
+    missing = not_placed_on(expected, matching)
+    for node in nodes:
+        if missing and node not in matching:
+            held = await reports.list_partition(node, partition)
+            missing = [address for address in missing if address.digest not in held]
+    return missing
 
 
 _ETA_MAX_S = 30 * 86_400.0  # a repair that would take longer counts as stuck and gets no estimate

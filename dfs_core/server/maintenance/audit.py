@@ -17,6 +17,7 @@ from dfs_core.limits import LIST_PAGE_MAX
 from dfs_core.model.health import LatestSnapshot
 from dfs_core.model.ids import NodeId
 from dfs_core.model.surplus_copies import GracePeriod
+from dfs_core.replication.chunks.expected_summaries import SummarySource
 from dfs_core.replication.chunks.inventory_checksums import InventoryReports
 from dfs_core.replication.files.under_replicated import under_replicated_versions
 from dfs_core.replication.log.node_context import FullContext
@@ -31,7 +32,7 @@ from dfs_core.transport.exchange import Exchange
 
 ITEMS_TIMEOUT_S = 10.0
 
-ONLY_ON_TIMEOUT_S = 50.0  # the query reads all references, some seconds per million; the client's timeout is longer
+ONLY_ON_TIMEOUT_S = 50.0  # the client's timeout is longer
 
 ONLY_ON_SEARCH_S = 30.0  # after this time, the search for the affected files returns those that it has found
 
@@ -47,6 +48,7 @@ class AuditService:
         *,
         chunk_service: ChunkService,
         applier: Applier,
+        summaries: SummarySource,
         add_command: str,
         sealed: Callable[[], LatestSnapshot] = LatestSnapshot,
         drilled: Callable[[], Drilled] = Drilled,
@@ -87,7 +89,7 @@ class AuditService:
         )
         self.audit = Audit(
             context,
-            touched=applier.take_touched,
+            summaries=summaries,
             reports=reports,
             backlog=backlog,
             audited=sharer.share,
@@ -127,6 +129,7 @@ class AuditService:
         The search may stop early, and then sets `key` in the result. Removing `node` is therefore safe only if both
         `items` and `key` are empty. Raises NoMajority if there is no leader, and PeerError if a node did not respond.
         Raises NotLeader if the leader has changed, or runs an older release and has not counted all copies yet.
+        Raises Refused("searching") if the search takes long; the next call continues it.
         """
         return await self._query_leader(AskItems(limit=limit, only_on=str(node)), ONLY_ON_TIMEOUT_S)
 
@@ -147,7 +150,7 @@ class AuditService:
             )
         if request.only_on:
             return await self._items_only_on(request)
-        return await self._page(request, self.audit.under_replicated(), self.audit.lost())
+        return await self._page(request, await self.audit.under_replicated(), self.audit.lost())
 
     async def _items_only_on(self, request: AskItems) -> ItemsListed:
         """List the versions that have a chunk whose only reachable copy is on the node `request.only_on`.

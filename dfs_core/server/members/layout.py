@@ -8,6 +8,7 @@ from contextlib import suppress
 from itertools import compress
 
 from dfs_core.encoding.admin_messages import (
+    SEARCHING,
     ChangeLayout,
     GetLayout,
     ItemsListed,
@@ -140,8 +141,9 @@ class LayoutApi:
         found = found.without(dict(zip(found.sampled_moves, held, strict=True)))
         try:
             lost = [await self._only_on(node, LOST_FILES_MAX) for node in edits if edits[node].state == "removed"]
-            unknown = ""
+            unknown, is_searching = "", False
         except DfsError as error:
+            is_searching = isinstance(error, Refused) and error.reason == SEARCHING and len(edits) == 1
             lost, unknown = [], "the copies are still being counted" if isinstance(error, NotLeader) else error.problem
         at_risk, lost_chunks = found.at_risk_chunks, found.lost_chunks
         is_one_removal = len(edits) == len(lost) == 1
@@ -171,6 +173,7 @@ class LayoutApi:
                 lost_unknown=self._info.names.in_text(unknown),
                 removal_refused=refusal,
                 removal_refusal_kind=kind,
+                is_searching=is_searching,
                 folder_copies=await self._folder_copies(before),
             )
         )

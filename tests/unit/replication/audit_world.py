@@ -16,10 +16,12 @@ from dfs_core.encoding.peer_messages import (
 )
 from dfs_core.errors import PeerUnreachable, StaleLayout
 from dfs_core.limits import GIB
-from dfs_core.model.ids import PARTITION_COUNT, Address, NodeId, split_addresses
+from dfs_core.model.expected_summary import UNREFERENCED, SummaryCodec
+from dfs_core.model.ids import PARTITION_COUNT, Address, NodeId, partition_of, split_addresses
 from dfs_core.model.layout import Layout
 from dfs_core.model.member import Member, State
 from dfs_core.model.placement import holders
+from dfs_core.replication.chunks.expected_summaries import SummaryPage
 from dfs_core.replication.chunks.inventory_checksums import InventoriedStore, Inventory, InventoryReports
 from dfs_core.replication.log.member_list import MemberList, known_members
 from dfs_core.replication.workers.audit import Audit
@@ -42,6 +44,19 @@ class FakeCatalog:
         self.touched: set[int] = set()
         self.copies: dict[bytes, int] = {}  # the chunks with their own number of copies
         self.questions = 0
+        self.distrusted: list[int] = []
+        self.unreferenced: dict[bytes, int] = {}
+
+    def page(self, partitions: Sequence[int], layout: Layout) -> SummaryPage:
+        codec, wanted, packed = SummaryCodec(layout), set(partitions), dict[int, bytes]()
+        rows = [(address, size, self.copies.get(address, 0), 1) for address, size in self.references.items()]
+        for row in (*rows, *((address, size, UNREFERENCED, 1) for address, size in self.unreferenced.items())):
+            if (partition := partition_of(row[0])) in wanted:
+                packed[partition] = codec.changed(packed.get(partition, b""), [row]) or b""
+        return SummaryPage(partitions, {each: codec.decode(packed[each]) for each in partitions if each in packed})
+
+    def distrust(self, partition: int) -> None:
+        self.distrusted.append(partition)
 
     def referenced(self, first: bytes, last: bytes, limit: int) -> Sequence[tuple[bytes, int]]:
         self.questions += 1
@@ -116,7 +131,7 @@ class AuditWorld:
         )
         self.audit = Audit(
             context(node=ME, consensus=self, catalog=self.catalog, members=self.members, peers=self, clock=self.clock),
-            touched=self.catalog.take_touched,
+            summaries=self.catalog,
             reports=self.reports,
             backlog=self.backlog,
             audited=self.audits.append,

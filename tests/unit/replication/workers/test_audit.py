@@ -4,10 +4,10 @@ import pytest
 
 from dfs_core.encoding.admin_messages import Repair
 from dfs_core.encoding.peer_messages import AskBucket, AskInventory, RepairsDue
-from dfs_core.errors import PeerUnreachable
-from dfs_core.model.ids import PARTITION_COUNT
+from dfs_core.errors import PeerUnreachable, Refused
+from dfs_core.model.ids import PARTITION_COUNT, Address
 from dfs_core.replication.workers import audit
-from dfs_core.replication.workers.audit import AWAIT_S, LATE_S, SETTLE_S, RepairProgress
+from dfs_core.replication.workers.audit import AWAIT_S, COUNTING_S, LATE_S, SETTLE_S, RepairProgress
 from dfs_core.replication.workers.repair_backlog import AGAIN_S, RETRY_S
 
 from ..audit_world import ME, AuditWorld
@@ -34,7 +34,7 @@ async def test_without_differences_each_node_gets_only_one_small_request_a_secon
         0,
     )
     assert {type(request) for request in world.asked} == {AskInventory, RepairsDue}
-    assert world.audit.under_replicated() == {} and world.audit.orphans(10) == []
+    assert await world.audit.under_replicated() == {} and world.audit.orphans(10) == []
     world.asked.clear()
     questions = world.catalog.questions
     await world.rest(10)
@@ -53,7 +53,7 @@ async def test_a_missing_copy_is_reported_to_the_node_that_lacks_it_and_again_if
     assert world.audit.totals().under_chunks == 0  # it may belong to an upload and be waiting for a deferred fsync
     await world.rest(max(LATE_S, AGAIN_S))
     assert world.shelves[lacking].owed == [world.address(77)] * 2
-    assert world.audit.under_replicated() == {world.address(77).digest: 2}
+    assert await world.audit.under_replicated() == {world.address(77).digest: 2}
     totals = world.audit.totals()
     assert (totals.under_chunks, totals.left, totals.left_bytes) == (1, 1, 10)
 
@@ -104,7 +104,7 @@ async def test_a_copy_that_a_returning_node_lacks_counts_as_missing_immediately(
     await world.store(77, lacking=[away])
     world.down.clear()
     await world.rest(SETTLE_S + 1)
-    assert world.audit.under_replicated() == {world.address(77).digest: 2}
+    assert await world.audit.under_replicated() == {world.address(77).digest: 2}
 
 
 async def test_a_surplus_copy_that_returns_is_released_again(world):
@@ -233,7 +233,82 @@ async def test_only_the_leader_audits_and_a_new_one_starts_again(world):
     assert sum(isinstance(request, AskInventory) and request.nonce == b"" for request in world.asked) == 3
 
 
-async def test_a_restarted_node_is_waited_for_briefly_while_it_counts_and_notified_of_missing_chunks(world):
+async def test_an_absence_an_election_and_a_removal_read_no_references_and_request_no_lists(world):
+    for number in range(10):  # deleted, and in their grace period
+        world.catalog.unreferenced[world.address(number).digest] = 10
+        del world.catalog.references[world.address(number).digest]
+    away = world.nodes[3]
+    only_two = {world.address(number).digest: 2 for number in MANY[10:] if away in world.placed(number)}
+    for down, term in ((set(), 3), ({away}, 3), (set(), 3), ({away}, 4)):
+        world.down, world.term = down, term
+        await world.rest(2)
+        totals = world.audit.totals()
+        assert (totals.chunks, totals.orphan_chunks, totals.under_chunks) == (40, 10, len(only_two) * len(down))
+    assert await world.audit.only_on([away], 10) == []
+    assert world.catalog.questions == 0 and not any(isinstance(request, AskBucket) for request in world.asked)
+    assert await world.audit.under_replicated() == only_two
+
+
+async def test_during_a_repair_a_removal_reads_only_the_partitions_that_have_changed(world):
+    dead = world.nodes[3]
+    world.down = {dead}
+    world.set_states(n4="out")
+    for node in world.nodes[:3]:  # each of them lacks something in every partition
+        world.shelves[node].is_paused = True
+        for number in MANY:
+            await world.put(node, Address(world.address(number).digest[:2] + node.digest[:30]))
+    await world.rest(SETTLE_S + 2)
+    world.catalog.questions = 0
+    assert await world.audit.only_on([dead], 10) == [] and world.catalog.questions == 0
+    for node in world.nodes[:3]:
+        await world.shelves[node].store.delete(world.address(7))
+    assert await world.audit.only_on([dead], 10) == [world.address(7)] and world.catalog.questions == 1
+
+
+async def test_a_long_search_reports_its_progress_and_continues(world, monkeypatch):
+    going = world.nodes[1:]
+    expected = await world.audit.only_on(going, 100)
+    monkeypatch.setattr(audit, "SEARCH_S", 0)
+    monkeypatch.setattr(audit, "STEP_RUNS", 1)
+    for _ in expected[1:]:
+        with pytest.raises(Refused, match="of 4,096 partitions are done"):
+            await world.audit.only_on(going, 100)
+    assert await world.audit.only_on(going, 100) == expected
+
+
+async def test_a_summary_that_contradicts_the_references_is_rebuilt(world, monkeypatch):
+    page = world.catalog.page(range(PARTITION_COUNT), world.layout)
+    monkeypatch.setattr(world.catalog, "page", lambda due, _: page._replace(partitions=due))
+    await world.store(77)
+    await world.rest()
+    assert world.audit.totals().by_copies == {3: 51} and world.catalog.distrusted == [world.address(77).partition]
+
+
+async def test_partitions_are_unknown_while_a_node_counts_them_however_long_that_takes(world):
+    world.down = set(world.nodes[1:])
+    await world.rest(2)
+    assert world.audit.totals().absent > 0
+    for node in world.nodes[1:]:
+        held = world.restart(node)
+        world.shelves[node].bare.chunks = held
+    world.down = set()
+    await world.rest()
+    for partition in range(3):
+        for shelf in list(world.shelves.values())[1:]:
+            await shelf.inventory.count(shelf.bare, partition)
+        world.clock.advance(COUNTING_S / 2)
+        await world.rest(2)
+        totals = world.audit.totals()
+        assert (totals.uncounted_partitions, totals.under_chunks, totals.behind_s) == (4095 - partition, 0, 0)
+    await world.count()
+    await world.rest()
+    assert (world.audit.totals().by_copies, world.audit.has_results) == ({3: 50}, True)
+
+
+async def test_a_restarted_node_that_counts_nothing_is_given_up_and_one_that_lacks_chunks_is_notified(
+    world, monkeypatch
+):
+    monkeypatch.setattr(audit, "COUNTING_S", AWAIT_S)
     node = world.nodes[2]
     held = world.restart(node)
     world.shelves[node].bare.chunks = held
@@ -297,13 +372,13 @@ async def test_a_leader_that_is_deposed_during_a_step_reports_nothing(world, mon
 async def test_a_step_checks_a_limited_number_of_chunks_and_at_least_one_partition(world, monkeypatch):
     monkeypatch.setattr(audit, "STEP_CHUNKS", 5)
     same_bucket = [world.address(0).digest[:2] + bytes([number]) * 30 for number in range(1, 20)]
-    world.catalog.references |= dict.fromkeys(same_bucket, 10)
+    world.catalog.references |= dict.fromkeys([*same_bucket, *(world.address(100 + n).digest for n in MANY)], 10)
     world.clock.advance(1.0)
     steps = 1
     while await world.audit.step():
         steps += 1
     assert 9 <= steps <= 60
-    assert world.audit.totals().chunks == 50 + 19
+    assert world.audit.totals().chunks == 100 + 19
 
 
 async def test_details_are_limited_in_number_but_counts_are_complete(world, monkeypatch):
@@ -316,13 +391,13 @@ async def test_details_are_limited_in_number_but_counts_are_complete(world, monk
     await world.rest(3)
     totals = world.audit.totals()
     assert totals.under_chunks == 50
-    assert 20 <= len(world.audit.under_replicated()) <= 30
+    assert 20 <= len(await world.audit.under_replicated()) <= 30
     assert len(world.audit.lost()) == 10, "those without any copy have room of their own"
     for number in MANY:
         for node in world.placed(number):
             await world.put(node, world.address(number))
     await world.rest(5)
-    assert world.audit.totals().by_copies == {3: 50} and world.audit.under_replicated() == {}
+    assert world.audit.totals().by_copies == {3: 50} and await world.audit.under_replicated() == {}
 
 
 async def test_lists_are_requested_in_several_steps(world, monkeypatch):
