@@ -222,7 +222,9 @@ class AdministrationCalls(Calls):
         removal would lose takes long, `on_progress` is called with a line of text every few seconds.
         """
         request = messages.PreviewLayout(as_list(changes, messages.MemberChange), copies)
-        while (preview := await self._call(request, messages.LayoutPreviewed)).is_searching:
+        while (
+            preview := await self._call(request, messages.LayoutPreviewed)
+        ).removal_refusal_kind == messages.SEARCHING:
             if on_progress is not None:
                 on_progress(preview.lost_unknown)
         return preview

@@ -534,7 +534,6 @@ class LayoutPreviewed(Message, frozen=True, tag="layout_previewed"):
     removal_refused: str = ""
     folder_copies: int = 0  # the highest number of a folder with files, as far as there were enough nodes for it
     removal_refusal_kind: str = ""  # the `reason` of the error in `removal_refused`; empty from an older node
-    is_searching: bool = False  # `lost_unknown` is the progress of a search, which the same request continues
 
 
 class PreviewLayout(ClientRequest, frozen=True, tag="preview_layout"):

@@ -141,15 +141,17 @@ class LayoutApi:
         found = found.without(dict(zip(found.sampled_moves, held, strict=True)))
         try:
             lost = [await self._only_on(node, LOST_FILES_MAX) for node in edits if edits[node].state == "removed"]
-            unknown, is_searching = "", False
+            unknown, progress = "", ""
         except DfsError as error:
-            is_searching = isinstance(error, Refused) and error.reason == SEARCHING and len(edits) == 1
+            progress = str(error) if isinstance(error, Refused) and error.reason == SEARCHING else ""
             lost, unknown = [], "the copies are still being counted" if isinstance(error, NotLeader) else error.problem
         at_risk, lost_chunks = found.at_risk_chunks, found.lost_chunks
         is_one_removal = len(edits) == len(lost) == 1
         refusal = kind = ""
         if [edit.state for edit in edits.values()] == ["removed"]:
             refusal, kind = await self._removal_refusal(next(iter(edits)), lost[0] if lost else None)
+            if progress and not refusal:
+                refusal, kind = progress, SEARCHING
         if is_one_removal and not (lost[0].items or lost[0].key):
             # The estimate assumes that chunks are where they belong. The search has found copies on other nodes.
             at_risk, lost_chunks = at_risk + lost_chunks, 0
@@ -173,7 +175,6 @@ class LayoutApi:
                 lost_unknown=self._info.names.in_text(unknown),
                 removal_refused=refusal,
                 removal_refusal_kind=kind,
-                is_searching=is_searching,
                 folder_copies=await self._folder_copies(before),
             )
         )
