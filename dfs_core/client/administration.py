@@ -222,12 +222,12 @@ class AdministrationCalls(Calls):
         removal would lose takes long, `on_progress` is called with a line of text every few seconds.
         """
         request = messages.PreviewLayout(as_list(changes, messages.MemberChange), copies)
-        while (
-            preview := await self._call(request, messages.LayoutPreviewed)
-        ).removal_refusal_kind == messages.SEARCHING:
+        while True:
+            preview = await self._call(request, messages.LayoutPreviewed)
+            if preview.removal_refusal_kind != messages.SEARCHING:
+                return preview
             if on_progress is not None:
                 on_progress(preview.lost_unknown)
-        return preview
 
     async def change_layout(self, changes: MemberChange | Iterable[MemberChange], revision: int = 0) -> None:
         """Apply changes to the layout.

@@ -100,7 +100,7 @@ STEP_LISTS = 64  # partitions whose chunk lists are requested in one step
 ITEMS_MAX = 65_536
 
 
-class _Listed(NamedTuple):
+class _Comparison(NamedTuple):
     """The checksums of a partition's references and nodes when its lists were compared, and the fewest copies found."""
 
     total: PartitionSum
@@ -165,7 +165,7 @@ class Audit:
         self._counted_at: dict[NodeId, float] = {}  # when each node last reported a partition
         self._differing: dict[int, ExpectedSummary | None] = {}  # due partitions whose lists must be compared
         self._summarized: set[int] = set()  # partitions whose under-replicated chunks are not listed by address
-        self._listed: dict[int, _Listed] = {}
+        self._listed: dict[int, _Comparison] = {}
         self._searches: dict[frozenset[NodeId], _Search] = {}
         self._complete: dict[int, Layout] = {}  # the last layout under which each partition was complete
         self._truncated: set[int] = set()  # partitions whose chunk lists were truncated
@@ -415,7 +415,7 @@ class Audit:
             )
             sums = {node: sum_of(lists[node]) if node in lists else each.sum_of(node) for node in counting}
             total = sum_of(address for address, _ in each.chunks)
-            self._listed[partition] = _Listed(total, sums, min(finding.by_copies, default=0))
+            self._listed[partition] = _Comparison(total, sums, min(finding.by_copies, default=0))
             if self._grace.keepers:
                 keep_surplus(finding, advice[partition], self._grace, while_offline)
             if self._awaits_copies(partition, finding):
@@ -678,8 +678,8 @@ class Audit:
             due = sorted(self._summarized, key=lambda partition: (min(self._findings[partition].by_copies), partition))
             cursor = self._cursor
             while due := [each for each in due if each in self._summarized and self._has_room_for(each)]:
-                self._backlog.record(advice := await self._check_lists(due))
-                due = [partition for partition in due if partition not in advice] if advice else []
+                self._backlog.record(checked := await self._check_lists(due))
+                due = [partition for partition in due if partition not in checked] if checked else []
             self._cursor = cursor
         return {
             address: copies
