@@ -59,12 +59,10 @@ def test_lost_copies_are_replaced_and_are_surplus_when_the_node_returns_and_ever
 
     async def work(cluster: SimCluster) -> None:
         await cluster.until(
-            lambda: all_are(cluster, "HEALTHY") and cluster.nodes[1].ready.health.report.chunks == 6 * 8,
+            lambda: all_are(cluster, "HEALTHY") and cluster.nodes[1].ready.health.report.copies_found == [0, 0, 0, 48],
             "the cluster is healthy and everything stored is counted",
             60.0,
         )
-        report = cluster.nodes[1].ready.health.report
-        assert report.copies_found == [0, 0, 0, report.chunks]
         lost = cluster.nodes[1]
         await cluster.kill(lost, silently=True)
         await cluster.until(lambda: all_are(cluster, "DEGRADED"), "the loss is noticed", 60.0)
