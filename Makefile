@@ -52,7 +52,7 @@ help:
 	@echo "                  FORMATS=archive only one format, and FAST=1 compresses less"
 	@echo "make test-packages  build the packages, install them outside the checkout and run nodes from them"
 	@echo "make bench        run the benchmarks; results are printed and saved in bench/results/"
-	@echo "make screenshots  take the manual's pictures of the dashboard; ALL=1 adds other views in screenshots/all/"
+	@echo "make screenshots  take the manual's pictures; ALL=1 adds other views in screenshots/all/"
 
 # While $(VENV) is being set up, $(SETTING_UP) holds the id of the process that does it. If that process is gone
 # (Ctrl-C, power failure), the incomplete $(VENV) is deleted and set up again.

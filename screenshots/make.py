@@ -1,4 +1,4 @@
-"""Take the pictures of the dashboard on real clusters in a temporary directory: `make screenshots`.
+"""Take the pictures of the dashboard and the drive on real clusters in a temporary directory: `make screenshots`.
 
 The nodes listen on 127.0.0.1, from port 3000 or from BASE_PORT. Ids, rates and times differ between runs.
 """
@@ -13,7 +13,7 @@ import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
-from . import first_minute, views
+from . import drive, first_minute, views
 from .rendering import load_fonts, save_png
 
 HERE = Path(__file__).parent
@@ -44,17 +44,24 @@ def take_views(*, everything: bool) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--only", choices=("png", "gif"), help="take only the still pictures, or only the animation")
+    parser.add_argument(
+        "--only",
+        choices=("png", "gif", "drive"),
+        help="take only the dashboard's still pictures, its animation, or the drive's page",
+    )
     parser.add_argument("--all", action="store_true", help="also write the other views to screenshots/all/")
     options = parser.parse_args()
     load_fonts()
-    if options.only != "gif":
+    if options.only in (None, "png"):
         with new_home():
             take_views(everything=options.all)
-    if options.only != "png":
+    if options.only in (None, "gif"):
         with new_home():
             asyncio.run(first_minute.record(HERE / "first-minute.gif"))
         print(HERE / "first-minute.gif")
+    if options.only in (None, "drive"):
+        with new_home():
+            asyncio.run(drive.capture(HERE, everything=options.all))
 
 
 if __name__ == "__main__":

@@ -1,0 +1,55 @@
+// Which commands a place and a selection offer. Buttons, menus and keys all use these lists, so they always agree.
+// A command is {label, icon, run}, perhaps with a `key` and a `style`. A `view` is {folder, deleted, origin, mayWrite, mayDelete}.
+
+import * as changes from "./changes.js";
+import { showMenu } from "./dialogs.js";
+import { byId } from "./elements.js";
+import { isFolder, linkTo } from "./paths.js";
+import * as server from "./server.js";
+import { showVersions } from "./versions.js";
+
+const DOWNLOAD_GAP_MS = 300; // browsers drop downloads that start at the same moment
+
+async function download(files) {
+  for (const file of files) {
+    server.download(file);
+    await new Promise((resolve) => setTimeout(resolve, DOWNLOAD_GAP_MS));
+  }
+}
+
+async function versions(file, mayRestore) {
+  if (await showVersions(file, mayRestore)) changes.changed();
+}
+
+export function commandsFor(entries, view) {
+  const single = entries.length === 1 && entries[0];
+  const onlyFiles = !entries.some(({ path }) => isFolder(path));
+  const mayChange = !view.deleted && view.mayDelete;
+  return [
+    view.deleted && { label: "Restore", icon: "restore", key: "r", run: () => changes.restore(entries) },
+    onlyFiles && { label: "Download", icon: "download", key: "d", run: () => download(entries) },
+    single && mayChange && view.mayWrite && { label: "Rename", icon: "rename", key: "F2", run: () => changes.rename(single) },
+    mayChange && { label: "Move", icon: "move", key: "m", run: () => changes.move(entries) },
+    single && onlyFiles && (view.deleted || view.mayDelete) && {
+      label: "Versions", icon: "versions", key: "v", run: () => versions(single, view.deleted || view.mayWrite),
+    },
+    mayChange && { label: "Delete", icon: "trash", key: "Delete", style: "danger", run: () => changes.remove(entries) },
+  ].filter(Boolean);
+}
+
+const chooseFiles = { label: "Files", icon: "file", run: () => byId("choose-files").click() };
+const chooseFolder = { label: "A folder", icon: "folder", run: () => byId("choose-folder").click() };
+
+/** On a phone, where whole folders are rare, Upload leads straight to the photos and files. */
+const upload = (anchor) =>
+  (matchMedia("(pointer: coarse)").matches ? chooseFiles.run() : showMenu("Upload", [chooseFiles, chooseFolder], anchor ?? byId("tools")));
+
+export function placeCommands(view) {
+  const go = (deleted) => () => (location.hash = linkTo(view.origin, deleted));
+  if (view.deleted) return [{ label: "Back to the files", icon: "folder", key: "t", run: go(false) }];
+  return [
+    { label: "Deleted files", icon: "restore", key: "t", style: "plain", run: go(true) },
+    view.mayWrite && { label: "New folder", icon: "new-folder", key: "n", run: () => changes.createFolder(view.folder) },
+    view.mayWrite && { label: "Upload", icon: "upload", key: "u", style: "primary", run: upload },
+  ].filter(Boolean);
+}

@@ -1,0 +1,137 @@
+// Dialogs, menus and the notice at the bottom. The browser's <dialog> keeps the focus inside, and closes on Escape.
+
+import { button, byId, icon, iconButton, make } from "./elements.js";
+
+const NOTICE_MS = 10_000;
+const notice = byId("notice");
+const noticeHome = notice.parentElement;
+let noticeTimer;
+let serial = 0;
+
+/** Move the notice into the topmost dialog, because everything outside it is covered and inert. */
+function placeNotice() {
+  const home = [...document.querySelectorAll("dialog[open]:not(.menu)")].at(-1) ?? noticeHome;
+  if (notice.parentElement !== home) home.append(notice);
+}
+
+export const clearNotice = () => notice.replaceChildren();
+
+/** Show a sentence, perhaps with a command such as Undo. A problem, or a notice that is `lasting`, stays. */
+export function notify(text, { command, problem = false, lasting = problem } = {}) {
+  clearTimeout(noticeTimer);
+  placeNotice();
+  const run = () => {
+    clearNotice();
+    command.run();
+  };
+  notice.replaceChildren(
+    make("div", { class: problem && "failed", role: problem && "alert" },
+      problem && icon("warning"),
+      make("p", {}, text),
+      command && button({ ...command, run, style: "plain" }),
+      iconButton({ label: "Dismiss", icon: "close", run: clearNotice })),
+  );
+  const expire = () => {
+    if (notice.matches(":hover, :focus-within")) noticeTimer = setTimeout(expire, NOTICE_MS);
+    else clearNotice();
+  };
+  if (!lasting) noticeTimer = setTimeout(expire, NOTICE_MS);
+}
+
+export const report = (error) => notify(error.message, { problem: true });
+
+/** Show a modal dialog. Its promise `closed` gives the value that was passed to `finish`, or else undefined. */
+export function openDialog(style, title, ...content) {
+  const id = `dialog-${++serial}`;
+  const dialog = make("dialog", { class: style, "aria-labelledby": id }, make("h2", { id }, title), ...content);
+  let result;
+  dialog.finish = (value) => {
+    result = value;
+    dialog.close();
+  };
+  dialog.closed = new Promise((resolve) => {
+    dialog.onclose = () => {
+      dialog.remove();
+      if (dialog.contains(notice)) placeNotice();
+      resolve(result);
+    };
+  });
+  // A press on the backdrop has the dialog as its target. A drag that began in a text field does not close it.
+  const isOutside = ({ target, clientX: x, clientY: y }) => {
+    const box = dialog.getBoundingClientRect();
+    return target === dialog && (x < box.left || x > box.right || y < box.top || y > box.bottom);
+  };
+  let pressedOutside = false;
+  dialog.onpointerdown = (event) => void (pressedOutside = isOutside(event));
+  dialog.onclick = (event) => void (pressedOutside && isOutside(event) && dialog.close());
+  document.body.append(dialog);
+  dialog.showModal();
+  return dialog;
+}
+
+export function closeDialogs() {
+  for (const dialog of [...document.querySelectorAll("dialog[open]")].reverse()) dialog.close();
+}
+
+export const buttonRow = (...buttons) => make("div", { class: "buttons" }, ...buttons);
+
+/** Ask a question, and return the `value` of the chosen answer. Cancel has the focus, so a stray Enter does no harm. */
+export function ask(title, content, answers, cancelLabel = "Cancel") {
+  const cancel = button({ label: cancelLabel, run: () => dialog.close() });
+  const others = answers.map((answer) => button({ ...answer, run: () => dialog.finish(answer.value) }));
+  const dialog = openDialog("question", title, ...content, buttonRow(cancel, ...others));
+  cancel.focus();
+  return dialog.closed;
+}
+
+/** Ask for a name and pass it to `submit`. If that fails, the dialog stays open with the name and the reason. */
+export function askName({ title, label, name = "", selected = name.length, submit }) {
+  const input = make("input", { value: name, required: true, autocomplete: "off", autocapitalize: "none", spellcheck: "false" });
+  const problem = make("p", { class: "problem", role: "alert" });
+  const confirm = make("button", { class: "primary" }, label);
+  const onsubmit = async (event) => {
+    event.preventDefault();
+    const typed = input.value.trim().normalize();
+    confirm.disabled = true;
+    try {
+      if (typed.includes("/")) throw new Error("A name cannot contain a slash.");
+      if (/^\.{0,2}$/.test(typed)) throw new Error("Please enter a name.");
+      await submit(typed);
+      dialog.finish(typed);
+    } catch (error) {
+      if (!dialog.open) report(error);
+      problem.textContent = error.message;
+      confirm.disabled = false;
+      input.focus();
+    }
+  };
+  const cancel = button({ label: "Cancel", run: () => dialog.close() });
+  const form = make("form", { onsubmit }, make("label", {}, "Name", input), problem, buttonRow(cancel, confirm));
+  const dialog = openDialog("question", title, form);
+  input.setSelectionRange(0, selected);
+  return dialog.closed;
+}
+
+/** Let the up and down arrows move the focus between the buttons in `container`. */
+export function moveWithArrows(container) {
+  container.addEventListener("keydown", (event) => {
+    const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
+    if (!step) return;
+    event.preventDefault();
+    const buttons = [...container.querySelectorAll("button:enabled")];
+    buttons.at((buttons.indexOf(document.activeElement) + step) % buttons.length)?.focus();
+  });
+}
+
+/** Show commands below `anchor`, or on a phone at the bottom of the screen, and run the chosen one. */
+export async function showMenu(title, commands, anchor) {
+  const buttons = commands.map((command) =>
+    button({ ...command, style: command.style === "danger" ? "plain danger" : "plain", run: () => dialog.finish(command) }));
+  const dialog = openDialog("menu", title, ...buttons);
+  moveWithArrows(dialog);
+  const { right, top, bottom } = anchor.getBoundingClientRect();
+  const fitsBelow = bottom + dialog.offsetHeight < innerHeight;
+  dialog.style.setProperty("--left", `${Math.max(8, right - dialog.offsetWidth)}px`);
+  dialog.style.setProperty("--top", `${fitsBelow ? bottom : Math.max(8, top - dialog.offsetHeight)}px`);
+  (await dialog.closed)?.run(anchor);
+}

@@ -1,0 +1,14 @@
+// The kinds of files, which select the icon and the preview. HTML and SVG count as text, so only their source is shown.
+
+import { isFolder } from "./paths.js";
+
+const EXTENSIONS = {
+  picture: "avif bmp gif heic heif jpeg jpg png webp",
+  video: "m4v mkv mov mp4 ogv webm",
+  audio: "aac flac m4a mp3 oga ogg opus wav",
+  pdf: "pdf",
+  text: "c cfg conf cpp css csv go h htm html ics ini java js json log md py rs rst sh sql srt svg tex toml ts tsv txt vcf xml yaml yml",
+};
+const KINDS = new Map(Object.entries(EXTENSIONS).flatMap(([kind, all]) => all.split(" ").map((one) => [one, kind])));
+
+export const kindOf = (path) => (isFolder(path) ? "folder" : (KINDS.get(path.split(".").at(-1).toLowerCase()) ?? "file"));

@@ -1,0 +1,247 @@
+// The folder on screen: load it, follow the address, and keep heading, buttons, rows and preview in step with it.
+
+import * as changes from "./changes.js";
+import { commandsFor, placeCommands } from "./commands.js";
+import { groupDeleted } from "./deleted_files.js";
+import { closeDialogs, notify, report, showMenu } from "./dialogs.js";
+import { button, byId, icon, iconButton, make, setText } from "./elements.js";
+import { Grid } from "./grid.js";
+import { filtered, sorted, watchHeadings } from "./order.js";
+import { foldersTo, isFolder, linkTo, parentOf, placeOf } from "./paths.js";
+import { openPreview } from "./preview.js";
+import * as server from "./server.js";
+import { counted, printable, quoted, sizeText, timeText, titleOf } from "./wording.js";
+
+const [filter, tools, placeholder] = ["filter", "tools", "placeholder"].map(byId);
+const positions = new Map(); // by link, so that going back returns to the same row
+let ownFolders = [];
+let loads = 0;
+let preview;
+let goingBack; // the browser goes back a moment later, and would then undo a step that was taken meanwhile
+
+/** The place and what is known about it: `entries` once it is loaded, or else perhaps an `error`. */
+export let view = {};
+export const grid = new Grid({ onOpen: open, onMenu: showRowMenu, onRestore: (entry) => changes.restore([entry]), onSelect: drawTools });
+
+/** Begin with the folders of a login, or with `undefined` forget everything about the last one. */
+export function reset(folders) {
+  ownFolders = folders ?? [];
+  loads++;
+  view = {};
+  preview = undefined;
+  closeDialogs();
+  positions.clear();
+  grid.show([]);
+  document.title = "dfs";
+  if (!folders) return;
+  if (!location.hash.startsWith("#/") && folders.length === 1) history.replaceState(null, "", linkTo(folders[0]));
+  followAddress();
+}
+
+export async function followAddress() {
+  const { folder, deleted, file } = placeOf(location.hash);
+  const isElsewhere = folder !== view.folder || deleted !== view.deleted;
+  if (!isElsewhere && !file && !preview) return; // the address has only followed a preview that was closed
+  preview = undefined;
+  closeDialogs();
+  if (isElsewhere) {
+    if (view.entries) positions.set(linkTo(view.folder, view.deleted), { ...grid.position, filter: filter.value });
+    const position = positions.get(linkTo(folder, deleted)) ?? { top: 0, filter: "" };
+    // The folders among the deleted files may not exist, so the way back leads to the one in which they were opened.
+    const origin = deleted && view.deleted && folder.startsWith(view.origin) ? view.origin : folder;
+    const entered = (view = { folder, deleted, origin });
+    filter.value = position.filter;
+    drawHeading();
+    draw();
+    await refresh(position);
+    if (view !== entered) return;
+    if (document.activeElement !== filter) grid.focus();
+  } else {
+    grid.focus();
+  }
+  if (!file || !view.entries || file !== placeOf(location.hash).file) return;
+  const entry = view.entries.find(({ path }) => path === file);
+  if (entry) return showFile(entry);
+  const asFolder = view.entries.some(({ path }) => path === `${file}/`);
+  location.replace(linkTo(asFolder ? `${file}/` : folder));
+  if (!asFolder) notify(`${quoted(file)} is not in this folder.`, { problem: true });
+}
+
+/** Load the place again. If that fails, the rows that are on screen stay. */
+export async function refresh(position) {
+  const [place, load] = [view, ++loads];
+  if (place.folder === undefined) return;
+  try {
+    const loaded = await (place.deleted ? loadDeleted : loadFolder)(place.folder);
+    if (place !== view || load < place.load) return;
+    Object.assign(place, loaded, { load, error: undefined });
+    sort();
+  } catch (error) {
+    if (place !== view || load < place.load || (place.entries && error.isTemporary)) return;
+    Object.assign(place, { error, entries: undefined, rows: undefined, mayWrite: false, mayDelete: false });
+  }
+  draw(position);
+}
+
+async function loadFolder(folder) {
+  const listing = await server.list(folder);
+  // At the top, "home/anna" takes the place of "home", which holds nothing else for this login.
+  const shortcuts = (entry) => {
+    const own = folder ? [] : ownFolders.filter((path) => path.startsWith(entry.path));
+    return own.length ? own.map((path) => ({ path, label: path.slice(0, -1).replaceAll("/", " / ") })) : [entry];
+  };
+  const entries = listing.entries.flatMap(shortcuts);
+  for (const entry of entries) entry.link = linkTo(entry.path);
+  return { ...listing, entries };
+}
+
+async function loadDeleted(folder) {
+  const { files, more } = await server.deleted(folder);
+  const link = linkTo(folder, true);
+  return { entries: files.map((file) => ({ ...file, label: file.path.slice(folder.length), link, isDeleted: true })), more };
+}
+
+function sort() {
+  if (!view.entries) return;
+  // Grouping needs the newest first, and a filter looks at the single files.
+  const groups = view.deleted && groupDeleted(view.folder, [...view.entries].sort((a, b) => b.time - a.time));
+  view.entries = sorted(view.entries, view.deleted);
+  view.rows = groups ? sorted(groups.map((row) => ({ link: linkTo(row.path, true), isDeleted: true, ...row })), true) : view.entries;
+}
+
+function drawHeading() {
+  const { folder, deleted, origin } = view;
+  const above = ["", ...foldersTo(folder)].slice(0, deleted ? undefined : -1);
+  const title = deleted ? "Deleted files" : titleOf(folder);
+  byId("title").textContent = title;
+  document.title = `${title} – dfs`;
+  byId("trail").replaceChildren(...above.map((path) => make("a", { href: linkTo(path, path.length > origin.length) }, titleOf(path))));
+  byId("up").hidden = !above.length;
+  byId("trail").scrollLeft = byId("trail").scrollWidth;
+  const isShortcut = ownFolders.includes(folder) && !ownFolders.some((own) => own !== folder && folder.startsWith(own));
+  const enclosing = isShortcut && !deleted ? "" : parentOf(folder);
+  byId("up").href = deleted && folder === origin ? linkTo(folder) : linkTo(enclosing, deleted);
+  byId("grid").classList.toggle("deleted", deleted);
+}
+
+function draw(position) {
+  const isFiltered = Boolean(filter.value.trim());
+  const shown = isFiltered ? filtered(view.entries ?? [], filter.value) : (view.rows ?? []);
+  grid.show(shown, position);
+  byId("grid").classList.toggle("empty", !shown.length);
+  const total = view.entries?.length;
+  const all = view.more ? `newest ${total?.toLocaleString()}` : total && counted(total, view.deleted ? "file" : "item");
+  setText(byId("count"), !total ? "" : isFiltered ? `${shown.length.toLocaleString()} of ${total.toLocaleString()}` : all);
+  placeholder.replaceChildren(...(shown.length ? [] : explainEmptiness().filter(Boolean)));
+}
+
+function explainEmptiness() {
+  const lines = (picture, title, text) => [icon(picture), make("strong", {}, title), text && make("p", {}, text)];
+  if (view.error) {
+    const again = button({ label: "Try again", run: () => refresh() });
+    return [...lines("warning", "This folder cannot be shown", view.error.message), again];
+  }
+  if (!view.entries) return [make("p", { class: "late" }, "Loading…")];
+  if (view.entries.length) return lines("search", `No name here contains “${printable(filter.value.trim())}”`, !view.deleted && "The filter does not look into subfolders.");
+  if (view.deleted) return lines("restore", "No deleted files", "Files that are deleted from this folder appear here for a while.");
+  if (!view.folder) return lines("folder", "No folder is shared with you yet", "Ask the person who runs dfs for one.");
+  const hint = matchMedia("(pointer: coarse)").matches ? "Add photos and files with Upload." : "Drop files or folders here, or choose Upload.";
+  return lines("folder", "This folder is empty", view.mayWrite && hint);
+}
+
+function drawTools() {
+  // The buttons wait until the rights in a folder are known, or they would move under the finger.
+  tools.inert = view.folder !== undefined && !view.entries && !view.error;
+  if (tools.inert) return;
+  const { selection } = grid;
+  const commands = view.folder === undefined ? [] : selection.length ? commandsFor(selection, view) : placeCommands(view);
+  // Unchanged buttons stay, so that they keep the focus and a refresh does not swallow a click.
+  const state = JSON.stringify([selection.length, commands.map(({ label }) => label)]);
+  tools.commands = commands;
+  if (tools.state === state) return;
+  tools.state = state;
+  const hadFocus = tools.contains(document.activeElement);
+  const buttons = commands.map((command, at) => button({
+    ...command, style: selection.length ? `plain ${command.style ?? ""}` : command.style, run: (anchor) => tools.commands[at].run(anchor),
+  }));
+  const clear = iconButton({ label: "Clear the selection", icon: "close", run: () => grid.selectAll(false) });
+  const count = make("div", { class: "selected" }, clear, make("strong", {}, `${selection.length.toLocaleString()} selected`));
+  tools.classList.toggle("selecting", selection.length > 0);
+  tools.replaceChildren(...(selection.length ? [count] : []), ...buttons);
+  if (hadFocus) grid.focus();
+}
+
+function showRowMenu(entry, anchor) {
+  const { selection } = grid;
+  if (selection.length > 1 && selection.includes(entry)) return showMenu(`${selection.length.toLocaleString()} selected`, commandsFor(selection, view), anchor);
+  const select = !selection.includes(entry) && { label: "Select", icon: "select", run: () => grid.toggle(entry) };
+  return showMenu(printable(entry.label), [select, ...commandsFor([entry], view)].filter(Boolean), anchor);
+}
+
+async function open(entry) {
+  await goingBack;
+  if (isFolder(entry.path)) {
+    location.hash = entry.link;
+  } else {
+    // With its own place in the history, the preview closes on a phone's Back.
+    history.pushState({ fromListing: true }, "", entry.link);
+    showFile(entry);
+  }
+}
+
+function showFile(entry) {
+  const shown = grid.entries.filter(({ path }) => !isFolder(path));
+  const files = shown.includes(entry) ? shown : [entry];
+  const place = view;
+  const dialog = (preview = openPreview(files, files.indexOf(entry), {
+    detail: (file) => `${sizeText(file.size)} · ${place.deleted ? "Deleted: " : ""}${timeText(file.time)}`,
+    commands: (file) => commandsFor([file], place),
+    onShow: (file) => {
+      history.replaceState(history.state, "", file.link);
+      grid.reveal(file);
+    },
+  }));
+  dialog.closed.then(() => {
+    if (preview !== dialog) return;
+    preview = undefined;
+    grid.focus();
+    if (!history.state?.fromListing) return history.replaceState(null, "", linkTo(place.folder, place.deleted));
+    goingBack = new Promise((resolve) => {
+      addEventListener("popstate", () => setTimeout(resolve), { once: true });
+      setTimeout(resolve, 1000);
+    });
+    history.back();
+  });
+}
+
+/** Show the result of a change. A preview stays with its file, or goes on to the next one if that is gone. */
+async function afterChange({ detail: path }) {
+  await refresh();
+  if (path) {
+    if (!grid.entries.some((entry) => entry.path === path) && filter.value) clearFilter();
+    grid.reveal({ path });
+  }
+  const last = preview;
+  if (!last) return document.querySelector("dialog[open]") || document.activeElement === filter || grid.focus();
+  if (!grid.current || isFolder(grid.current.path)) return last.close();
+  preview = undefined;
+  last.close();
+  showFile(grid.current);
+}
+
+/** Show all rows again, and stay with the one that the user has found. */
+export function clearFilter() {
+  const { current } = grid;
+  filter.value = "";
+  draw();
+  grid.reveal(current);
+}
+
+filter.oninput = () => draw({ top: 0 });
+changes.events.addEventListener("change", (event) => afterChange(event).catch(report));
+watchHeadings(() => view.deleted, () => {
+  sort();
+  draw({ top: 0 });
+});
+// Back from the preview of a deleted file changes the history, but not the address.
+addEventListener("popstate", () => view.deleted && preview && followAddress());

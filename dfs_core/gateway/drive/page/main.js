@@ -1,0 +1,136 @@
+// Start the page: sign in, and connect the listing with the address, the uploads and the account's menu.
+
+import { clearNotice, notify, report, showMenu } from "./dialogs.js";
+import { byId, icon, make } from "./elements.js";
+import { showKeys } from "./keyboard.js";
+import * as listing from "./listing.js";
+import * as server from "./server.js";
+import { chosenSources, droppedSources } from "./upload_sources.js";
+import { queue, resumeUploads, startUploads, stopUploads } from "./uploads.js";
+import { printable, quoted } from "./wording.js";
+
+const REFRESH_MS = 1000;
+const form = document.querySelector("#login form");
+let user; // the name of the last login, whose uploads may still be in the queue
+
+function showLogin(problem = "") {
+  listing.reset();
+  clearNotice();
+  byId("files").hidden = true;
+  byId("login").hidden = false;
+  form.querySelector(".problem").textContent = problem;
+  (form.user.value ? form.secret : form.user).focus();
+}
+
+function showFiles({ name, folders }) {
+  if (name !== user) queue.remove(queue.jobs);
+  user = name;
+  form.reset();
+  form.secret.type = "password";
+  byId("user").textContent = printable(name);
+  byId("account").setAttribute("aria-label", `Signed in as ${printable(name)}`);
+  byId("login").hidden = true;
+  byId("files").hidden = false;
+  listing.reset(folders);
+  resumeUploads();
+}
+
+async function start() {
+  const [, token] = /^#login=([!-~]*)$/.exec(location.hash) ?? [];
+  if (token !== undefined) history.replaceState(null, "", "/"); // keeps the token out of bookmarks and the history
+  let refusal;
+  if (token) await server.signInWithToken(token).catch((error) => (refusal = error));
+  try {
+    showFiles(await server.session());
+    if (refusal) notify(`That QR code did not work, so you are still signed in as ${printable(user)}.`);
+  } catch (error) {
+    showLogin(refusal?.message ?? (error.status === 401 ? "" : error.message));
+  }
+}
+
+async function signIn(event) {
+  event.preventDefault();
+  form.querySelector(".problem").textContent = "";
+  try {
+    await server.signInWithSecret(form.user.value.trim(), form.secret.value.trim());
+  } catch (error) {
+    return showLogin(error.message);
+  }
+  try {
+    showFiles(await server.session());
+  } catch (error) {
+    showLogin(error.status === 401 ? "The browser did not keep the login. Allow cookies for this page." : error.message);
+  }
+}
+
+async function signOut() {
+  if (!(await stopUploads())) return;
+  await server.signOut();
+  history.replaceState(null, "", "/");
+  showLogin();
+}
+
+function watchDrops() {
+  const overlay = byId("drop");
+  const hasFiles = (event) => event.dataTransfer.types.includes("Files");
+  const isAllowed = () => listing.view.mayWrite && !document.querySelector("dialog[open]");
+  // Without preventDefault, the browser would leave the page and show the file.
+  document.ondragenter = document.ondragover = (event) => {
+    if (!hasFiles(event)) return;
+    event.preventDefault();
+    event.dataTransfer.dropEffect = isAllowed() ? "copy" : "none";
+    if (!overlay.hidden || document.querySelector("dialog[open]")) return;
+    const text = isAllowed() ? `Drop to upload to ${quoted(listing.view.folder)}` : "You cannot upload here. Open another folder first.";
+    overlay.replaceChildren(icon(isAllowed() ? "upload" : "warning"), make("strong", {}, text));
+    overlay.hidden = false;
+  };
+  overlay.ondragleave = overlay.onpointermove = () => void (overlay.hidden = true);
+  addEventListener("drop", (event) => {
+    if (!hasFiles(event)) return;
+    event.preventDefault();
+    overlay.hidden = true;
+    if (isAllowed()) startUploads(listing.view.folder, droppedSources(event.dataTransfer));
+  });
+}
+
+/** Show uploaded files as they arrive, but load a large folder less often. */
+function watchUploads() {
+  let [isDue, isRunning] = [false, false];
+  queue.addEventListener("stored", async () => {
+    isDue = true;
+    if (isRunning) return;
+    isRunning = true;
+    while (isDue) {
+      isDue = false;
+      await listing.refresh();
+      const factor = queue.isBusy ? 1 + (listing.view.entries?.length ?? 0) / 2000 : 0.2;
+      await new Promise((resolve) => setTimeout(resolve, REFRESH_MS * factor));
+    }
+    isRunning = false;
+  });
+}
+
+for (const element of document.querySelectorAll("[data-icon]")) element.prepend(icon(element.dataset.icon));
+form.onsubmit = signIn;
+form.reveal.onchange = () => (form.secret.type = form.reveal.checked ? "text" : "password");
+byId("account").onclick = () => showMenu(`Signed in as ${printable(user)}`, [
+  matchMedia("(any-hover: hover), (pointer: none)").matches && { label: "Keyboard", icon: "keyboard", run: showKeys },
+  { label: "Sign out", icon: "leave", run: () => signOut().catch(report) },
+].filter(Boolean), byId("account"));
+for (const input of ["choose-files", "choose-folder"].map(byId)) {
+  input.onchange = () => {
+    if (input.files.length && listing.view.mayWrite) startUploads(listing.view.folder, chosenSources(input.files));
+    input.value = "";
+  };
+}
+server.events.addEventListener("signedout", () => {
+  if (byId("files").hidden) return;
+  form.user.value = user;
+  showLogin("Your login has ended. Please sign in again.");
+});
+addEventListener("hashchange", () => (location.hash.startsWith("#login=") ? start() : byId("files").hidden || listing.followAddress()));
+addEventListener("online", () => listing.refresh());
+document.addEventListener("visibilitychange", () => document.hidden || listing.refresh());
+watchDrops();
+watchUploads();
+start();

@@ -1,0 +1,45 @@
+// Paths of the cluster, and their addresses. A path has no leading slash; that of a folder ends with one, and the top is "".
+
+export const isFolder = (path) => path === "" || path.endsWith("/");
+export const partsOf = (path) => path.split("/").filter(Boolean);
+export const nameOf = (path) => partsOf(path).at(-1) ?? "";
+export const parentOf = (path) => path.replace(/[^/]+\/?$/, "");
+
+/** Return the folders from the top down to `folder`, without the top. */
+export const foldersTo = (folder) => partsOf(folder).map((_, at, parts) => `${parts.slice(0, at + 1).join("/")}/`);
+
+/** Tell whether a URL can name the path. Browsers resolve "..", so a request for it would act on another folder. */
+export const isAddressable = (path) => !/(^|\/)\.{1,2}(\/|$)|(^|\/)\//.test(path);
+
+export const urlOf = (path, query = "") => `/${path.split("/").map(encodeURIComponent).join("/")}${query && `?${query}`}`;
+
+/** Return the link within the page to a folder, to its deleted files, or to the preview of a file. */
+export const linkTo = (path, deleted = false) => `#${urlOf(path, deleted ? "deleted" : "")}`;
+
+/** Return the place that a link of `linkTo` names. Anything else is the top. */
+export function placeOf(link) {
+  const [, encoded = "", query] = /^#\/([^?]*)(\?deleted)?$/.exec(link) ?? [];
+  let path = "";
+  try {
+    path = decodeURIComponent(encoded);
+  } catch {
+    // A link that was cut in the middle of a character leads to the top.
+  }
+  if (!isAddressable(path)) path = "";
+  return isFolder(path) ? { folder: path, deleted: Boolean(query) } : { folder: parentOf(path), deleted: false, file: path };
+}
+
+/** Split a file name before the dot of its extension. */
+export function splitExtension(name) {
+  const at = name.search(/(?<=.)(\.tar)?\.[^.\s/]{1,8}$/);
+  return at < 0 ? [name, ""] : [name.slice(0, at), name.slice(at)];
+}
+
+/** Return a path like "a (2).txt" for which `isTaken` is false. */
+export function freePath(path, isTaken) {
+  const [stem, extension] = splitExtension(nameOf(path));
+  for (let number = 2; ; number++) {
+    const candidate = `${parentOf(path)}${stem} (${number})${extension}`;
+    if (!isTaken(candidate)) return candidate;
+  }
+}

@@ -1,0 +1,125 @@
+// All requests to the drive. Each change is conditional, so it fails rather than replace something that the user has not seen.
+
+import { make } from "./elements.js";
+import { isAddressable, isFolder, nameOf, urlOf } from "./paths.js";
+
+const PAGE_HEADER = { "X-Dfs-Page": "1" };
+const CHANGED = "Somebody has changed this file meanwhile. Look at it again first.";
+const TAKEN = "Something here already has this name.";
+const REASONS = {
+  0: "The drive does not answer. Check your connection.",
+  401: "Your login has ended. Please sign in again.",
+  404: "This is no longer here. Somebody may have moved or deleted it.",
+  409: "The folder is no longer here. Somebody may have moved or deleted it.",
+  412: CHANGED,
+  423: "Somebody has this open in a program. Try again when it is closed.",
+  503: "The storage is not available at the moment. Try again in a minute.",
+  507: "The storage is full. Ask the person who runs dfs to make room.",
+};
+
+/** Fires "signedout" when the drive no longer accepts the login. */
+export const events = new EventTarget();
+
+/** A failed request, with a message for the user. The status is 0 if no answer came. */
+class RequestError extends Error {
+  constructor(status, text = "", reasons = {}) {
+    super(reasons[status] ?? REASONS[status] ?? (text.trim().slice(0, 300) || `The drive refused this (status ${status}).`));
+    this.status = status;
+    this.isTemporary = [0, 401, 502, 503, 504].includes(status);
+    this.isConflict = status === 412;
+    this.isNameTaken = this.message === TAKEN;
+    if (status === 401) events.dispatchEvent(new Event("signedout"));
+  }
+}
+
+// A proxy in front of the drive sends its errors as HTML, which is no sentence to show.
+const sentenceOf = (type, text) => (type?.startsWith("text/plain") ? text : "");
+
+async function send(method, url, { headers, reasons, read = "text" } = {}) {
+  const lost = () => Promise.reject(new RequestError(0));
+  const response = await fetch(url, { method, headers: { ...PAGE_HEADER, ...headers }, cache: "no-store" }).catch(lost);
+  if (response.ok) return response[read]().catch(lost);
+  throw new RequestError(response.status, sentenceOf(response.headers.get("Content-Type"), await response.text().catch(lost)), reasons);
+}
+
+const json = (url, reasons) => send("GET", url, { reasons, read: "json" });
+const expecting = (etag) => (etag ? { "If-Match": etag } : { "If-None-Match": "*" });
+
+/** Return {name, folders} of the login. */
+export const session = () => json("/?session");
+
+const signIn = (authorization, refusal) =>
+  send("POST", "/?login", { headers: { authorization }, reasons: { 401: refusal }, read: "json" });
+
+export function signInWithSecret(name, secret) {
+  const bytes = new TextEncoder().encode(`${name}:${secret}`);
+  return signIn(`Basic ${btoa(String.fromCharCode(...bytes))}`, "The name or the secret is wrong.");
+}
+
+export const signInWithToken = (token) =>
+  signIn(`Bearer ${token}`, "This QR code is no longer valid. Sign in with the name and the secret.");
+
+export const signOut = () => send("POST", "/?logout");
+
+/** Return the entries of a folder, and what the login may do there. */
+export async function list(folder) {
+  const listing = await json(urlOf(folder, "list"), { 404: "This folder does not exist, or it is not shared with you." });
+  const entries = listing.entries.map(({ name, folder: holdsFiles, size, modified_ms: time, etag }) =>
+    (holdsFiles ? { path: `${folder}${name}/`, label: name } : { path: folder + name, label: name, size, time, etag }));
+  return { entries: entries.filter(({ path }) => isAddressable(path)), mayWrite: listing.may_write, mayDelete: listing.may_delete };
+}
+
+/** Return the deleted files in a folder and its subfolders, newest first, and whether there are `more`. */
+export async function deleted(folder) {
+  const { entries, more } = await json(urlOf(folder, "deleted"));
+  const files = entries.map(({ path, version, size, deleted_ms: time }) => ({ path, version, size, time }));
+  return { files: files.filter(({ path }) => isAddressable(path)), more };
+}
+
+export async function versions(path) {
+  const found = await json(urlOf(path, "versions"));
+  return found.map(({ version, size, stored_ms: time, current }) => ({ path, version, size, time, current }));
+}
+
+/** Make a version the current one, in place of the file with `etag`. Without `etag`, the name must be free. */
+export const restore = ({ path, version }, etag) =>
+  send("POST", urlOf(path, `restore=${version}`), { headers: expecting(etag), reasons: etag ? {} : { 412: TAKEN } });
+
+export const createFolder = (path) => send("MKCOL", urlOf(path), { reasons: { 405: TAKEN } });
+
+export const move = (path, target) =>
+  send("MOVE", urlOf(path), { headers: { Destination: urlOf(target), Overwrite: "F" }, reasons: { 412: TAKEN } });
+
+export const remove = ({ path, etag }) => send("DELETE", urlOf(path), { headers: isFolder(path) ? {} : expecting(etag) });
+
+/** The drive ignores `etag`. It is there because a browser reuses any picture that the page has had under the same URL. */
+export const contentUrl = ({ path, version, etag }) => urlOf(path, version ? `version=${version}` : `etag=${encodeURIComponent(etag)}`);
+
+export const download = (file) => make("a", { href: contentUrl(file), download: nameOf(file.path) }).click();
+
+export const firstBytes = async (file, count) =>
+  new Uint8Array(await send("GET", contentUrl(file), { headers: { Range: `bytes=0-${count - 1}` }, read: "arrayBuffer" }));
+
+/** Store a file. This uses XMLHttpRequest, because fetch reports no progress. */
+export async function upload({ path, file, etag }, signal, onProgress) {
+  // The browser would report a file that has changed since it was chosen as a lost connection.
+  await file.slice(0, 1).arrayBuffer().catch(() => {
+    throw new Error("This file has changed or gone since you chose it. Choose it again.");
+  });
+  signal.throwIfAborted();
+  const request = new XMLHttpRequest();
+  request.open("PUT", urlOf(path));
+  const headers = { ...PAGE_HEADER, ...expecting(etag), "X-OC-Mtime": Math.max(0, Math.floor(file.lastModified / 1000)) };
+  for (const [name, value] of Object.entries(headers)) request.setRequestHeader(name, value);
+  request.upload.onprogress = (event) => onProgress(event.loaded);
+  const abort = (signal.onabort = () => request.abort());
+  addEventListener("offline", abort); // or the upload would seem to go on until the connection times out
+  await new Promise((resolve) => {
+    request.onloadend = resolve;
+    request.send(file);
+  });
+  removeEventListener("offline", abort);
+  if (request.status >= 200 && request.status < 300) return;
+  const reasons = { 412: "Another file has this name now. Retry to decide which one to keep." };
+  throw new RequestError(request.status, sentenceOf(request.getResponseHeader("Content-Type"), request.responseText), reasons);
+}

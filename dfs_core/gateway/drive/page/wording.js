@@ -1,0 +1,41 @@
+// Turn names, sizes and times into the texts that people read.
+
+import { nameOf } from "./paths.js";
+
+const UNITS = ["bytes", "kB", "MB", "GB", "TB", "PB"];
+const CLOCK = new Intl.DateTimeFormat(undefined, { timeStyle: "short" });
+const DAY = new Intl.DateTimeFormat(undefined, { dateStyle: "medium" });
+const MOMENT = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "medium" });
+
+/** Replace control characters, and the marks of direction with which "gpj.exe" could pose as "exe.jpg". */
+export const printable = (name) => name.replace(/[\p{Cc}\u202a-\u202e\u2066-\u2069]/gu, "\ufffd");
+
+export const titleOf = (path) => printable(nameOf(path)) || "All files";
+export const quoted = (path) => `“${titleOf(path)}”`;
+export const counted = (count, noun) => `${count.toLocaleString()} ${noun}${count === 1 ? "" : "s"}`;
+
+/** Return the name of a single entry, and otherwise their number. */
+export const described = (entries) => (entries.length === 1 ? quoted(entries[0].path) : counted(entries.length, "item"));
+
+/** Return a size in decimal units, as phones and Macs show it. */
+export function sizeText(bytes) {
+  if (bytes < 1000) return counted(Math.round(bytes), "byte");
+  let unit = 0;
+  for (; bytes >= 999.5; unit++) bytes /= 1000;
+  return `${bytes.toLocaleString(undefined, { maximumFractionDigits: bytes < 10 ? 1 : 0 })} ${UNITS[unit]}`;
+}
+
+export function timeText(ms) {
+  const time = new Date(ms);
+  const day = new Date();
+  if (time.toDateString() === day.toDateString()) return `Today, ${CLOCK.format(time)}`;
+  day.setDate(day.getDate() - 1);
+  return time.toDateString() === day.toDateString() ? `Yesterday, ${CLOCK.format(time)}` : DAY.format(time);
+}
+
+export const exactTimeText = (ms) => MOMENT.format(ms);
+
+export function durationText(seconds) {
+  if (seconds < 55) return counted(Math.ceil(seconds / 5) * 5 || 5, "second");
+  return seconds < 5400 ? counted(Math.round(seconds / 60), "minute") : counted(Math.round(seconds / 3600), "hour");
+}
