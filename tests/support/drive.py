@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-import sys
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from typing import NamedTuple
@@ -99,14 +98,3 @@ async def visiting(world) -> AsyncIterator:
     ):
         await client.gather()
         yield lambda key=None: Visitor(http, url, key)
-
-
-async def _serve(control: str) -> None:
-    async with Client.connect(control) as client, serving(client) as url:
-        await client.gather()
-        print(url, flush=True)
-        await asyncio.Event().wait()
-
-
-if __name__ == "__main__":
-    asyncio.run(_serve(sys.argv[1]))

@@ -7,7 +7,7 @@ has a default retention and an expiry rule, and wants two copies. The bucket `sr
 import asyncio
 import os
 import re
-from contextlib import suppress
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from datetime import datetime
 from functools import partial
@@ -88,9 +88,21 @@ class Case:
             await heard.has(KeysListed)
             await use(Bridge(source, clock))
 
-    async def drive(self, *request, **more):
+    @asynccontextmanager
+    async def visit(self):
         async with visiting(self.world) as visitor:
-            await visitor(await self.client.create_access(self.box, objects_only=True))(*request, **more)
+            yield visitor(await self.client.create_access(self.box, objects_only=True))
+
+    async def drive(self, *request, **more):
+        async with self.visit() as dav:
+            await dav(*request, **more)
+
+    async def save_like_word(self):
+        async with self.visit() as dav:
+            if await dav.status("PUT", f"{self.key}.new", self.content) == 201:
+                await dav("MOVE", self.key, to=f"{self.key}.old")
+                await dav("MOVE", f"{self.key}.new", to=self.key)
+                await dav("DELETE", f"{self.key}.old")
 
     async def batch(self):
         return await self.client.store_files(SmallFile(self.key, os.urandom(16), 0, 0, self.content))
@@ -153,6 +165,7 @@ WAYS = [
     ("create", "S3", "", lambda c: c.send("PUT", f"/{c.key}", c.content)),
     ("create", "S3 multipart", "", Case.multipart),
     ("create", "drive", "", lambda c: c.drive("PUT", c.key, c.content)),
+    ("create", "drive, by renaming", "", Case.save_like_word),
     ("copy", "compose", "ComposeFile", lambda c: c.client.compose(c.key, FileVersion(c.source, 0))),
     ("copy", "client", "CopyKey", lambda c: c.client.copy(c.source, c.key)),
     ("copy", "cp -r", "", command("cp -r {c.src} {c.box}")),

@@ -10,14 +10,16 @@ from __future__ import annotations
 
 import secrets
 import time
+from contextlib import suppress
 
-from dfs_core.client import KeyEntry, NotEnoughCopies, NotFound, Refused, StoreFull, VersionChanged
+from dfs_core.client import FileVersion, KeyEntry, NotEnoughCopies, NotFound, Refused, StoreFull, VersionChanged
 from dfs_core.gateway.drive.files import Files, is_file
 from dfs_core.gateway.drive.paths import parent_of
 from dfs_core.gateway.drive.permissions import is_allowed
 
 SAVE_S = 60.0  # the longest time from the rename to the deletion
 _ROWS = 4  # an editor may set the date of the backup after the rename
+_OVERTAKEN_OR_FULL = (NotFound, Refused, VersionChanged, NotEnoughCopies, StoreFull)
 
 
 async def merge_backup(files: Files, backup: KeyEntry) -> bool:
@@ -30,6 +32,9 @@ async def merge_backup(files: Files, backup: KeyEntry) -> bool:
     if document is None or document.entry is None:
         return False
     saved, key, version = document.entry, backup.key, backup.version
+    if (await files.buckets.get(key.partition("/")[0])).status:  # S3 versioning keeps the versions by name
+        await _return_mode(files, saved, backup.mode)
+        return False
     # Other keys may be able to read a subfolder, so the new content must not pass through it.
     beside = key if parent_of(key) == parent_of(origin) else f"{origin}.{secrets.token_hex(8)}"
     if not (
@@ -44,19 +49,30 @@ async def merge_backup(files: Files, backup: KeyEntry) -> bool:
             key = beside
         version = (await client.copy(saved.key, key, saved.version, expects=version)).version
         await client.move(key, saved.key, version, expects=saved.version)
-    except (NotFound, Refused, VersionChanged, NotEnoughCopies, StoreFull):
+    except _OVERTAKEN_OR_FULL:
         if version == backup.version:
             return False
         await client.remove(key)
     return True
 
 
+async def _return_mode(files: Files, saved: KeyEntry, mode: int) -> None:
+    if mode and not saved.mode and await is_allowed(files.permissions.require_copy(saved, saved.key)):
+        with suppress(*_OVERTAKEN_OR_FULL):
+            await files.client.compose(
+                saved.key,
+                FileVersion(saved.key, saved.version),
+                mode=mode,
+                mtime_ns=saved.mtime_ns,
+                attributes=saved.attributes,
+                expects=saved.version,
+            )
+
+
 async def _origin(files: Files, backup: KeyEntry) -> str:
     """Return the name from which `backup` has just been renamed, within its folder or into a subfolder, or ""."""
     since_ms = (time.time() - SAVE_S) * 1000
     if not is_file(backup) or backup.stored_ms < since_ms:
-        return ""
-    if (await files.buckets.get(backup.key.partition("/")[0])).status:  # S3 versioning keeps versions by name
         return ""
     folder = parent_of(backup.key)
     for row in (await files.client.page_history(backup.key, limit=_ROWS, hashes=True, follow=True)).entries:

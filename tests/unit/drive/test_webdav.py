@@ -9,7 +9,8 @@ from unittest.mock import patch
 import aiohttp
 import pytest
 
-from dfs_core.encoding.control_messages import CopyKey, ListLevel
+from dfs_core.encoding.admin_messages import MarkKeyRemoved
+from dfs_core.encoding.control_messages import CopyKey, ListLevel, RemoveKeys
 from dfs_core.errors import NoMajority
 from dfs_core.gateway import server
 from dfs_core.gateway.drive import files, locks, responses
@@ -92,7 +93,8 @@ async def test_an_etag_is_checked_again_when_an_upload_is_committed(world, dav, 
 @pytest.mark.parametrize("method", ["DELETE", "MOVE"])
 async def test_a_conditional_removal_spares_a_version_that_arrives_after_the_check(world, dav, box, method):
     etag = (await dav("HEAD", path := f"{box}/first")).headers["etag"]
-    world.meanwhile[ListLevel] = partial(world.client.store, path, b"other")
+    for change in (CopyKey, MarkKeyRemoved, RemoveKeys):
+        world.meanwhile[change] = partial(world.client.store, path, b"other")
     assert await dav.status(method, path, to=f"{box}/moved", if_match=etag) == 412
     assert await world.client.retrieve(path) == b"other"
 

@@ -21,6 +21,7 @@ def test_xml_documents_round_trip():
         "no xml",
         "<Delete>",
         "<Other/>",
+        '<?xml version="1.0" encoding="none"?><Delete/>',
         '<!DOCTYPE Delete [<!ENTITY a "aaaa">]><Delete><Object>&a;</Object></Delete>',
         "<Delete>" + "<a>" * 50 + "</a>" * 50 + "</Delete>",
         "<Delete>" + "<a/>" * 100_001 + "</Delete>",
