@@ -30,7 +30,6 @@ tests/unit/store/test_files_crash.py::test_without_each_safeguard_some_crash_bre
     fsync of the partition's directory
     fsync of the directory that contains the partitions
     fsync after a delete
-    fsync after the old count was removed
     writing under a temporary name, then rename
 tests/unit/store/test_packs_crash.py::test_without_each_safeguard_some_crash_breaks_a_promise
     packs: fsync of a pack before its new chunks are acknowledged

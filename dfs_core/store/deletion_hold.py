@@ -245,6 +245,10 @@ class DeletionHoldStore(ChunkStore):
                 return Summaries(found.end, {}, frozenset(range(partitions.start, found.end)))
             return await asyncio.to_thread(self._subtract_held, partitions.start, found, self.up_s)
 
+    async def summarize_here(self, partitions: range) -> Summaries:
+        """Summarize the chunks that `which_here` finds, which include the held ones."""
+        return await self._store.summarize(partitions)
+
     def _subtract_held(self, first: int, found: Summaries, up_s: float) -> Summaries:
         sums, before = dict(found.sums), before_partition(first)
         after = before.digest if before else b""

@@ -18,7 +18,7 @@ from __future__ import annotations
 import logging
 import math
 import time
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import NamedTuple
@@ -26,7 +26,7 @@ from typing import NamedTuple
 from dfs_core.db.connection import damaged_files, open_readonly, translate_errors
 from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.errors import FileDamaged
-from dfs_core.model.ids import Address
+from dfs_core.model.ids import Address, partition_of
 from dfs_core.store.snapshot_arrival_times import ArrivalFiles, RootArrival
 from dfs_core.store.thread_safe_db import SharedDatabase
 
@@ -53,6 +53,8 @@ _RESTORE_POINTS = (
     "CREATE TABLE IF NOT EXISTS needed (address BLOB PRIMARY KEY, since INTEGER NOT NULL, until INTEGER NOT NULL,"
     " found INTEGER NOT NULL) STRICT, WITHOUT ROWID",
     "CREATE INDEX IF NOT EXISTS needed_not_found ON needed (since) WHERE found = 0",
+    # partitions in which each chunk that counts as found was there while the partition had this checksum
+    "CREATE TABLE IF NOT EXISTS searched (partition INTEGER PRIMARY KEY, checksum TEXT NOT NULL) STRICT",
     # held chunks whose last restore point was superseded, and when
     "CREATE TABLE IF NOT EXISTS superseded (address BLOB PRIMARY KEY, up_s REAL NOT NULL) STRICT, WITHOUT ROWID",
 )
@@ -228,10 +230,12 @@ class DeletionHoldIndex(SharedDatabase):
                 if self._connection.execute(delete_root, (address.digest,)).fetchall():
                     self.arrival_files.remove(address)
 
-    def set_found(self, addresses: Iterable[bytes], is_found: bool) -> None:
+    def set_found(self, addresses: Collection[bytes], is_found: bool) -> None:
         """Record whether the vault has these chunks. This matters only for those that a restore point needs."""
         with self.writing() as connection:
             connection.executemany(_SET_FOUND, [(is_found, address) for address in addresses])
+            partitions = {(partition_of(address),) for address in addresses if is_found}
+            connection.executemany("DELETE FROM searched WHERE partition = ?", partitions)
 
     def count_matching(
         self,

@@ -10,7 +10,7 @@ An edit therefore never changes what an earlier restore point needs.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing
 from pathlib import Path
 
@@ -18,6 +18,7 @@ import msgspec
 
 from dfs_core.db.connection import Connection, open_readonly, translate_errors
 from dfs_core.model.address_prefixes import bounds, with_prefix
+from dfs_core.model.ids import partition_bounds, runs_of
 from dfs_core.model.receipt import Receipt
 from dfs_core.store.deletion_hold_index import MARKER, NEWEST_COMPLETE, SCHEMA_VERSION, DeletionHoldIndex
 
@@ -58,13 +59,13 @@ class RestorePointIndex:
 
     # -- the open list
 
-    def pages(self, prefix: str = "", serial: int = _OPEN - 1) -> Iterator[list[bytes]]:
-        """Yield the addresses with `prefix` that a restore point needs, in order; by default those of the open list."""
+    def pages(self, prefix: str = "") -> Iterator[list[bytes]]:
+        """Yield the addresses of the open list that have `prefix`, in order."""
         first, last = bounds(prefix)
         query = f"SELECT address FROM needed WHERE address BETWEEN ?2 AND ?3 AND {_IN_POINT} ORDER BY address LIMIT ?4"
         while True:
             with self._index.reading() as connection:
-                page = [address for (address,) in connection.execute(query, (serial, first, last, PAGE_ROWS))]
+                page = [address for (address,) in connection.execute(query, (_OPEN - 1, first, last, PAGE_ROWS))]
             yield page
             if len(page) < PAGE_ROWS:
                 return
@@ -120,6 +121,30 @@ class RestorePointIndex:
         query = f"SELECT address, since FROM needed WHERE found = 0 AND {_IN_POINT} ORDER BY since LIMIT ?2"
         with self._index.reading() as connection:
             return dict(connection.execute(query, (serial, limit)).fetchall())
+
+    def searched(self) -> dict[int, str]:
+        """Return the checksums that partitions had when all their found chunks were last looked for."""
+        with self._index.reading() as connection:
+            return dict(connection.execute("SELECT partition, checksum FROM searched").fetchall())
+
+    def set_searched(self, checksums: Mapping[int, str]) -> None:
+        with self._index.writing() as connection:
+            connection.executemany("REPLACE INTO searched VALUES (?, ?)", checksums.items())
+
+    def found_in(self, partitions: Sequence[int]) -> Iterator[list[bytes]]:
+        """Yield the addresses in `partitions` that count as found, in pages."""
+        query = "SELECT address FROM needed WHERE address BETWEEN ? AND ? AND found ORDER BY address LIMIT ?"
+        page: list[bytes] = []
+        for run in runs_of(partitions):
+            first, last = partition_bounds(run[0])[0], partition_bounds(run[-1])[1]
+            while True:
+                with self._index.reading() as connection:
+                    page += [address for (address,) in connection.execute(query, (first, last, PAGE_ROWS - len(page)))]
+                if len(page) < PAGE_ROWS:
+                    break
+                yield page
+                first, page = page[-1] + b"\0", []
+        yield page
 
     def complete(self, serial: int, wall_ms: int) -> bool:
         """Complete a pending restore point, and discard the pending ones before it. Return whether it is intact."""

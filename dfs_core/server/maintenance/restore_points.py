@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Sequence
+from contextlib import suppress
 
 from blake3 import blake3
 
@@ -26,7 +27,7 @@ from dfs_core.encoding.peer_messages import (
 from dfs_core.errors import DfsError, InvalidInput, Refused, StoreFull
 from dfs_core.limits import KIB, LIST_PREFIXES_MAX
 from dfs_core.model.address_prefixes import sums_of_children
-from dfs_core.model.ids import Address, NodeId, split_addresses
+from dfs_core.model.ids import PARTITION_COUNT, Address, NodeId, partition_of, split_addresses
 from dfs_core.model.receipt import Receipt
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.status import NodeInfo
@@ -78,7 +79,7 @@ class RestorePoints:
         points, recounts = self._points, self._store.recounts
         if complete := await asyncio.to_thread(points.newest_complete):
             if recounts != self._recounts:
-                await self._look_for_all(complete)
+                await self._look_for_all()
             await self._first_incomplete(complete)
         self._recounts = recounts
         serial = await asyncio.to_thread(points.newest_pending)
@@ -86,7 +87,7 @@ class RestorePoints:
             if first := await self._first_incomplete(serial):
                 serial = await asyncio.to_thread(points.newest_pending, first)
                 continue
-            await self._look_for_all(serial)
+            await self._look_for_all()
             async with self._store.freeing:  # a chunk that is being freed still counts as found
                 if await self._write(points.complete, serial, int(self._clock.wall() * 1000)):
                     break
@@ -105,11 +106,27 @@ class RestorePoints:
                 return min(wanted[address] for address in lacking)
         return 0
 
-    async def _look_for_all(self, serial: int) -> None:
-        pages = self._points.pages(serial=serial)
+    async def _look_for_all(self) -> None:
+        """Look again for the chunks that count as found, except in partitions that have not changed since."""
+        before, searched = await self._checksums(), await asyncio.to_thread(self._points.searched)
+        due = [each for each in range(PARTITION_COUNT) if each not in before or before[each] != searched.get(each)]
+        pages, visited = self._points.found_in(due), set[int]()
         while page := await asyncio.to_thread(next, pages, None):
+            visited.update(map(partition_of, page))
             if lacking := await self._lacking(page):
                 await self._write(self._store.index.set_found, lacking, False)
+        after = await self._checksums() if visited else {}
+        if unchanged := {each: after[each] for each in visited & after.keys() if after[each] == before.get(each)}:
+            with suppress(StoreFull):  # they are then searched again
+                await asyncio.to_thread(self._points.set_searched, unchanged)
+
+    async def _checksums(self) -> dict[int, str]:
+        """Return the checksums of the partitions that are not empty, as far as they are known without a listing."""
+        first, checksums = 0, dict[int, str]()
+        while first < PARTITION_COUNT:
+            first, sums, unknown = await self._store.summarize_here(range(first, PARTITION_COUNT))
+            checksums |= {each: f"{sums[each].digest:x} {sums[each].chunks}" for each in sums.keys() - unknown}
+        return checksums
 
     async def _lacking(self, addresses: Sequence[bytes]) -> list[bytes]:
         """Return those of `addresses` that this vault does not have, not even in its deletion hold."""

@@ -94,6 +94,19 @@ async def test_a_vault_of_an_older_release_counts_as_complete_without_a_receipt(
         assert not found.vaults.receipts
 
 
+async def test_a_vault_looks_for_its_chunks_only_in_the_partitions_that_have_changed(cluster, monkeypatch):
+    store, asked = cluster.vault.hold.store, list[Address]()
+    which_here = store.which_here
+    monkeypatch.setattr(store, "which_here", lambda addresses: asked.extend(addresses) or which_here(addresses))
+    await store.recount()  # as after a start
+    await advance(1)
+    assert (asked, points(cluster.vault)) == ([], [1])
+    lost, _ = cluster.vault_chunks.popitem()
+    await store.recount()
+    await advance_until(lambda: points(cluster.vault) == [])
+    assert set(asked) == {lost}
+
+
 async def test_a_snapshot_becomes_a_restore_point_only_when_its_files_have_arrived(cluster):
     cluster.fill_vault()
     await cluster.full.store("late", b"late " * 5000)
