@@ -146,7 +146,7 @@ class StorageWatch:
 
     @property
     def is_probe_due(self) -> bool:
-        wanted = self._suspect or self.out_of_space or self.current.state in (SLOW, FAILED)
+        wanted = self._suspect or self.out_of_space or self.current.state == FAILED
         wanted |= self.now - self._used_at >= IDLE_PROBE_S
         return wanted and self.now - self._probed_at >= PROBE_INTERVAL_S
 
@@ -169,6 +169,7 @@ class StorageWatch:
                 self.fail(f"{operations.name} has hung for more than {limit_s:.0f} s")
         if any(operations.stalled_s for operations in kinds):
             self._slow_ticks.append(self.now)
+        if self.reads.stalled_s or self.writes.stalled_s:  # a slow log is no reason to wake the disks of the chunks
             self.suspect()
         if self._failure:
             self.current = Storage(FAILED, self._failure, self.now - self._failed_at)

@@ -34,6 +34,13 @@ def test_a_spin_up_is_slow_and_then_forgotten():
     assert states(watch, 60, probe="a probe would fail") == [WORKING]
 
 
+def test_a_slow_log_wakes_no_disk():
+    watch = StorageWatch()
+    with watch.log.running():
+        assert states(watch, 20, probe="a probe would fail") == [WORKING, SLOW]
+    assert states(watch, 60, probe="a probe would fail") == [SLOW, WORKING]
+
+
 def test_a_suspended_machine_does_not_blame_its_disk():
     watch = StorageWatch()
     with watch.writes.running():
