@@ -39,7 +39,7 @@ FREE_BATCH_CHUNKS = 512
 CHECK_INTERVAL_S = 10.0
 # Saving the running time wakes a spun-down disk, so it is done rarely. Killing the vault loses up to an hour of running
 # time, or an eighth of the time since the start.
-SAVE_INTERVAL_S_MIN, SAVE_INTERVAL_S_MAX = 3600.0, 6 * 3600.0
+SAVE_INTERVAL_S_MIN, SAVE_INTERVAL_S_MAX = 3600.0, 24 * 3600.0
 _log = logging.getLogger(__name__)
 
 

@@ -128,10 +128,10 @@ _log = logging.getLogger(__name__)
 
 
 TICK_S = 60.0  # the most that one entry can advance log time
-# An idle leader appends entries so that log time advances: every minute at first, then at a quarter of the time since
+# An idle leader appends entries so that log time advances: every minute at first, then at half of the time since
 # the last command, and at least every six hours. Disks can thus spin down, and a deadline in log time is late by at
-# most a quarter of the idle time.
-IDLE_DIVISOR, TICK_INTERVAL_S_MAX = 4, 6 * 3600.0
+# most half of the idle time.
+IDLE_DIVISOR, TICK_INTERVAL_S_MAX = 2, 6 * 3600.0
 
 LEADER_WAIT_S = 0.3  # if no leader responds in this time, a read uses the local catalog and is marked stale
 
