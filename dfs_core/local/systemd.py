@@ -35,6 +35,7 @@ from dfs_core.local.unit_file import (
     plan_in,
     required_files_in,
     unit_text,
+    wanted_units,
 )
 from dfs_core.node_record import DEFAULT_SERVICE, enabling_links, is_enabled, system_path
 
@@ -132,7 +133,12 @@ class SystemdUnit:
 
     def allow_disks(self, disks: Sequence[Path]) -> None:
         """Let the system service write to these directories, besides those of its plan, from its next start on."""
-        self._write_disks(disks, self.installed_plan())
+        plan = self.installed_plan()
+        needed = {*(plan.mounts if plan else ()), *(point for disk in disks for point in mount_points(disk))}
+        before = wanted_units(self._disks_drop_in.read_text()) if self._disks_drop_in.exists() else set()
+        for holder in sorted(before - {disk_holder_unit(self.name, point) for point in needed}):
+            run_program(self._command("stop", holder))  # systemd leaves it running once its template is deleted
+        self._write_disks(disks, plan)
         self._control("daemon-reload")
 
     def attach_disk(self, disk: Path) -> bool:

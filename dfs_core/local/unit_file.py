@@ -151,6 +151,11 @@ def required_files_in(text: str) -> dict[str, Path]:
     return {kind: Path(path) for kind, path in files.items() if path.startswith("/")}
 
 
+def wanted_units(text: str) -> set[str]:
+    """Return the units in the last `Wants=` of the text of a unit or a drop-in."""
+    return set(_settings(text).get("Wants", "").split())
+
+
 def _settings(text: str) -> dict[str, str]:
     return dict(line.replace("%%", "%").partition("=")[::2] for line in text.split("\n"))
 

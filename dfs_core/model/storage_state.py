@@ -150,16 +150,20 @@ class StorageWatch:
         wanted |= self.now - self._used_at >= IDLE_PROBE_S
         return wanted and self.now - self._probed_at >= PROBE_INTERVAL_S
 
-    def tick(self, elapsed_s: float, *, why_full: str = "", others_are_slow: bool = False) -> None:
+    def tick(
+        self, elapsed_s: float, *, why_full: str = "", others_are_slow: bool = False, only_log: bool = False
+    ) -> None:
         """Let `elapsed_s` pass, and update `current`. Call it every TICK_S.
 
         `why_full` is empty if the node has room. `others_are_slow` is true if all other nodes report slow storage.
+        With `only_log`, delays of chunks are ignored, because each of the node's disks is judged on its own.
         """
         elapsed_s = min(elapsed_s, _TICK_S_MAX)
         self.now += elapsed_s
-        kinds = (self.log, self.reads, self.writes)
-        for operations in kinds:
+        for operations in (self.log, self.reads, self.writes):
             operations.tick(elapsed_s)
+        kinds = (self.log,) if only_log else (self.log, self.reads, self.writes)
+        for operations in kinds:
             if operations.has_succeeded and operations is not self.log:
                 self._used_at, operations.has_succeeded = self.now, False
             # A probe says nothing about the log, which may be on another disk than the chunks.

@@ -42,6 +42,8 @@ class DisksApi:
         assert self._disks is not None
         self._local.watched_store.forget_sample()
         self._local.inventory.refresh(range(PARTITION_COUNT))
+        if isinstance(self._local.backend, DeletionHoldStore):
+            self._local.backend.doubt_all()
         self._notice_lost_disks(self._disks)
 
     def _notice_lost_disks(self, disks: NodeDisks) -> None:

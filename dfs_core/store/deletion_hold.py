@@ -282,6 +282,10 @@ class DeletionHoldStore(ChunkStore):
 
     async def recount(self) -> None:
         await self._store.recount()
+        self.doubt_all()
+
+    def doubt_all(self) -> None:
+        """Record that any chunk may have vanished or come back, so that the restore points are checked again."""
         self.recounts += 1
         self.changed.set()
 

@@ -35,7 +35,9 @@ class DiskMover:
         )
         self._bytes_each = source.last_usage.stored_bytes / max(1, len(present))
         self._after: Address | None = None  # the last chunk of the first partition that has been dealt with
+        self._refusing: set[NodeDisk] = set()  # disks that are not tried again
         self.problem = ""
+        self.has_failed = False  # it has ended, and chunks have stayed that should have left
 
     @property
     def has_work(self) -> bool:
@@ -46,14 +48,21 @@ class DiskMover:
         """An estimate of what is still to be moved."""
         return int(len(self._partitions) * self._bytes_each)
 
+    def give_up(self, problem: str) -> None:
+        self._partitions.clear()
+        self.problem, self.has_failed = problem, True
+
     def _targets(self, partition: int) -> list[NodeDisk]:
-        return [*takewhile(lambda disk: disk is not self._source, self._store.ranked(partition))]
+        better = takewhile(lambda disk: disk is not self._source, self._store.ranked(partition))
+        return [disk for disk in better if disk not in self._refusing]
 
     async def step(self) -> None:
         """Move the next few chunks. Raises StoreError if the source cannot be read or changed."""
         while self._partitions and all(_is_full(disk) for disk in self._targets(self._partitions[0])):
             self._partitions.popleft()  # without waking the disk
-            self._after, self.problem = None, "the other disks are full"
+            self._after, self.problem = None, self.problem or "no other disk has room"
+        if not self._partitions:
+            return
         partitions = [*islice(self._partitions, STEP_PARTITIONS)]
         async with self._store.moving(frozenset(partitions)):
             batch, finished, after = await self._list(partitions)
@@ -80,7 +89,7 @@ class DiskMover:
 
         if await self._source.call(is_empty, writes=True):
             return True
-        self.problem = self.problem or "some of its chunks are left"
+        self.give_up(self.problem or "some of its chunks are left")
         return False
 
     async def _list(self, partitions: Sequence[int]) -> tuple[list[Address], int, Address | None]:
@@ -140,8 +149,10 @@ class DiskMover:
             await disk.call(write, writes=True, chunk=batch[0][0])
         except StoreError as error:
             if isinstance(error, StoreFull) and (half := len(batch) // 2):
-                return await self._write(disk, batch[:half]) + await self._write(disk, batch[half:])
-            self.problem = "the other disks are full" if isinstance(error, StoreFull) else str(error)
+                written = await self._write(disk, batch[:half])
+                return written if disk in self._refusing else written + await self._write(disk, batch[half:])
+            self._refusing.add(disk)
+            self.problem = "no other disk has room" if isinstance(error, StoreFull) else str(error)
             return []
         return [address for address, _ in batch]
 

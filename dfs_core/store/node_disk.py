@@ -45,6 +45,7 @@ OpenStore = Callable[[Path, int], Awaitable[ChunkStore]]  # takes the directory 
 
 NO_USAGE = Usage(0, 0, 0, 0)
 _PROBE_BYTES = 4 * KIB
+_SALVAGE_S = 15.0  # for a read from a failed disk
 _MISSING = Storage(MISSING, "it is not mounted, or was emptied")
 _NOT_OPEN = Storage(FAILED, f"it was not ready within {HUNG_S:.0f} s")
 
@@ -170,10 +171,14 @@ class NodeDisk:
 
     async def salvage(self, address: Address) -> bytes | None:
         """Try to read a chunk although the disk has failed. It may only have become read-only."""
-        if self._store is None or self._calls or not self.has_partition(address.partition):
+        if (
+            self._store is None
+            or self._watch.reads.stalled_s >= _SALVAGE_S
+            or not self.has_partition(address.partition)
+        ):
             return None
         reading = self._start(self._watch.reads, self._store.get(address))
-        await asyncio.wait([reading], timeout=HUNG_S / 4)
+        await asyncio.wait([reading], timeout=_SALVAGE_S)
         return reading.result() if reading.done() and not reading.cancelled() and not reading.exception() else None
 
     async def probe(self, store: ChunkStore, data: bytes) -> None:
@@ -242,8 +247,11 @@ class NodeDisk:
         self._on_change()
 
     async def _is_present(self) -> bool:
+        names = [OWNER_NAME] if self.entry.id else []
+        if self._store is not None or not names:  # opening an added disk creates chunks/ again
+            names.append("chunks")
         with translate_os_errors(self.path):
-            return await finish_in_thread(presence.exists, self.directory / (OWNER_NAME if self.entry.id else "chunks"))
+            return await finish_in_thread(lambda: all(presence.exists(self.directory / name) for name in names))
 
     async def _test(self) -> Storage | None:
         """Return the problem of the disk, or None if it is present and, if it is open, passes a probe."""

@@ -35,7 +35,7 @@ from dfs_core.util.format import format_size
 
 _log = logging.getLogger(__name__)
 
-RETRY_S = 30.0  # after chunks could not be moved
+RETRY_S, RETRY_S_MAX = 15.0, 3600.0  # after chunks could not be moved; the pause doubles each time
 _PAUSE_FACTOR = 0.25  # each step of a move is followed by a pause of this multiple of its duration
 
 
@@ -86,6 +86,7 @@ class NodeDisks:
     def _list_changed(self) -> None:
         self._set_capacity(self._layout_capacity)
         self._must_plan.set()
+        self._movers = {}
         if not self._list.is_only_data_dir:
             self._has_other_disks.set()
 
@@ -210,6 +211,7 @@ class NodeDisks:
             if not disk.works:
                 del entries[disk]
             elif disk.entry.leaving:
+                self._list_changed()  # try again now
                 return disk
             else:
                 entries[disk] = replace(entries[disk], leaving=True)
@@ -254,23 +256,24 @@ class NodeDisks:
                     disk.tick(loop.time() - began)
 
     async def _move_when_due(self) -> None:
+        retry_s = RETRY_S
         while True:
             is_done = await self.move_chunks()
             with suppress(TimeoutError):
-                async with asyncio.timeout(None if is_done else RETRY_S):
+                async with asyncio.timeout(None if is_done else retry_s):
                     await self._must_plan.wait()
+            retry_s = RETRY_S if self._must_plan.is_set() else min(2 * retry_s, RETRY_S_MAX)
 
     async def move_chunks(self) -> bool:
         """Move misplaced chunks until the disks change, and drop emptied disks. Return whether all are in place."""
         self._must_plan.clear()
         if self._list.is_only_data_dir:
-            self._movers = {}
             return True
         loop = asyncio.get_running_loop()
         await self.store.usage()
         sources = sorted((disk for disk in self.store.disks if disk.works), key=lambda disk: not disk.entry.leaving)
-        self._movers = {disk: DiskMover(self.store, disk, self._chunks_changed) for disk in sources}
-        for disk, mover in self._movers.items():
+        movers = self._movers = {disk: DiskMover(self.store, disk, self._chunks_changed) for disk in sources}
+        for disk, mover in movers.items():
             try:
                 while mover.has_work and not self._must_plan.is_set():
                     began = loop.time()
@@ -279,8 +282,8 @@ class NodeDisks:
                 if disk.entry.leaving and not self._must_plan.is_set():
                     await self._drop_if_empty(disk, mover)
             except StoreError as error:
-                mover.problem = str(error)
-        return not any(mover.problem for mover in self._movers.values())
+                mover.give_up(str(error))
+        return not any(mover.problem for mover in movers.values())
 
     async def _drop_if_empty(self, disk: NodeDisk, mover: DiskMover) -> None:
         await disk.call_unwatched(lambda store: store.reclaim())
@@ -308,11 +311,12 @@ class NodeDisks:
     def report(self, disk: NodeDisk) -> DiskReport:
         usage, storage, mover = disk.last_usage, disk.storage, self._movers.get(disk) if disk.works else None
         is_used_up = storage.state == WORKING and is_full(usage.free_bytes, usage.capacity_bytes)
+        stuck = mover.problem if mover and disk.entry.leaving and mover.has_failed else ""
         moving_bytes = min(mover.remaining_bytes, usage.stored_bytes) if mover else 0
         return DiskReport(
             path=str(disk.path),
             state=FULL if is_used_up and not disk.entry.leaving else storage.state,
-            reason=storage.reason or (mover.problem if mover and disk.entry.leaving and not mover.has_work else ""),
+            reason=storage.reason or (stuck),
             chunks=usage.chunks if disk.works else -1,
             bytes=usage.stored_bytes if disk.works else -1,
             capacity=disk.limit_bytes,

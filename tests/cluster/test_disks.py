@@ -1,12 +1,17 @@
 """`dfs-core disk` on running nodes: their capacity follows, and the chunks of a lost disk are repaired."""
 
+import asyncio
 import json
 from random import Random
+from unittest.mock import patch
 
 import pytest
 
 from dfs_core.limits import GIB, MIB
-from tests.support.virtual_time import advance_until
+from dfs_core.model.storage_state import HUNG_S
+from dfs_core.store.offline_chunk_scan import chunks_in_directory
+from tests.support.virtual_time import advance, advance_until
+from tests.unit.store.disks import hanging
 from tests.world import CHUNK
 
 
@@ -38,6 +43,21 @@ async def test_a_node_gets_disks_loses_one_and_is_repaired(own_world, role):
     await until_capacity(40 * MIB)
     await advance_until(client.disks, lambda disks: len(disks) == 2 and sum(each.chunks for each in disks) == 12)
     lost, kept = (one, two) if (await disk("list"))[0]["chunks"] else (two, one)
+
+    assert len({each.address for path in (one, two) for each in chunks_in_directory(path, pytest.fail)}) == 12
+    with patch.object(node.context.storage, "fail", pytest.fail):
+        async with hanging(lost):
+            listing = asyncio.create_task(node.chunk_service.store.list(None, 100))
+            await advance(HUNG_S + 5)
+            assert listing.done()
+            await advance_until(client.disks, lambda disks: sorted(each.chunks for each in disks) == [-1, 12])
+    await advance_until(
+        client.disks,
+        lambda disks: (
+            sum(each.chunks for each in disks if each.chunks > 0) == 12
+            and not any(each.is_lost or each.moving_bytes for each in disks)
+        ),
+    )
 
     lost.rename(world.place / "away")
     lost.mkdir()

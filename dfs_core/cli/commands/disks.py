@@ -13,7 +13,7 @@ from dfs_core.advice import MOUNT_DISK, with_advice
 from dfs_core.cli.options import CAPACITY, PATH, json_option, local_options, node_options, not_empty
 from dfs_core.cli.output import out_json, out_table
 from dfs_core.cli.run import NodeSelector, with_client
-from dfs_core.cli.terminal import out, printable, say
+from dfs_core.cli.terminal import line_width, out, printable, say
 from dfs_core.errors import InvalidInput, StoreError
 from dfs_core.util.format import format_size, shell_word
 
@@ -56,7 +56,8 @@ def _list(as_json: bool, where: NodeSelector) -> int:
         say("this node keeps no chunks on a disk")
     else:
         titles = ("DISK", "STATE", "STORED", "FREE", "CAPACITY", "TO MOVE")
-        out_table(titles, map(_row, disks), right=frozenset((2, 3, 4, 5)), notes=[_notes(each) for each in disks])
+        notes = [_notes(each) for each in disks]
+        out_table(titles, map(_row, disks), right=frozenset((2, 3, 4, 5)), width=line_width(), notes=notes)
     return 0
 
 
@@ -152,7 +153,10 @@ def remove(path: Path, as_json: bool, where: NodeSelector) -> int:
         done = "now holds only metadata" if removed.disk.is_data_dir else "is no longer used"
         out(f"{shown} {done}; the node's capacity is now {format_size(removed.capacity)}")
     if removed.disk.is_lost:
-        say("its chunks could not be moved, so they are fetched from other nodes; 'dfs-core health' shows the progress")
+        say(
+            "its chunks were not moved, so they are fetched from other nodes. If 'dfs-core health' shows that some are"
+            f" lost, 'dfs-core recovery import {printable(shell_word(removed.disk.path))}' reads what it can from it"
+        )
     return 0
 
 

@@ -133,9 +133,13 @@ class NodeInfo:
     def name(self) -> str:
         return self.names.label(self.node)
 
+    @property
+    def has_added_disks(self) -> bool:
+        return self.disks is not None and not self.disks.is_only_data_dir
+
     def added_disks(self) -> list[DiskReport]:
         """Describe the disks of this node. The list is empty if it uses only its data directory."""
-        return self.disks.reports() if self.disks and not self.disks.is_only_data_dir else []
+        return self.disks.reports() if self.disks and self.has_added_disks else []
 
     def all_reports(self) -> dict[NodeId, NodeReport]:
         """Return the newest report of each node, including this node and unreachable ones."""

@@ -62,7 +62,12 @@ class StorageMonitor:
             began = self._clock.now()
             await self._clock.sleep(TICK_S)
             self._notice_refusal()
-            watch.tick(self._clock.now() - began, why_full=self._why_full(), others_are_slow=self._others_are_slow())
+            watch.tick(
+                self._clock.now() - began,
+                why_full=self._why_full(),
+                others_are_slow=self._others_are_slow(),
+                only_log=self._info.has_added_disks,
+            )
             was_failed, failed = failed, watch.current.state == FAILED
             self._store.is_in_service = not context.is_out_of_service
             if failed and not was_failed:
@@ -121,7 +126,7 @@ class StorageMonitor:
         """Count the chunks again if some have vanished, so that the audit has them replaced."""
         self._checked_at, self._store.was_used = self._watch.now, False
         vanished = await self._store.count_vanished()
-        if vanished >= FAILED_CHUNKS:
+        if vanished >= FAILED_CHUNKS and not self._info.has_added_disks:  # the other disks may be sound
             self._watch.fail("chunks that it had stored have vanished")
         self._must_recount |= vanished > 0
         self._must_recount |= await self._store.take_loss()  # the sample may consist of packed chunks

@@ -2,7 +2,7 @@
 
 import pytest
 
-from dfs_core.client import LayoutPreviewed, Load, NodeBytes
+from dfs_core.client import DiskReport, LayoutPreviewed, Load, NodeBytes
 from dfs_core.util.rate_estimator import Rate
 from dfs_tui.cluster import events
 from dfs_tui.cluster.shared_value_types import DrainReport, LocalNode, NewNode, ProcessState
@@ -16,6 +16,7 @@ from dfs_tui.nodes.render import (
     fit_names,
     log_line,
     node_cells,
+    node_detail,
     node_items,
     preview_line,
     preview_lines,
@@ -25,7 +26,7 @@ from dfs_tui.widgets.cells import ASCII, Cell, fit, text_of
 from dfs_tui.widgets.filter import parse_rows
 from dfs_tui.widgets.table import GUTTER
 from tests.tui.values import peer_of, preview_of, replace, status_of
-from tests.tui.worlds import IDS, N1, N2, N3, healthy, local, report, view_of
+from tests.tui.worlds import IDS, N1, N2, N3, healthy, local, picture_of, report, view_of
 
 
 def row(view: ClusterView, name: str) -> NodeRow:
@@ -43,6 +44,18 @@ def test_a_killed_node_keeps_the_numbers_last_reported_by_its_peers():
         peers = tuple(replace(peer, **nothing) if peer.node == N1 else peer for peer in report("n3").peers)
         told = reduce(view, events.NodeReported("n3", replace(report("n3"), peers=peers)), 9.0)
         assert row(told, "n1").chunks == 10
+
+
+def test_the_details_show_each_disk_and_the_row_names_a_lost_one():
+    disks = [
+        DiskReport("/a", "working", "", 1, 1024, 4096, 2048, True, 1024),
+        DiskReport("/b", "missing", "not mounted"),
+    ]
+    peers = tuple(replace(peer, disks=disks) if peer.node == N1 else peer for peer in report("n1").peers)
+    view = reduce(healthy(), events.NodeReported("n1", replace(report("n1"), peers=peers)), 1.0)
+    assert row(view, "n1").note == "disk missing: /b"
+    text = " ".join(" ".join(map(text_of, node_detail(row(view, "n1"), picture_of(view)))).split())
+    assert "disk /a leaving 1.00 KiB of 4.00 KiB, 2.00 KiB free, 1.00 KiB to move disk /b missing not mounted" in text
 
 
 def test_a_removed_node_does_not_come_back_when_all_others_are_stopped():

@@ -5,6 +5,7 @@ import plistlib
 import pwd
 import subprocess
 import sys
+from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -61,6 +62,15 @@ def test_a_system_unit_may_write_only_to_the_nodes_directories(machine):
     lines = service("dfs", system=True, folder=machine).text(plan).splitlines()
     assert f'ReadWritePaths="{machine}/a b" "/srv/100%%"' in lines
     assert {"User=dfs", "ProtectSystem=strict", "NoNewPrivileges=yes", "WantedBy=multi-user.target"} <= set(lines)
+
+
+def test_a_system_unit_may_write_to_added_disks_but_starts_without_them(machine):
+    found, plan = service("dfs", system=True, folder=machine), ServicePlan(machine / "node", user="dfs")
+    found.prepare(replace(plan, disks=(Path("/srv/a b"),)))
+    assert 'ReadWritePaths="-/srv/a b"' in (machine / "dfs.service.d/20-disks.conf").read_text().splitlines()
+    assert found.installed_plan() == plan and "/srv" not in found.path.read_text()
+    found.allow_disks([])
+    assert not (machine / "dfs.service.d").exists()
 
 
 def test_the_installed_plan_includes_the_chunk_directory(machine):

@@ -1,13 +1,37 @@
-"""Test helpers: a disk that is full or fails on demand, and the path of a chunk's file."""
+"""Test helpers: a disk that is full, fails or hangs on demand, and the path of a chunk's file."""
 
+import asyncio
 import os
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from pathlib import Path
+from unittest.mock import patch
 
+from dfs_core.store import local_backend
+from dfs_core.store.blocking_io import finish_future, finish_in
 from dfs_core.store.durable_io import Disk
 
 
 def file_of(folder, address):
     return folder / "chunks" / str(address)[:3] / str(address)
+
+
+@asynccontextmanager
+async def hanging(disk: Path) -> AsyncIterator[None]:
+    """Within the block, no call to a chunk store below `disk` returns or can be cancelled."""
+    responds = asyncio.Event()
+
+    async def in_thread(threads, call, /, *arguments, **named):
+        paths = (each for each in vars(getattr(call, "__self__", call)).values() if type(each) is str)
+        if any(path.startswith(f"{disk}/") for path in paths):
+            await finish_future(asyncio.ensure_future(responds.wait()))
+        return await finish_in(threads, call, *arguments, **named)
+
+    with patch.object(local_backend, "finish_in", in_thread):
+        try:
+            yield
+        finally:
+            responds.set()
 
 
 class FailingDisk(Disk):

@@ -5,7 +5,7 @@ import errno
 import os
 import shutil
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from pathlib import Path
 from random import Random
 from unittest.mock import patch
@@ -17,7 +17,6 @@ from dfs_core.limits import GIB, KIB, MIB
 from dfs_core.model.ids import PARTITION_COUNT, Address, ClusterId, NodeId, sum_of
 from dfs_core.model.storage_state import HUNG_S
 from dfs_core.store import disk_mover, local_backend
-from dfs_core.store.blocking_io import finish_future, finish_in
 from dfs_core.store.data_dir import DataDir, Marker, marker_of
 from dfs_core.store.local_backend import FileChunkStore
 from dfs_core.store.multi_disk_store import MultiDiskStore
@@ -27,7 +26,7 @@ from dfs_core.store.vault_reader import open_vault_reader
 from dfs_core.testing.store_contract import ChunkStoreContract
 from tests.support.crash_disk import RecordingDisk, make_tree, read_tree, states_after
 from tests.support.virtual_time import advance, advance_until
-from tests.unit.store.disks import FailingDisk
+from tests.unit.store.disks import FailingDisk, hanging
 
 PACKED_BYTES = 100
 
@@ -185,21 +184,11 @@ async def read_only(machine: Machine) -> AsyncIterator[None]:
     machine.faults["a"].armed = False
 
 
-@asynccontextmanager
-async def hanging(machine: Machine) -> AsyncIterator[None]:
-    responds = asyncio.Event()
-
-    async def in_thread(threads, call, /, *arguments, **named):
-        if any("/a/dfs-" in str(each) for each in vars(getattr(call, "__self__", call)).values() if type(each) is str):
-            await finish_future(asyncio.ensure_future(responds.wait()))
-        return await finish_in(threads, call, *arguments, **named)
-
-    with patch.object(local_backend, "finish_in", in_thread):
-        yield
-        responds.set()
+def hangs(machine: Machine) -> AbstractAsyncContextManager[None]:
+    return hanging(machine.root / "a")
 
 
-@pytest.mark.parametrize(("fault", "state"), [(unmounted, "missing"), (read_only, "failed"), (hanging, "failed")])
+@pytest.mark.parametrize(("fault", "state"), [(unmounted, "missing"), (read_only, "failed"), (hangs, "failed")])
 async def test_a_lost_disk_costs_only_its_own_chunks_until_it_returns(tmp_path, fault, state):
     machine, stored, new, changes = Machine(tmp_path), chunks(20), chunks(20, seed=1), []
     async with machine.running() as store:
@@ -213,7 +202,7 @@ async def test_a_lost_disk_costs_only_its_own_chunks_until_it_returns(tmp_path, 
             assert changes == [1]
             await check(store, {address: data for address, data in (stored | new).items() if address not in on_it})
             if fault is read_only:
-                assert await store.get(min(on_it)) == stored[min(on_it)], "it may be the last copy"
+                assert await asyncio.gather(*map(store.get, on_it)) == [stored[each] for each in on_it], "last copies"
             else:
                 with pytest.raises(ChunkNotFound):
                     await store.get(min(on_it))
@@ -230,7 +219,7 @@ async def test_a_disk_that_spins_up_is_waited_for_and_an_idle_one_is_left_alone(
     async with machine.running() as store:
         await machine.add("a")
         machine.disks.listen(pytest.fail)
-        async with hanging(machine):
+        async with hangs(machine):
             storing = asyncio.create_task(store.put_many([*stored.items()]))
             await advance(HUNG_S / 2)
         assert all(await storing)
@@ -252,6 +241,22 @@ async def test_a_full_disk_passes_chunks_on_and_a_removal_needs_room(tmp_path):
         machine.faults["a"].__init__(errno.ENOSPC, "create", "write")
         await store.put_many([*(new := chunks(10, seed=1)).items()])
         await check(store, stored | new)
+
+
+async def test_a_removal_that_cannot_finish_says_why_and_keeps_the_chunks(tmp_path):
+    machine, stored = Machine(tmp_path), chunks(6)
+    async with machine.running() as store:
+        await store.put_many([*stored.items()])
+        machine.faults["a"] = quota = FailingDisk(errno.EDQUOT, "write", armed=False)
+        await machine.add("a", KIB // 8)
+        quota.armed = True
+        await machine.add("a", MIB)
+        await machine.disks.remove(machine.data_dir)
+        await advance_until(lambda: machine.disks.reports()[0].reason == "no other disk has room")
+        await check(store, stored)
+        quota.armed = False
+        await advance_until(machine.states, {"a": "working"}.__eq__)
+        await check(store, stored)
 
 
 async def test_a_node_starts_without_a_disk_and_takes_it_back_at_another_path(tmp_path):
