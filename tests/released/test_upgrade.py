@@ -8,6 +8,7 @@ import asyncio
 import contextlib
 import sqlite3
 from pathlib import Path
+from random import Random
 from typing import Any
 
 import pytest
@@ -249,5 +250,30 @@ async def test_next_to_a_node_of_0_8_0_a_rename_is_not_recorded(tmp_path):
                 await client.move(f"{name}/old", f"{name}/new")
                 assert len([entry async for entry in client.history(f"{name}/new")]) == 1
                 assert [entry.key for entry in (await client.page_deleted(name)).entries] == [f"{name}/old"]
+    finally:
+        await new.down()
+
+
+@pytest.mark.needs("history")
+@pytest.mark.parametrize("leader_is_new", [True, False])
+async def test_copies_are_made_and_deleted_under_a_leader_of_the_other_release(tmp_path, leader_is_new):
+    """The leader of the latest release sends addresses, and a current one waits for requests."""
+    last = LocalCluster(tmp_path / "local", environment={"PYTHONPATH": str(released(LAST_COMMIT))})
+    new = LocalCluster(tmp_path / "local")
+    try:
+        await last.up(1, base_port=draw_base_port())
+        async with clients_of(last, "n1") as (client,):
+            await client.change_setting("chunk_bytes", CHUNK_BYTES_MIN)
+            await client.store("file", Random(1).randbytes(20 * CHUNK_BYTES_MIN))
+        if leader_is_new:
+            await new.restart("n1")
+        await (last if leader_is_new else new).add()
+        async with clients_of(new, "n1", "n2") as (leader, other):
+            await leader.change_setting("copies", 2)
+            stored = (await leader.status()).chunks
+            status = await eventually(other.status, lambda status: status.chunks >= stored)
+            assert status.leader != status.node
+            await leader.change_setting("copies", 1)
+            await eventually(other.status, lambda status: status.chunks < stored)
     finally:
         await new.down()
