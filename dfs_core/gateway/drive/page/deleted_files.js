@@ -6,10 +6,10 @@ import * as server from "./server.js";
 const PAUSE_MS = 60_000; // deletions in one folder that are further apart than this are separate rows
 
 /**
- * Return the rows for the deleted `files` below `folder`, which come newest first.
+ * Return the rows for the deleted `files` below `folder`, which come newest first; `more` tells that older ones exist.
  * The row of a subfolder stands for the deletions in it that are later than `after`, and not later than `time`.
  */
-export function groupDeleted(folder, files) {
+export function groupDeleted(folder, files, more) {
   const rows = [];
   const latest = new Map();
   for (const file of files) {
@@ -23,6 +23,7 @@ export function groupDeleted(folder, files) {
     group.files.push(file);
     group.size += file.size;
   }
+  for (const group of latest.values()) group.isCut = more && group.files.at(-1).time - files.at(-1).time <= PAUSE_MS;
   return rows.map((row) => (row.files.length === 1 ? row.files[0] : { ...row, id: `${row.path} ${row.time}` }));
 }
 

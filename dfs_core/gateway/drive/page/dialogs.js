@@ -124,14 +124,18 @@ export function moveWithArrows(container) {
 }
 
 /** Show commands below `anchor`, or on a phone at the bottom of the screen, and run the chosen one. */
-export async function showMenu(title, commands, anchor) {
+export function showMenu(title, commands, anchor) {
+  // The command runs during the click, because only then may a page open the file chooser.
+  const choose = (command) => () => {
+    dialog.close();
+    command.run(anchor);
+  };
   const buttons = commands.map((command) =>
-    button({ ...command, style: command.style === "danger" ? "plain danger" : "plain", run: () => dialog.finish(command) }));
+    button({ ...command, style: command.style === "danger" ? "plain danger" : "plain", run: choose(command) }));
   const dialog = openDialog("menu", title, ...buttons);
   moveWithArrows(dialog);
   const { right, top, bottom } = anchor.getBoundingClientRect();
   const fitsBelow = bottom + dialog.offsetHeight < innerHeight;
   dialog.style.setProperty("--left", `${Math.max(8, right - dialog.offsetWidth)}px`);
   dialog.style.setProperty("--top", `${fitsBelow ? bottom : Math.max(8, top - dialog.offsetHeight)}px`);
-  (await dialog.closed)?.run(anchor);
 }

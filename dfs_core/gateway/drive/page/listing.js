@@ -104,7 +104,7 @@ async function loadDeleted(folder) {
 function sort() {
   if (!view.entries) return;
   // Grouping needs the newest first, and a filter looks at the single files.
-  const groups = view.deleted && groupDeleted(view.folder, [...view.entries].sort((a, b) => b.time - a.time));
+  const groups = view.deleted && groupDeleted(view.folder, [...view.entries].sort((a, b) => b.time - a.time), view.more);
   view.entries = sorted(view.entries, view.deleted);
   view.rows = groups ? sorted(groups.map((row) => ({ link: linkTo(row.path, true), isDeleted: true, ...row })), true) : view.entries;
 }
@@ -174,8 +174,10 @@ function drawTools() {
 function showRowMenu(entry, anchor) {
   const { selection } = grid;
   if (selection.length > 1 && selection.includes(entry)) return showMenu(`${selection.length.toLocaleString()} selected`, commandsFor(selection, view), anchor);
+  const commands = commandsFor([entry], view);
+  if (!commands.length) return notify(`You can open ${quoted(entry.path)}, but not rename, move or delete it.`);
   const select = !selection.includes(entry) && { label: "Select", icon: "select", run: () => grid.toggle(entry) };
-  return showMenu(printable(entry.label), [select, ...commandsFor([entry], view)].filter(Boolean), anchor);
+  return showMenu(printable(entry.label), [select, ...commands].filter(Boolean), anchor);
 }
 
 async function open(entry) {
@@ -223,6 +225,7 @@ async function afterChange({ detail: path }) {
   }
   const last = preview;
   if (!last) return document.querySelector("dialog[open]") || document.activeElement === filter || grid.focus();
+  if (document.querySelectorAll("dialog[open]").length > 1) return; // a new preview would cover the other dialog
   if (!grid.current || isFolder(grid.current.path)) return last.close();
   preview = undefined;
   last.close();

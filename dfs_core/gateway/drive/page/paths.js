@@ -31,8 +31,8 @@ export function placeOf(link) {
 
 /** Split a file name before the dot of its extension. */
 export function splitExtension(name) {
-  const at = name.search(/(?<=.)(\.tar)?\.[^.\s/]{1,8}$/);
-  return at < 0 ? [name, ""] : [name.slice(0, at), name.slice(at)];
+  const at = name.search(/(\.tar)?\.[^.\s/]{1,8}$/);
+  return at <= 0 ? [name, ""] : [name.slice(0, at), name.slice(at)];
 }
 
 /** Return a path like "a (2).txt" for which `isTaken` is false. */
