@@ -20,6 +20,8 @@ window.faults = [];
 for (const kind of ["error", "unhandledrejection", "securitypolicyviolation"]) {
   addEventListener(kind, (event) => faults.push(String(event.reason?.stack ?? event.message ?? event.blockedURI)));
 }
+// A notice stays, however slow the machine is.
+window.setTimeout = ((real) => (run, ms) => (ms >= 10000 ? 0 : real(run, ms)))(setTimeout);
 window.front = () => [...document.querySelectorAll("dialog[open]")].at(-1) ?? document.body;
 window.spot = (label) => {
   for (const control of front()?.querySelectorAll("button:enabled, a, input, label") ?? []) {

@@ -263,6 +263,7 @@ async def test_rename_move_and_delete_touch_only_what_the_user_has_seen_and_can_
     await page.shows("deep")
     await page.click("Move here")
     await page.shows("Moved “b.txt” to “box”. “a.txt” was not moved.")
+    await page.lists("box", "a.txt")
     await page.click("Undo")
     await page.lists("box", "a.txt", "b.txt")
     assert await contents(world) == before
