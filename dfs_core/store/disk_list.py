@@ -26,7 +26,7 @@ import msgspec
 from dfs_core.disk import presence
 from dfs_core.disk.io_error_classification import read_or_empty, translate_os_errors
 from dfs_core.errors import InvalidInput, StoreError
-from dfs_core.store.data_dir import DISKS_NAME, IGNORED_NAMES, MARKER_NAME, DataDir
+from dfs_core.store.data_dir import DISKS_NAME, IGNORED_NAMES, MARKER_NAME, DataDir, marker_of
 from dfs_core.store.durable_io import Disk
 from dfs_core.util.format import shell_word
 
@@ -142,6 +142,9 @@ def check_not_nested(path: Path, others: Iterable[Path]) -> None:
     for parent in path.parents:
         if _DIRECTORY.fullmatch(parent.name) and read_owner(parent):
             raise InvalidInput(f"{path} is inside a disk of another node; choose another directory")
+        with suppress(StoreError):
+            marker_of(parent)
+            raise InvalidInput(f"{path} is inside the data directory of another node; choose another directory")
 
 
 def find_own_disk(path: Path, owner: DiskOwner, known_ids: Iterable[str]) -> str:

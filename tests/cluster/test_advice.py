@@ -967,6 +967,18 @@ async def test_a_stopped_service_is_restarted_or_its_disk_is_mounted(own_world, 
         unmounted.rename(data_dir)
 
 
+@covers(advice.ADD_DISK, advice.MOUNT_DISK)
+async def test_a_disk_is_added_before_the_last_one_goes_and_a_missing_one_is_given_up(own_world):
+    own_world.on_disk.add("n2")
+    node, disk = await own_world.join("vault"), own_world.place / "disk"
+    (add,) = await until_advice(own_world, advice.ADD_DISK, "disk", "remove", str(node.data_dir), at=node)
+    await run_command(own_world, add.removesuffix(" PATH"), str(disk), node=node)
+    disk.rename(own_world.place / "unmounted")
+    (remove,) = await until_advice(own_world, advice.MOUNT_DISK, "disk", "list", at=node)
+    await run_command(own_world, remove, node=node)
+    assert str(disk) not in await run_command(own_world, "dfs-core disk list", node=node)
+
+
 @covers(advice.MAKE_SPACE)
 async def test_a_snapshot_without_space_names_more_remedies_than_free(own_world):
     with patch.object(catalog_snapshots, "has_room", return_value=False):

@@ -13,7 +13,7 @@ from dfs_core.advice import MOUNT_DISK, with_advice
 from dfs_core.cli.options import CAPACITY, PATH, json_option, local_options, node_options, not_empty
 from dfs_core.cli.output import out_json, out_table
 from dfs_core.cli.run import NodeSelector, with_client
-from dfs_core.cli.terminal import line_width, out, printable, say
+from dfs_core.cli.terminal import out, printable, say
 from dfs_core.errors import InvalidInput, StoreError
 from dfs_core.util.format import format_size, shell_word
 
@@ -56,8 +56,10 @@ def _list(as_json: bool, where: NodeSelector) -> int:
         say("this node keeps no chunks on a disk")
     else:
         titles = ("DISK", "STATE", "STORED", "FREE", "CAPACITY", "TO MOVE")
-        notes = [_notes(each) for each in disks]
-        out_table(titles, map(_row, disks), right=frozenset((2, 3, 4, 5)), width=line_width(), notes=notes)
+        out_table(titles, map(_row, disks), right=frozenset((2, 3, 4, 5)))
+        for each in (each for each in disks if each.reason):
+            advice = MOUNT_DISK(path=shell_word(each.path)) if each.is_lost else ""
+            out(printable(with_advice(f"{each.path}: {each.reason}", advice)))
     return 0
 
 
@@ -70,11 +72,6 @@ def _row(found: DiskReport) -> tuple[str, ...]:
     stored, free = ("?", "?") if found.is_lost else (format_size(found.bytes), format_size(found.free))
     to_move = format_size(found.moving_bytes) if found.moving_bytes else ""
     return found.path, found.shown_state, stored, free, format_size(found.capacity), to_move
-
-
-def _notes(found: DiskReport) -> list[str]:
-    advice = MOUNT_DISK(path=shell_word(found.path)) if found.is_lost else ""
-    return [printable(with_advice(found.reason, advice))] if found.reason else []
 
 
 def _node(where: NodeSelector) -> tuple[Path, list[DiskReport]]:

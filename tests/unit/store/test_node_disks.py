@@ -303,6 +303,7 @@ async def test_unsuitable_directories_are_refused_and_stay_as_they_are(tmp_path)
             "": "contains",
             "theirs": "disk of another node",
             "other": "data directory of another node",
+            "other/inner": "inside the data directory of another node",
             "films": "not empty",
             "films/one.mkv": "not a directory",
         }.items():
