@@ -1,9 +1,15 @@
-"""Opening a chunk store by path or URL."""
+"""Opening a chunk store by path or URL, and the threads of the local one."""
+
+import asyncio
+import os
+import threading
+from unittest.mock import patch
 
 import pytest
 
 from dfs_core.errors import ConfigError, StoreError
 from dfs_core.limits import GIB, MIB
+from dfs_core.model.ids import Address
 from dfs_core.store.base import reserve_bytes
 from dfs_core.store.local_backend import FileChunkStore
 from dfs_core.store.memory import MemoryChunkStore
@@ -38,3 +44,22 @@ async def test_a_missing_folder_is_not_created(tmp_path):
 def test_the_reserve_is_one_percent_but_not_less_than_its_floor():
     assert reserve_bytes(GIB) == 64 * MIB
     assert reserve_bytes(1000 * GIB) == 10 * GIB
+
+
+@pytest.mark.real_time
+async def test_chunk_calls_that_hang_leave_threads_for_the_log_and_for_reports(tmp_path):
+    store, spun_up = await FileChunkStore.open(tmp_path, packed_bytes=-1), threading.Event()
+    with patch.object(os, "lstat", lambda path, real=os.lstat: spun_up.wait() and real(path)):
+        chunks = [bytes([number]) * 9 for number in range(40)]
+        calls = asyncio.gather(
+            *(call for data in chunks for call in (store.put(Address.of(data), data), store.has(Address.of(data))))
+        )
+        try:
+            await asyncio.sleep(0)
+            async with asyncio.timeout(60):
+                await asyncio.to_thread(int)
+                assert (await store.usage()).chunks == 0
+        finally:
+            spun_up.set()
+        await calls
+    await store.close()

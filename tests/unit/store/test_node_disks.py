@@ -214,6 +214,31 @@ async def test_a_lost_disk_costs_only_its_own_chunks_until_it_returns(tmp_path, 
         await check(store, stored | new)
 
 
+async def test_a_read_that_began_before_a_move_still_finds_its_chunk(tmp_path):
+    machine, stored, moved = Machine(tmp_path), chunks(2), asyncio.Event()
+
+    async def late(self, addresses, real=FileChunkStore.which):
+        await moved.wait()
+        return await real(self, addresses)
+
+    async def put_many(self, *arguments, real=FileChunkStore.put_many, **named):
+        reading.append(asyncio.create_task(store.which([*stored])))
+        await advance(0.1)
+        return await real(self, *arguments, **named)
+
+    async with machine.running(works=False) as store:
+        await store.put_many([*stored.items()])
+        await machine.add("a")
+        await machine.disks.remove(machine.data_dir)
+        reading: list[asyncio.Task] = []
+        with patch.object(FileChunkStore, "which", late), patch.object(FileChunkStore, "put_many", put_many):
+            moving = asyncio.create_task(machine.disks.move_chunks())
+            await advance(5)
+            moved.set()
+            assert await reading[0] == [True, True]
+            assert await moving
+
+
 async def test_a_disk_that_spins_up_is_waited_for_and_an_idle_one_is_left_alone(tmp_path):
     machine, stored = Machine(tmp_path), chunks(10)
     async with machine.running() as store:
