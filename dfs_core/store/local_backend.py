@@ -35,6 +35,7 @@ _HERE = "this node"
 _BATCH_BYTES = 8 * MIB  # the size of a batch that shares one fsync; exceeded only by a single larger call
 _PAUSE_FACTOR = 2.0  # each compaction step is followed by a pause of this multiple of its duration
 _LOW_SPACE_FACTOR = 4  # compact more aggressively if free space is below this multiple of the reclaimable space
+_PLENTY_BYTES = 1024 * MIB  # of free space, with which compaction takes long steps
 _QUIET_S, _QUIET_WAITS = 0.2, 50  # compaction waits for so long a gap between deletions, at most this often
 _HURRY_S = 60.0  # after `reclaim`, compaction runs without pauses for this long
 RETRY_S = 10.0  # after a failed compaction step
@@ -516,7 +517,9 @@ class BlockingChunkStore:
         if usage.disk_free_bytes < _BATCH_BYTES and self.packs.wasted_bytes >= MIB:  # the disk is full
             self.packs.request_compaction()
         with translate_os_errors(self._data_dir):
-            return self.packs.compact(low_space=self.is_low_on_space(usage))
+            return self.packs.compact(
+                low_space=self.is_low_on_space(usage), long_step=usage.free_bytes >= _PLENTY_BYTES
+            )
 
     def is_low_on_space(self, usage: Usage) -> bool:
         """Return whether free space is low compared to the space that compaction could reclaim."""

@@ -58,6 +58,8 @@ from dfs_core.store.pack_index_cache import PackIndexCache
 
 PACK_BYTES = 64 * MIB  # a new pack begins at this size
 MOVED_BYTES = 2 * MIB  # per compaction step
+# Each step costs two fsyncs. With plenty of space, it continues up to this size or this number of chunks.
+LONG_STEP_BYTES, LONG_STEP_CHUNKS = 16 * MIB, 512
 _CACHED_MAX = MIB // 2  # smaller chunks stay in the page cache: reading many of them would cost one seek each
 _GARBAGE = 0.25  # a pack with a larger share of deleted bytes is compacted …
 _GARBAGE_LOW_SPACE = 0.05  # … or with this share, if space is low …
@@ -575,11 +577,12 @@ class Packs:
             for pack in self._packs.values():
                 pack.requested = pack.size > pack.live_bytes
 
-    def compact(self, *, low_space: bool = False) -> bool:
+    def compact(self, *, low_space: bool = False, long_step: bool = False) -> bool:
         """Run one compaction step, which moves about MOVED_BYTES of chunks. Return False if there is nothing to
         compact.
 
-        If `low_space` is set, packs with a smaller share of deleted bytes are compacted too.
+        If `low_space` is set, packs with a smaller share of deleted bytes are compacted too. `long_step` is for a disk
+        with plenty of space.
         """
         with self._write_lock:
             if self._compacting is None:
@@ -591,7 +594,7 @@ class Packs:
                 self._compacting, self._step_bytes = (pack, self._records_of(pack)), MOVED_BYTES
             else:
                 try:
-                    if not self._move(*self._compacting):
+                    if not self._move(*self._compacting, long_step=long_step and self._step_bytes == MOVED_BYTES):
                         self._compacting = None
                         return True
                 except OSError as error:
@@ -677,14 +680,16 @@ class Packs:
                 )
         return records
 
-    def _move(self, pack: _Pack, records: list[_Record]) -> bool:
+    def _move(self, pack: _Pack, records: list[_Record], *, long_step: bool) -> bool:
         """Move the last chunks in `records` to the current pack, and remove them from the list.
 
         Returns False if one of them is damaged. In that case, and after an OSError, nothing is moved.
         """
         moved: list[tuple[Address, Buffer]] = []
         left, size_bytes = len(records), 0
-        while left and size_bytes < self._step_bytes:
+        while left and size_bytes < (
+            LONG_STEP_BYTES if long_step and len(moved) < LONG_STEP_CHUNKS else self._step_bytes
+        ):
             left -= 1
             digest, at, size = records[left]
             with self._index_lock:

@@ -409,7 +409,7 @@ class SpaceReservations:
         """Return the parts of a refusal that give the size and the keys of other uploads, or "" if none is known."""
         reported = reported_reservations(self._reports(), self._available_nodes())
         largest = [each for each in reported if (each.node, each.key) != (str(node), request.key)]
-        if request.least < request.size:  # `needed` includes what this stream has reserved and written
+        if request.key:  # `needed` includes what this upload has reserved and written
             needed = sum(each.bytes for each in largest)
         names = (f"{each.key!r} on {NodeId.parse(each.node).short}: {format_size(each.bytes)}" for each in largest)
         named = f"{LARGEST_RESERVATIONS}{', '.join(names)})" if largest else ""

@@ -6,6 +6,7 @@ import random
 import shutil
 from contextlib import suppress
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -356,6 +357,7 @@ async def test_compaction_resumes_after_running_out_of_file_descriptors(tmp_path
 def small_packs(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(packs, "PACK_BYTES", 2000)
     monkeypatch.setattr(packs, "MOVED_BYTES", 300)
+    monkeypatch.setattr(packs, "LONG_STEP_CHUNKS", 2)
     monkeypatch.setattr(pack_deletions, "PREALLOCATED_SLOTS", 8)
 
 
@@ -482,3 +484,19 @@ async def test_a_start_reads_the_indexes_of_many_packs_from_one_file_that_may_be
         assert await intact(tmp_path) == set(CHUNKS)
         assert opened == []
         assert cache.stat().st_size < 2 * len(whole)
+
+
+async def test_compaction_needs_few_flushes_if_there_is_plenty_of_space(tmp_path, monkeypatch):
+    monkeypatch.setattr(os, "statvfs", lambda _: os.statvfs_result((4096, 4096, *[1 << 24] * 6, 0, 255)))  # 64 GiB
+    monkeypatch.setattr(packs, "MOVED_BYTES", 100)
+    disk = Mock(wraps=Disk())
+    store = await FileChunkStore.open(tmp_path, disk=disk)
+    chunks = {Address.of(data): data for data in (b"%100d" % number for number in range(200))}
+    await store.put_many(list(chunks.items()))
+    disk.reset_mock()
+    await store.delete_many(list(chunks)[::2])
+    await store.reclaim()
+    await store.compact()
+    assert (await store.usage()).dead_bytes == 0
+    assert disk.fsync.call_count + disk.fsync_directory.call_count <= 8
+    await store.close()

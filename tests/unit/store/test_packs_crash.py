@@ -25,6 +25,7 @@ RECORD = RECORD_BYTES + len(CHUNKS[TEA])
 def small(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(packs, "PACK_BYTES", 3 * RECORD)
     monkeypatch.setattr(packs, "MOVED_BYTES", 1)
+    monkeypatch.setattr(packs, "LONG_STEP_CHUNKS", 0)
     monkeypatch.setattr(pack_deletions, "PREALLOCATED_SLOTS", 2)
     monkeypatch.setattr(FileChunkStore, "compact_soon", lambda store: None)  # the stories do it
 
