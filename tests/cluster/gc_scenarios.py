@@ -155,12 +155,14 @@ def commit_between_selection_and_condemn() -> None:
     async def work(steps: RaceSteps) -> None:
         first, second, third = steps.cluster.nodes
         collector = ProposalGate(second, Condemn)  # blocks after the worker has selected the chunks
-        condemning = asyncio.create_task(steps.condemn(second))
+        full = second.ready.full
+        condemning = asyncio.create_task(steps.cluster.ask(second, full.gc.worker.round()))
         await collector.reached.wait()
         stored = await steps.store(first, "key", CONTENT)
         assert stored.new_chunks == 0, "the purged chunks still existed"
         collector.release.set()
-        await steps.until_deleted(await condemning, first, second, third)
+        await condemning
+        await steps.until_deleted(full.applier.condemned_at, first, second, third)
         check_kept(steps, first, second, third)
 
     run_race(work)
