@@ -7,6 +7,8 @@
 | orphans                         | the leader's audit                 | after an hour                |
 | of an upload whose node crashed | the catalog's unfinished uploads   | an hour after its last page  |
 
+A grace period of less than an hour also shortens the wait of hints and orphans.
+
 A shortage of space makes the last three due at once, and `dfs-core free` all four. Every full node acts on the hints of
 its own uploads, so that no hint depends on a leader or its release. Only the leader schedules the rest.
 
@@ -350,15 +352,15 @@ class GcWorker:
         grace_ms = max(grace_ms, STORING_MS)
         is_leader, can_ask = self._consensus.leads, self.condemnation.can_ask_for_pins()
         for address, each in self.candidates.chunks.items():
-            at_ms, consent = 0 if each.is_hurried else each.since_ms + KEPT_MS, Consent.CONNECTED
+            consent = Consent.CONNECTED
             if each.reason == Reason.ORPHAN:
                 each.is_hurried &= is_leader and can_ask  # a node that cannot name its pins would lose all its uploads
                 if not is_leader:
                     continue
                 if not each.is_hurried:
-                    at_ms = each.since_ms + min(KEPT_MS, grace_ms)
                     consent = Consent.ALL if now_ms < each.since_ms + grace_ms else Consent.ANSWERING
             if each.is_hurried or not only_hurried:
+                at_ms = 0 if each.is_hurried else each.since_ms + min(KEPT_MS, grace_ms)
                 yield _Due(max(at_ms, each.retry_ms), address, each.size, consent)
 
     # -- deleting

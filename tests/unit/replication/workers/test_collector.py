@@ -225,14 +225,15 @@ async def test_orphans_that_do_not_fit_the_table_are_collected_later(bench, monk
         await bench.condemned()
 
 
-@pytest.mark.parametrize("reason", [Reason.ABORTED, Reason.RELEASED])
-async def test_a_follower_collects_its_hints_but_not_a_chunk_that_is_in_a_file(bench, reason):
+@pytest.mark.parametrize(("reason", "grace_ms"), [(Reason.ABORTED, MINUTE), (Reason.RELEASED, DAY)])
+async def test_a_follower_collects_its_hints_but_not_a_chunk_that_is_in_a_file(bench, reason, grace_ms):
+    bench.log.apply(SetSetting(os.urandom(16), "grace_ms", grace_ms))
     await bench.files.store("key", os.urandom(CHUNK_BYTES_MIN))
     (stored,) = bench.files.world.stores[bench.files.world.me].chunks
     bench.log.leads = False
     bench.collect.hint({STRAY: 77, stored.digest: 77}, reason)
     assert await bench.condemned() == []
-    bench.pass_time(KEPT_MS)
+    bench.pass_time(min(KEPT_MS, grace_ms))
     assert await bench.condemned() == [1]
     assert not bench.collect.left_over()
 
