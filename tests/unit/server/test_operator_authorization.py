@@ -16,6 +16,7 @@ from dfs_core.client import (
     NotFound,
     PeerError,
     Refused,
+    RunningDrive,
     VersionLock,
     VersionNotFound,
     transfer_folder,
@@ -82,6 +83,14 @@ async def test_the_number_of_copies_follows_a_folder_that_is_moved_by_an_operato
         assert [move.started_by for move in (await client.status()).unfinished_moves] == ["storer"]
         await storer.move("taxes/a", "archive/a")
     assert [(one.path, one.copies) for one in (await client.copies()).folders[1:]] == [("archive", 4)]
+
+
+async def test_only_a_manager_starts_or_lists_a_drive(enter):
+    """The dashboard sends people and their secrets to the address of a listed drive."""
+    storer = await enter("storer", "store")
+    for request in (storer.announce_drive(RunningDrive("https://elsewhere")), storer.set_drive("127.0.0.1:0")):
+        with pytest.raises(NotAllowed):
+            await request
 
 
 async def test_only_a_manager_changes_the_rules_of_a_bucket(client, enter):

@@ -9,6 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from dfs_core import __version__
+from dfs_core.client import RunningDrive
 from dfs_core.encoding.control_messages import (
     EventRecorded,
     KeyChanged,
@@ -109,6 +110,18 @@ async def test_folders_and_gateways_are_listed_while_their_programs_run(world):
         task.cancel()
     await asyncio.wait(running)
     await advance_until(world.client.status, lambda status: listed(status) == (set(), set()))
+
+
+async def test_the_drive_of_another_node_is_listed_unless_that_is_a_vault(own_world):
+    """People send their secrets to a listed drive, and a vault is not trusted."""
+    running = []
+    for role in ("vault", "full"):
+        there = await own_world.client_of(await own_world.join(role))
+        running.append(asyncio.create_task(there.announce_drive(RunningDrive(f"https://{role}"))))
+    peers = await advance_until(own_world.client.peers, lambda found: any(peer.drives for peer in found))
+    assert [drive.url for peer in peers for drive in peer.drives] == ["https://full"]
+    for task in running:
+        task.cancel()
 
 
 async def test_a_watcher_gets_the_state_what_was_recorded_before_and_every_event_since(world, monkeypatch):
