@@ -8,6 +8,7 @@ from unittest.mock import AsyncMock
 from dfs_core.encoding.admin_messages import HealthFound, HealthReport
 from dfs_core.encoding.alert_messages import AddAlert, AlertBook, AlertSent, ListAlerts, Receiver
 from dfs_core.errors import PeerUnreachable
+from dfs_core.model.disk_report import DiskReport
 from dfs_core.model.ids import NodeId
 from dfs_core.server.maintenance import alerts
 from dfs_core.server.maintenance.alerts import Alerts, merged
@@ -57,6 +58,7 @@ class Cluster:
         self.turns = {node: asyncio.Event() for node in self.up}  # to look
         self.facts: dict[NodeId, Any] = {}
         self.seats: dict[NodeId, Alerts] = {}
+        self.lost_disks: list[DiskReport] = []
         self.running: dict[NodeId, asyncio.Task[None]] = {}
         for node in self.up:
             self.start(node)
@@ -71,8 +73,13 @@ class Cluster:
     def start(self, node):
         """Also again, after a kill."""
         self.facts[node] = facts = SimpleNamespace(
-            node=node, cluster="c", names=SimpleNamespace(label=lambda each: each.short), own_report=None, reports={}
+            node=node,
+            cluster="c",
+            names=SimpleNamespace(label=lambda each: each.short, in_text=str),
+            own_report=None,
+            reports={},
         )
+        facts.all_reports = lambda: facts.reports
         kept = self.disks.setdefault(node, {})
 
         async def sleep(seconds):
@@ -135,6 +142,7 @@ class Cluster:
                         crowded=self.crowded,
                         reserve=0,
                         waiting=self.waiting,
+                        disks=self.lost_disks,
                     )
                     for other in self.alive(node)
                 }
@@ -163,6 +171,15 @@ async def test_one_node_sends_and_another_one_goes_on_where_it_stopped(monkeypat
     cluster.up[first], cluster.leader = True, first
     await cluster.let_pass(1000)
     assert cluster.sent == [], "it learns what was sent while it was away"
+
+
+async def test_a_lost_disk_is_reported_although_the_files_are_healthy(monkeypatch):
+    cluster = Cluster(2, monkeypatch)
+    await cluster.ask(min(cluster.up), AddAlert("webhook", "https://h/1"))
+    cluster.lost_disks = [DiskReport("/mnt/one", "missing", "it is not mounted")]
+    await cluster.let_pass(300)
+    ((_, text),) = cluster.sent
+    assert "the disk /mnt/one of" in text and "'dfs-core disk remove /mnt/one'" in text
 
 
 async def test_a_machine_that_wakes_up_sends_no_old_alerts(monkeypatch):
