@@ -1,9 +1,11 @@
 """A start rebuilds missing databases, and a catalog that differs from those of other nodes is detected."""
 
+import os
 import shutil
 from contextlib import closing, contextmanager
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -11,6 +13,8 @@ from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.log import LogStore
 from dfs_core.catalog.query import CatalogReader
 from dfs_core.catalog.schema import PAGE_BYTES
+from dfs_core.clock import SystemClock
+from dfs_core.db.wal_check import was_open_at_power_cut
 from dfs_core.encoding.commands import Found, encode_batch, encode_command
 from dfs_core.encoding.peer_messages import CatalogDigest, MemberRecord
 from dfs_core.errors import FileDamaged, StoreError
@@ -27,11 +31,14 @@ from dfs_core.server.db_repair import (
     open_log_and_catalog,
     restart_cause,
 )
+from dfs_core.server.maintenance import catalog_check
 from dfs_core.server.maintenance.catalog_check import REBUILD_INTERVAL_S, SCAN_INTERVAL_S, CatalogComparison
 from dfs_core.store.node_state import NodeState
 from tests.support.clock import ManualClock
 from tests.support.context import context
+from tests.support.virtual_time import advance
 from tests.unit.catalog.drafts import Drafts
+from tests.unit.replication.chunk_world import beside
 
 ME, OTHER, THIRD = (NodeId(letter * 32) for letter in (b"m", b"o", b"t"))
 VOTERS = Configuration.of([ME.digest, OTHER.digest])
@@ -270,6 +277,31 @@ async def test_pages_that_only_the_digest_shows_to_be_wrong_are_noticed_at_the_s
         await comparison.run()
     catalog.close()
     applier.close()
+
+
+@pytest.mark.parametrize("after_power_cut", [False, True])
+async def test_a_start_checks_a_large_catalog_only_after_a_power_cut_and_later(
+    folder, state, monkeypatch, after_power_cut
+):
+    monkeypatch.setattr(catalog_check, "SMALL_BYTES", 0)
+    monkeypatch.setattr(catalog_check, "AFTER_POWER_CUT_S", 5)
+    path, catalog = folder / "catalog.sqlite", Mock()
+    consensus, peers = SimpleNamespace(has_other_history=False), SimpleNamespace(alive=list)
+    parts = context(catalog=catalog, reports={}, clock=SystemClock(), consensus=consensus, peers=peers, members=None)
+    with closing(Applier(path)) as applier:
+        async with beside(CatalogComparison(parts, path, applier, state).run(after_power_cut=after_power_cut)):
+            await advance(4)
+            assert not catalog.check.called
+            await advance(10)
+    assert catalog.check.call_count == after_power_cut
+
+
+def test_a_power_cut_is_told_from_a_clean_stop(folder):
+    path = folder / "catalog.sqlite"
+    assert not was_open_at_power_cut(path)
+    (wal := folder / "catalog.sqlite-wal").write_bytes(b"frames")
+    os.utime(wal, (0, 0))
+    assert was_open_at_power_cut(path)
 
 
 async def test_a_node_that_agrees_with_the_others_or_most_of_them_reads_no_rows(bench):

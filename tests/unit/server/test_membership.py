@@ -11,7 +11,7 @@ import pytest
 from dfs_core.crypto.identity import Identity
 from dfs_core.crypto.invitation import Invitation, redeem_proof
 from dfs_core.crypto.secrets import ClusterSecrets
-from dfs_core.encoding.admin_messages import HealthItem, ItemsListed, MemberChange
+from dfs_core.encoding.admin_messages import SEARCHING, HealthItem, ItemsListed, MemberChange
 from dfs_core.encoding.control_messages import Invite
 from dfs_core.encoding.peer_messages import MemberRecord, MembersKnown, Redeem
 from dfs_core.errors import InvalidInput, NoMajority, NotAllowed, NotLeader, PeerError, Refused, StoreFull
@@ -69,6 +69,16 @@ async def test_a_node_that_is_needed_is_removed_by_force_only(own_world):
     await recorded(watcher, "was removed from the cluster")
     with pytest.raises(Refused, match="is not a member"):
         await client.remove_member(str(vault.node_id), force=True)
+
+
+async def test_a_long_search_for_last_copies_shows_its_progress_in_the_preview_and_in_the_removal(own_world):
+    client, vault, shown = own_world.client, await own_world.join(), list[str]()
+    with patch.object(own_world.node.full.audit.audit, "only_on") as only_on:
+        only_on.side_effect = [Refused(SEARCHING, "a third"), [], Refused(SEARCHING, "half"), []]
+        change = MemberChange(str(vault.node_id), state="removed")
+        assert not (await client.preview_layout(change, on_progress=shown.append)).lost_unknown
+        await client.remove_member(str(vault.node_id), on_progress=shown.append)
+    assert (shown, len(await client.peers())) == (["a third", "half"], 1)
 
 
 async def test_the_search_for_files_that_only_one_node_holds_waits_for_a_slow_majority(own_world):
