@@ -17,10 +17,7 @@ from .file_page import FilePage
 
 @pytest.mark.needs("chromium")
 async def test_three_commands_lead_to_an_upload(tmp_path):
-    try:
-        socket.create_server(("127.0.0.1", 7443)).close()
-    except OSError:
-        pytest.skip("the drive's default port is in use")
+    socket.create_server(("127.0.0.1", 7443)).close()  # fails early if another drive has the default port
     make_folder, make_key, serve = commands(blocks("drive.md", "run to start the drive"))
     guide = " ".join((DOCS / "drive.md").read_text(encoding="utf-8").split())
     url, name = re.findall(r"Open `(http://127[^`]+)`.*? the name `(\w+)`", guide)[0]
