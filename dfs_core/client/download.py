@@ -706,12 +706,12 @@ async def _receive(retrieval: Retrieval, partial: PartialFile, progress: Progres
     If the node accepts the file descriptor, it writes the data itself.
     """
     size_max = min(CLIENT_BLOCK_BYTES, max(retrieval.length, 1))
-    arriving, written = memoryview(bytearray(size_max)), memoryview(bytearray(size_max))
     writing: asyncio.Future[None] | None = None
     done = partial.size
     try:
         if await retrieval.append_to(partial, progress):
             return
+        arriving, written = memoryview(bytearray(size_max)), memoryview(bytearray(size_max))
         while size := await retrieval.read_into(arriving):
             if writing is not None:
                 await writing

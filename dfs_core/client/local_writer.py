@@ -43,7 +43,7 @@ from dfs_core.client.sqlite_files import (
 )
 from dfs_core.client.symlink_following import open_followed, stat_followed, target_of
 from dfs_core.client.tree import Found, has_mtime
-from dfs_core.disk.fsync import fsync_file, fsync_files, fsync_path, split_path, start_writeback
+from dfs_core.disk.fsync import drop_cached, fsync_file, fsync_files, fsync_path, split_path, start_writeback
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import Cancelled, FileChanged, FileThere, FileUnusable, IntegrityError
 from dfs_core.limits import CLIENT_BLOCK_BYTES, KIB, MIB
@@ -164,10 +164,12 @@ class PartialFile:
             self._start_writeback()
 
     def _start_writeback(self) -> None:
-        """Start writeback of the new data, so that the fsync in `finish` takes less time."""
-        length = self.size - self._writeback_offset
-        if length >= _WRITEBACK_STEP_BYTES and self._descriptor >= 0:
-            start_writeback(self._descriptor, self._writeback_offset, length)
+        """Start writeback of the new data, so that the fsync in `finish` takes less time.
+
+        Older data that has reached the disk leaves the page cache, so that the next writes can reuse its memory.
+        """
+        if self.size - self._writeback_offset >= _WRITEBACK_STEP_BYTES and self._descriptor >= 0:
+            drop_cached(self._descriptor, 0, self.size)
             self._writeback_offset = self.size
 
     def restart(self) -> None:
@@ -206,6 +208,8 @@ class PartialFile:
             set_metadata(self._descriptor, mode=mode, mtime_ns=mtime_ns)
             with where_supported():
                 fsync_file(self._descriptor)
+            if self.size >= _EARLY_WRITEBACK_BYTES:
+                drop_cached(self._descriptor)
             if self._aborted:  # cancelled during the fsync: the caller would never learn that the file exists
                 raise Cancelled(f"{self.target}: the download was cancelled; nothing was written")
             self.target = put(self.path) if put is not None else _rename_over(self.path, self.target)
@@ -830,6 +834,9 @@ def write_batch(files: Sequence[DownloadedFile], afterwards: Afterwards) -> list
             _remove(path)
         return [False] * len(files)
     with disk.batch():
+        for path, file in zip(written, files, strict=True):
+            if path is not None and len(file.content) >= _EARLY_WRITEBACK_BYTES:
+                _drop_from_cache(path)
         return [
             path is not None and _rename_new(path, file.path, place, afterwards)
             for path, file, place in zip(written, files, places, strict=True)
@@ -856,6 +863,12 @@ def _write(file: DownloadedFile, path: str) -> str | None:
         return path
     _remove(path)
     return None
+
+
+def _drop_from_cache(path: str) -> None:
+    """Let the next files reuse the memory of this fsynced one. New memory costs several times as much CPU time."""
+    with contextlib.suppress(OSError), disk.reader(path) as file:
+        drop_cached(file.fileno())
 
 
 def _rename_new(path: str, target: Path, place: tuple[str, str], afterwards: Afterwards) -> bool:

@@ -32,6 +32,7 @@ from blake3 import blake3
 
 from dfs_core.disk import presence
 from dfs_core.disk.damage_tolerant_open import data_end, open_file, size_of_file
+from dfs_core.disk.direct_io import ChunkReads, write_direct
 from dfs_core.disk.fsync import drop_cached
 from dfs_core.disk.io_error_classification import NO_ROOM, is_damage, read_or_empty, skip_damaged_file
 from dfs_core.limits import MIB, SEALED_BYTES_MAX
@@ -102,6 +103,7 @@ class Packs:
         self._directory, self._tmp, self._read_only = f"{data_dir}/{PACKS_NAME}", f"{data_dir}/tmp", read_only
         self._disk, self._durable = disk, durable
         self.pack_bytes = PACK_BYTES
+        self._reads = ChunkReads(direct=durable)
         self._write_lock = threading.Lock()  # held while files change; guards the next eight attributes
         self._cache = PackIndexCache(self._directory, PACK_BYTES)
         self._deletions = PackDeletions(self._directory, self._tmp, disk, durable=durable)
@@ -284,12 +286,17 @@ class Packs:
         pack = self._current or self._begin_pack()
         records, entries = encode_records(pack.id, pack.size, self._synced, chunks)
         synced = self._durable or moved_from is not None  # even if relaxed: the old copies are removed next
+        size = sum(map(len, records))
+        is_uncached = synced and size > len(chunks) * _CACHED_MAX  # as `Disk.write_new` does with files
         try:
-            self._disk.write(self._file, records)
+            if is_uncached:
+                write_direct(self._file, records, self._disk.write)
+            else:
+                self._disk.write(self._file, b"".join(records))
             if synced:
                 self._disk.fsync(self._file)
-                if len(records) > len(chunks) * _CACHED_MAX:
-                    drop_cached(self._file, pack.size, len(records))  # as `Disk.write_new` does with files
+            if is_uncached:
+                drop_cached(self._file, pack.size, size)
             if synced and not self._durable:  # `_begin_pack` skipped this
                 self._disk.fsync_directory(self._directory)
         except BaseException:
@@ -299,13 +306,13 @@ class Packs:
             raise
         self._entries += entries
         with self._index_lock:
-            pack.size += len(records)
+            pack.size += size
             if moved_from:
                 for address, data in chunks:
                     self._index.remove(address.digest)
                     self._add_to_count(moved_from, -1, -len(data))
             self._index.add_all(entries, pack.number)
-            self._add_to_count(pack, len(chunks), len(records) - len(chunks) * RECORD_BYTES)
+            self._add_to_count(pack, len(chunks), size - len(chunks) * RECORD_BYTES)
         if synced:
             self._synced = pack.size
         if pack.size >= self.pack_bytes:
@@ -409,7 +416,7 @@ class Packs:
                 file = open_file(path)
                 try:
                     for at, size, number in sorted(wanted):
-                        data = os.pread(file, size, at)
+                        data = self._reads.read(addresses[number].digest, file, size, at)
                         found[number] = data if len(data) == size else None
                 finally:
                     os.close(file)

@@ -43,6 +43,8 @@ from dfs_core.client.filename_key_mapping import FOLDER_PART, is_below, is_folde
 from dfs_core.client.folders.batch_listing_and_hashing import (
     BATCHES_IN_FLIGHT,
     BATCHING_RELEASE,
+    LARGE_BYTES,
+    LARGE_IN_FLIGHT,
     ProgressDelta,
     batched,
     release_of,
@@ -323,6 +325,7 @@ class _TreeDownloader:
         )
         self._afterwards = Afterwards(together=True)
         self._batch_slots = asyncio.Semaphore(BATCHES_IN_FLIGHT)
+        self._large_file_slots = asyncio.Semaphore(LARGE_IN_FLIGHT)
         self._writing = asyncio.Semaphore(2)  # one batch is written while another is fsynced
         self._listed: tuple[Path, frozenset[str]] = (Path(), frozenset())
         self._at_symlinks: list[KeyEntry] = []  # files whose destination is currently a symlink
@@ -550,7 +553,8 @@ class _TreeDownloader:
         same, size = self._local_files.same.get(entry.key), 0
         if self._is_sync and not (same is not None and same.moves):
             size = await growth(self._client, entry, destination.path, self._local_files.replaced.get(entry.key))
-        async with room_for(destination.path, size):
+        slot = self._large_file_slots if entry.size > LARGE_BYTES else contextlib.nullcontext()
+        async with slot, room_for(destination.path, size):
             return await self._write(entry, destination)
 
     async def _place(self, path: Path) -> Place:

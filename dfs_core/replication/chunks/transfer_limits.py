@@ -179,7 +179,10 @@ class BufferPool:
 
     @contextmanager
     def borrow(self, size: int) -> Iterator[memoryview]:
-        """Borrow a buffer of `size` bytes for the duration of the block. It may contain data from an earlier use."""
+        """Borrow a buffer of `size` bytes for the duration of the block. It may contain data from an earlier use.
+
+        If the block raises, the buffer is not reused, because a cancelled call may still be using it in a thread.
+        """
         buffer = self._free.pop() if self._free else memoryview(b"")
         if len(buffer) < size:
             # Rounded up, so that it can be reused for slightly larger data.
@@ -187,9 +190,9 @@ class BufferPool:
         self._borrowed += 1
         try:
             yield buffer[:size]
+            self._free.append(buffer)
         finally:
             self._borrowed -= 1
-            self._free.append(buffer)
             if not self._borrowed:
                 if self._timer is not None:
                     self._timer.cancel()

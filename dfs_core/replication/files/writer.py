@@ -69,7 +69,7 @@ from dfs_core.model.ids import Address, VersionId, split_addresses
 from dfs_core.model.manifest import Attributes, ChunkRef, Head, Page, encode_head, encode_page
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager
 from dfs_core.replication.chunks.gc_race_recovery import recount_copies
-from dfs_core.replication.chunks.transfer_limits import Budget, BudgetShare, BufferPool, WindowSizes, lazy_buffer
+from dfs_core.replication.chunks.transfer_limits import Budget, BudgetShare, BufferPool, WindowSizes
 from dfs_core.replication.files.chunk_batch import ChunkBatch, Progress, SendStats
 from dfs_core.replication.files.chunk_encoding import PLAIN, sealed_size
 from dfs_core.replication.files.compression import Compression, FileEncoder
@@ -231,20 +231,27 @@ class Upload:
         """
         if 0 < length == len(buffer) < self._chunk_bytes:
             raise FileChanged(f"{self._request.key!r} grew while it was read; nothing was stored, try again")
-        spare: bytearray | memoryview = lazy_buffer(self._chunk_bytes)
+        if length == self._chunk_bytes:
+            with self._writer.read_buffers.borrow(self._chunk_bytes) as spare:
+                await self._read_chunks(memoryview(buffer), spare, length, source)
+        elif length:
+            await self._add_chunk(await self._next_batch(length), buffer, length)
+        check_size(self._request, self.size)
+        self._send()
+
+    async def _read_chunks(self, buffer: memoryview, spare: memoryview, length: int, source: ByteSource) -> None:
+        """Encrypt each chunk while the next one is read into the other buffer."""
         while length:
             batch = await self._next_batch(length)
             adding = asyncio.create_task(self._add_chunk(batch, buffer, length))
             try:
-                next_length = await source.read_into(memoryview(spare)) if length == self._chunk_bytes else 0
+                next_length = await source.read_into(spare) if length == self._chunk_bytes else 0
                 await adding
             except BaseException:
                 adding.cancel()  # its thread uses `buffer` and the batch's memory until it finishes
                 await finish_future(asyncio.gather(adding, return_exceptions=True))
                 raise
             buffer, spare, length = spare, buffer, next_length
-        check_size(self._request, self.size)
-        self._send()
 
     async def _add_chunk(self, batch: ChunkBatch, buffer: bytearray | memoryview, length: int) -> None:
         content = memoryview(buffer)[:length]
@@ -447,7 +454,7 @@ class FileWriter:
         self.consensus, self.chunks, self.chunk_bytes = context.consensus, chunks, chunk_bytes
         self.windows = windows or WindowSizes()
         self.window = Budget(self.windows.uploads)  # memory for the chunks of all uploads together
-        self.buffers = BufferPool()
+        self.buffers, self.read_buffers = BufferPool(), BufferPool()  # for encrypted chunks, and for their content
         self.background: set[asyncio.Task[None]] = set()
 
     async def store(self, request: UploadRequest, source: ByteSource, progress: Progress) -> FileStored:
@@ -465,9 +472,16 @@ class FileWriter:
         - OutcomeUnknown if the commit was proposed but may or may not have been applied.
         - Refused if the catalog rejects the commit for another reason.
         """
-        epoch = self.epoch
         chunk_bytes = self.chunk_size_for(request.size)
-        first = lazy_buffer(min(chunk_bytes, request.size + 1) if request.size >= 0 else chunk_bytes)
+        with self.read_buffers.borrow(
+            min(chunk_bytes, request.size + 1) if request.size >= 0 else chunk_bytes
+        ) as first:
+            return await self._store(request, source, progress, chunk_bytes, first)
+
+    async def _store(
+        self, request: UploadRequest, source: ByteSource, progress: Progress, chunk_bytes: int, first: memoryview
+    ) -> FileStored:
+        epoch = self.epoch
         length = await source.read_into(first)
         if length <= INLINE_BYTES_MAX and length < len(first) and self.may_inline(request, length):
             check_size(request, length)

@@ -1,6 +1,7 @@
 """Limits for memory and repair bandwidth."""
 
 import asyncio
+from contextlib import suppress
 from mmap import mmap
 from random import Random
 
@@ -160,6 +161,14 @@ async def test_buffers_are_reused_during_a_transfer_and_released_after_it():
     await advance(2 * POOL_IDLE_S)
     with buffers.borrow(10) as one, buffers.borrow(10) as other:
         assert one == other == bytes(10), "new ones"
+
+
+async def test_the_buffer_of_a_cancelled_call_is_not_reused_since_a_thread_may_still_fill_it():
+    buffers = BufferPool()
+    with suppress(asyncio.CancelledError), buffers.borrow(10) as abandoned:
+        raise asyncio.CancelledError
+    with buffers.borrow(10) as other:
+        assert other.obj is not abandoned.obj
 
 
 def test_no_buffer_is_allocated_before_data_arrives():
