@@ -276,7 +276,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "name": "name of the node",
         "role": "`full`, `vault` or `witness`",
         "used": (
-            "bytes used for each [category](../space.md#what-uses-the-space) whose size is known and not 0: "
+            "bytes used for each [category](disk-space.md#what-uses-the-space) whose size is known and not 0: "
             + ", ".join(f"`{category}`" for category in CATEGORIES)
         ),
         "capacity": "space that the node makes available for chunks",

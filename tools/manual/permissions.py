@@ -24,7 +24,7 @@ Use this page to check what an S3 client may do with its [access key](#access-ke
 
 ## Access keys
 
-An access key without restrictions may do everything that no [bucket policy](../gateways.md#policies) denies. The
+An access key without restrictions may do everything that no [bucket policy](../buckets.md#policies) denies. The
 options `--objects-only`, `--read-only`, `--prefix`, `--no-delete` and `--write-only` of `dfs-core access create`
 restrict an access key.
 If an access key has several buckets, it has the same permissions in each of them. An access key from `access import`

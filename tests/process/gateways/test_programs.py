@@ -23,7 +23,8 @@ from .conftest import Endpoint, create_access, refusal, start_endpoint, stop_end
 
 NODES = 1  # programs see no difference
 
-DOCUMENT = (Path(__file__).parents[3] / "docs" / "gateways.md").read_text(encoding="utf-8")
+PAGES = ("gateways.md", "reference/s3-gateway.md")
+DOCUMENT = "".join((Path(__file__).parents[3] / "docs" / name).read_text(encoding="utf-8") for name in PAGES)
 
 
 @pytest.fixture
@@ -115,7 +116,7 @@ def test_the_aws_command_reads_what_it_has_archived(endpoint, aws, files, tmp_pa
 
 
 def documented(program: str, endpoint: Endpoint) -> str:
-    """Return the code block for `program` in docs/gateways.md, with the URL of `endpoint` filled in."""
+    """Return the code block for `program` in the manual, with the URL of `endpoint` filled in."""
     (block,) = re.findall(rf"<!-- run with {program} -->\n```\w+\n(.*?)```", DOCUMENT, re.DOTALL)
     return block.replace("http://127.0.0.1:7480", endpoint.url).replace("\n$ ", "\n").removeprefix("$ ")
 
