@@ -411,7 +411,12 @@ class CatalogReader:
         """Return the two newest versions or tombstones of each key with their heads, newest first."""
         query = f"{_WITH_HEAD} WHERE key = ? ORDER BY number DESC LIMIT 2"
         with self._borrowed() as connection:
-            return [[_as_version(row) for row in connection.execute(query, (key,))] for key in keys]
+            known: set[str] = set()  # most keys of an upload are new, and one query rules out many
+            for among, batch in batched_in_clauses(keys):
+                known.update(
+                    key for (key,) in connection.execute(f"SELECT DISTINCT key FROM version WHERE key {among}", batch)
+                )
+            return [[*map(_as_version, connection.execute(query, (key,)))] if key in known else [] for key in keys]
 
     def by_content(self, token: bytes) -> Version | None:
         """Return the newest version with this content token, including its head, or None. Prefers current versions."""

@@ -371,7 +371,7 @@ class Rows:
 
         `References` calls this, because it writes its rows without going through this class.
         """
-        self._digest = (self._digest + by) % MODULUS
+        self._digest += by  # `digest` takes the remainder
         self.writes += writes
 
     def counter(self, name: str) -> int:

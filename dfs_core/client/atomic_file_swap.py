@@ -11,8 +11,12 @@ import sys
 from collections.abc import Callable
 from functools import cache
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from dfs_core.client import confined_disk as disk
+
+if TYPE_CHECKING:
+    from _typeshed import StrPath
 
 _AT_FDCWD = -2 if sys.platform == "darwin" else -100
 _SWAP = 2  # RENAME_EXCHANGE of renameat2(2), and RENAME_SWAP of macOS's renameatx_np(2)
@@ -31,12 +35,12 @@ def exchange(one: Path, other: Path) -> bool:
     return _rename(one, other, _SWAP)
 
 
-def rename_if_free(source: Path, target: Path) -> bool:
+def rename_if_free(source: StrPath, target: StrPath) -> bool:
     """Rename a file atomically. Returns False if nothing was done: the name is taken, or the OS lacks support."""
     return _rename(source, target, _NO_REPLACE)
 
 
-def _rename(one: Path, other: Path, flags: int) -> bool:
+def _rename(one: StrPath, other: StrPath, flags: int) -> bool:
     call = _load_swap_function()
     with disk.located(one) as (first_in, first), disk.located(other, shares=False) as (second_in, second):
         source = _AT_FDCWD if first_in is None else first_in, os.fsencode(first)

@@ -631,7 +631,7 @@ def move_users_file(source: StrPath, target: StrPath) -> bool:
 
     After a link and an unlink, that program would write through the deleted name, and no watcher would see its writes.
     """
-    return rename_if_free(Path(source), Path(target)) or rename_no_replace(source, target)
+    return rename_if_free(source, target) or rename_no_replace(source, target)
 
 
 def _same_file(one: StrPath, other: StrPath) -> bool:
@@ -824,7 +824,7 @@ def write_batch(files: Sequence[DownloadedFile], afterwards: Afterwards) -> list
     run = os.urandom(16).hex()
     with disk.batch():
         written = [
-            _write(file, os.path.join(folder, partial_name(name, run)))
+            _write(file, f"{folder}/{partial_name(name, run)}")
             for file, (folder, name) in zip(files, places, strict=True)
         ]
     try:
@@ -873,7 +873,7 @@ def _drop_from_cache(path: str) -> None:
 
 def _rename_new(path: str, target: Path, place: tuple[str, str], afterwards: Afterwards) -> bool:
     with contextlib.suppress(OSError):
-        if rename_no_replace(path, target):
+        if rename_if_free(path, target) or rename_no_replace(path, target):  # the first is one system call, not two
             afterwards.named_in(*place)
             return True
     _remove(path)

@@ -9,12 +9,11 @@ OutcomeUnknown is raised only if no node replies within SETTLE_TIMEOUT_S.
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import os
 import stat
 import threading
 import time
-from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterator, Mapping
+from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import AbstractAsyncContextManager, nullcontext
 from functools import partial
 from pathlib import Path
@@ -133,14 +132,16 @@ class FileSource:
     the last block, `touched` is true if the file was modified during the upload, and `grown` if it is now longer.
     """
 
-    def __init__(self, path: Path, descriptor: int, file_stat: os.stat_result, first: bytes, *, began_ns: int) -> None:
+    def __init__(
+        self, path: Path | str, descriptor: int, file_stat: os.stat_result, first: bytes, *, began_ns: int
+    ) -> None:
         """Wrap an open file. If `descriptor` is -1, `first` is the whole content. Does blocking I/O."""
         self.size = file_stat.st_size if descriptor >= 0 else len(first)
         self.mtime_ns = mtime_of(file_stat)
         self.mode = stored_mode(file_stat.st_mode)
         self.file_stat, self.began_ns = file_stat, began_ns
         self.touched = self.grown = False
-        self.path = path
+        self._path = path  # most small files never need a `Path`, which takes as long to build as the file to read
         self.similar_key = ""  # a stored file that can be the base of a delta if the upload's own key has none
         self._descriptor = descriptor
         self.first_block = self._beginning = first
@@ -149,6 +150,14 @@ class FileSource:
         self._on_hash: Callable[[str], None] = lambda content: None
         self._running_hash: blake3 | None = None  # created lazily, since the hash is often not needed
         self._lock = threading.Lock()  # after a cancellation, a worker thread may still be reading
+
+    @property
+    def path(self) -> Path:
+        return Path(self._path)
+
+    @path.setter
+    def path(self, path: Path) -> None:
+        self._path = path
 
     async def blocks(self) -> AsyncIterator[bytes]:
         if not self._open:  # `first_block` is the whole file, and has already been checked
@@ -196,7 +205,7 @@ class FileSource:
 
     def read_at(self, offset: int, length: int) -> bytes:
         """Read a range of the file without affecting `blocks`. Does blocking I/O."""
-        with self._lock, translate_read_errors(self.path):
+        with self._lock, translate_read_errors(self._path):
             if not self._open:
                 return self.first_block[offset : offset + length]
             return os.pread(self._descriptor, min(length, self.size - offset), offset)
@@ -277,7 +286,7 @@ class FileSource:
         self._on_hash(content().hex())
 
     def _check(self, sent: int, content: Callable[[], bytes]) -> None:
-        with self._lock, translate_read_errors(self.path):
+        with self._lock, translate_read_errors(self._path):
             now = os.fstat(self._descriptor)
             if sent != self.size or now.st_size < self.size:
                 raise file_changed_error(self.path)
@@ -316,13 +325,17 @@ def file_changed_error(path: Path) -> FileChanged:
     return FileChanged(f"{path}: changed while it was read; nothing was stored. Try again when it is not in use")
 
 
-@contextlib.contextmanager
-def translate_read_errors(path: Path) -> Iterator[None]:
-    """Convert an OSError to FileUnusable."""
-    try:
-        yield
-    except OSError as error:
-        raise FileUnusable(str(path), error.strerror or str(error)) from error
+class translate_read_errors:  # noqa: N801 - named like a function; a generator would be three times slower
+    """A context manager that converts an OSError to FileUnusable."""
+
+    def __init__(self, path: Path | str) -> None:
+        self._path = path
+
+    def __enter__(self) -> None: ...
+
+    def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
+        if isinstance(error, OSError):
+            raise FileUnusable(str(self._path), error.strerror or str(error)) from error
 
 
 async def hash_file(path: Path | str, progress: Callable[[int], None] | None = None) -> str:
@@ -371,28 +384,37 @@ def open_found_blocking(found: Found) -> FileSource:
     return _open_symlink(path) if stat.S_ISLNK(found.facts.st_mode) else open_file_blocking(path, found.facts)
 
 
-def open_file_blocking(path: Path, expected: os.stat_result | None = None) -> FileSource:
+def open_file_blocking(path: Path | str, expected: os.stat_result | None = None) -> FileSource:
     """Open a regular file for upload, like `open_file`; see `open_followed` for `expected`. Does blocking I/O."""
     began_ns = time.time_ns()
-    with contextlib.ExitStack() as opened, translate_read_errors(path):
+    with translate_read_errors(path):
         descriptor = open_followed(path, expected=expected)
-        opened.callback(os.close, descriptor)
-        file_stat = os.fstat(descriptor)
-        if stat.S_ISDIR(file_stat.st_mode):
-            raise FileUnusable(str(path), "is a directory; store it with -r")
-        if not stat.S_ISREG(file_stat.st_mode):
-            raise FileUnusable(str(path), "not a regular file")
-        first = os.read(descriptor, min(file_stat.st_size, CLIENT_BLOCK_BYTES) or CLIENT_BLOCK_BYTES)
-        if (len(first) < min(file_stat.st_size, CLIENT_BLOCK_BYTES) or not file_stat.st_size) and first:
-            content = _read_rest(path, descriptor, first)
-            now = os.fstat(descriptor).st_size
-            if len(content) != now == file_stat.st_size:  # st_size is not the real length, as in /proc and /sys
-                return FileSource(path, -1, file_stat, content, began_ns=began_ns)
-        source = FileSource(path, descriptor, file_stat, first[: file_stat.st_size], began_ns=began_ns)
-        opened.pop_all()  # the source now owns the descriptor
-        if file_stat.st_size < CLIENT_BLOCK_BYTES:
+        try:
+            source = _read_beginning(path, descriptor, began_ns)
+        except BaseException:
+            os.close(descriptor)
+            raise
+        if source.descriptor < 0:
+            os.close(descriptor)
+        elif source.size < CLIENT_BLOCK_BYTES:
             source.check_small()
         return source
+
+
+def _read_beginning(path: Path | str, descriptor: int, began_ns: int) -> FileSource:
+    """Read the first block of an open file. The result owns `descriptor`, unless it has the whole content."""
+    file_stat = os.fstat(descriptor)
+    if not stat.S_ISREG(file_stat.st_mode):
+        is_directory = stat.S_ISDIR(file_stat.st_mode)
+        raise FileUnusable(str(path), "is a directory; store it with -r" if is_directory else "not a regular file")
+    length = min(file_stat.st_size, CLIENT_BLOCK_BYTES)
+    first = os.read(descriptor, length or CLIENT_BLOCK_BYTES)
+    if first and len(first) != length:
+        content = _read_rest(path, descriptor, first)
+        now = os.fstat(descriptor).st_size
+        if len(content) != now == file_stat.st_size:  # st_size is not the real length, as in /proc and /sys
+            return FileSource(path, -1, file_stat, content, began_ns=began_ns)
+    return FileSource(path, descriptor, file_stat, first[:length], began_ns=began_ns)
 
 
 def _open_symlink(path: Path) -> FileSource:
@@ -401,7 +423,7 @@ def _open_symlink(path: Path) -> FileSource:
         return FileSource(path, -1, disk.lstat(path), os.fsencode(disk.readlink(path)), began_ns=began_ns)
 
 
-def _read_rest(path: Path, descriptor: int, first: bytes) -> bytes:
+def _read_rest(path: Path | str, descriptor: int, first: bytes) -> bytes:
     """Read to the end of a file whose `st_size` may be wrong, and return its whole content including `first`."""
     parts = [first]
     while block := os.read(descriptor, CLIENT_BLOCK_BYTES):

@@ -25,6 +25,7 @@ import sqlite3
 import stat
 import threading
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from itertools import chain
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -51,6 +52,8 @@ def default_path(*names: str) -> Path | None:
 
 
 _FETCH_ROWS = 256
+_VALUES = "VALUES (?)"  # in a statement of `StateFile.write`
+_PARAMETERS_MAX = 999  # in one statement, before SQLite 3.32
 
 
 class StateFile:
@@ -88,13 +91,17 @@ class StateFile:
                 return
 
     def write(self, *changes: tuple[str, Iterable[Sequence[object]]]) -> None:
-        """Execute each statement once for each of its parameter rows, all in one transaction."""
+        """Execute each statement once for each of its parameter rows, all in one transaction.
+
+        `VALUES (?)` stands for whole rows of any width, of which one statement then inserts many. That is much faster,
+        because the thread has to wait for Python's global lock after each statement.
+        """
         try:
             with self._lock:
                 if self._database is not None:
                     with self._database:
                         for statement, rows in changes:
-                            self._database.executemany(statement, rows)
+                            _execute_all(self._database, statement, rows)
         except sqlite3.Error as error:
             self._handle_error(error)
 
@@ -129,6 +136,17 @@ class StateFile:
     def _set_error(self, error: Exception) -> None:
         why = error.strerror if isinstance(error, OSError) else str(error)
         self.error_text = f"{self._path}: {why}"
+
+
+def _execute_all(database: sqlite3.Connection, statement: str, rows: Iterable[Sequence[object]]) -> None:
+    if _VALUES not in statement:
+        database.executemany(statement, rows)
+    elif rows := list(rows):
+        places, count = f"({', '.join('?' * len(rows[0]))})", _PARAMETERS_MAX // len(rows[0])
+        for start in range(0, len(rows), count):
+            some = rows[start : start + count]
+            values = f"VALUES {', '.join([places] * len(some))}"
+            database.execute(statement.replace(_VALUES, values), [*chain.from_iterable(some)])
 
 
 def _open(path: Path, schema: str) -> sqlite3.Connection:
@@ -178,6 +196,19 @@ CREATE TABLE IF NOT EXISTS seen (
 ) WITHOUT ROWID
 """
 _ROW = "SELECT version, device, inode, size, mtime_ns, ctime_ns, first_ns, settled FROM seen WHERE name = ?"
+_SAME_STAMP = """
+(device, inode, size, mtime_ns, ctime_ns)
+= (excluded.device, excluded.inode, excluded.size, excluded.mtime_ns, excluded.ctime_ns)
+"""
+# The file system's clock may be ahead of this machine's, so a row also settles by the time since its attributes were
+# first seen.
+_REMEMBER = f"""
+INSERT INTO seen VALUES (?) ON CONFLICT (name) DO UPDATE
+SET (version, device, inode, size, mtime_ns, ctime_ns)
+    = (excluded.version, excluded.device, excluded.inode, excluded.size, excluded.mtime_ns, excluded.ctime_ns),
+    first_ns = CASE WHEN {_SAME_STAMP} THEN first_ns ELSE excluded.first_ns END,
+    settled = excluded.settled OR {_SAME_STAMP} AND excluded.first_ns - first_ns >= {{settle_ns}}
+"""
 
 
 class _Stamp(NamedTuple):
@@ -193,7 +224,8 @@ class _Stamp(NamedTuple):
     def of(cls, file_stat: os.stat_result) -> _Stamp:
         # SQLite integers are signed 64-bit; inode numbers and unusual timestamps may be larger.
         numbers = (file_stat.st_dev, file_stat.st_ino, file_stat.st_size, file_stat.st_mtime_ns, file_stat.st_ctime_ns)
-        return cls(*((number + 2**63) % 2**64 - 2**63 for number in numbers))
+        fits = min(numbers) >= -(2**63) and max(numbers) < 2**63
+        return cls._make(numbers if fits else ((number + 2**63) % 2**64 - 2**63 for number in numbers))
 
 
 class StatCache:
@@ -227,14 +259,9 @@ class StatCache:
 
         `began_ns` is the time at which reading the file began. Its attributes must not have changed while it was read.
         """
-        stamp = _Stamp.of(file_stat)
-        before = self._row(key)
-        # The file system's clock may be ahead of this machine's, so also count from when these attributes were first
-        # seen.
-        first_ns = before[6] if before is not None and before[1:6] == stamp else began_ns
-        settled = began_ns - min(file_stat.st_ctime_ns, first_ns) >= SETTLE_S * 10**9
+        settled = began_ns - file_stat.st_ctime_ns >= SETTLE_S * 10**9
         with self._lock:
-            self._unwritten.append((self._name(key), version, *stamp, first_ns, settled))
+            self._unwritten.append((self._name(key), version, *_Stamp.of(file_stat), began_ns, settled))
             if len(self._unwritten) >= _UNWRITTEN_MAX:
                 self._write()
 
@@ -254,7 +281,7 @@ class StatCache:
     def _write(self) -> None:
         rows, self._unwritten = self._unwritten, []
         if rows:
-            self._state_file.write(("INSERT OR REPLACE INTO seen VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)", rows))
+            self._state_file.write((_REMEMBER.format(settle_ns=int(SETTLE_S * 10**9)), rows))
 
 
 # Markers that are stored in place of a ctime:
@@ -435,13 +462,16 @@ SELECT key, abs(version), size, mtime_ns, ctime_ns, mode, version > 0, ifnull(ha
 FROM agreed LEFT JOIN stored USING (key)
 """
 _ADD_AGREED = """
-INSERT INTO agreed VALUES (?1, -?2, ?3, ?4, ?5, ?6) ON CONFLICT (key) DO UPDATE
-SET version = CASE WHEN version > 0 THEN ?2 ELSE -?2 END, size = ?3,
-    mtime_ns = ?4, ctime_ns = ?5, mode = ?6 WHERE abs(version) < ?2
+INSERT INTO agreed VALUES (?) ON CONFLICT (key) DO UPDATE
+SET version = CASE WHEN version > 0 THEN -excluded.version ELSE excluded.version END, size = excluded.size,
+    mtime_ns = excluded.mtime_ns, ctime_ns = excluded.ctime_ns, mode = excluded.mode
+WHERE abs(version) < -excluded.version
 """
 _ADD_STORED = """
-INSERT INTO stored VALUES (?1, ?2, ?3, ?4, ?5) ON CONFLICT (key) DO UPDATE
-SET number = ?2, hash = ?3, stored_mtime_ns = ?4, stored_mode = ?5 WHERE number < ?2
+INSERT INTO stored VALUES (?) ON CONFLICT (key) DO UPDATE
+SET number = excluded.number, hash = excluded.hash, stored_mtime_ns = excluded.stored_mtime_ns,
+    stored_mode = excluded.stored_mode
+WHERE number < excluded.number
 """
 _BELOW = "WHERE key = ? OR key > ? AND key < ? ORDER BY key"
 # By database and key, the entries that `SyncBase.write` could not save, or None for a deleted entry. They belong to the
@@ -512,8 +542,8 @@ class SyncBase:
         sent = ((key.encode(), row.size, row.mtime_ns, row.mode) for key, row in entries.items())
         hashes = ((key.encode(), row.hash) for key, row in entries.items())
         self._state_file.write(
-            ("INSERT OR REPLACE INTO sent VALUES (?, ?, ?, ?)", sent),
-            ("INSERT OR REPLACE INTO sent_hashes VALUES (?, ?)", hashes),
+            ("INSERT OR REPLACE INTO sent VALUES (?)", sent),
+            ("INSERT OR REPLACE INTO sent_hashes VALUES (?)", hashes),
         )
 
     def pending_uploads(self, key: str) -> dict[str, SyncBaseEntry]:
@@ -545,9 +575,9 @@ class SyncBase:
             ("DELETE FROM sent_hashes WHERE key = ?", settled),
             ("DELETE FROM agreed WHERE key = ?", gone),
             ("DELETE FROM stored WHERE key = ?", gone),
-            ("INSERT OR REPLACE INTO stored VALUES (?, ?, ?, ?, ?)", _stored_rows(entries)),
+            ("INSERT OR REPLACE INTO stored VALUES (?)", _stored_rows(entries)),
             (
-                "INSERT OR REPLACE INTO agreed VALUES (?, ?, ?, ?, ?, ?)",
+                "INSERT OR REPLACE INTO agreed VALUES (?)",
                 (
                     (key.encode(), row.version if row.shared else -abs(row.version), *row[1:5])
                     for key, row in entries.items()
@@ -557,7 +587,7 @@ class SyncBase:
 
     def add(self, entries: Mapping[str, SyncBaseEntry]) -> None:
         """Save those of `entries` that are new or have a later version. No file becomes or stops being shared."""
-        agreed = ((key.encode(), *row[:5]) for key, row in entries.items())
+        agreed = ((key.encode(), -row.version, *row[1:5]) for key, row in entries.items())
         self._state_file.write((_ADD_AGREED, agreed), (_ADD_STORED, _stored_rows(entries)))
 
     def versions(self, keys: Collection[str]) -> dict[str, int]:

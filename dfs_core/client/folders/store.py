@@ -697,7 +697,7 @@ def _read_whole(files: Sequence[Found], size_max: int) -> list[FileSource | None
 
 def _read_one(found: Found, size_max: int) -> FileSource | None:
     with contextlib.suppress(FileUnusable, FileChanged):
-        source = open_file_blocking(Path(found.path), found.facts)
+        source = open_file_blocking(found.path, found.facts)
         try:
             is_database = source.first_block.startswith(sqlite.HEADER)
             if source.size <= size_max and not (is_database and sqlite.live_journals(source.path)):

@@ -110,15 +110,16 @@ def demotion_for_removal(commands: Sequence[bytes], current: Configuration) -> C
     Voters change one at a time, so if several are removed, only the first is demoted. If that is the only voter, the
     result has no voters, and the caller must have a learner promoted first.
     """
+    suspects = [command for command in commands if b"removed" in command]  # decoding every command would be slow
     for voter in current.voters:
-        if any(_removes(command, voter) for command in commands):
+        if any(_removes(command, voter) for command in suspects):
             remaining = [other for other in current.voters if other != voter]
             return Configuration.of(remaining, [*current.learners, voter]) if remaining or current.learners else None
     return None
 
 
 def _removes(command: bytes, node: bytes) -> bool:
-    if node not in command or b"removed" not in command:  # a cheap filter, since decoding every command is slow
+    if node not in command:
         return False
     decoded = decode_command(command)
     return isinstance(decoded, SetMember) and decoded.node == node and decoded.state == "removed"

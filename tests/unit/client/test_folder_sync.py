@@ -393,8 +393,8 @@ async def test_a_file_that_vanishes_or_moves_meanwhile_is_no_failure(world, fold
 
     read = upload.open_file_blocking
 
-    def moving(path: Path, _: object) -> Any:
-        if path.name == "z" and path.exists():
+    def moving(name: Path | str, _: object) -> Any:
+        if (path := Path(name)).name == "z" and path.exists():
             path.rename(folder / "0")
         return read(path)
 

@@ -464,7 +464,7 @@ async def test_small_files_are_retrieved_together_and_succeed_or_fail_separately
     await put_all(client, {f"t/{name}": data for name, data in files.items()}, mtime_ns=5, mode=0o600)
     out = tmp_path / "out"
     write(out / "0/f0", "there before")
-    put_new = local_writer.rename_no_replace
+    put_new = local_writer.rename_if_free
 
     def taken_meanwhile(source: str, target: str) -> bool:
         path = Path(target)
@@ -472,7 +472,7 @@ async def test_small_files_are_retrieved_together_and_succeed_or_fail_separately
             path.write_bytes(b"there now")
         return put_new(source, target)
 
-    monkeypatch.setattr(local_writer, "rename_no_replace", taken_meanwhile)
+    monkeypatch.setattr(local_writer, "rename_if_free", taken_meanwhile)
     watcher = await bring(client, out)
     assert errors(watcher) == {"t/0/f0": FileThere, "t/1/f1": FileThere}
     assert tree(out) == files | {"0/f0": b"there before", "1/f1": b"there now"}

@@ -73,7 +73,7 @@ async def test_files_that_have_grown_do_not_make_a_batch_too_large(client, world
     open_now, sizes = many.open_file_blocking, {"a": 6 * MIB, "b": 4 * MIB, "c": 2 * MIB}
 
     def open_grown(path, expected):
-        os.truncate(path, sizes[path.name])
+        os.truncate(path, sizes[Path(path).name])
         return open_now(path)
 
     monkeypatch.setattr(many, "open_file_blocking", open_grown)
@@ -89,7 +89,7 @@ async def test_a_file_that_changes_while_its_batch_is_read_is_stored_alone(clien
 
     def then_it_changes(path, expected):
         source = open_now(path)  # it has read the first block
-        path.write_bytes(b"2" * 3 * MIB)
+        Path(path).write_bytes(b"2" * 3 * MIB)
         return source
 
     monkeypatch.setattr(many, "open_file_blocking", then_it_changes)

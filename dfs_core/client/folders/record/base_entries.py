@@ -9,6 +9,7 @@ from pathlib import Path
 from dfs_core.client import confined_disk as disk
 from dfs_core.client.filename_key_mapping import is_folder_key
 from dfs_core.client.folders.change_detection import UNKNOWN_NS, ContentMatch, compare
+from dfs_core.client.folders.comparison_policy import ReadPolicy
 from dfs_core.client.folders.state_db import SyncBaseEntry
 from dfs_core.client.symlink_following import stat_followed
 from dfs_core.client.tree import Found, has_mtime, mtime_of
@@ -41,6 +42,6 @@ def downloaded_entry(entry: KeyEntry, path: Path) -> SyncBaseEntry:
     if is_folder_key(entry.key):
         return now
     local_file = Found(str(path), entry.key, file_stat)
-    if compare(local_file, entry, now) is ContentMatch.NO:
+    if compare(local_file, entry, reads=ReadPolicy.ALL) is ContentMatch.NO:
         return now._replace(size=entry.size, mtime_ns=entry.mtime_ns, ctime_ns=UNKNOWN_NS)
     return now.known_at(time.time_ns(), _TICK_S) if has_mtime(local_file, entry) else now._replace(ctime_ns=UNKNOWN_NS)
