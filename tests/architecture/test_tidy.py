@@ -137,6 +137,7 @@ MAY_USE_PRIVATE_NAMES = {
     "tests/tui/quick_textual.py": "it adds caches to Textual",
     "tests/simulation/test_vault_copies.py": "it disables the rules of restore points",
     "tests/tui/virtual_pilot.py": "it runs the frame timer of Textual",
+    "tests/unit/server/test_transfer_costs.py": "it counts the calls of syncfs",
     "tests/unit/server/test_cluster_join.py": "it cuts a join off between two steps",
     "tests/unit/transport/test_data_lanes.py": "it shortens the timeout of a blocked socket",
     "tests/cluster/test_disaster.py": "it disables a rule for promoting learners",
