@@ -261,8 +261,8 @@ async def _restore_chunks(client: Client, key: str, source: Path, version: int, 
         numbers = f" ({', '.join(map(str, older[:5]))}{', …' if older[5:] else ''})" if older else ""
         say(
             f"version {entry.version} needs a lost chunk of an older version{numbers}. Pass the copies that you have"
-            " of older versions with --from and --version, oldest first. If the version is gone, see 'Compression' in"
-            " docs/space.md"
+            " of older versions with --from and --version, oldest first. If the version is gone, see"
+            " 'Repairing compressed files' in docs/reference/disk-space.md"
         )
     say(f"if you have no other copy, 'dfs-core lost --give-up' deletes the damaged version {entry.version}")
     return PARTIAL
