@@ -8,11 +8,10 @@ import sys
 from bisect import bisect_right
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import replace
 from functools import partial
 from heapq import nlargest
-from itertools import accumulate
-from typing import Protocol, TypeVar
+from itertools import accumulate, islice
+from typing import NamedTuple, Protocol, TypeVar
 
 import msgspec
 
@@ -68,7 +67,7 @@ from dfs_core.model.ids import (
     split_addresses,
 )
 from dfs_core.model.layout import LEVEL_MOVES
-from dfs_core.model.manifest import Head
+from dfs_core.model.manifest import Attributes, Head
 from dfs_core.model.object_acl import has_public_acl
 from dfs_core.model.placement import holders
 from dfs_core.replication.files.reader import FileReader, OpenVersion
@@ -106,6 +105,14 @@ class Holders(Protocol):
     ) -> dict[NodeId, set[Address]]: ...
 
 
+class ListedHead(NamedTuple):
+    """The fields of a version's head that a listing needs. `size_bytes` is its encrypted size without content."""
+
+    content_hash: bytes
+    attributes: Attributes
+    size_bytes: int
+
+
 class KeyDescriber:
     """Builds the descriptions of keys that clients receive: catalog entries, and which nodes hold the chunks."""
 
@@ -124,7 +131,7 @@ class KeyDescriber:
         self._catalog, self._chunks, self._members = catalog, chunks, members
         self._full_nodes_up = full_nodes_up
 
-    def entry(self, version: Version, head: Head | None = None) -> KeyEntry:
+    def entry(self, version: Version, head: Head | ListedHead | None = None) -> KeyEntry:
         """Return the listing entry for a version.
 
         The file's hash and attributes are included only if `head`, its decrypted metadata, is given.
@@ -343,10 +350,11 @@ _AFTER_MULTIPART_KEYS = UPLOADS + chr(sys.maxunicode)
 _INLINE_LIMIT = 8
 ENTRY_BYTES = 512  # the size of an entry in a message, without its key
 
-# A cache of decrypted heads, by version id, each with its encrypted size. The content of inline files is left out.
+# A cache of decrypted heads, by version id, oldest first.
 # Versions never change, and reading and decrypting heads is most of the work of a listing.
-HeadCache = dict[bytes, tuple[Head, int]]
+HeadCache = dict[bytes, ListedHead]
 CACHED_HEADS_MAX, CACHED_HEAD_BYTES_MAX = 8192, 512  # the cache's approximate limit, and the largest head in it: 8 MiB
+READ_AHEAD_LIMIT_MIN = 500  # a client that asks for pages of this size usually wants the next page too
 
 
 class KeyListings:
@@ -356,6 +364,7 @@ class KeyListings:
         self._log, self._catalog, self._lookup, self._describer = log, catalog, lookup, describer
         self._inline = InlineRunner()
         self._heads: HeadCache = {}
+        self._reading_ahead: dict[str, asyncio.Event] = {}  # by prefix; set when the heads are in the cache
 
     @answers(ListKeys)
     async def _list_keys(self, exchange: Exchange, request: ListKeys) -> None:
@@ -390,18 +399,48 @@ class KeyListings:
         # Listings of removed keys or of the past also scan versions that they do not return.
         few = request.limit <= _INLINE_LIMIT and not (request.removed or request.at_ms)
         run = self._inline.run if few else asyncio.to_thread
-        await exchange.respond(await run(self._list_with_delimiter, request, stale))
+        if request.after and (is_read := self._reading_ahead.get(request.prefix)):
+            await is_read.wait()
+        page = await run(self._list_with_delimiter, request, stale)
+        await exchange.respond(page)
+        if page.after and request.hashes and not request.removed and request.limit >= READ_AHEAD_LIMIT_MIN:
+            await exchange.finish()
+            await self._read_ahead(msgspec.structs.replace(request, after=page.after))
 
-    def _list_with_delimiter(self, request: ListLevel, stale: bool) -> LevelPage:
-        hashes, heads = request.hashes and not request.removed, self._head_cache()
-        query = partial(
+    async def _read_ahead(self, request: ListLevel) -> None:
+        """Decrypt the heads of the next page while the client is busy with this one.
+
+        Only the heads are kept, which never change. The request for that page still reads the catalog.
+        """
+        if request.prefix in self._reading_ahead:
+            return
+
+        def read() -> None:
+            heads = self._head_cache()
+            for one in self._level_query(request, heads)(request.prefix, request.after, request.limit):
+                if not isinstance(one, str):
+                    self._listed_head(one, heads)
+
+        self._reading_ahead[request.prefix] = asyncio.Event()
+        try:
+            with contextlib.suppress(DfsError):  # the next request reports it
+                await asyncio.to_thread(read)
+        finally:
+            self._reading_ahead.pop(request.prefix).set()
+
+    def _level_query(self, request: ListLevel, heads: HeadCache) -> Callable[[str, str, int], Sequence[Version | str]]:
+        return partial(
             self._catalog.list_with_delimiter,
             delimiter=request.delimiter,
-            heads=hashes,
+            heads=request.hashes and not request.removed,
             known=heads,
             removed=request.removed,
             at_ms=request.at_ms,
         )
+
+    def _list_with_delimiter(self, request: ListLevel, stale: bool) -> LevelPage:
+        hashes, heads = request.hashes and not request.removed, self._head_cache()
+        query = self._level_query(request, heads)
         prefix = known_normal_form(request.prefix, lambda one: query(one, "", 1))
         found = _visible_page(partial(query, prefix), request.after, request.limit, prefix)
         entries: list[KeyEntry] = []
@@ -446,9 +485,13 @@ class KeyListings:
         return text, found[-1] if more else ""
 
     def _head_cache(self) -> HeadCache:
-        """Return the cache of decrypted file metadata (heads) that listings share. Start a new cache if it is full."""
-        if len(self._heads) > CACHED_HEADS_MAX:
-            self._heads = {}  # listings in progress keep using the old cache
+        """Return the cache of decrypted file metadata (heads) that listings share.
+
+        If it is full, start a new one with the newest quarter, which includes a page that was read ahead.
+        """
+        if len(self._heads) > CACHED_HEADS_MAX:  # listings in progress keep using the old cache
+            heads = self._heads.copy()
+            self._heads = dict(islice(heads.items(), len(heads) - CACHED_HEADS_MAX // 4, None))
         return self._heads
 
     def _with_hashes(self, versions: Sequence[Version], heads: HeadCache) -> list[KeyEntry]:
@@ -459,16 +502,19 @@ class KeyListings:
 
         The hash is left out if the version is a tombstone or its metadata is damaged.
         """
-        head, _ = heads.get(version.version_id, (None, 0))
-        if head is None and not version.removed:
-            with contextlib.suppress(IntegrityError):
-                head = self._lookup.head_of(version)
-                size = len(version.head) - len(head.inline or b"")
-                if head.inline:
-                    head = replace(head, inline=None)
-                if size <= CACHED_HEAD_BYTES_MAX:
-                    heads[version.version_id] = head, size
-        return self._describer.entry(version, head)
+        return self._describer.entry(version, self._listed_head(version, heads))
+
+    def _listed_head(self, version: Version, heads: HeadCache) -> ListedHead | None:
+        if (known := heads.get(version.version_id)) or version.removed:
+            return known
+        try:
+            head = self._lookup.head_of(version)
+        except IntegrityError:
+            return None
+        listed = ListedHead(head.content_hash, head.attributes, len(version.head) - len(head.inline or b""))
+        if listed.size_bytes <= CACHED_HEAD_BYTES_MAX:
+            heads[version.version_id] = listed
+        return listed
 
     @answers(SumFolders)
     async def _sum_folders(self, exchange: Exchange, request: SumFolders) -> None:
@@ -764,7 +810,7 @@ def _name(listed: Version | str) -> str:
 
 def _head_bytes(version: Version, heads: HeadCache) -> int:
     """Estimate how many bytes a version's attributes add to its listing entry, from its stored metadata."""
-    return heads[version.version_id][1] if version.version_id in heads else len(version.head)
+    return heads[version.version_id].size_bytes if version.version_id in heads else len(version.head)
 
 
 def _countable(versions: Sequence[Version]) -> int:

@@ -130,6 +130,24 @@ async def test_keys_are_listed_once_in_order_on_all_pages(world, monkeypatch):
     assert await only_names() == ["a", "a"], "no more than fits into a message"
 
 
+async def test_the_next_page_is_decrypted_in_advance_and_still_shows_later_changes(world, monkeypatch):
+    monkeypatch.setattr(keys_api, "READ_AHEAD_LIMIT_MIN", 3)
+    await world.put(*"abcde")
+    head_of, decrypted = keys_api.Lookup.head_of, []
+
+    def noting(lookup, version):
+        decrypted.append(version.key[-1])
+        return head_of(lookup, version)
+
+    monkeypatch.setattr(keys_api.Lookup, "head_of", noting)
+    first = await world.client.list_level(world.key(), limit=3, hashes=True)
+    await advance_until(lambda: decrypted == [*"abcde"])
+    await world.put("e", data=b"new")
+    second = await world.client.list_level(world.key(), after=first.after, limit=3, hashes=True)
+    assert [entry.hash for entry in second.entries] == [blake3(b"x").hexdigest(), blake3(b"new").hexdigest()]
+    assert decrypted == [*"abcdee"]
+
+
 @pytest.mark.parametrize("kept", [0, 8192])
 async def test_each_listing_has_the_hashes_and_attributes_of_the_current_versions(world, monkeypatch, kept):
     monkeypatch.setattr(keys_api, "CACHED_HEADS_MAX", kept)
