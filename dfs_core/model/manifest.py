@@ -360,6 +360,8 @@ class Head:
 
     def lengths(self, page: int) -> list[int]:
         """Return the lengths of the chunks that manifest page number `page` lists. Pages are counted from 0 here."""
+        if page == 0 and self.size <= self.chunk_bytes and self.inline is None and not self.parts:
+            return [self.size]  # most files, for which the index would take longer than decrypting the page
         return self._map.lengths(page)
 
 

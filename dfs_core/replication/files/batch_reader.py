@@ -16,7 +16,7 @@ from dfs_core.errors import DfsError, IntegrityError
 from dfs_core.model.compression import decompress
 from dfs_core.model.ids import Address
 from dfs_core.model.manifest import ChunkRef, Head
-from dfs_core.replication.files.chunk_encoding import sealed_size
+from dfs_core.replication.files.chunk_encoding import ON_LOOP_BYTES_MAX, sealed_size
 from dfs_core.replication.files.reader import FileReader, OpenVersion
 
 Content = bytes | memoryview
@@ -60,20 +60,21 @@ def read_opened_batch(
     reader's memory limit if necessary, instead of waiting behind large downloads. The versions must therefore total
     only a few MiB, and each must have at most one manifest page.
     """
-    return _read(reader, lambda: files, waits=False)
+    return _read(reader, lambda: files, is_short=True)
 
 
 @contextlib.asynccontextmanager
 async def _read(
-    reader: FileReader, look_up: Callable[[], Sequence[OpenVersion | None]], *, waits: bool = True
+    reader: FileReader, look_up: Callable[[], Sequence[OpenVersion | None]], *, is_short: bool = False
 ) -> AsyncIterator[list[WholeFile | None]]:
-    found = await asyncio.to_thread(lambda: _open_manifests(reader, look_up()))
+    run = reader.runner.run if is_short else asyncio.to_thread
+    found = await run(lambda: _open_manifests(reader, look_up()))
     parts = [part for one in found if one is not None for part in one[1]]
     size = sum(ref.length for part in parts for ref in part.ref.needed)
-    if waits:
-        await reader.window.acquire(size)
-    else:
+    if is_short:
         reader.window.overdraw(size)
+    else:
+        await reader.window.acquire(size)
     try:
         contents = await _read_chunks(reader, parts) if parts else {}
         yield [None if one is None else _assemble(*one, contents) for one in found]
@@ -131,7 +132,10 @@ async def _read_chunks(reader: FileReader, parts: Sequence[_Part]) -> dict[Chunk
     """
     sizes = {Address(ref.address): sealed_size(ref.stored_length) for part in parts for ref in part.ref.needed}
     sealed = await reader.fetch_many(sizes) if reader.fetch_many is not None else {}
-    contents = await asyncio.to_thread(_decrypt, reader, parts, sealed) if sealed else {}
+    if sum(ref.length for part in parts for ref in part.ref.needed) <= ON_LOOP_BYTES_MAX:
+        contents = _decrypt(reader, parts, sealed)
+    else:
+        contents = await asyncio.to_thread(_decrypt, reader, parts, sealed)
 
     async def read_singly(part: _Part) -> None:
         with contextlib.suppress(DfsError):

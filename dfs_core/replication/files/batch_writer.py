@@ -30,7 +30,7 @@ from dfs_core.model.ids import Address
 from dfs_core.model.manifest import ChunkRef, Head
 from dfs_core.replication.chunks.transfer_limits import lazy_buffer
 from dfs_core.replication.files.chunk_batch import ChunkBatch, Progress, SendStats
-from dfs_core.replication.files.chunk_encoding import PLAIN, Encoding, sealed_size
+from dfs_core.replication.files.chunk_encoding import ON_LOOP_BYTES_MAX, PLAIN, Encoding, sealed_size
 from dfs_core.replication.files.compression import FileEncoder
 from dfs_core.replication.files.writer import ByteSource, FileWriter, UploadRequest, check_size, refusal_error
 from dfs_core.store.blocking_io import finish_in_thread
@@ -163,7 +163,7 @@ class _FileBatch:
         self._batch = batch
         count = sum(map(len, self._lengths))
         self._writer.chunks.prepare(count)
-        if not count and len(self._files) <= SEAL_ON_LOOP_MAX:
+        if self.sealed_bytes <= ON_LOOP_BYTES_MAX and not self._encodings and len(self._files) <= SEAL_ON_LOOP_MAX:
             sealed = self._seal_all()
         else:  # even if cancelled, this waits for the thread, so the buffer is not freed while in use
             sealed = await finish_in_thread(self._seal_all)

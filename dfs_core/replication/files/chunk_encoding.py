@@ -7,11 +7,13 @@ from dataclasses import dataclass
 from typing import NamedTuple, Protocol
 
 from dfs_core.crypto.seal import SealedChunk
-from dfs_core.limits import SEAL_OVERHEAD_BYTES
+from dfs_core.limits import KIB, SEAL_OVERHEAD_BYTES
 from dfs_core.model.chunking import padded_size
 from dfs_core.model.compression import compress
 from dfs_core.model.manifest import ChunkRef
 from dfs_core.replication.chunks.chunk_transfer import ChunkPlacement
+
+ON_LOOP_BYTES_MAX = 128 * KIB  # this much is encoded or decoded in the event loop, because a thread would take longer
 
 
 def sealed_size(length: int) -> int:

@@ -129,7 +129,7 @@ class FileReader:
         self._cluster, self._secrets, self._chunks = cluster, secrets, chunks
         self._windows = windows or WindowSizes()
         self.window = Budget(self._windows.downloads)  # memory for the read-ahead of all downloads together
-        self._runner = InlineRunner()
+        self.runner = InlineRunner()
         self._heads: dict[bytes, Head] = {}  # a cache of small heads by version id; heads are immutable
 
     async def find(self, key: str, number: int, *, stale: bool) -> OpenVersion:
@@ -139,20 +139,20 @@ class FileReader:
         VersionNotFound if the version does not exist, and NotFound if it is a tombstone.
         """
         if number:
-            version = await self._runner.run(self.catalog.version_of_file, key, number)
+            version = await self.runner.run(self.catalog.version_of_file, key, number)
             if version is None:
                 raise VersionNotFound(key, number).set_stale(stale)
             if version.removed:
                 raise NotFound(f"version {number} of {key!r} only marks the file as removed, and has no content")
         else:
-            version = await self._runner.run(self.catalog.current, key)
+            version = await self.runner.run(self.catalog.current, key)
             if version is None:
                 raise KeyNotFound(key).set_stale(stale)
         return await self.open(version, stale=stale)
 
     async def current_versions(self, keys: Sequence[str]) -> Sequence[Version | None]:
         """Return the current version of each of `keys`, with None for a key that does not exist."""
-        return await self._runner.run(self.catalog.currents, keys)
+        return await self.runner.run(self.catalog.currents, keys)
 
     async def find_content(self, content_hash: bytes, *, stale: bool) -> OpenVersion:
         """Return a version whose content has this BLAKE3 hash. Raises NotFound if there is none."""
