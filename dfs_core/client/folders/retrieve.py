@@ -87,6 +87,8 @@ from dfs_core.model.ids import normal_forms, to_nfc
 if TYPE_CHECKING:
     from datetime import datetime
 
+_BATCHES_WRITTEN = 2  # one batch is written while another is fsynced
+
 
 class RetrieveWatcher(Protocol):
     """Callbacks that receive the results of `retrieve_folder`. They run in the event loop and must not block.
@@ -324,9 +326,10 @@ class _TreeDownloader:
             folder, modes, self._names, replace=replace, set_modes=local_files is not None, protects=protects
         )
         self._afterwards = Afterwards(together=True)
-        self._batch_slots = asyncio.Semaphore(BATCHES_IN_FLIGHT)
+        self._batch_slots = asyncio.Semaphore(BATCHES_IN_FLIGHT + _BATCHES_WRITTEN)
+        self._fetching = asyncio.Semaphore(BATCHES_IN_FLIGHT)  # continues while earlier batches wait for the disk
         self._large_file_slots = asyncio.Semaphore(LARGE_IN_FLIGHT)
-        self._writing = asyncio.Semaphore(2)  # one batch is written while another is fsynced
+        self._writing = asyncio.Semaphore(_BATCHES_WRITTEN)
         self._listed: tuple[Path, frozenset[str]] = (Path(), frozenset())
         self._at_symlinks: list[KeyEntry] = []  # files whose destination is currently a symlink
         self._shadowed: list[KeyEntry] = []  # files with the same name as a directory
@@ -503,7 +506,9 @@ class _TreeDownloader:
 
     async def _download_small_files(self, free: Sequence[tuple[KeyEntry, Path]]) -> set[str]:
         """Download small files in one request and write them to their paths. Return the keys of the files created."""
-        contents = await with_reconnect(lambda: self._client.retrieve_files([entry for entry, _ in free], views=True))
+        entries = [entry for entry, _ in free]
+        async with self._fetching:
+            contents = await with_reconnect(lambda: self._client.retrieve_files(entries, views=True))
         arrived = [
             DownloadedFile(msgspec.structs.replace(entry, hash=one.hash), path, one.content)
             for (entry, path), one in zip(free, contents, strict=True)

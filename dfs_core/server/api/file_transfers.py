@@ -51,6 +51,7 @@ from dfs_core.limits import (
     CLIENT_BLOCK_BYTES,
     COPIES_MAX,
     FILE_BYTES_MAX,
+    FRAME_BYTES_MAX,
     INLINE_BYTES_MAX,
     LOOKUP_KEYS_MAX,
     MESSAGE_BYTES_MAX,
@@ -429,7 +430,10 @@ class DownloadApi:
                 await exchange.respond(FilesRetrieved(answers, [0 if one is None else one.head.size for one in found]))
                 parts = [part for one in found if one is not None for part in one.content]
                 stream = DeltaTarget(exchange) if request.delta else exchange
-                await stream.send(await asyncio.to_thread(b"".join, parts), last=True)
+                if request.delta or size < len(parts) * FRAME_BYTES_MAX or not parts:
+                    parts = [await asyncio.to_thread(b"".join, parts)]  # to compress them together, or to save frames
+                for number, part in enumerate(parts, 1):
+                    await stream.send(part, last=number == len(parts))
             else:
                 await exchange.respond(FilesRetrieved([_small_content(one, inline=True) for one in found]))
             transfer.moved(size)

@@ -8,6 +8,7 @@ import fcntl
 import os
 import stat
 import subprocess
+import threading
 from pathlib import Path
 
 import pytest
@@ -510,3 +511,29 @@ async def test_a_damaged_small_file_is_reported_and_the_others_are_written(clien
     watcher = await bring(client, tmp_path / "out")
     assert errors(watcher) == {"t/f5": IntegrityError}
     assert len(watcher.came) == 5
+
+
+@pytest.mark.real_time
+async def test_the_next_batches_are_fetched_while_the_disk_is_busy(client, put, tmp_path, monkeypatch):
+    files = {f"{number}": os.urandom(MIB // 4) for number in range(8)}
+    for name, data in files.items():
+        await put(f"t/{name}", data)
+    fetch, fetched, all_fetched = client.retrieve_files, [], threading.Event()
+
+    async def counted(entries, **options):
+        contents = await fetch(entries, **options)
+        fetched.extend(one for one in contents if one.known)
+        if len(fetched) == len(files):
+            all_fetched.set()
+        return contents
+
+    def write_late(*batch):
+        assert all_fetched.wait(30)
+        return write_batch(*batch)
+
+    monkeypatch.setattr("dfs_core.client.folders.batch_listing_and_hashing.BATCH_BYTES_MAX", MIB // 2)
+    monkeypatch.setattr("dfs_core.client.folders.retrieve.write_batch", write_late)
+    monkeypatch.setattr(client, "retrieve_files", counted)
+    await bring(client, tmp_path / "out")
+    assert all_fetched.is_set()
+    assert tree(tmp_path / "out") == files
