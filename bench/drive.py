@@ -87,16 +87,14 @@ def large_folder(folder: Path, node: LocalNode, curl: Command, files: int) -> It
         (folder / f"IMG_{number:06}.jpg").write_text(str(number))
     store = (*PROGRAM, "store", "-r", folder, "--key", "bench/many", "--control", node.control)
     subprocess.run(store, check=True, stdout=subprocess.DEVNULL)
-    for step, path, options, names in (
-        ("list for WebDAV", "many/", ("-X", "PROPFIND", "-H", "Depth: 1"), files),
-        ("list for the page", "many/?list", ("-H", "X-Dfs-Page: 1"), files),
-        ("rename", "many/", ("-X", "MOVE", "-H", "Destination: /bench/renamed/"), 0),
-        ("delete", "renamed/", ("-X", "DELETE"), 0),
+    for step, path, options in (
+        ("list for WebDAV", "many/", ("-X", "PROPFIND", "-H", "Depth: 1")),
+        ("list for the page", "many/?list", ("-H", "X-Dfs-Page: 1")),
     ):
         with drive_of(node) as (pid, url):
             before = used_s([pid])
             response = subprocess.check_output((*curl, *options, f"{url}/bench/{path}"))
-            assert response.count(b"IMG_") >= names if names else not response, response[:1000]
+            assert response.count(b"IMG_") >= files, response[:1000]
             cpu_ms = (used_s([pid]) - before) * 1000
             yield Figure(f"peak memory: {files:,} files, {step}", peak_mib(pid), "MiB", MEMORY_TARGET_MIB, cpu_ms)
 

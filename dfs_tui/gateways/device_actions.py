@@ -29,8 +29,8 @@ class DeviceActions(Controller):
         from dfs_tui.gateways.device_dialog import DeviceDialog  # imported on first use, for a faster start
 
         bridge = self.bridge
-        dialog = DeviceDialog(partial(self._route, bridge), partial(self._add, bridge), bridge.wall, self.glyphs)
-        self.show_dialog(dialog)
+        route_to, add = partial(self._route, bridge), partial(self._add, bridge)
+        self.show_dialog(DeviceDialog(route_to, partial(missing_folders, bridge), add, bridge.wall, self.glyphs))
 
     def ask_to_stop(self, row: Gateway) -> None:
         """Stop the drive that a node runs, after a confirmation."""
@@ -70,11 +70,25 @@ def route_to_drive(view: ClusterView, audience: DriveAudience) -> DriveRoute:
         if link and audience is DriveAudience.MACHINE:
             return DriveRoute(row.name, running=drive)
         if link and drive.by_node:
-            return DriveRoute(row.name, link, host, urlsplit(drive.url).port or DRIVE_PORT)
+            return DriveRoute(row.name, link, host, urlsplit(drive.url).port or DRIVE_PORT, replaces=drive.url)
     for link, found in sorted(view.reports.items()):
         if view.is_up(link) and found.report.role == "full":
             return DriveRoute(found.report.name, link, host, DRIVE_PORT)
     return DriveRoute(problem="The drive needs a full node, and none answers this dashboard.")
+
+
+async def missing_folders(bridge: Bridge, new: NewAccessKey) -> list[str] | str:
+    """Return the folders of `new` that do not exist, or a message on failure."""
+
+    async def find(client: Client) -> list[str]:
+        folders = dict.fromkeys(folder.rstrip("/") for folder in new.buckets)
+        return [each for each in folders if not await _is_folder(client, each)]
+
+    return await bridge.result_or_error(bridge.source.call(find))
+
+
+async def _is_folder(client: Client, path: str) -> bool:
+    return bool((await client.page_keys(f"{path}/", limit=1, folders=True)).entries)
 
 
 async def add_device(bridge: Bridge, new: NewAccessKey, route: DriveRoute) -> DeviceLogin | str:
@@ -96,7 +110,7 @@ async def _prepare(new: NewAccessKey, client: Client) -> None:
     if any(key.name == new.name for key in await client.list_access()):
         raise InvalidInput(f"There is already an access key called {new.name}. Give each device a name of its own.")
     for bucket in dict.fromkeys(folder.partition("/")[0] for folder in new.buckets):
-        if not (await client.page_keys(f"{bucket}/", limit=1, folders=True)).entries:
+        if not await _is_folder(client, bucket):
             if [entry.key for entry in (await client.page_keys(bucket, limit=1)).entries] == [bucket]:
                 raise InvalidInput(f"{bucket} is a file, not a folder.")
             await client.store(folder_key(bucket), b"", mode=FOLDER_MODE)

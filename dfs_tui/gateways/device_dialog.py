@@ -31,7 +31,8 @@ _FINGERPRINT_WIDTH = 24  # eight bytes on a line
 class DeviceDialog(FormDialog[DriveAudience, DeviceLogin]):
     """A dialog that asks for a device's name and folders, and who may connect to the drive.
 
-    `route_to(audience)` returns the drive that would be used, and `add` does the work or returns an error message.
+    `route_to(audience)` returns the drive that would be used, `missing` the folders that do not exist, and `add` does
+    the work. The last two return a message if they fail.
     """
 
     heading = "Share folders with a device"
@@ -39,6 +40,7 @@ class DeviceDialog(FormDialog[DriveAudience, DeviceLogin]):
     def __init__(
         self,
         route_to: Callable[[DriveAudience], DriveRoute],
+        missing: Callable[[NewAccessKey], Coroutine[Any, Any, list[str] | str]],
         add: Callable[[NewAccessKey, DriveRoute], Coroutine[Any, Any, DeviceLogin | str]],
         now_s: Callable[[], float],
         glyphs: Glyphs,
@@ -46,7 +48,8 @@ class DeviceDialog(FormDialog[DriveAudience, DeviceLogin]):
         is_open = route_to(DriveAudience.NETWORK).running is not None  # the user has made that choice before
         choices = (DriveAudience.NETWORK,) if is_open else tuple(DriveAudience)
         super().__init__(choices, choices[0], glyphs)
-        self._route_to, self._add, self._now_s = route_to, add, now_s
+        self._route_to, self._missing, self._add, self._now_s = route_to, missing, add, now_s
+        self._named_missing: list[str] = []
         self._shown_route = DriveRoute()
         self._key_name = Field(id="name", compact=True, placeholder="of the device, such as annas-phone")
         self._folders = Field(id="folders", compact=True, placeholder="with commas, such as home/anna, family")
@@ -95,8 +98,18 @@ class DeviceDialog(FormDialog[DriveAudience, DeviceLogin]):
             self.error = "The port must be a number from 1 to 65535."
         elif not route.problem:
             new = NewAccessKey(name, Permission.OBJECTS, folders)
-            return self._add(new, replace(route, port=int(port or route.port)))
+            return self._share(new, replace(route, port=int(port or route.port)))
         return None
+
+    async def _share(self, new: NewAccessKey, route: DriveRoute) -> DeviceLogin | str:
+        """Do the work, unless a folder is missing that the user has not been told about: it may be a typing error."""
+        if isinstance(missing := await self._missing(new), str):
+            return missing
+        if missing and missing != self._named_missing:
+            self._named_missing = missing
+            names = fmt.printable(", ".join(f'"{each}"' for each in missing))
+            return f"Not found: {names}. Correct the folders, or press enter again to create them."
+        return await self._add(new, route)
 
     def _draw_form(self) -> None:
         if not self.is_working:
@@ -191,11 +204,12 @@ def _effect(route: DriveRoute) -> list[str | Cell]:
     """Return the paragraphs that say what Enter will do."""
     if route.problem:
         return []
-    key = "The device gets an access key that reads, writes and deletes in these folders. Missing ones are created."
+    key = "The device gets an access key that reads, writes and deletes in these folders."
     if route.running:
         return [key, f"It uses the drive at {route.running.url}."]
     starts = f"Enter starts the drive on {route.name}, where it keeps running with the node."
     if route.host != "0.0.0.0":
         return [key, f"{starts} Only programs on that machine can connect."]
     reach = "Anybody who can reach that machine, maybe also from the internet, can try to sign in."
-    return [key, starts, cell(f"{reach} The drive uses HTTPS.", "warn")]
+    ends = f", so {fmt.printable(route.replaces)} stops working" * route.replaces.startswith("http:")
+    return [key, starts, cell(f"{reach} The drive uses HTTPS{ends}.", "warn")]

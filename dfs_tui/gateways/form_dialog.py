@@ -33,6 +33,7 @@ class FormDialog(Dialog[None], Generic[Choice, Outcome]):
         self._choices, self.choice = choices, choice
         self.outcome: Outcome | None = None
         self.is_working, self.error = False, ""
+        self._is_warned = False  # that leaving would interrupt the work
 
     def draw(self) -> None:
         """Show the form or, once there is an `outcome`, the result."""
@@ -52,6 +53,14 @@ class FormDialog(Dialog[None], Generic[Choice, Outcome]):
     def on_resize(self) -> None:
         self.draw()
 
+    def action_leave(self) -> None:
+        """Close the dialog. That interrupts work in progress, so it then takes a warning and a second escape."""
+        if self.is_working and not self._is_warned:
+            self._is_warned = True
+            self.draw()
+        else:
+            super().action_leave()
+
     def action_choose(self, step: int) -> None:
         if self.outcome is None and not self.is_working:
             self.choice = self._choices[(self._choices.index(self.choice) + step) % len(self._choices)]
@@ -67,7 +76,7 @@ class FormDialog(Dialog[None], Generic[Choice, Outcome]):
         event.stop()
         if self.outcome is None and not self.is_working:
             if (work := self.submit()) is not None:
-                self.is_working = True
+                self.is_working, self._is_warned = True, False
                 self.set_focus(None)  # later keys must not change the submitted fields
                 self.run_worker(self._finish(work, event.input), group="submit", exit_on_error=False)
             self.draw()
@@ -97,5 +106,6 @@ class FormDialog(Dialog[None], Generic[Choice, Outcome]):
     def status_lines(self, problem: str = "") -> list[Cell]:
         """Return the lines that report the work in progress, its error, or a `problem` of the form."""
         if self.is_working:
-            return [cell("working ...", "accent")]
+            warning = cell("Please wait. Another esc leaves the work half done.", "warn")
+            return [cell("working ...", "accent"), *[warning] * self._is_warned]
         return [cell(line, "bad") for line in fmt.wrap(self.error or problem, self.line_width)]

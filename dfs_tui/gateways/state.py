@@ -116,7 +116,8 @@ class DriveAudience(StrEnum):
 
 class DriveRoute(msgspec.Struct, frozen=True):
     """The drive for a device, on the node called `name`: a `running` one, or one to start at `host` and `port` through
-    the connection `link`. `problem` is the reason why neither is possible, or "".
+    the connection `link`. `problem` is the reason why neither is possible, or "". `replaces` is the URL of a
+    drive that ends when this one starts.
     """
 
     name: str = ""
@@ -125,6 +126,7 @@ class DriveRoute(msgspec.Struct, frozen=True):
     port: int = 0
     running: RunningDrive | None = None
     problem: str = ""
+    replaces: str = ""
 
 
 class DeviceLogin(msgspec.Struct, frozen=True):

@@ -142,6 +142,7 @@ class GatewaysPane(Pane):
             self._awaited = ""
         self.fit_height(self.table, self.table.full_height + 2, self.size.height * 2 // 5)
         self.detail.set_title("Details")
-        self.detail.show(
-            partial(selected_section, self.selected()), partial(client_section, found.values()), links_section
-        )
+        selected = self.selected()
+        is_drive = isinstance(selected, Gateway) and selected.drive is not None
+        for_s3 = () if is_drive else (partial(client_section, found.values()),)
+        self.detail.show(partial(selected_section, selected), *for_s3, links_section)

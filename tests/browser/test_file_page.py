@@ -234,6 +234,15 @@ async def test_an_upload_replaces_a_file_only_if_the_user_has_agreed(world, page
     assert await contents(world) == expected | {"trip/day/a.txt": b"new"}
 
 
+async def test_an_upload_replaces_a_file_whose_accents_are_stored_decomposed(world, page, key, tmp_path):
+    await world.put("cafe\u0301.txt", data=b"old")
+    await page.load(login_link(page.url, key))
+    await page.choose(local_file(tmp_path / "caf\u00e9.txt", b"new"))
+    await page.click("Replace")
+    await page.shows("1 file uploaded")
+    assert await contents(world) == {"cafe\u0301.txt": b"new"}
+
+
 async def test_an_interrupted_upload_leaves_the_old_file_and_continues_with_the_connection(world, page, key, tmp_path):
     await world.put("film.bin", data=b"old")
     await page.load(login_link(page.url, key))

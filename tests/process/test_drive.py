@@ -12,7 +12,7 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from dfs_core.client import SyncClient
+from dfs_core.client import KeyNotFound, SyncClient
 from tests.support.cli import Cli
 from tests.support.drive import Visitor
 from tests.support.programs import ended_well, found
@@ -74,12 +74,31 @@ def test_litmus_passes_every_test(drive, tmp_path):
     assert sum(map(int, re.findall(r"(\d+) passed, 0 failed", report))) == 104 and "WARNING" not in report, report
 
 
+def rclone_environment(url, key, home):
+    environment = {"HOME": str(home), "RCLONE_WEBDAV_URL": url, "RCLONE_WEBDAV_USER": key.name}
+    password = ended_well([found("rclone"), "obscure", "--", key.secret_access_key], environment).split()[0]
+    return environment | {"RCLONE_WEBDAV_PASS": password, "RCLONE_WEBDAV_VENDOR": "owncloud", "RCLONE_RETRIES": "1"}
+
+
+@pytest.mark.needs("rclone")
+def test_rclone_keeps_the_old_file_in_a_full_cluster_and_can_then_delete_it(make_cluster, tmp_path):
+    cluster = make_cluster(1, DFS_CAPACITY="20M")
+    key = access_to_box(cluster)
+    (tmp_path / "big").write_bytes(content("big", 40_000_000))
+    with started(Cli(tmp_path)) as (_, url), SyncClient.connect(cluster.nodes()[0].control) as client:
+        environment = rclone_environment(url, key, tmp_path)
+        copy = [found("rclone"), "copyto", "--retries=3", "--low-level-retries=2", "big", ":webdav:box/first"]
+        refused = subprocess.run(copy, env=environment, cwd=tmp_path, capture_output=True, check=False)
+        assert refused.returncode and b"Attempt 3/3 failed" in refused.stderr, refused.stderr.decode()
+        assert client.retrieve("box/first") == b"old"
+        ended_well([found("rclone"), "deletefile", ":webdav:box/first"], environment)
+        with pytest.raises(KeyNotFound):
+            client.retrieve("box/first")
+
+
 @pytest.mark.needs("rclone")
 def test_rclone_copies_renames_and_fetches_a_tree_with_its_dates(drive, tree, tmp_path):
-    url, key = drive
-    environment = {"HOME": str(tmp_path), "RCLONE_WEBDAV_URL": url, "RCLONE_WEBDAV_USER": key.name}
-    password = ended_well([found("rclone"), "obscure", "--", key.secret_access_key], environment).split()[0]
-    environment |= {"RCLONE_WEBDAV_PASS": password, "RCLONE_WEBDAV_VENDOR": "owncloud", "RCLONE_RETRIES": "1"}
+    environment = rclone_environment(*drive, tmp_path)
     for command in (
         ("copy", "--create-empty-src-dirs", tree, ":webdav:rclone"),
         ("moveto", ":webdav:rclone", ":webdav:rclone 2"),
@@ -181,7 +200,7 @@ async def test_a_broken_upload_a_full_cluster_or_a_killed_drive_leaves_the_old_f
             dav = Visitor(http, url, key)
             for headers in ({"content_length": "40000000"}, {}):
                 refused = await dav("PUT", "box/first", too_much(), **headers)
-                assert refused.status == 507 and b"no room" in refused.body
+                assert refused.status == 507 and b"no room" in refused.body and b"dfs-core free" in refused.body
             assert [entry.size async for entry in client.history("box/first")] == [3]
             assert (await dav("GET", "box/first")).body == b"old"
             assert await dav.status("DELETE", "box/first") == 204

@@ -14,7 +14,10 @@ _TEXTS = {
     404: "There is no such file or folder.",
     412: "The file has changed in the meantime, or its name is taken. Nothing was changed.",
     423: "Another program has locked this file. Close it there, or wait ten minutes.",
-    507: "The cluster has no room for this, so nothing was changed. Delete files, or ask its owner to add space.",
+    507: (
+        "The cluster has no room for this, so nothing was changed. Ask its owner to add space, or to run"
+        " `dfs-core free`: deleted files keep their space until then, or until they expire."
+    ),
 }
 _INTERRUPTED = "The upload was interrupted, so nothing was changed. Send the file again."
 _NOT_CURRENT = ("changed", "exists", "moved", "source")  # reasons for which a conditional move or copy is refused

@@ -81,7 +81,9 @@ class Files:
         parent = parent_of(path)
         if folder := await self.folder(parent):
             return new_path(folder.path, name_of(path))
-        if await self.permissions.may_list(f"{parent}/") or not await self.buckets.find(path.partition("/")[0]):
+        if not await self.buckets.find(top := path.partition("/")[0]):
+            raise DriveError(409, f"The top-level folder {top} does not exist. The cluster's owner must create it.")
+        if await self.permissions.may_list(f"{parent}/"):
             raise DriveError(409, "The folder for this name does not exist. Create it first.")
         return to_nfc(path)  # a key that may only upload must not learn which folders exist
 

@@ -6,6 +6,7 @@ never share a port with that gateway, which serves uploaded HTML unchanged.
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from collections.abc import Awaitable, Callable
 from functools import partial
@@ -19,6 +20,7 @@ from dfs_core.gateway.dispatch import S3Dispatcher
 from dfs_core.gateway.drive import login, page_routes, properties, webdav
 from dfs_core.gateway.drive.drive_request import DriveRequest
 from dfs_core.gateway.drive.errors import DriveError, drive_error
+from dfs_core.gateway.drive.failed_uploads import FailedUploads
 from dfs_core.gateway.drive.files import Files
 from dfs_core.gateway.drive.locks import Locks
 from dfs_core.gateway.drive.permissions import Permissions
@@ -27,6 +29,7 @@ from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.request import Peer
 
 _LINGER_S = 30.0  # a browser shows the status of a refused upload only if it can finish sending
+_LINGER_BYTES_MAX, _SHORT_LINGER_S = 512 * 2**20, 2.0  # a longer body would rarely end in time
 
 log = logging.getLogger("dfs.drive")
 
@@ -59,12 +62,12 @@ class Drive:
     def __init__(self, client: Client) -> None:
         self._client, self._dispatcher, self._logins = client, S3Dispatcher(client), login.Logins(client)
         self._locks, self._static = Locks(), page_routes.StaticFiles()
-        self._in_flight = 0
+        self._in_flight, self._failed_uploads = 0, FailedUploads()
         self._methods: dict[str, Callable[[DriveRequest], Awaitable[web.StreamResponse]]] = {
             "GET": webdav.get,
             "HEAD": webdav.get,
             "PUT": webdav.put,
-            "DELETE": webdav.delete,
+            "DELETE": partial(webdav.delete, failed_uploads=self._failed_uploads),
             "MKCOL": webdav.mkcol,
             "COPY": partial(webdav.transfer, move=False),
             "MOVE": partial(webdav.transfer, move=True),
@@ -78,9 +81,9 @@ class Drive:
         """Handle one HTTP request and return its response. A client that disconnects is not treated as an error."""
         self._in_flight += 1
         try:
-            if self._in_flight > s3_server.REQUESTS_MAX:
-                raise DriveError(503, "The drive is busy. Try again in a moment.", {"retry-after": "1"})
-            with confirmed_reads(stale_reads.WAIT_S):
+            with self._failed_uploads.watching(request), confirmed_reads(stale_reads.WAIT_S):
+                if self._in_flight > s3_server.REQUESTS_MAX:
+                    raise DriveError(503, "The drive is busy. Try again in a moment.", {"retry-after": "1"})
                 response = await self._respond(request)
         except (DriveError, S3Error, DfsError) as error:
             known = drive_error(error)
@@ -95,6 +98,9 @@ class Drive:
             self._in_flight -= 1
         if not request.content.is_eof():
             response.force_close()  # the unread body, if it is sent, would be parsed as the next request
+            unread = (request.content_length or 0) - request.content.total_bytes
+            if unread > _LINGER_BYTES_MAX and request.transport:
+                asyncio.get_running_loop().call_later(_SHORT_LINGER_S, request.transport.abort)
         return response
 
     async def _respond(self, request: web.BaseRequest) -> web.StreamResponse:

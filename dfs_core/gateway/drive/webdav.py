@@ -10,6 +10,7 @@ from dfs_core.client.filename_key_mapping import folder_key
 from dfs_core.gateway.drive import dav_xml
 from dfs_core.gateway.drive.drive_request import READ_HEADERS, DriveRequest, unchanged
 from dfs_core.gateway.drive.errors import DriveError
+from dfs_core.gateway.drive.failed_uploads import FailedUploads
 from dfs_core.gateway.drive.file_changes import FileChanges
 from dfs_core.gateway.drive.locks import Lock
 from dfs_core.gateway.drive.paths import is_within, path_of, url_of
@@ -66,12 +67,16 @@ async def mkcol(request: DriveRequest) -> web.StreamResponse:
     return reply(201)
 
 
-async def delete(request: DriveRequest) -> web.StreamResponse:
+async def delete(request: DriveRequest, failed_uploads: FailedUploads) -> web.StreamResponse:
     item = await request.existing()
     _refuse_top_level(item.path)
-    await FileChanges(request.files, partial(request.check, item, item.path)).delete(
-        item, is_conditional=request.tests_etag
-    )
+
+    async def check() -> None:
+        await request.check(item, item.path)
+        if item.entry and not request.tests_etag:
+            failed_uploads.refuse_clean_up(request.http)
+
+    await FileChanges(request.files, check).delete(item, is_conditional=request.tests_etag)
     request.locks.forget(item.path)
     return reply(204)
 
@@ -130,4 +135,4 @@ async def unlock(request: DriveRequest) -> web.StreamResponse:
 
 def _refuse_top_level(path: str) -> None:
     if "/" not in path:
-        raise DriveError(403, "The top level is managed by the cluster's owner. Use one of its folders.")
+        raise DriveError(403, "Only the cluster's owner can create, rename or delete something at the top level.")

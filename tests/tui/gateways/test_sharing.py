@@ -1,5 +1,6 @@
 """Links and access keys, made in the dashboard on a real node and used over HTTP."""
 
+import asyncio
 import re
 from contextlib import asynccontextmanager
 
@@ -7,12 +8,14 @@ import aiohttp
 import pytest
 from yarl import URL
 
+from dfs_core.client import RunningDrive
 from dfs_core.s3_import.local_bucket import LocalBucket
 from dfs_core.s3_import.source_settings import POLICY
 from dfs_tui.cluster.connect import attached
 from dfs_tui.cluster.source import SystemClock
+from dfs_tui.gateways import device_actions
 from dfs_tui.gateways.render import terms
-from dfs_tui.gateways.state import LOOPBACK, Route
+from dfs_tui.gateways.state import LOOPBACK, Gateway, Route
 from dfs_tui.widgets.cells import text_of
 from tests.tui.app_driver import dashboard
 from tests.tui.qr_scanner import scanned
@@ -85,6 +88,40 @@ async def test_the_loopback_gateway_of_a_remote_node_is_not_offered_for_this_mac
     drive.app.clusters.known = {"nas:7400": lambda: drive.app.bridge.source}
     await drive.press("escape", "L")
     assert "Enter starts a gateway on 127.0.0.1" in drive.text
+
+
+async def test_sharing_folders_names_missing_ones_and_an_address_that_ends_and_outlasts_an_escape(
+    own_world, monkeypatch
+):
+    """It takes over a second because it drives a whole dashboard on a real node."""
+    client, may_start, local = own_world.client, asyncio.Event(), RunningDrive("http://127.0.0.1:7443", by_node=True)
+
+    async def start(*_):  # a test must not listen on all addresses
+        await may_start.wait()
+        return RunningDrive("https://nas:7443")
+
+    monkeypatch.setattr(device_actions, "set_drive", start)
+    monkeypatch.setattr(device_actions, "link_to_node", lambda *_: "node")
+    row = Gateway(local.url, serves_s3=False, drive=local)
+    for module in ("device_actions", "view"):
+        monkeypatch.setattr(f"dfs_tui.gateways.{module}.drives", lambda _: [row])
+    await client.store("family/a", b"sun")
+    async with on(own_world, (100, 40)) as (drive, _):
+        await drive.press("7")
+        await drive.sees("browsers and WebDAV clients")
+        assert "S3 CLIENT" not in drive.text
+        await drive.press("L", "down")
+        await drive.sees(f"{local.url} stops")
+        await drive.press("b", "tab")
+        await drive.enter("family,new/b c")
+        await drive.sees('Not found: "new/b c".')
+        assert not await client.list_access()
+        await drive.press("enter")
+        await drive.sees("working ...")
+        await drive.press("escape")
+        await drive.sees("Please wait.")
+        may_start.set()
+        await drive.sees("secret, shown only now")
 
 
 async def test_an_access_key_is_created_and_revoked_and_its_secret_is_only_in_the_dialog(own_world):

@@ -14,8 +14,9 @@ from dfs_core.encoding.control_messages import CopyKey, ListLevel, RemoveKeys
 from dfs_core.errors import NoMajority
 from dfs_core.gateway import server
 from dfs_core.gateway.drive import files, locks, responses
+from dfs_core.gateway.drive import server as drive_server
 from dfs_core.gateway.request import page_of
-from tests.support.drive import LOCK, proppatch, windows_date
+from tests.support.drive import LOCK, Visitor, proppatch, serving, windows_date
 from tests.support.virtual_time import settle
 
 COLOUR = proppatch('<colour xmlns="urn:x">red</colour>')
@@ -49,6 +50,42 @@ async def test_a_folder_stays_when_its_last_files_leave(world, dav, box):
     assert await asyncio.gather(*(dav.status("DELETE", f"{box}/d/{name}") for name in "ab")) == [204, 204]
     assert await dav.status("MOVE", f"{box}/e/c", to=f"{box}/c") == 201
     assert (await dav("PROPFIND", box, depth="1")).paths[:2] == [f"/{box}/d/", f"/{box}/e/"]
+
+
+async def test_the_clean_up_after_a_failed_upload_is_refused_but_a_deliberate_deletion_is_not(world, dav, box):
+    path, rclone = f"{box}/first", {"user_agent": "rclone/v1"}
+    assert await dav.status("PROPFIND", box, depth="1", **rclone) == 207
+    for _ in range(2):
+        with patch.object(server, "REQUESTS_MAX", 0):
+            assert [await dav.status(method, path, **rclone) for method in ("PUT", "DELETE")] == [503, 503]
+        assert await dav.status("DELETE", path, **rclone) == 409
+    finish = await paused_upload(dav, path, if_match='"other"')
+    assert (await finish(), await dav.status("DELETE", path)) == (412, 409)
+    finish = await paused_upload(dav, path)  # the drive has not yet noticed that its connection is broken
+    assert await dav.status("DELETE", path) == 409
+    assert await world.client.retrieve(path) == b"first"
+    assert (await finish(), await dav.status("DELETE", path, **rclone)) == (204, 204)
+
+
+async def test_a_drive_that_has_just_started_lets_rclone_delete_only_what_it_has_listed(world, dav, box):
+    async with serving(world.client) as url:
+        rclone = partial(Visitor(dav.http, url, dav.key).status, user_agent="rclone/v1")
+        assert [await rclone(each, f"{box}/first") for each in ("DELETE", "PROPFIND", "DELETE")] == [409, 207, 204]
+
+
+async def test_the_body_of_a_huge_refused_upload_is_not_awaited(dav, box):
+    reader, writer = await asyncio.open_connection("127.0.0.1", int(dav.url.rpartition(":")[2]))
+    head = f"PUT /{box}/no/a HTTP/1.1\r\nhost: a\r\nauthorization: {dav.login['authorization']}\r\n"
+    with patch.object(drive_server, "_SHORT_LINGER_S", 0.05):
+        writer.write(f"{head}content-length: {3 * 2**30}\r\n\r\n".encode())
+        assert b" 409 " in await asyncio.wait_for(reader.read(), drive_server._LINGER_S / 2)
+    writer.close()
+
+
+async def test_a_missing_top_level_folder_is_left_to_the_owner(world, visitor):
+    dav = visitor(await world.client.create_access("early", bucket="nosuch"))
+    for refused in (await dav("PUT", "nosuch/a", b"1"), await dav("MKCOL", "nosuch")):
+        assert refused.status in (403, 409) and b"cluster's owner" in refused.body
 
 
 async def test_a_top_level_folder_stays_when_a_key_deletes_its_own_folder(world, visitor):

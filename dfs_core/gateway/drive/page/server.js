@@ -1,7 +1,7 @@
 // All requests to the drive. Each change is conditional, so it fails rather than replace something that the user has not seen.
 
 import { make } from "./elements.js";
-import { isAddressable, isFolder, nameOf, urlOf } from "./paths.js";
+import { isAddressable, isFolder, nameOf, parentOf, urlOf } from "./paths.js";
 
 const PAGE_HEADER = { "X-Dfs-Page": "1" };
 const CHANGED = "Somebody has changed this file meanwhile. Look at it again first.";
@@ -14,7 +14,7 @@ const REASONS = {
   412: CHANGED,
   423: "Somebody has this open in a program. Try again when it is closed.",
   503: "The storage is not available at the moment. Try again in a minute.",
-  507: "The storage is full. Ask the person who runs dfs to make room.",
+  507: "The storage is full. Deleting files here does not help until the person who runs dfs frees their space. Ask them to make room.",
 };
 
 /** Fires "signedout" when the drive no longer accepts the login. */
@@ -63,7 +63,8 @@ export const signOut = () => send("POST", "/?logout");
 
 /** Return the entries of a folder, and what the login may do there. */
 export async function list(folder) {
-  const listing = await json(urlOf(folder, "list"), { 404: "This folder does not exist, or it is not shared with you." });
+  const whoCreates = parentOf(folder) ? "" : " Only the person who runs dfs can create a folder at the top.";
+  const listing = await json(urlOf(folder, "list"), { 404: `This folder does not exist, or it is not shared with you.${whoCreates}` });
   const entries = listing.entries.map(({ name, folder: holdsFiles, size, modified_ms: time, etag }) =>
     (holdsFiles ? { path: `${folder}${name}/`, label: name } : { path: folder + name, label: name, size, time, etag }));
   return { entries: entries.filter(({ path }) => isAddressable(path)), mayWrite: listing.may_write, mayDelete: listing.may_delete };

@@ -8,19 +8,26 @@ import { counted, printable, quoted, sizeText, timeText } from "./wording.js";
 
 const NAMED_CONFLICTS = 50;
 
+/** A map in which composed and decomposed accents name the same path, as they do in the drive. */
+class ByPath extends Map {
+  has(path) { return super.has(path.normalize()); }
+  get(path) { return super.get(path.normalize()); }
+  set(path, value) { return super.set(path.normalize(), value); }
+}
+
 /** Return the jobs for `sources` in `folder`: {folder, path, file}, with {etag} of the file to replace, if any. */
 export async function planUploads(folder, sources) {
   const jobs = sources.map(({ path, file }) => ({ folder, path: folder + path, file }));
   const existing = await entriesAround(folder, jobs);
-  const planned = new Set(jobs.map((job) => job.path));
+  const planned = new ByPath(jobs.map((job) => [job.path, job]));
   const isTaken = (path) => planned.has(path) || existing.has(path) || existing.has(`${path}/`);
-  const rename = (job) => planned.add((job.path = freePath(job.path, isTaken)));
+  const rename = (job) => planned.set((job.path = freePath(job.path, isTaken)), job);
 
   // Phones can give several pictures the same name, and a file never replaces a folder.
-  const seen = new Set();
+  const seen = new ByPath();
   for (const job of jobs.filter((one) => one.file)) {
     if (seen.has(job.path) || existing.has(`${job.path}/`)) rename(job);
-    seen.add(job.path);
+    seen.set(job.path, job);
   }
 
   const isNew = (job) => !existing.has(job.path);
@@ -28,15 +35,20 @@ export async function planUploads(folder, sources) {
   const answer = conflicts.length ? await askAbout(conflicts, existing, jobs.length) : "skip";
   if (!answer) return [];
   if (answer === "both") conflicts.forEach(rename);
-  if (answer === "replace") for (const job of conflicts) job.etag = existing.get(job.path).etag;
+  if (answer === "replace") {
+    for (const job of conflicts) {
+      const { path, etag } = existing.get(job.path);
+      Object.assign(job, { path, etag });
+    }
+  }
   return jobs.filter((job) => job.etag || isNew(job));
 }
 
 /** Return the entries, by path, of all existing folders into which `jobs` lead. */
 async function entriesAround(top, jobs) {
-  const wanted = new Set([top]);
-  for (const job of jobs) for (let path = parentOf(job.path); !wanted.has(path); path = parentOf(path)) wanted.add(path);
-  const existing = new Map();
+  const wanted = new ByPath([[top, true]]);
+  for (const job of jobs) for (let path = parentOf(job.path); !wanted.has(path); path = parentOf(path)) wanted.set(path, true);
+  const existing = new ByPath();
   const folders = [top];
   for (const folder of folders) {
     const listing = await server.list(folder).catch((error) => {

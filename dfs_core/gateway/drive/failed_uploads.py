@@ -1,0 +1,106 @@
+"""Recognize the DELETE with which a WebDAV client cleans up after a failed upload.
+
+rclone deletes the target a second after any failed PUT, because other servers keep a fragment there. Here it would
+delete the intact old file. So each failed upload makes the drive refuse one DELETE of that path by the same program and
+login. Requests are noted before their login is checked, since an upload can fail there too.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import math
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+
+from aiohttp import web
+
+from dfs_core.client.filename_key_mapping import to_nfc
+from dfs_core.gateway.drive.errors import DriveError
+from dfs_core.gateway.drive.paths import parent_of
+
+CLEAN_UP_S = 60.0  # rclone repeats its DELETE while the drive does not answer
+_PATHS_MAX, _PER_PATH_MAX = 10_000, 8
+_KEPT = "An upload of this file may just have failed. The file is intact and was kept. To delete it, try again."
+
+
+@dataclass(eq=False)
+class _Upload:
+    guards_until: float = math.inf  # while it runs: the client may notice a broken connection before the drive does
+
+
+class FailedUploads:
+    def __init__(self) -> None:
+        self._uploads: dict[bytes, list[_Upload]] = {}
+        self._new_until = time.monotonic() + CLEAN_UP_S
+        self._listed: set[bytes] = set()  # while the drive is new
+
+    @contextmanager
+    def watching(self, request: web.BaseRequest) -> Iterator[None]:
+        """Note a request, which has failed if the block raises."""
+        if "authorization" not in request.headers:  # the page, where only a person deletes
+            yield
+        elif request.method == "PUT":
+            with self._uploading(_id_of(request)):
+                yield
+        elif request.method == "DELETE":
+            pending = self._pending(_id_of(request))
+            try:
+                yield
+            finally:
+                for upload in pending:  # a clean-up that failed for another reason may be repeated
+                    upload.guards_until = max(upload.guards_until, time.monotonic() + CLEAN_UP_S)
+        else:
+            yield
+            self._note_reading(request)
+
+    def refuse_clean_up(self, request: web.BaseRequest) -> None:
+        """Raise DriveError if this DELETE of a file is a clean-up. rclone does not repeat a request after a 409."""
+        if uploads := self._uploads.get(_id_of(request)):
+            del uploads[0]
+            raise DriveError(409, _KEPT)
+        # A restart breaks uploads that this process has never seen. rclone lists a file before it deletes on purpose.
+        is_listed = _id_of(request) in self._listed or _id_of(request, of_parent=True) in self._listed
+        if _is_rclone(request) and time.monotonic() < self._new_until and not is_listed:
+            raise DriveError(409, "The drive has just started, so the file was kept. Try again in a minute.")
+
+    @contextmanager
+    def _uploading(self, id_: bytes) -> Iterator[None]:
+        self._uploads[id_] = [*self._pending(id_)[1 - _PER_PATH_MAX :], upload := _Upload()]
+        if len(self._uploads) > _PATHS_MAX:
+            del self._uploads[next(iter(self._uploads))]
+        try:
+            yield
+        finally:
+            upload.guards_until = time.monotonic() + CLEAN_UP_S
+        self._forget_ended(id_)
+
+    def _note_reading(self, request: web.BaseRequest) -> None:
+        if not _is_rclone(request):  # its clean-up always comes, even if it reads the file in between
+            if self._uploads and request.method in ("GET", "HEAD", "PROPFIND"):
+                self._forget_ended(_id_of(request))  # the client knows what it would delete
+        elif request.method == "PROPFIND" and time.monotonic() < self._new_until:
+            self._listed.add(_id_of(request))
+
+    def _pending(self, id_: bytes) -> list[_Upload]:
+        return self._keep(id_, after=time.monotonic())
+
+    def _forget_ended(self, id_: bytes) -> None:
+        self._keep(id_, after=math.inf)
+
+    def _keep(self, id_: bytes, *, after: float) -> list[_Upload]:
+        if kept := [each for each in self._uploads.pop(id_, ()) if each.guards_until >= after]:
+            self._uploads[id_] = kept
+        return [*kept]
+
+
+def _is_rclone(request: web.BaseRequest) -> bool:
+    return request.headers.get("user-agent", "").startswith("rclone/")
+
+
+def _id_of(request: web.BaseRequest, *, of_parent: bool = False) -> bytes:
+    """Return a digest of the request's login, program and path, which is short and contains no secret."""
+    path, headers = to_nfc(request.path.strip("/")), request.headers
+    parts = (headers.get("authorization"), headers.get("user-agent"), parent_of(path) if of_parent else path)
+    return hashlib.sha256(ascii(parts).encode()).digest()
