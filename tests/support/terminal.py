@@ -32,6 +32,7 @@ class Terminal:
             dimensions=(ROWS, COLUMNS),
             timeout=DEADLINE_S,
         )
+        self.child.ptyproc.delayafterterminate = 1.0  # on a busy machine, even a killed process needs time to end
         self.child.delaybeforesend = None  # pexpect would wait before each key
         self.raw = bytearray()
 

@@ -50,8 +50,9 @@ def test_control_requests_are_for_clients_and_not_for_nodes():
     assert not sent_by("local") & sent_by("vault")
     assert {"get_status", "store_file", "remove_member"} <= sent_by("local")
     alerts = {"add_alert", "remove_alert", "try_alerts"}
+    disks = {"add_disk", "remove_disk"}
     secrets = alerts | {"find_access", "find_held", "rotate_secret", "confirm_recovery"}
-    assert sent_by("local") - sent_by("operator") == secrets, "secrets are for the node's own machine"
+    assert sent_by("local") - sent_by("operator") == secrets | disks, "these are for the node's own machine"
 
 
 def test_an_operator_is_told_to_run_local_only_commands_on_a_full_node():
