@@ -28,8 +28,8 @@ from dfs_core.gateway.drive.responses import reply
 from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.request import Peer
 
-_LINGER_S = 30.0  # a browser shows the status of a refused upload only if it can finish sending
-_LINGER_BYTES_MAX, _SHORT_LINGER_S = 512 * 2**20, 2.0  # a longer body would rarely end in time
+LINGER_S = 30.0  # a browser shows the status of a refused upload only if it can finish sending
+_LINGER_BYTES_MAX, SHORT_LINGER_S = 512 * 2**20, 2.0  # a longer body would rarely end in time
 
 log = logging.getLogger("dfs.drive")
 
@@ -53,7 +53,7 @@ class _Connection(web.RequestHandler):
 
 def connection_to(server: web.Server) -> web.RequestHandler:
     """Return the asyncio protocol for a new connection to a `server` whose handler is `Drive.handle`."""
-    return s3_server.limited_connection(_Connection, server, linger_s=_LINGER_S)
+    return s3_server.limited_connection(_Connection, server, linger_s=LINGER_S)
 
 
 class Drive:
@@ -100,7 +100,7 @@ class Drive:
             response.force_close()  # the unread body, if it is sent, would be parsed as the next request
             unread = (request.content_length or 0) - request.content.total_bytes
             if unread > _LINGER_BYTES_MAX and request.transport:
-                asyncio.get_running_loop().call_later(_SHORT_LINGER_S, request.transport.abort)
+                asyncio.get_running_loop().call_later(SHORT_LINGER_S, request.transport.abort)
         return response
 
     async def _respond(self, request: web.BaseRequest) -> web.StreamResponse:

@@ -76,9 +76,9 @@ async def test_a_drive_that_has_just_started_lets_rclone_delete_only_what_it_has
 async def test_the_body_of_a_huge_refused_upload_is_not_awaited(dav, box):
     reader, writer = await asyncio.open_connection("127.0.0.1", int(dav.url.rpartition(":")[2]))
     head = f"PUT /{box}/no/a HTTP/1.1\r\nhost: a\r\nauthorization: {dav.login['authorization']}\r\n"
-    with patch.object(drive_server, "_SHORT_LINGER_S", 0.05):
+    with patch.object(drive_server, "SHORT_LINGER_S", 0.05):
         writer.write(f"{head}content-length: {3 * 2**30}\r\n\r\n".encode())
-        assert b" 409 " in await asyncio.wait_for(reader.read(), drive_server._LINGER_S / 2)
+        assert b" 409 " in await asyncio.wait_for(reader.read(), drive_server.LINGER_S / 2)
     writer.close()
 
 
