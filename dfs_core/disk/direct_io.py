@@ -20,12 +20,12 @@ Bytes = bytes | bytearray | memoryview
 DIRECT_BYTES_MIN = 512 * 1024  # below this, waiting for the disk once more costs more than the page cache
 _BLOCK_BYTES = 4096
 _REMEMBERED_MAX = 1024
-_DIRECT: int = getattr(os, "O_DIRECT", 0)
+DIRECT_FLAG: int = getattr(os, "O_DIRECT", 0)  # 0 where the system has none
 
 
 def write_direct(file: int, parts: Sequence[Bytes], write: Callable[[int, Bytes], None]) -> None:
     """Write the concatenated `parts` at the file's position, by calls of `write`. Raises OSError on failure."""
-    if not _DIRECT or sum(map(len, parts)) < DIRECT_BYTES_MIN:
+    if not DIRECT_FLAG or sum(map(len, parts)) < DIRECT_BYTES_MIN:
         write(file, parts[0] if len(parts) == 1 else b"".join(parts))
         return
     start = os.lseek(file, 0, os.SEEK_CUR)
@@ -47,7 +47,7 @@ class ChunkReads:
 
     def __init__(self, *, direct: bool) -> None:
         """Without `direct`, all reads use the page cache. That is for stores whose writes stay there."""
-        self._direct = direct and _DIRECT != 0
+        self._direct = direct and DIRECT_FLAG != 0
         self._recent: dict[bytes, None] = {}  # oldest first
         self._lock = threading.Lock()
 
@@ -77,7 +77,7 @@ def _direct_if_possible(file: int) -> Iterator[None]:
     """Let the block bypass the page cache. It ends early if the file system needs another alignment."""
     flags = fcntl.fcntl(file, fcntl.F_GETFL)
     with contextlib.suppress(OSError):  # not supported
-        fcntl.fcntl(file, fcntl.F_SETFL, flags | _DIRECT)
+        fcntl.fcntl(file, fcntl.F_SETFL, flags | DIRECT_FLAG)
     try:
         yield
     except OSError as error:

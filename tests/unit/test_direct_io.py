@@ -16,7 +16,7 @@ DATA = Random(0).randbytes(2 * DIRECT_BYTES_MIN + 16)
 
 
 def is_direct(file: int) -> bool:
-    return bool(fcntl.fcntl(file, fcntl.F_GETFL) & direct_io._DIRECT)
+    return bool(fcntl.fcntl(file, fcntl.F_GETFL) & direct_io.DIRECT_FLAG)
 
 
 @pytest.fixture
@@ -31,7 +31,7 @@ def direct_file(file, monkeypatch):
     try:
         fcntl.fcntl(file, fcntl.F_SETFL, os.O_DIRECT)
     except (AttributeError, OSError):
-        monkeypatch.setattr(direct_io, "_DIRECT", os.O_NONBLOCK)
+        monkeypatch.setattr(direct_io, "DIRECT_FLAG", os.O_NONBLOCK)
     fcntl.fcntl(file, fcntl.F_SETFL, 0)
     return file
 
