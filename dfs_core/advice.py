@@ -146,6 +146,7 @@ FREE_SPACE = Advice(
     "'dfs-core free' shows what can be deleted; or add a disk ('dfs-core disk add PATH'), or a node ('dfs-core invite')"
 )
 ADD_DISK = Advice("first add another disk with 'dfs-core disk add PATH'")
+LOWER_DISK_CAPACITY = Advice("lower it with 'dfs-core disk add {path} --capacity SIZE'")
 MOUNT_DISK = Advice(
     "mount or repair it, and the node uses it again; to do without it, run 'dfs-core disk remove {path}'{where}",
     where="",

@@ -5,9 +5,18 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 
-from dfs_core.advice import FREE_SPACE, with_advice
+from dfs_core.advice import FREE_SPACE, MOUNT_DISK, with_advice
 from dfs_core.encoding.control_messages import FileStored, PeerStatus
-from dfs_core.util.format import counted
+from dfs_core.limits import COPIES_MAX
+from dfs_core.model.disk_report import are_all_lost
+from dfs_core.util.format import counted, shell_word
+
+
+def small_file_copies_max(peers: Sequence[PeerStatus]) -> int:
+    """Return the highest target of a file without chunks. It is kept in the catalog, of which vaults have no copy."""
+    if any(peer.role == "vault" and peer.member_state == "joined" and peer.capacity > 0 for peer in peers):
+        return sum(peer.role == "full" and peer.member_state in ("joined", "draining") for peer in peers)
+    return COPIES_MAX
 
 
 class SpaceForCopies:
@@ -15,7 +24,7 @@ class SpaceForCopies:
 
     def __init__(self, peers: Sequence[PeerStatus]) -> None:
         self._storing = [peer for peer in peers if peer.member_state == "joined" and peer.capacity > 0]
-        self._catalogs = sum(peer.role == "full" and peer.member_state in ("joined", "draining") for peer in peers)
+        self._catalogs = small_file_copies_max(peers)
         self._added = Counter[int]()  # bytes of new chunks, by their target number of copies
         self._incomplete: set[int] = set()  # the targets that a file has not reached yet
 
@@ -31,8 +40,8 @@ class SpaceForCopies:
     def copies_text(self, stored: FileStored, target: int) -> str:
         """Return how many copies a file has, and how many it will get. `target` is the number of its folder."""
         where = ""
-        if not stored.chunks and self._catalogs < target and any(peer.role == "vault" for peer in self._storing):
-            target, where = self._catalogs, ", in the catalog of each full node"  # vaults get no copy of a small file
+        if not stored.chunks and self._catalogs < target:
+            target, where = self._catalogs, ", in the catalog of each full node"
         if 1 < stored.copies < target:  # a cluster of one node makes no more copies
             return f"{stored.copies} of {target} copies so far{where}"
         return counted(stored.copies, "copy") + where
@@ -44,6 +53,10 @@ class SpaceForCopies:
             lacking = [peer for peer in self._storing if peer.full or 0 <= peer.free < size]
             missing = target - (len(self._storing) - len(lacking))  # a node holds at most one copy of each chunk
             if missing > 0 and sum(peer.free for peer in lacking if not peer.full) < missing * max(1, size):
+                if peer := next((each for each in lacking if are_all_lost(each.disks)), None):
+                    name = peer.name or peer.node
+                    advice = MOUNT_DISK(path=shell_word(peer.disks[0].path), where=f" on {name}")
+                    return with_advice(f"warning: not all {target} copies fit; {name} has no working disk", advice)
                 names = ", ".join(peer.name or peer.node for peer in lacking)
                 return with_advice(f"warning: not all {target} copies fit; too little space on {names}", FREE_SPACE())
         return ""

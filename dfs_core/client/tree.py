@@ -7,8 +7,9 @@ Symlinks to files are followed unless they came from the cluster or are to be st
 directories inside a tree are not followed, since they may form a loop or lead elsewhere. They are reported as problems,
 as are sockets, fifos and dangling symlinks.
 
-The data of dfs itself is never uploaded: data directories of nodes, local clusters, operators' keys, the client's state
-databases, and temporary files of interrupted downloads. A cluster that stored itself would grow without bound.
+The data of dfs itself is never uploaded: data directories and disks of nodes, local clusters, operators' keys, the
+client's state databases, and temporary files of interrupted downloads. A cluster that stored itself would grow without
+bound.
 """
 
 from __future__ import annotations
@@ -125,10 +126,13 @@ _SIGNATURE_FILES = (
 )
 
 _NEW_DATA_DIR_FILES = {"node.lock", "identity", "secrets"}  # a node's data directory that is still being created
+_DISK_DIRECTORY = re.compile(r"dfs-[0-9a-f]{12}")  # the chunk store on a disk of a node (`store.disk_list`)
 
 
 def belongs_to_dfs(folder: str, names: Collection[str]) -> bool:
     """Return whether the directory `folder`, whose entries are `names`, holds the data of dfs itself."""
+    if "owner.json" in names and _DISK_DIRECTORY.fullmatch(os.path.basename(os.path.realpath(folder))):
+        return True
     return _NEW_DATA_DIR_FILES.issubset(names) or any(
         name in names and _begins_with(os.path.join(folder, name), beginning) for name, beginning in _SIGNATURE_FILES
     )

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 import msgspec
 
 DISKS_MAX = 64  # of one node
@@ -31,3 +33,8 @@ class DiskReport(msgspec.Struct, frozen=True):
     def is_lost(self) -> bool:
         """Whether the disk has failed or is missing, so that its chunks do not count."""
         return self.state in ("failed", "missing")
+
+
+def are_all_lost(disks: Sequence[DiskReport]) -> bool:
+    """Return whether a node with `disks` has none that works. It then reports no free space, but is not full."""
+    return bool(disks) and all(disk.is_lost for disk in disks)

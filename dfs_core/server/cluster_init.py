@@ -38,8 +38,10 @@ from dfs_core.server.config import CONFIG_NAME, IDENTITY_NAME, SECRETS_NAME, Nod
 from dfs_core.server.members.heartbeat import save_members
 from dfs_core.store.data_dir import DataDir, Marker
 from dfs_core.store.open import claimed_objects
+from dfs_core.util.format import format_size
 
 CAPACITY_STEP = GIB  # the default capacity is rounded to this, so that nodes on one disk offer the same
+_NEEDED_BYTES = RESERVE_BYTES_MIN + RESERVE_FILE_BYTES
 
 
 def capacity_to_offer(data_dir: Path, capacity: int | None, *, chunks: str = "") -> int:
@@ -52,16 +54,35 @@ def capacity_to_offer(data_dir: Path, capacity: int | None, *, chunks: str = "")
     if chunks and capacity is None:
         raise InvalidInput("--chunks also needs --capacity, such as 500G, because object storage has no fixed size")
     free = disk_usage_for(data_dir).free
-    needed = RESERVE_BYTES_MIN + RESERVE_FILE_BYTES
-    if free < needed:
+    if free < _NEEDED_BYTES:
         raise StoreFull(
-            f"the disk of {data_dir} has {free // MIB} MiB free, but a new node needs {needed // MIB} MiB: free some "
-            "space, or choose a directory on another disk with --data-dir"
+            f"the disk of {data_dir} has {free // MIB} MiB free, but a new node needs {_NEEDED_BYTES // MIB} MiB: free "
+            "some space, or choose a directory on another disk with --data-dir"
         )
-    return _rounded(min(free * 9 // 10, free - needed)) if capacity is None else capacity
+    return _default_capacity(free) if capacity is None else capacity
 
 
-def _rounded(capacity: int) -> int:
+def capacity_of_disk(path: Path, capacity: int | None = None) -> int:
+    """Return the capacity in bytes of a disk that is added at `path`: `capacity`, or else the default of a new node.
+
+    Raises InvalidInput if `capacity` exceeds the size of the disk, and StoreFull if the disk is too small.
+    """
+    total, _, free = disk_usage_for(path)
+    if capacity is not None and capacity > total:
+        raise InvalidInput(
+            f"{format_size(capacity)} is more than the size of the disk of {path} ({format_size(total)}): give a"
+            " smaller --capacity, or check that the right disk is mounted"
+        )
+    if (free if capacity is None else total) < _NEEDED_BYTES:  # the node's own chunks may have filled it
+        raise StoreFull(
+            f"the disk of {path} has {free // MIB} MiB free, but {_NEEDED_BYTES // MIB} MiB of each disk must stay"
+            " free: free some space, or add a larger disk"
+        )
+    return _default_capacity(free) if capacity is None else capacity
+
+
+def _default_capacity(free: int) -> int:
+    capacity = min(free * 9 // 10, free - _NEEDED_BYTES)
     step = CAPACITY_STEP if capacity >= CAPACITY_STEP else MIB
     return max(step, capacity // step * step)
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 
 from dfs_core.encoding.disk_messages import AddDisk, DiskChanged, DisksListed, ListDisks, RemoveDisk
@@ -10,7 +11,7 @@ from dfs_core.limits import MIB
 from dfs_core.model.ids import PARTITION_COUNT
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.server.api.dispatch import answers
-from dfs_core.server.cluster_init import capacity_to_offer
+from dfs_core.server.cluster_init import capacity_of_disk
 from dfs_core.server.open_data_dir import LocalState
 from dfs_core.store.deletion_hold import DeletionHoldStore
 from dfs_core.store.node_disk import NodeDisk
@@ -68,7 +69,9 @@ class DisksApi:
         disks, path = self._checked(request.path)
         if request.capacity is not None and not MIB <= request.capacity <= _CAPACITY_MAX:
             raise InvalidInput(f"a disk cannot have a capacity of {request.capacity:,} bytes: write for example 4T")
-        disk = await disks.add(path, request.capacity, lambda directory: capacity_to_offer(directory, None))
+        if request.capacity is not None and path not in self._lost:  # a failed disk could hang, and `add` refuses it
+            await asyncio.to_thread(capacity_of_disk, path, request.capacity)
+        disk = await disks.add(path, request.capacity, capacity_of_disk)
         self._context.events.record("info", f"this node now keeps chunks on the disk {disk.path}")
         await self._respond(exchange, disks, disk)
 

@@ -207,7 +207,8 @@ class NodeDisks:
             await self.store.usage()
             entries, disk = self._entries(), await asyncio.to_thread(self._find, path)
             if disk is None:
-                raise NotFound(f"{path} is not a disk of this node; 'dfs-core disk list' shows them")
+                known = ", ".join(str(each.path) for each in self.store.disks)
+                raise NotFound(f"{path} is not a disk of this node, which has: {known}")
             if not disk.works:
                 del entries[disk]
             elif disk.entry.leaving:

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field, fields
 from typing import TYPE_CHECKING
 
 from dfs_core.client import KeyDetail
+from dfs_core.client.missing_space import small_file_copies_max
 from dfs_tui.cluster.state import ClusterView, Connection
 from dfs_tui.cluster.trends import CounterId, CounterTrends
 from dfs_tui.files.folder_listing import FolderList
@@ -144,4 +145,5 @@ class ViewModel(ClusterData):
     @property
     def wanted(self) -> TargetCopies:
         """The target number of copies of each file: the cluster's setting and the overrides for folders."""
-        return TargetCopies(self.copies_wanted, self.view.copies_chosen)
+        peers = report.peers if (report := self.view.reference) is not None else ()
+        return TargetCopies(self.copies_wanted, self.view.copies_chosen, small_file_copies_max(peers))

@@ -49,7 +49,7 @@ class RowTotals:
         if not found:
             return Totals()
         parts = self._targets.parts(table, found, self._borders)
-        least = ((table.aggregate(min, "copies", part), wanted) for part, wanted in parts)
+        least = (self._targets.weakest(table, part, wanted) for part, wanted in parts)
         copies, wanted = min(least, key=lambda each: (each[0] >= 0, each[0] - each[1]))
         size, newest_ms = table.aggregate(sum, "size", found), table.aggregate(max, "stored_ms", found)
         return Totals(len(found), size, copies, newest_ms / 1000, wanted)

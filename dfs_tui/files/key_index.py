@@ -62,10 +62,15 @@ class _Page:
     def __init__(self, text: str, numbers: dict[str, array[int]], writers: list[str]) -> None:
         self.text, self.numbers, self.writers = text, numbers, writers
         self.aggregates = _Aggregates(numbers)  # a cache, which every change must clear
-        self.counts: Counter[int] | None = None  # likewise: the number of keys by their number of copies
+        self.counts: Counter[tuple[int, bool]] | None = None  # likewise: the result of `count` for all keys
 
     def __len__(self) -> int:
         return len(self.writers)
+
+    def count(self, start: int, end: int) -> Counter[tuple[int, bool]]:
+        """Count the keys from `start` to `end` by their number of copies, and by whether they have chunks."""
+        copies, chunks = self.numbers["copies"][start:end], self.numbers["chunks"][start:end]
+        return Counter(zip(copies, map(bool, chunks), strict=True))
 
     def forget(self) -> None:
         """Clear all cached values."""
@@ -318,13 +323,16 @@ class KeyTable(MutableMapping[str, KeyEntry]):
             page.numbers["copies"][start:end] = values
             page.forget_copies()
 
-    def count_by_copies(self, positions: range) -> Counter[int]:
-        """Return how many keys in a range of positions have each number of copies."""
+    def count_by_copies(self, positions: range, *, chunked: bool = False) -> Counter[int]:
+        """Return how many keys in a range of positions have each number of copies. `chunked` skips inline files."""
         whole, edges = self._cover(positions)
-        found = Counter(chain.from_iterable(page.numbers["copies"][start:end] for page, start, end in edges))
+        counts = [page.count(start, end) for page, start, end in edges]
         for page in whole:
-            page.counts = page.counts or Counter(page.numbers["copies"])
-            for copies, keys in page.counts.items():
+            page.counts = page.counts or page.count(0, len(page))
+            counts.append(page.counts)
+        found = Counter[int]()
+        for (copies, has_chunks), keys in chain.from_iterable(each.items() for each in counts):
+            if has_chunks or not chunked:
                 found[copies] += keys
         return found
 

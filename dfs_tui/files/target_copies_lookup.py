@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import sys
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Mapping
 from itertools import pairwise
 
 import msgspec
 
+from dfs_core.client import KeyEntry
 from dfs_tui.files.key_index import KeyTable
 
 
@@ -15,11 +17,12 @@ class TargetCopies(msgspec.Struct, frozen=True):
     """The target number of copies for any key or folder.
 
     `usual` is the cluster-wide setting. `chosen` maps folders and keys (without a trailing slash) to their overrides.
-    The override nearest to a key applies.
+    The override nearest to a key applies. `inline_max` limits the target of files that are stored in the catalog.
     """
 
     usual: int = 3
     chosen: Mapping[str, int] = {}
+    inline_max: int = sys.maxsize
 
     def source(self, path: str) -> str:
         """Return the key or folder whose override applies to `path`, or "" if the cluster-wide setting applies."""
@@ -31,6 +34,25 @@ class TargetCopies(msgspec.Struct, frozen=True):
     def of(self, path: str) -> int:
         """Return the target number of copies of a key or folder."""
         return self.chosen.get(self.source(path), self.usual)
+
+    def of_file(self, entry: KeyEntry) -> int:
+        """Return the target number of copies of a stored file."""
+        return self.of(entry.key) if entry.chunks else min(self.of(entry.key), self.inline_max)
+
+    def weakest(self, entries: KeyTable, part: range, target: int) -> tuple[int, int]:
+        """Return the actual and the target number of copies of the most under-replicated key in one of the `parts`."""
+        copies = entries.aggregate(min, "copies", part)
+        if not self.inline_max <= copies < target:
+            return copies, target
+        chunked = entries.count_by_copies(part, chunked=True)
+        return (min(chunked), target) if chunked else (copies, self.inline_max)
+
+    def lacking(self, entries: KeyTable, part: range, target: int) -> dict[int, int]:
+        """Count the keys in one of the `parts` that have too few copies, or uncounted ones, by their copies."""
+        enough = min(target, self.inline_max)
+        found = {copies: keys for copies, keys in entries.count_by_copies(part).items() if copies < enough}
+        chunked = entries.count_by_copies(part, chunked=True) if enough < target else {}
+        return found | {copies: keys for copies, keys in chunked.items() if enough <= copies < target}
 
     def reason(self, path: str) -> str:
         """Return a short phrase for the user that explains where the target number of copies of `path` comes from."""

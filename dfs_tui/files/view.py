@@ -138,8 +138,9 @@ class KeysPane(Pane):
                     row, folders, view_model.wall_s, view_model.glyphs, stale=stale, width=wide, bar_width=bar
                 )
             else:
+                entry = index.entries[row]
                 found = key_cells(
-                    index.entries[row], wanted.of(row), view_model.wall_s, view_model.glyphs, stale=stale, width=wide
+                    entry, wanted.of_file(entry), view_model.wall_s, view_model.glyphs, stale=stale, width=wide
                 )
             if view_model.past is not None and view_model.past.deleted:  # their copies are not counted
                 found = {**found, "copies": ()}

@@ -52,8 +52,8 @@ class NewestFiles(VirtualTable):
             folder, slash, leaf = name.rpartition("/")
             path: Cell = ((folder + slash, "dim"), (leaf, "dim" if stale else tone_of(key)))
             # A small file is on every full node, so surplus copies would mark most rows.
-            entry = replace(entry, copies=min(entry.copies, wanted.of(key)))
-            row = key_cells(entry, wanted.of(key), view_model.wall_s, glyphs, stale=stale)
+            entry = replace(entry, copies=min(entry.copies, wanted.of_file(entry)))
+            row = key_cells(entry, wanted.of_file(entry), view_model.wall_s, glyphs, stale=stale)
             return {**row, "key": _shorten(path, width, glyphs.ellipsis), "=key": cell(name)}
 
         loading = "still loading" if view_model.keys.loading and keys else ""

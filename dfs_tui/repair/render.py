@@ -207,13 +207,16 @@ class UnderReplicatedKeys:
             found = [
                 (copies, part.start, part, keys)
                 for part, target in parts
-                for copies, keys in table.count_by_copies(part).items()
-                if copies < target
+                for copies, keys in wanted.lacking(table, part, target).items()
             ]
             self.uncounted = sum(keys for copies, *_, keys in found if copies < 0)
             self.unreadable = sum(keys for copies, *_, keys in found if copies == 0)
             self.count = sum(keys for *_, keys in found) - self.uncounted
-            weak = (table.with_copies(range(n, n + 1), part) for n, _, part, _ in sorted(found) if n >= 0)
+            weak = (
+                table.with_copies(range(n, n + 1), part, chunked=n >= wanted.inline_max)
+                for n, _, part, _ in sorted(found)
+                if n >= 0
+            )
             self._rows = list(map(table.name, islice(chain.from_iterable(weak), SHOWN_MAX)))
         return self._rows
 
@@ -227,7 +230,8 @@ class UnderReplicatedKeys:
             return cell(f"{glyphs.attention} {at_least}{files} copies.", "warn")
         if self.uncounted or view_model.keys.loading:
             return cell("Counting the copies ...", "dim")
-        enough = "enough" if view_model.wanted.chosen else str(view_model.copies_wanted)
+        wanted = view_model.wanted
+        enough = "enough" if wanted.chosen or wanted.inline_max < wanted.usual else str(wanted.usual)
         if report is not None and report.under_chunks:
             return cell(f"Every current file has {enough} copies. Old versions and deleted files may have fewer.")
         return cell(f"Every file has {enough} copies.", "dim" if view_model.age_note else "good")

@@ -34,7 +34,7 @@ def list_under_replicated(
     entries = view_model.keys.entries
     table.set_rows(
         rows,
-        lambda key: under_replicated_cells(entries[key], wanted.of(key), view_model.glyphs, width=width),
+        lambda key: under_replicated_cells(entries[key], wanted.of_file(entries[key]), view_model.glyphs, width=width),
         empty=empty,
     )
     return bool(rows)

@@ -967,12 +967,16 @@ async def test_a_stopped_service_is_restarted_or_its_disk_is_mounted(own_world, 
         unmounted.rename(data_dir)
 
 
-@covers(advice.ADD_DISK, advice.MOUNT_DISK)
+@covers(advice.ADD_DISK, advice.LOWER_DISK_CAPACITY, advice.MOUNT_DISK)
 async def test_a_disk_is_added_before_the_last_one_goes_and_a_missing_one_is_given_up(own_world):
     own_world.on_disk.add("n2")
     node, disk = await own_world.join("vault"), own_world.place / "disk"
     (add,) = await until_advice(own_world, advice.ADD_DISK, "disk", "remove", str(node.data_dir), at=node)
     await run_command(own_world, add.removesuffix(" PATH"), str(disk), node=node)
+    with patch("shutil.disk_usage", return_value=shutil.disk_usage(disk)._replace(total=100 << 20)):
+        (lower,) = await until_advice(own_world, advice.LOWER_DISK_CAPACITY, "doctor", at=node)
+        await run_command(own_world, lower.replace("SIZE", "10M"), node=node)
+        assert "exceeds the size" not in (await own_world.run("doctor", node=node))[1]
     disk.rename(own_world.place / "unmounted")
     (remove,) = await until_advice(own_world, advice.MOUNT_DISK, "disk", "list", at=node)
     await run_command(own_world, remove, node=node)

@@ -2,17 +2,59 @@
 
 import asyncio
 import json
+import shutil
+from pathlib import Path
 from random import Random
 from unittest.mock import patch
 
 import pytest
+from msgspec.structs import replace
 
+from dfs_core.client.missing_space import SpaceForCopies
+from dfs_core.disk import mounts
 from dfs_core.limits import GIB, MIB
 from dfs_core.model.storage_state import HUNG_S
 from dfs_core.store.offline_chunk_scan import chunks_in_directory
 from tests.support.virtual_time import advance, advance_until
 from tests.unit.store.disks import hanging
 from tests.world import CHUNK
+
+
+async def test_a_disk_is_checked_is_never_uploaded_and_is_not_called_full_when_it_is_missing(own_world):
+    world, folder = own_world, own_world.place / "Docs"
+    disk = folder / "chunks"
+    world.on_disk.add("n2")
+    node = await world.join("full")
+    client = await world.client_of(node)
+    folder.mkdir()
+
+    async def run(*words: object) -> tuple[int, str]:
+        return await world.run(*map(str, words), node=node)
+
+    with patch("shutil.disk_usage", return_value=shutil.disk_usage(folder)._replace(total=120 * MIB, free=60 * MIB)):
+        code, text = await run("disk", "add", disk, "--capacity", "4T")
+        assert code == 2 and "more than the size of the disk" in text
+        code, text = await run("disk", "add", disk)
+        assert code and "80 MiB of each disk" in text and not disk.exists()
+    with patch.object(mounts, "mount_of", return_value=mounts.Mount(Path("/"), "tmpfs")):
+        code, text = await run("disk", "add", disk, "--capacity", "20M")
+        assert code == 0 and "is on the root file system" in text and "is in memory" in text
+        assert f"WRONG  file system      {disk}: tmpfs" in (await run("doctor"))[1]
+    assert f"which has: {node.data_dir}, {disk}" in (await run("disk", "remove", folder))[1]
+    assert f"belongs to dfs itself: {disk}/dfs-" in (await run("store", "-r", folder))[1]
+
+    await client.remove_disk(node.data_dir)
+    await advance_until(client.disks, lambda disks: len(disks) == 1)
+    assert (await run("disk", "list"))[0] == 0
+    disk.rename(world.place / "away")
+    await advance_until(client.disks, lambda disks: disks[0].is_lost)
+    await advance(5)
+    assert (await run("disk", "list"))[0] == 1
+    _, report = await run("doctor")
+    assert "mount or repair it" in report and "no room" not in report and "is full" not in report, report
+    space = SpaceForCopies(await world.client.peers())
+    space.add(replace(await world.client.store("file", Random(0).randbytes(CHUNK), min_copies=1), copies=1), 2)
+    assert "has no working disk → mount or repair it" in space.warning()
 
 
 @pytest.mark.model

@@ -298,14 +298,16 @@ def _options() -> Iterator[str]:
     yield "\nMost commands accept these options:\n\n| Option | Meaning |\n|---|---|\n"
     yield from (f"| `{_cell(option)}` | {_cell(text)} |\n" for option, text in sorted(usual))
     for name, command, rows in commands:
-        if own := [row for row in rows if row not in usual]:
+        own = [row for row in rows if row not in usual]
+        if own or (" " in name and not command.hidden):  # the tables of commands have no subcommands
             arguments = "".join(
                 f" {each.make_metavar(click.Context(command))}"
                 for each in command.params
                 if isinstance(each, click.Argument)
             )
             purpose = " ".join((command.help or "").split("\n\n")[0].split())
-            yield f"\n### `{name}{arguments}`\n\n{purpose}\n\n| Option | Meaning |\n|---|---|\n"
+            yield f"\n### `{name}{arguments}`\n\n{purpose}\n"
+            yield "\n| Option | Meaning |\n|---|---|\n" if own else ""
             yield from (f"| `{_cell(option)}` | {_cell(text)} |\n" for option, text in own)
 
 

@@ -12,7 +12,7 @@ import click
 from dfs_core.advice import MOUNT_DISK, with_advice
 from dfs_core.cli.options import CAPACITY, PATH, json_option, local_options, node_options, not_empty
 from dfs_core.cli.output import out_json, out_table
-from dfs_core.cli.run import NodeSelector, with_client
+from dfs_core.cli.run import OK, PARTIAL, NodeSelector, with_client
 from dfs_core.cli.terminal import out, printable, say
 from dfs_core.errors import InvalidInput, StoreError
 from dfs_core.util.format import format_size, shell_word
@@ -44,7 +44,10 @@ def disk(ctx: click.Context, as_json: bool, where: NodeSelector) -> None:
 @json_option
 @node_options
 def list_disks(as_json: bool, where: NodeSelector) -> int:
-    """Show the state and the space of each disk, and how much is still to be moved off it."""
+    """Show the state and the space of each disk, and how much is still to be moved off it.
+
+    The exit code is 1 if a disk has failed or is missing.
+    """
     return _list(as_json, where)
 
 
@@ -60,7 +63,7 @@ def _list(as_json: bool, where: NodeSelector) -> int:
         for each in (each for each in disks if each.reason):
             advice = MOUNT_DISK(path=shell_word(each.path)) if each.is_lost else ""
             out(printable(with_advice(f"{each.path}: {each.reason}", advice)))
-    return 0
+    return PARTIAL if any(each.is_lost for each in disks) else OK
 
 
 def _disks(where: NodeSelector) -> list[DiskReport]:
@@ -93,7 +96,9 @@ def _absolute(ctx: click.Context, param: click.Parameter, text: str) -> Path:
 @disk.command()
 @click.argument("path", type=click.Path(readable=False), callback=_absolute)
 @click.option(
-    "--capacity", type=CAPACITY, help="Space to use on this disk, such as 4T. Default: 90% of its free space."
+    "--capacity",
+    type=CAPACITY,
+    help="Space to use on this disk, such as 4T. Default: 90% of its free space, but at least 80 MiB stay free.",
 )
 @json_option
 @local_options
@@ -118,11 +123,27 @@ def add(path: Path, capacity: int | None, as_json: bool, where: NodeSelector) ->
     if added.beside:
         other = printable(added.beside[0])
         say(f"warning: it is on the same file system as {other}, so they share their space and fail together")
+    if not added.disk.is_data_dir:
+        _warn_about_file_system(Path(added.disk.path))
     if any(each.chunks > 0 and each.path != added.disk.path for each in disks):
         say("chunks move in the background; 'dfs-core disk list' shows the progress")
     if [each.is_data_dir for each in disks] == [True] and not added.disk.is_data_dir:
         say(f"to keep only metadata in the data directory: dfs-core disk remove {printable(shell_word(str(data_dir)))}")
     return 0
+
+
+def _warn_about_file_system(path: Path) -> None:
+    from dfs_core.disk.mounts import mount_of
+    from dfs_core.local.disk_checks import mount_problem
+
+    if (mount := mount_of(path)) is None:
+        return
+    if mount.path == Path("/"):
+        undo = f"if you meant another disk, run 'dfs-core disk remove {shell_word(str(path))}' before you mount it"
+        say(printable(with_advice(f"warning: {path} is on the root file system", undo)))
+    problem, advice = mount_problem(mount)
+    if problem:
+        say(with_advice(f"warning: {problem}", advice))
 
 
 @disk.command()
@@ -166,7 +187,7 @@ def _wait_until_empty(where: NodeSelector, leaving: DiskReport) -> None:
         if found.is_lost or (found.reason and found.state != "slow"):
             advice = MOUNT_DISK(path=shell_word(found.path)) if found.is_lost else "the node keeps trying"
             raise StoreError(with_advice(f"cannot move all chunks off {found.path}: {found.reason}", advice))
-        if time.monotonic() - printed_at >= PROGRESS_EVERY_S:
+        if found.bytes and time.monotonic() - printed_at >= PROGRESS_EVERY_S:
             printed_at = time.monotonic()
             say(f"{format_size(found.bytes)} of {format_size(max(found.bytes, leaving.bytes))} are still to be moved")
         time.sleep(POLL_S)

@@ -32,6 +32,7 @@ from dfs_core.advice import (
     KEEP_RUNNING,
     KEEP_SHEET,
     LET_VOTE,
+    LOWER_DISK_CAPACITY,
     MAKE_VAULT_SPACE,
     MORE_COPIES,
     MOUNT_DISK,
@@ -149,7 +150,11 @@ def _findings(where: NodeSelector) -> list[Finding]:
     findings += _check_drives(status)
     if where.is_remote:
         return [_about_remote_node(finding, status.name) for finding in findings]
-    return findings + _check_machine(Path(status.data_dir), status)
+    findings += _check_machine(Path(status.data_dir), status)
+    for disk in (disk for peer in status.peers if peer.node == status.node for disk in peer.disks):
+        if not (disk.is_data_dir or disk.is_lost):  # a failed disk could hang
+            findings += _check_added_disk(Path(disk.path), disk.capacity)
+    return findings
 
 
 def _about_remote_node(finding: Finding, name: str) -> Finding:
@@ -431,6 +436,7 @@ def _check_stopped_node(where: NodeSelector) -> list[Finding]:
         is_there = os.path.isdir(disk.directory(data_dir))  # noqa: PTH112 - an error counts as absence
         text, advice = ("is mounted", "") if is_there else ("is missing", MOUNT_DISK(path=shell_word(disk.path)))
         findings.append(Finding("disks", _wrong_if(not is_there), f"{disk.path} {text}", advice))
+        findings += _check_added_disk(Path(disk.path), disk.capacity) if is_there else ()
     try:
         config = NodeConfig.load(data_dir)
         check_listening(config.listen)
@@ -532,6 +538,16 @@ def _check_machine(data_dir: Path, status: NodeStatus | None) -> list[Finding]:
             advice = known.get(error.errno or 0, CONNECT_DISK)()
             findings.append(Finding("disk", "wrong", f"{data_dir}: {error.strerror}", advice))
     return [*findings, *_check_services(data_dir)]
+
+
+def _check_added_disk(path: Path, capacity: int) -> Iterator[Finding]:
+    """Check the file system and the size of a disk. This writes nothing, so a sleeping disk stays asleep."""
+    with suppress(OSError):  # the node reports a disk that it cannot use
+        for found in (*_check_file_system(path), *_check_disk_size(path)):
+            yield msgspec.structs.replace(found, text=f"{path}: {found.text}")
+        if capacity > (total := shutil.disk_usage(path).total):
+            text = f"{path}: its capacity, {format_size(capacity)}, exceeds the size of the disk, {format_size(total)}"
+            yield Finding("room", "wrong", text, LOWER_DISK_CAPACITY(path=shell_word(str(path))))
 
 
 def _check_file_system(data_dir: Path) -> Iterator[Finding]:

@@ -43,7 +43,7 @@ from dfs_core.encoding.peer_messages import CatalogDigest, Met, NodeReport, Oper
 from dfs_core.encoding.space_messages import DataSize, HeldHere, LeftOver, Reservation, Room
 from dfs_core.errors import InvalidInput, NotFound, Refused
 from dfs_core.limits import BAN_S_MAX
-from dfs_core.model.disk_report import DISKS_MAX, DiskReport
+from dfs_core.model.disk_report import DISKS_MAX, DiskReport, are_all_lost
 from dfs_core.model.fullness import is_full
 from dfs_core.model.ids import ClusterId, NodeId
 from dfs_core.model.layout import FEATURE_LEVEL
@@ -445,6 +445,8 @@ class StatusSource:
             storage = Storage()
         free = usage.free_bytes if own else report.free if report else -1
         capacity = usage.capacity_bytes if own else report.capacity if report else 0
+        disks = info.added_disks() if own else report.disks[:DISKS_MAX] if report else []
+        has_no_room = member.stores_chunks and free >= 0 and is_full(free, capacity, self._agreed.chunk_bytes)
         return PeerStatus(
             node=str(member.node),
             role=member.role,
@@ -460,7 +462,7 @@ class StatusSource:
             bytes=usage.stored_bytes if own else report.bytes if report else -1,
             capacity=member.capacity,
             free=free,
-            full=member.stores_chunks and free >= 0 and is_full(free, capacity, self._agreed.chunk_bytes),
+            full=has_no_room and not are_all_lost(disks),
             crowded=crowded,
             storage=storage.state,
             storage_reason=storage.reason,
@@ -490,7 +492,7 @@ class StatusSource:
             invited_by=str(member.invited_by or ""),
             via=str(link.via or ""),
             load=info.load if own else report.load if report else Load(),
-            disks=info.added_disks() if own else report.disks[:DISKS_MAX] if report else [],
+            disks=disks,
         )
 
 

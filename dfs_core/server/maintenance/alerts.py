@@ -41,6 +41,7 @@ from dfs_core.encoding.control_messages import EventRecorded
 from dfs_core.errors import DfsError, InvalidInput, NotFound
 from dfs_core.limits import DOWN_AFTER_S
 from dfs_core.model.alerts import AlertEvaluator, Problem, ReportedProblem
+from dfs_core.model.disk_report import are_all_lost
 from dfs_core.model.fullness import is_full
 from dfs_core.model.health import STATES, failure_finding, rejected_node_finding
 from dfs_core.model.health_finding import findings_of
@@ -215,7 +216,7 @@ class Alerts:
             {report.node for report in reports},
             crowded_nodes({NodeId(each.node): each for each in reports}),
         )
-        for report in reports:
+        for report in (each for each in reports if not are_all_lost(each.disks)):
             node = NodeId(report.node)
             problem, threshold = f"full {node}", RESOLVED_FRACTION if f"full {node}" in reported else FULL_FRACTION
             full = report.capacity > 0 and is_full(report.free, report.capacity, report.chunk_bytes)

@@ -71,7 +71,7 @@ class AuditService:
         sharer = HealthSharer(
             context,
             chunk_service.health_board,
-            without_space=chunk_service.without_space,
+            without_space=chunk_service.filled,
             crowded=chunk_service.crowded,
             has_room=chunk_service.chunks.space.has_room,
             behind=FollowerLag(context).behind,

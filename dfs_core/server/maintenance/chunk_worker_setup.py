@@ -12,6 +12,7 @@ from dfs_core.advice import RESUME, Explanation, with_advice
 from dfs_core.catalog.apply_context import ApplyResult
 from dfs_core.encoding.control_messages import ChunkDamaged
 from dfs_core.encoding.peer_messages import MembersKnown, NodeReport
+from dfs_core.model.disk_report import are_all_lost
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.placement import holders
 from dfs_core.replication.chunks.chunk_transfer import ChunkManager
@@ -330,9 +331,14 @@ class ChunkService:
         return min([self.fence.up_to, *others])
 
     def without_space(self) -> list[NodeId]:
-        """Return the reachable nodes that are full, according to their reports."""
+        """Return the reachable nodes that can take no chunks, according to their reports."""
         full = self.chunks.space.full_nodes() & self.chunks.reachable()
         return [each.node for each in self._members.layout.storing() if each.node in full]
+
+    def filled(self) -> list[NodeId]:
+        """Return those nodes `without_space` that have a disk, so that freeing space would help."""
+        diskless = {node for node, report in self._info.all_reports().items() if are_all_lost(report.disks)}
+        return [node for node in self.without_space() if node not in diskless]
 
     def crowded(self) -> list[NodeId]:
         """Return the reachable nodes whose disks other data has filled, according to their reports."""

@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable
 
 from dfs_core.advice import FREE_DISK, with_advice
 from dfs_core.errors import StoreError
+from dfs_core.model.disk_report import are_all_lost
 from dfs_core.model.fullness import is_full, why_full
 from dfs_core.replication.log.node_context import NodeContext
 from dfs_core.server.api.settings import SharedSettings
@@ -87,9 +88,13 @@ class DiskSpaceMonitor:
             self._info.log_room = await asyncio.to_thread(self._log_space.adjust, usage.capacity_bytes)
             if not self._info.crowded:  # the other program would take the space
                 self._log_space.release_if_short()
-        self._full = self._is_full(usage.free_bytes, usage)
+        has_disk = not are_all_lost(self._info.added_disks())
+        self._full = has_disk and self._is_full(usage.free_bytes, usage)
         # Hysteresis: deleting a single chunk, which repair replaces at once, is not worth two events and an audit.
         full = self._is_full(usage.free_bytes * 2 // 3, usage) if self._recorded_full else self._full
+        if not has_disk:
+            self._recorded_full = True  # so that the missing chunks are fetched as soon as a disk returns
+            return
         if full == self._recorded_full:
             return
         self._recorded_full = full

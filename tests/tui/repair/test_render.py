@@ -6,6 +6,7 @@ from dfs_core.client import Repair
 from dfs_tui.cluster.events import KeyStored, LocalNodesListed, NodeReported
 from dfs_tui.cluster.shared_value_types import ProcessState
 from dfs_tui.cluster.state import reduce
+from dfs_tui.files.folder_rows import RowTotals
 from dfs_tui.repair.render import (
     UnderReplicatedKeys,
     limit_line,
@@ -98,6 +99,19 @@ def test_keys_with_the_fewest_copies_come_first_and_uncounted_ones_are_omitted()
     assert (weakest.rows(picture), weakest.summary(picture)) == (["a"], "1 file")
     index.apply([KeyStored(entry_of(f"many/{number}", 1, 5, 0.0, 2)) for number in range(1000)], WALL_S)
     assert (len(weakest.rows(picture)), weakest.summary(picture)) == (200, "1,001 files, 200 shown")
+
+
+def test_a_file_in_the_catalog_needs_no_copy_on_a_vault():
+    status = report("n1")
+    vault = replace(status.peers[1], node="4" * 64, role="vault")
+    view = reduce(healthy(), NodeReported("n1", replace(status, copies=4, peers=[*status.peers, vault])), 1.0)
+    small = {key: replace(entry_of(key, 1, 5, 0.0, 3), chunks=0) for key in ("a/small", "b/small")}
+    large = entry_of("b/large", 1, 5, 0.0, 3)
+    weakest, picture = UnderReplicatedKeys(), picture_of(view, index_of(small["a/small"], large, small["b/small"]))
+    assert (weakest.rows(picture), weakest.summary(picture)) == (["b/large"], "1 file")
+    assert [picture.wanted.of_file(each) for each in (small["a/small"], large)] == [3, 4]
+    totals = RowTotals(picture.keys.entries, picture.wanted)
+    assert [(totals[row].copies, totals[row].wanted) for row in ("a/", "b/")] == [(3, 3), (3, 4)]
 
 
 def test_a_row_shows_its_copies():
