@@ -55,6 +55,9 @@ async def test_a_disk_is_checked_is_never_uploaded_and_is_not_called_full_when_i
     space = SpaceForCopies(await world.client.peers())
     space.add(replace(await world.client.store("file", Random(0).randbytes(CHUNK), min_copies=1), copies=1), 2)
     assert "has no working disk → mount or repair it" in space.warning()
+    (folder / "large").write_bytes(Random(1).randbytes(CHUNK))
+    code, text = await world.run("store", str(folder / "large"), "--min-copies", "2")
+    assert code and "mount or repair it" in text and "dfs-core free" not in text, text
 
 
 @pytest.mark.model

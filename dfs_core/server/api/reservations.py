@@ -35,6 +35,7 @@ from dfs_core.errors import (
 )
 from dfs_core.limits import CHUNK_BYTES_MAX, FILE_BYTES_MAX, INLINE_BYTES_MAX, REPORT_LAG_S
 from dfs_core.model.capacity import CapacityEstimate, NodeSpace, estimate_capacity, storable_bytes
+from dfs_core.model.disk_report import are_all_lost
 from dfs_core.model.health import space_advice
 from dfs_core.model.ids import NodeId
 from dfs_core.model.member import Member
@@ -44,6 +45,7 @@ from dfs_core.replication.files.writer import ByteSource, UploadRequest
 from dfs_core.replication.log.node_context import FullContext
 from dfs_core.replication.log.space_admission import LogAdmission
 from dfs_core.server.api.dispatch import answers
+from dfs_core.server.api.lost_disks import lost_disks
 from dfs_core.server.api.reserved_source import (
     ReservedSource,
     largest_reservations,
@@ -401,7 +403,12 @@ class SpaceReservations:
             each for each in sorted(layout.possible_holders - available) if not _is_draining(layout.member(each))
         ]
         error = NotEnoughCopies(request.copies, 0, dict.fromkeys(map(str, full), NO_ROOM))
-        for_space = [*space_advice(full, crowded_nodes(self._reports()))] or [FREE_SPACE()]
+        reports = self._reports()
+        diskless = {each: reports[each] for each in full if each in reports and are_all_lost(reports[each].disks)}
+        for_space = [
+            *(found[0].advice for found in lost_disks(diskless, self._context.members).values()),
+            *space_advice([each for each in full if each not in diskless], crowded_nodes(reports)),
+        ] or [FREE_SPACE()]
         steps = (START(it=_names(unreachable)) if unreachable else "", *for_space)
         return error.reword(explained(problem + others + keys, *steps, public_problem=problem + others))
 
