@@ -1,7 +1,7 @@
 """Write millions of files into the catalogs of stopped nodes, and tiny, valid chunks into their stores.
 
 The rows have the size of real ones, but the manifests are random, so the files cannot be read. Three files have five
-chunks. Half of the chunks have a file each, and the others are in as many packs as chunks of 100 KB would need.
+chunks. Half of the chunks have a file each, and the others are in packs.
 """
 
 from __future__ import annotations
@@ -24,11 +24,9 @@ from dfs_core.model.ids import PARTITION_COUNT, Address
 from dfs_core.model.layout import FEATURE_LEVEL
 from dfs_core.model.raft_types import COMMAND, LogEntry
 from dfs_core.store.durable_io import Disk
-from dfs_core.store.pack_format import RECORD_BYTES
-from dfs_core.store.packs import PACK_BYTES, Packs
+from dfs_core.store.packs import Packs
 
 CHUNK_BYTES = 64
-CHUNKS_IN_PACK = PACK_BYTES // 100_000
 FILES_IN_ENTRY, ENTRIES_IN_TRANSACTION = 200, 100
 
 
@@ -51,7 +49,6 @@ def fill(nodes: Sequence[Path], files: int) -> None:
         with closing(CatalogReader(first / "catalog.sqlite")) as reader:
             if reader.level() < FEATURE_LEVEL:
                 _apply(applier, [RaiseLevel(new_upload_id(), FEATURE_LEVEL, reader.layout().revision)])
-        packs.pack_bytes = CHUNKS_IN_PACK * (CHUNK_BYTES + RECORD_BYTES)
         step = FILES_IN_ENTRY * ENTRIES_IN_TRANSACTION
         for start in range(0, files, step):
             commits = []
@@ -65,7 +62,8 @@ def fill(nodes: Sequence[Path], files: int) -> None:
         log.install(place)
         log.close()
         shutil.copytree(scratch / "packs", node / "packs", ignore=shutil.ignore_patterns("deleted"), dirs_exist_ok=True)
-        (node / "chunks.count").unlink(missing_ok=True)
+        for name in ("chunks.count", "chunks.sums", "expected.sums"):
+            (node / name).unlink(missing_ok=True)
         if node != first:
             for old in node.glob("catalog.sqlite*"):
                 old.unlink()
