@@ -24,6 +24,7 @@ _CHUNK_DIRECTORIES = ("chunks", PACKS_NAME)  # these may be symlinks to another 
 _PARTITION = re.compile(r"chunks/[0-9a-f]{3}")
 _PACK = re.compile(rf"{PACKS_NAME}/[0-9a-f]{{{2 * ID_BYTES}}}")
 _STEP_ENTRIES = 4096
+SAMPLED_PACKS = 256  # the index files and last blocks of more packs are estimated from this many; they are below 1 %
 
 
 def metadata_bytes(data_dir: Path) -> int:
@@ -43,7 +44,7 @@ class DirectoryWalk:
 
     def __init__(self, data_dir: Path) -> None:
         self.used: Counter[str] = Counter()  # bytes by category
-        self._data_dir, self._waiting = data_dir, ["."]
+        self._data_dir, self._waiting = data_dir, [(".", 1.0)]  # with the number of files that each stands for
 
     def step(self) -> bool:
         """Examine the next few thousand entries, and return whether any are left. Does blocking I/O."""
@@ -51,10 +52,10 @@ class DirectoryWalk:
             if not self._waiting:
                 return False
             with suppress(OSError):
-                self._examine(self._waiting.pop())
+                self._examine(*self._waiting.pop())
         return True
 
-    def _examine(self, name: str) -> None:
+    def _examine(self, name: str, weight: float) -> None:
         if _PARTITION.fullmatch(name):
             return
         path = self._data_dir / name
@@ -62,6 +63,14 @@ class DirectoryWalk:
         size = info.st_blocks * STAT_BLOCK_BYTES
         if _PACK.fullmatch(name):
             size = max(0, size - info.st_size)  # only the unused part of its last block
-        self.used[_CATEGORIES.get(name, OTHER)] += size
+        self.used[_CATEGORIES.get(name, OTHER)] += round(size * weight)
         if stat.S_ISDIR(info.st_mode):
-            self._waiting += (f"{name}/{each.name}".removeprefix("./") for each in path.iterdir())
+            self._waiting += _sample([f"{name}/{each.name}".removeprefix("./") for each in path.iterdir()])
+
+
+def _sample(names: list[str]) -> list[tuple[str, float]]:
+    """Return the entries of a directory to examine, with their weights. The names of packs are random."""
+    packs = sorted(filter(_PACK.fullmatch, names))
+    weights = dict.fromkeys(packs, 0.0)
+    weights |= dict.fromkeys(packs[:SAMPLED_PACKS], max(1.0, len(packs) / SAMPLED_PACKS))
+    return [(name, weight) for name in names if (weight := weights.get(name.removesuffix(".index"), 1.0))]

@@ -13,7 +13,7 @@ import pytest
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, StoreError, StoreFull
 from dfs_core.limits import KIB, MIB, PACKED_BYTES_MAX
 from dfs_core.model.ids import Address, ClusterId, NodeId
-from dfs_core.store import pack_deletions, pack_index_cache, packs
+from dfs_core.store import directory_usage, pack_deletions, pack_index_cache, packs
 from dfs_core.store.data_dir import FORMAT_PACKED, FORMAT_PLAIN, DataDir, Marker
 from dfs_core.store.downgrade import downgrade
 from dfs_core.store.durable_io import Disk
@@ -500,3 +500,19 @@ async def test_compaction_needs_few_flushes_if_there_is_plenty_of_space(tmp_path
     assert (await store.usage()).dead_bytes == 0
     assert disk.fsync.call_count + disk.fsync_directory.call_count <= 8
     await store.close()
+
+
+def test_the_space_beside_many_packs_is_measured_from_a_sample(tmp_path, monkeypatch):
+    def measured():
+        walk = directory_usage.DirectoryWalk(tmp_path)
+        while walk.step():
+            pass
+        return walk.used
+
+    (tmp_path / "packs").mkdir()
+    for name in ("deleted", *(f"{number:016x}{ending}" for number in range(10) for ending in ("", ".index"))):
+        (tmp_path / "packs" / name).write_bytes(b"x")
+    exact = measured()
+    monkeypatch.setattr(directory_usage, "SAMPLED_PACKS", 4)
+    (tmp_path / "packs" / f"{9:016x}.index").write_bytes(bytes(MIB))  # is not examined
+    assert measured() == exact
