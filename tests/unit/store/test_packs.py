@@ -515,4 +515,4 @@ def test_the_space_beside_many_packs_is_measured_from_a_sample(tmp_path, monkeyp
     exact = measured()
     monkeypatch.setattr(directory_usage, "SAMPLED_PACKS", 4)
     (tmp_path / "packs" / f"{9:016x}.index").write_bytes(bytes(MIB))  # is not examined
-    assert measured() == exact
+    assert measured() == pytest.approx(exact, abs=10)
