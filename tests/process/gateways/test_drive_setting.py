@@ -111,6 +111,8 @@ async def test_one_action_of_the_dashboard_starts_the_drive_and_signs_a_device_i
         await screen.type("home/anna, family")
         await screen.press("tab")
         await screen.enter(str(port))
+        await screen.sees('Not found: "home/anna", "family"')
+        await screen.press("enter")
         await screen.sees("secret, shown only now")
         assert f'drive = "127.0.0.1:{port}"' in Path(node.data_dir, "node.toml").read_text()
 
