@@ -36,9 +36,9 @@ async def idle(lab: Lab) -> Rows:
 
 
 async def commands(lab: Lab) -> Rows:
-    for name in ("du", "free"):
+    for name, *options in (("du",), ("free", "--json")):
         async with lab.meter() as used:
-            await lab.command(name)
+            await lab.command(name, *options)
         yield f"`{name}`", f"{used['seconds']:.1f} s"
 
 

@@ -363,6 +363,8 @@ class _AlreadyArriving(PeerError):
 
 CONCURRENCY = 8  # chunks that each worker transfers individually at the same time
 
+SINGLES_S = 1.0  # how long a step goes on with large chunks, since each step first asks for all of them as a batch
+
 BATCH_CHUNKS = 512  # small chunks that are requested or offered in one message
 
 BATCH_BYTES = 4 * MIB
@@ -431,7 +433,7 @@ class Resync:
 
 
 async def process_items(items: list[Item], pending: PendingCopies, mover: ChunkMover, stats: WorkerStats) -> None:
-    """Process `items`: small chunks in batches, then up to `CONCURRENCY` others individually.
+    """Process `items`: small chunks in batches, then others individually.
 
     Failed and unprocessed items stay in the queue.
     """
@@ -446,10 +448,11 @@ async def process_items(items: list[Item], pending: PendingCopies, mover: ChunkM
             pending.done(completed)
             stats.done += len(completed)
             stats.done_bytes += sum(completed.values())
-        others = [item for item in items if item not in completed][:CONCURRENCY]
-        outcomes = await asyncio.gather(*(_try_copy(item, mover) for item in others))
+        others = [item for item in items if item not in completed]
+        if len(others) < CONCURRENCY * max(CONCURRENCY, len(completed)):
+            del others[CONCURRENCY:]  # the next batch may take them
         waiting: dict[NodeId, DfsError] = {}  # holders that can take no chunk now
-        for item, outcome in zip(others, outcomes, strict=True):
+        for item, outcome in await _try_copies(others, mover):
             if isinstance(outcome, int):
                 pending.done([item])
                 stats.done += 1
@@ -464,6 +467,18 @@ async def process_items(items: list[Item], pending: PendingCopies, mover: ChunkM
         pending.requeue(items)
     for holder, error in waiting.items():
         pending.postpone(holder, error, returns)
+
+
+async def _try_copies(items: Sequence[Item], mover: ChunkMover) -> Sequence[tuple[Item, int | DfsError]]:
+    """Try `CONCURRENCY` items at a time, until one fails or `SINGLES_S` have passed. Return the outcomes."""
+    loop = asyncio.get_running_loop()
+    outcomes: list[int | DfsError] = []
+    end = loop.time() + SINGLES_S
+    for start in range(0, len(items), CONCURRENCY):
+        outcomes += await asyncio.gather(*(_try_copy(item, mover) for item in items[start : start + CONCURRENCY]))
+        if loop.time() >= end or not all(isinstance(outcome, int) for outcome in outcomes[start:]):
+            break
+    return list(zip(items, outcomes, strict=False))
 
 
 async def _try_copy(item: Item, mover: ChunkMover) -> int | DfsError:

@@ -133,6 +133,19 @@ async def test_small_chunks_that_this_node_lacks_are_fetched_in_a_batch(bench):
     assert (bench.me.resync.stats.done, bench.me.resync.stats.done_bytes) == (400, 400 * 600)
 
 
+async def test_large_chunks_are_not_requested_in_a_batch_again_and_again(bench, monkeypatch):
+    async def none_is_packed(fetcher, addresses, size_max):
+        batches.append(addresses)
+        return {}
+
+    batches = []
+    monkeypatch.setattr("dfs_core.replication.chunks.chunk_fetcher.ChunkFetcher.fetch_small", none_is_packed)
+    contents = await owe_many(bench, ME, 200)
+    await advance_until(lambda: 200 in bench.lengths and bench.lengths[-1] == 0)
+    assert bench.stores[ME].chunks == contents
+    assert sum(map(len, batches)) == 200
+
+
 @pytest.mark.parametrize(("held", "messages"), [(50, 1), (200, 0)])
 async def test_a_returned_node_is_queried_once_and_gets_its_missing_small_chunks_in_a_batch(bench, held, messages):
     for number in range(held):
