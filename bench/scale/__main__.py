@@ -16,11 +16,13 @@ import sys
 import tempfile
 import time
 from collections.abc import AsyncIterator, Callable
+from contextlib import suppress
 from pathlib import Path
 
 from bench.scale.lab import Lab
 from dfs_core.client import Client
 from dfs_core.encoding.admin_messages import MemberChange
+from dfs_core.errors import NodeFailed
 
 AWAY_S, WAITING_S, IDLE_S = 30, 60, 120
 REMOTE_FILES, DELETED_FILES = 1000, 3000
@@ -142,7 +144,8 @@ async def replace(lab: Lab) -> Rows:
     lab.disk.delay(on=False)  # a seek for each chunk would take hours, whatever dfs does
     async with lab.meter() as used:
         await lab.cluster.remove(name, force=True)
-        await lab.cluster.add()
+        with suppress(NodeFailed):  # it may need longer for the catalog than `add` waits
+            await lab.cluster.add()
         await lab.healthy()
     yield "replacing a node, without delays", f"{used['seconds']:.0f} s; {used['cpu']:.0f} s of CPU time"
 
